@@ -9,14 +9,18 @@ mod builder;
 mod file;
 pub(crate) mod line;
 mod options;
+pub(crate) mod proxy;
 mod resources;
+mod seed;
 mod text;
+pub(crate) mod websocket;
 
 pub use builder::ConfigBuilder;
 pub use file::decode;
 #[cfg(feature = "std")]
 pub use file::{in_file, read};
 pub use options::Config;
+pub use seed::Seed;
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -24,11 +28,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::IpAddr;
+use core::ops::{Deref, DerefMut};
 
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
+use crate::key_memory::{KeyMemory, KeyVec};
 use line::Habits;
 use options::{ACCESS, DESCS};
+use zeroize::Zeroize;
 
 /// The default port of `bind`, and the port of seeds that name none.
 pub const DEFAULT_PORT: u16 = 18946;
@@ -44,6 +51,9 @@ pub const META_KEY_MAX: usize = 255;
 
 /// How many keys the metadata of one member may have.
 pub const META_KEYS_MAX: usize = 1024;
+
+/// With an identity the records of members have up to 230 bytes more.
+const IDENTITY_DATAGRAM: usize = 900;
 
 const _: () = assert!(DESCS.len() <= 128, "Config::explicit has a bit for each row");
 
@@ -154,6 +164,13 @@ choices! {
         Both = "both",
         Tcp = "tcp"
     } expected "both or tcp"
+    /// What command-line tools may do through a node.
+    Tools {
+        All = "all",
+        /// They may look, and change nothing.
+        Read = "read",
+        None = "none"
+    } expected "all, read or none"
     /// How a node with a key treats packets in clear.
     Plaintext {
         /// It refuses them.
@@ -230,6 +247,30 @@ impl fmt::Display for Milli {
     }
 }
 
+/// A configuration whose keys are wiped from memory when it is dropped.
+#[derive(Clone, Default)]
+pub struct WipedConfig(Config);
+
+impl Drop for WipedConfig {
+    fn drop(&mut self) {
+        self.0.keys.zeroize();
+    }
+}
+
+impl Deref for WipedConfig {
+    type Target = Config;
+
+    fn deref(&self) -> &Config {
+        &self.0
+    }
+}
+
+impl DerefMut for WipedConfig {
+    fn deref_mut(&mut self) -> &mut Config {
+        &mut self.0
+    }
+}
+
 impl Default for Config {
     fn default() -> Config {
         Config::new()
@@ -245,6 +286,23 @@ impl Config {
     pub(crate) fn seats(&self) -> impl Iterator<Item = NodeName> + '_ {
         // A field that was written directly may have anything.
         text::names(&self.quorum).filter_map(|name| NodeName::new(name).ok()).take(SEATS_MAX)
+    }
+
+    /// The name server for service records. `None`: the system names it.
+    #[cfg(feature = "discovery")]
+    pub(crate) fn name_server(&self) -> Option<core::net::SocketAddr> {
+        text::name_server(&self.dns_server)
+    }
+
+    /// Moves the keys to memory that core dumps leave out. Their fingerprints take their places: so it is still known how many
+    /// there are, and whether another configuration has the same.
+    pub(crate) fn take_keys(&mut self) -> KeyVec<[u8; 32]> {
+        let keys = KeyMemory::copied(&self.keys);
+        for key in &mut self.keys {
+            let hash = ring::digest::digest(&ring::digest::SHA256, key);
+            key.copy_from_slice(hash.as_ref());
+        }
+        keys
     }
 
     /// All options, in the order of the documentation.
@@ -340,10 +398,11 @@ impl Config {
         Ok(())
     }
 
-    /// Adds the address of a member to contact first, `host[:port]`. `E_ADDRESS` if it is malformed. The node resolves
-    /// the name later, at each attempt.
+    /// Adds a member to contact first, `host[:port]`, or a way to find members: `srv+_name._proto.domain`, `mdns+name`,
+    /// `file:PATH` or `exec:COMMAND` (docs/NETWORK.md). The node looks for the addresses later, at each attempt. `E_ADDRESS` if it is
+    /// malformed.
     pub fn add_seed(&mut self, address: &str) -> Result<()> {
-        contact(address).map_err(unchanged)?;
+        Seed::parse(address).map_err(unchanged)?;
         if !self.seeds.iter().any(|seed| seed == address) {
             self.seeds.push(address.to_owned());
         }
@@ -422,13 +481,37 @@ impl Config {
             return Err(self.disagree("meta_inline", "at most half of", "max_datagram"));
         }
 
+        let needs_identity = [
+            ("identity_required", self.identity_required),
+            ("identity_authority", !self.identity_authority.is_empty()),
+        ];
+        if let (true, Some((key, _))) = (self.identity.is_empty(), needs_identity.iter().find(|(_, is_set)| *is_set)) {
+            let text = format!("{key} without identity: others would refuse this node; set identity = a file");
+            return Err(Error::new(Code::Invalid, text));
+        }
+        if !self.identity.is_empty() && !self.is_sealed() {
+            let text = "identity without a key, or with packets in clear: anybody could speak as any member; add a key";
+            return Err(Error::new(Code::Auth, text));
+        }
+        let authority = &self.identity_authority;
+        if !authority.is_empty() && (authority.len() != 64 || !authority.bytes().all(|b| b.is_ascii_hexdigit())) {
+            let text = format!("identity_authority = {authority:?}: expected a public key of 64 hexadecimal digits");
+            return Err(Error::new(Code::Invalid, text));
+        }
+        if !self.identity.is_empty() && self.max_datagram < IDENTITY_DATAGRAM {
+            let text =
+                format!("max_datagram = {}: expected at least {IDENTITY_DATAGRAM} with an identity", self.max_datagram);
+            return Err(Error::new(Code::Invalid, text));
+        }
+
         if !self.window.is_zero() {
             let text = format!("window = {}: expected 0, because only a counter has a window", self.get("window")?);
             return Err(Error::new(Code::Invalid, text));
         }
 
+        self.check_proxy()?;
         for seed in self.seeds.iter().filter(|seed| !is_from_node(seed)) {
-            contact(seed)?;
+            Seed::parse(seed)?;
         }
         for (key, _) in &self.meta {
             check_meta_key(key)?;
@@ -442,6 +525,7 @@ impl Config {
             let text = format!("metadata with {} keys: expected at most {META_KEYS_MAX}", self.meta.len());
             return Err(Error::new(Code::TooBig, text));
         }
+        self.check_websocket()?;
         if !self.is_sealed() && !self.insecure_plaintext && !is_loopback(&self.bind) {
             let why = match self.keys.is_empty() {
                 true => "there is no key: add one (32 random bytes, the same at all members)".to_owned(),
@@ -496,7 +580,7 @@ impl Config {
     pub(crate) fn load_value(&mut self, key: &str, value: &str) -> Result<()> {
         match &*line::known(key, |key| matches!(key, "seed" | "seeds" | "key" | "keys")) {
             "seed" | "seeds" => {
-                let mut seeds = value.split(',').map(line::trim).filter(|seed| !seed.is_empty()).peekable();
+                let mut seeds = seed::listed(value).peekable();
                 match seeds.peek() {
                     None => self.add_seed(value),
                     Some(_) => seeds.try_for_each(|seed| self.add_seed(seed)),
@@ -526,8 +610,8 @@ impl fmt::Debug for Config {
 /// Splits the address of a seed, or of a member to join, into host and port: `host[:port]`, or a port on this machine
 /// (`:7000` or `7000`). An IPv6 address loses its brackets. `E_ADDRESS` if the address is malformed.
 pub fn contact(address: &str) -> Result<(&str, u16)> {
-    let usual =
-        "host or host:port, such as node1.example:18946, 10.0.0.7 or [fd00::7]:18946, or :18946 for this machine";
+    let usual = "host or host:port, such as node1.example:18946, 10.0.0.7 or [fd00::7]:18946, or :18946 for this machine; \
+                 or srv+_name._proto.domain, mdns+name, file:PATH or exec:COMMAND";
     address::contact(address).ok_or_else(|| malformed(address, usual))
 }
 

@@ -124,6 +124,10 @@ impl Endpoint {
         if config.name.is_empty() {
             return Err(Error::new(Code::Invalid, "name is empty: an endpoint does not choose a name for itself"));
         }
+        if !config.identity.is_empty() {
+            let text = "identity: an endpoint cannot have one yet, because it reads no files";
+            return Err(Error::new(Code::Unsupported, text));
+        }
         if address.port() == 0 || address.ip().is_unspecified() {
             let text = format!("{address}: expected the address and port at which other members reach this endpoint");
             return Err(Error::new(Code::Invalid, text));
@@ -147,8 +151,8 @@ impl Endpoint {
         let run = u64::from_le_bytes(*random("run").first_chunk().expect("32 bytes"));
         let run = RunId::new(run.max(1)).expect("at least one");
         let limits = Limits { max_sessions: config.max_sessions, derive_rate: config.derive_rate };
-        let mut envelope = Envelope::new(&config.cluster, &config.keys, run, random("envelope"), limits);
-        let (keys, plaintext) = (config.keys.clone(), config.plaintext);
+        let mut envelope = Envelope::new(&config.cluster, &[], run, random("envelope"), limits);
+        let (keys, plaintext) = (config.take_keys(), config.plaintext);
         envelope.set_keyring(Keyring { keys, plaintext, changed: 0, is_private: false });
 
         let me = Identity { name: name.clone(), epoch: Epoch::at(now.wall.0), run, address };

@@ -29,7 +29,7 @@
 //!
 //! # Floors
 //!
-//! A module uses only floors below its own. `tests/floors.rs` fails on an import that goes up.
+//! A module uses only floors below its own. `core/tests/engine/floors.rs` fails on an import that goes up.
 //!
 //! | floor | modules | |
 //! |---|---|---|
@@ -71,11 +71,11 @@
 //! | what a test shows | where |
 //! |---|---|
 //! | what one file promises | in that file, or beside it |
-//! | whole clusters in the simulated world | `core/tests/membership.rs`, and a file for each feature |
-//! | a member that its program drives | `core/tests/endpoint.rs` |
-//! | random clusters with random faults, and rules that always hold | `core/tests/swarm.rs` (docs/SWARM.md, `make swarm`); `core/tests/regressions.rs` has what it found |
-//! | runs as text, packet by packet | `tests/transcripts/`, checked by `core/tests/transcripts.rs` |
-//! | real sockets | `core/tests/scenarios.rs`, `core/tests/node.rs` |
+//! | whole clusters in the simulated world | `core/tests/engine/membership.rs`, and a file for each feature |
+//! | a member that its program drives | `core/tests/sockets/endpoint.rs` |
+//! | random clusters with random faults, and rules that always hold | `core/tests/engine/swarm.rs` (docs/SWARM.md, `make swarm`); `core/tests/engine/regressions.rs` has what it found |
+//! | runs as text, packet by packet | `tests/transcripts/`, checked by `core/tests/engine/transcripts.rs` |
+//! | real sockets | `core/tests/sockets/scenarios.rs`, `core/tests/sockets/node.rs`, `core/tests/sockets/seeds.rs` |
 //! | the C library, and the Python package | `tests/`, `python/tests/` |
 
 #![cfg_attr(not(feature = "std"), no_std)]
@@ -93,6 +93,8 @@ pub mod error;
 pub mod event_log;
 pub mod gossip_schedule;
 pub mod id;
+#[allow(unsafe_code)]
+pub mod key_memory;
 pub mod link;
 pub mod members;
 pub mod message;

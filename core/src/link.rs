@@ -17,7 +17,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::net::SocketAddr;
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::config::Config;
 use crate::id::RunId;
@@ -45,6 +45,25 @@ const MUTE: u32 = 3;
 /// A peer that claims a link answers the challenge at once. After this fraction of `link_timeout`, packets no longer
 /// wait for the answer: the run is called at its own address. Nobody derived the number.
 pub const ANSWERS: u32 = 8;
+
+/// The network of stand-in addresses. Routers discard packets to it (RFC 6666).
+const STAND_INS: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0);
+
+/// A stand-in address, for a peer that has no IP address here: the far end of a Unix socket, a name that only a proxy can
+/// resolve. A node gives each such peer another number. Stand-ins mean nothing to other nodes, and packets to them always
+/// go by stream.
+pub fn stand_in(number: u64) -> SocketAddr {
+    SocketAddr::new(Ipv6Addr::from_bits(STAND_INS.to_bits() | u128::from(number)).into(), 1)
+}
+
+pub fn is_stand_in(addr: SocketAddr) -> bool {
+    matches!(addr.ip(), IpAddr::V6(ip) if ip.to_bits() >> 64 == STAND_INS.to_bits() >> 64)
+}
+
+/// The address at which this node sees a peer, as the peer learns it. A loopback address tells the peer nothing.
+pub fn observed(from: SocketAddr) -> SocketAddr {
+    if is_stand_in(from) { SocketAddr::from((Ipv4Addr::LOCALHOST, 1)) } else { from }
+}
 
 /// The options for links.
 #[derive(Clone, Copy, Debug)]
@@ -96,7 +115,8 @@ pub struct LinkEnd {
     pub opened: Instant,
     /// When the last record arrived or was written.
     pub last: Instant,
-    /// The challenge that the peer has to repeat. Each record has it until the peer has answered.
+    /// The challenge that the peer has to repeat. Each record has it until the peer has answered. Then the driver
+    /// replaces it, because a repeated answer must not open a session that was dropped meanwhile.
     pub challenge: u64,
     /// The part of the handshake that our next record has to carry.
     owed: Handshake,

@@ -119,6 +119,8 @@ pub struct Members {
     declined: u64,
     replicas_version: u64,
     rosters_version: u64,
+    /// A member was listed that takes no datagrams.
+    has_streamers: bool,
     fingerprint: u64,
     /// The sums of the fingerprint, by bucket.
     sums: [u32; 1 << BUCKET_BITS_MAX],
@@ -142,6 +144,7 @@ impl Members {
             declined: 0,
             replicas_version: 0,
             rosters_version: 0,
+            has_streamers: false,
             fingerprint: 0,
             sums: [0; 1 << BUCKET_BITS_MAX],
         };
@@ -171,6 +174,7 @@ impl Members {
             self.meta -= weight;
             (self.meta, self.declined) = shelve(entry, self.max, self.meta, self.declined);
         }
+        self.has_streamers |= !entry.takes_datagrams();
         let (is, is_live, after) = (entry.run, entry.is_live(), summand(entry));
         if (was, was_live, before) != (is, is_live, after) || entry.has_left() {
             self.replicas_version += u64::from(was_replica || entry.metadata.is_replica());
@@ -201,6 +205,12 @@ impl Members {
     pub fn find(&self, run: RunId) -> Option<Peer> {
         let slot = self.by_run.find(hash_run(self.key, run), |s| seated(&self.slots, s).run == run)?;
         Some(self.at(slot).0)
+    }
+
+    /// Whether datagrams reach that run, as far as its record says.
+    pub fn takes_datagrams(&self, run: RunId) -> bool {
+        // In most clusters this saves looking the member up.
+        !self.has_streamers || self.find(run).and_then(|peer| self.get(peer)).is_none_or(Entry::takes_datagrams)
     }
 
     pub fn find_name(&self, name: &str) -> Option<Peer> {
@@ -431,6 +441,7 @@ impl Members {
         self.by_name.insert(by_name, peer.slot, |s| hash_name(key, &seated(slots, s).name));
         self.by_run.insert(by_run, peer.slot, |s| hash_run(key, seated(slots, s).run));
         entry.generation = peer.generation;
+        self.has_streamers |= !entry.takes_datagrams();
         self.replicas_version += u64::from(entry.metadata.is_replica());
         self.rosters_version += u64::from(entry.metadata.voters().is_some());
         (self.meta, self.declined) = shelve(&mut entry, self.max, self.meta, self.declined);

@@ -128,6 +128,15 @@ pub enum Streamed {
     Ended { id: StreamId, error: Error },
 }
 
+/// What came from a command-line tool, or from a member on its behalf.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ToolNews {
+    /// The body of a TOOL, and where the answer goes.
+    Frame { from: Destination, body: Vec<u8> },
+    /// The last link to that run has ended, and it is no member.
+    Gone(RunId),
+}
+
 #[derive(Debug)]
 pub struct Outbox {
     packets: Vec<Packet>,
@@ -156,8 +165,20 @@ pub struct Outbox {
     pub resolve: Vec<usize>,
     /// Members whose link no longer reaches them. The link is closed, and the next packet opens a new one.
     pub hang_up: Vec<RunId>,
+    /// Packets for this node that a relay has passed on, still sealed.
+    pub relayed: Vec<Vec<u8>>,
     /// The engine asks for this machine's addresses. `Input::Interfaces` gives them.
     pub interfaces: bool,
+    /// Questions of command-line tools. The driver answers them without the engine.
+    pub tools: Vec<ToolNews>,
+}
+
+/// `clear` takes several instructions more if there is nothing, and every turn begins with an empty outbox.
+#[inline]
+fn empty<T>(list: &mut Vec<T>) {
+    if !list.is_empty() {
+        list.clear();
+    }
 }
 
 impl Outbox {
@@ -180,7 +201,9 @@ impl Outbox {
             streams: Vec::new(),
             resolve: Vec::new(),
             hang_up: Vec::new(),
+            relayed: Vec::new(),
             interfaces: false,
+            tools: Vec::new(),
         }
     }
 
@@ -194,18 +217,20 @@ impl Outbox {
         self.used = 0;
         self.ridden = 0;
         self.dropped = 0;
-        self.events.clear();
-        self.messages.clear();
-        self.data.clear();
         self.wake = false;
-        self.questions.clear();
-        self.joiners.clear();
-        self.completions.clear();
-        self.gossip.clear();
-        self.streams.clear();
-        self.resolve.clear();
-        self.hang_up.clear();
         self.interfaces = false;
+        empty(&mut self.events);
+        empty(&mut self.messages);
+        empty(&mut self.data);
+        empty(&mut self.questions);
+        empty(&mut self.joiners);
+        empty(&mut self.completions);
+        empty(&mut self.gossip);
+        empty(&mut self.streams);
+        empty(&mut self.resolve);
+        empty(&mut self.hang_up);
+        empty(&mut self.relayed);
+        empty(&mut self.tools);
     }
 
     pub fn packets(&mut self) -> &mut [Packet] {

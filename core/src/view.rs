@@ -19,6 +19,7 @@ pub mod filter;
 pub mod group;
 mod json;
 pub mod meta_value;
+pub mod overview;
 pub mod ring;
 
 pub use about::{About, Traffic};
@@ -26,6 +27,7 @@ pub use filter::Filter;
 pub use group::{Group, GroupChange};
 pub use json::Listed;
 pub use meta_value::MetaValue;
+pub use overview::Overview;
 pub use ring::Ring;
 
 /// The state of a member: SWIM §4.2, with leaving and dying kept apart.

@@ -78,6 +78,7 @@
 //! | `futures-io` | `AsyncRead` and `AsyncWrite` for [`Stream`] |
 //! | `json` | `objects`: messages that are values of your types |
 //! | `sim` | `sim`: whole clusters in virtual time, the same for the same seed |
+//! | `websocket` | members that are reached by HTTPS: seeds that begin with `wss://`, and the option `websocket` |
 //!
 //! The crate `bruit-core` has the engine behind this. Its modules are no interface, and change without notice.
 
@@ -96,7 +97,7 @@ pub use bruit_core::runtime::applications::RunningApp;
 pub use bruit_core::id::{Epoch, Incarnation, NodeName, RunId};
 pub use bruit_core::runtime::{
     GossipEvent, GossipWatch, KeyId, KeyReport, KeyScope, MemberKeys, MetaChange, MetaWatch, RuntimeCounters, StatDesc,
-    Stats, Synced, testing,
+    Stats, Synced, certify, identity, testing,
 };
 pub use bruit_core::view::{
     About, Event, EventKind, Filter, Group, GroupChange, Listed, Member, MemberState, Meta, MetaValue, Ring, Traffic,

@@ -11,6 +11,7 @@ mod all;
 mod kernel;
 mod nodes;
 mod one;
+mod sealing;
 
 use std::cell::LazyCell;
 use std::time::Duration;
@@ -95,6 +96,15 @@ fn main() {
             );
             Row { what, value: half, unit: "us", reach: Some(share * kernel), detail, others: "" }.print();
         }
+    }
+    for what in ["256 B sealed and opened"].iter().filter(|row| wanted(row)) {
+        let (ours, without, kernels) = (sealing::ours(true), sealing::ours(false), sealing::kernels());
+        let detail = format!(
+            "{} of what the kernel takes to send and receive it; without AES {}",
+            ratio(ours, kernels),
+            ratio(without, kernels)
+        );
+        Row { what, value: ours, unit: "ns", reach: Some(0.2 * kernels), detail, others: "" }.print();
     }
     for what in ["request and reply, 64 at once"].iter().filter(|row| wanted(row)) {
         let value = middle(|| one::questions(64));

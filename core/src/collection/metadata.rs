@@ -82,6 +82,7 @@ struct Content {
     flags: u64,
     max_message: u64,
     extension: Vec<u8>,
+    proof: Vec<u8>,
     by_datagram: BothWays,
 }
 
@@ -100,6 +101,7 @@ impl SparseMetadata {
             flags: f.flags,
             max_message: f.max_message,
             extension: &f.extension,
+            proof: &f.proof,
         })
     }
 
@@ -107,6 +109,10 @@ impl SparseMetadata {
         if traits != self.traits() {
             let content = self.0.get_or_insert_default();
             (content.protocol_min, content.flags) = (traits.protocol_min, traits.flags);
+            // Members of an earlier version leave the proof out.
+            if !traits.proof.is_empty() || traits.extension != content.extension {
+                content.proof = traits.proof.into();
+            }
             (content.max_message, content.extension) = (traits.max_message, traits.extension.into());
         }
     }

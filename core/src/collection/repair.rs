@@ -39,6 +39,8 @@ const TRIES_MAX: u32 = 3;
 pub struct Repair {
     compare_at: Option<Instant>,
     stage: Stage,
+    /// What another member had when it last had more than this one.
+    ahead: VersionVector,
     /// Another replica's entries have come once, or there was no other replica.
     is_complete: bool,
     /// If no other replica is heard of until then, nobody has more than this one.
@@ -193,6 +195,7 @@ impl Replica {
         if let Some(theirs) = &theirs {
             let is_behind = !self.known.common().covers_all(theirs);
             if !is_behind && is_same && theirs == self.known.common() {
+                self.repair.ahead = VersionVector::default();
                 return;
             }
             if is_behind && is_same {
@@ -202,6 +205,7 @@ impl Replica {
                 // The same writes leave the same entries. But one of the two may know more about some of the keys, because a
                 // replica has ended in the middle of its pages, and with it the only other copy of its last writes.
                 let (theirs, until) = (theirs.clone(), now.mono + self.settings.patience);
+                self.repair.ahead = theirs.clone();
                 self.repair.stage = Stage::Behind { from, theirs, is_equal: !is_behind, until };
                 self.counts.diverged += u64::from(!is_behind);
             }
@@ -230,6 +234,11 @@ impl Replica {
         self.apply_all_waiting(now, out);
         let known = &self.known;
         self.circle.answer_all(|writer| known.get(writer), &mut out.letters);
+    }
+
+    /// How many writes other replicas are known to have, and this one does not have yet.
+    pub fn behind(&self) -> u64 {
+        self.known.common().lacks(&self.repair.ahead)
     }
 
     // --- the side that misses something ---

@@ -70,7 +70,8 @@ impl Replica {
     ) -> bool {
         let Ok(Some(Message::Page(mut page))) = Message::read(bytes) else { return false };
         let Some(known) = page.known.restore(&place.known) else { return false };
-        if !page.values.iter().all(|(.., stored)| self.settings.kind.takes(stored)) {
+        let is_next = page.upto.is_none_or(|upto| after.is_none_or(|after| upto > after));
+        if !is_next || !page.values.iter().all(|(.., stored)| self.settings.kind.takes(stored)) {
             return false;
         }
         page.values.iter_mut().for_each(|(.., stored)| stored.left = left(stored.left, age));

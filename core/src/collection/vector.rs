@@ -77,6 +77,14 @@ impl VersionVector {
             || other.iter().all(|dot| self.covers(dot))
     }
 
+    /// How many writes `other` covers, and this does not.
+    pub fn lacks(&self, other: &VersionVector) -> u64 {
+        if self == other {
+            return 0;
+        }
+        other.iter().map(|dot| dot.seq.saturating_sub(self.get(dot.writer))).sum()
+    }
+
     /// Covers this dot and those of its writer before it.
     pub fn raise(&mut self, dot: Dot) {
         let known = self.get(dot.writer);

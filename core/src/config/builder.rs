@@ -45,7 +45,8 @@ impl Config {
 }
 
 impl ConfigBuilder {
-    /// Adds the address of a member to contact first, `host[:port]`. Any one member is enough.
+    /// Adds the address of a member to contact first, `host[:port]`, or a way to find members: see [`Config::add_seed`]. Any one
+    /// member is enough.
     pub fn seed(mut self, address: impl Into<String>) -> ConfigBuilder {
         let address = address.into();
         if !self.config.seeds.contains(&address) {

@@ -52,6 +52,16 @@ fn is_blank(c: char) -> bool {
     c.is_whitespace() || matches!(c, '\u{200b}' | '\u{2060}' | '\u{feff}')
 }
 
+/// What stands in one line of a list, without comment, quotes, and the empty columns of a spreadsheet. Empty if there is nothing.
+#[cfg(feature = "std")]
+pub(crate) fn item(line: &str) -> &str {
+    let trimmed = |text: &str| text.trim_end_matches(|c| matches!(c, ',' | ';') || is_blank(c)).len();
+    let text = uncommented(line);
+    let text = &text[..trimmed(text)];
+    let inside = QUOTES.iter().find_map(|(open, close)| text.strip_prefix(*open)?.strip_suffix(|c| close.contains(c)));
+    trim(inside.unwrap_or(text))
+}
+
 /// Whether only a comment follows.
 pub(crate) fn is_over(text: &str) -> bool {
     without_commas(uncommented(text)).is_empty()

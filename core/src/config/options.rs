@@ -9,10 +9,14 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::text::{Advertised, Bool, Codec, Count, Listen, Name, Names, Number, Path, Ratio, Size, Time};
+use super::proxy::ProxyUrl;
+use super::text::{
+    Advertised, Bool, Codec, Count, HttpAddress, Listen, Name, NameServer, Names, Number, Path, Ratio, Size, Time,
+};
+use super::websocket::{Token, UrlPath, WebSocketListen};
 use super::{
     Broadcast, ConfigBuilder, Detector, Dispatch, GossipOrder, Membership, Milli, OptionDesc, PhiModel, Plaintext,
-    ProbeOrder, Profile, Resources, Transport,
+    ProbeOrder, Profile, Resources, Tools, Transport,
 };
 use crate::error::Result;
 use crate::time::Duration;
@@ -40,7 +44,7 @@ macro_rules! options {
                 $(#[doc = $doc])+
                 pub $field: $type,
             )+)+
-            /// Addresses of the members to contact first, `host[:port]` or `:port`. See [`Config::add_seed`].
+            /// The members to contact first: addresses, or ways to find them. See [`Config::add_seed`].
             pub seeds: Vec<String>,
             /// The cluster keys. The first key seals packets, and all keys open them. See [`Config::add_key`].
             pub keys: Vec<[u8; 32]>,
@@ -147,8 +151,18 @@ group "Identity and addresses" {
     resources: Resources as Resources = "normal", from "chosen: the defaults suit servers with some load";
     /// `both`: data that fits into a datagram goes by UDP, and the rest by TCP. `tcp`: all data goes by TCP, for networks that block UDP.
     transport: Transport as Transport = "both", from "memberlist needs both; `tcp` is ours";
+    /// `false`: no other member can connect to this node, because its network lets out a connection to some member and nothing else. The members that it has links with then pass packets on, and it is a full member all the same. See docs/TRANSPORTS.md.
+    reachable: bool as Bool = true, from "chosen: a relay doubles the way of each packet";
+    /// All links of this node go through this proxy: `socks5://[user:password@]host:port`, or `http://[user:password@]host:port` for one that knows the method CONNECT. The proxy resolves the names of seeds. The node sends no datagrams then. Write `%40` for an `@` in a password. See docs/TRANSPORTS.md.
+    proxy: String as ProxyUrl = "", from "chosen: most nodes reach each other directly";
     /// Allows a node without keys to listen beyond the loopback interface. Anyone who can reach the port can then read and forge packets, and join.
     insecure_plaintext: bool as Bool = false, from "departure from memberlist and Serf, which send plaintext by default";
+    /// The file with this node's identity, which it makes if there is none. A member with an identity keeps its name for itself: nobody else can speak as that member, also with the cluster's key. See docs/IDENTITY.md.
+    identity: String as Path = "", from "ours; nobody expects a file that nobody asked for";
+    /// Refuses members without an identity. Set it when all members have one.
+    identity_required: bool as Bool = false, from "chosen: an existing cluster gets identities one by one";
+    /// The public key of the authority, 64 hexadecimal digits. This node then refuses members without a certificate of it.
+    identity_authority: String as Name = "", from "chosen: without it the first identity that is seen with a name keeps it";
     /// How a node with a key treats packets in clear. `refused`: it refuses them. `opened`: it accepts them, but sends none. `sent`: it sends and accepts them, and accepts sealed packets as well. Three steps give a key to a running cluster without one, and each step is finished at all members before the next: set the key and `sent`, then `opened`, then `refused`. Until the last step anyone can forge packets, as without a key.
     plaintext: Plaintext as Plaintext = "refused", from "HashiCorp's `encrypt_verify_incoming` and `_outgoing` in one", live;
     /// A version number of the application, which all members can read. It is about the application's own messages, not about bruit's protocol.
@@ -164,6 +178,10 @@ group "Joining and healing" {
     seed_retry_max: Duration as Time = "30s" / "1m" / "15s", in "10ms" to "1h", from "Serf's -retry-interval (lan)";
     /// A file in which this node keeps the addresses of up to 64 members, so that it finds its cluster after a restart, also without seeds. Each node needs its own. If it is empty, there is none.
     remember: String as Path = "", from "gossipmonger's storage of peers; chosen: a file that nobody asked for is a surprise";
+    /// The name server for seeds `srv+…`: an IP address, with a port if it is not 53. If it is empty, the system's configuration (`/etc/resolv.conf`) names it.
+    dns_server: String as NameServer = "", from "the system's, as for host names";
+    /// Whether `join` accepts contacts `exec:…`, which run a command. Leave it off if users or other machines can choose the contacts. Seeds of the configuration may have commands in any case.
+    join_commands: bool as Bool = false, from "chosen: programs pass on addresses from outside";
     /// How often this node contacts a seed, a dead member or a remembered address while the cluster is healthy. This heals partitions.
     heal_interval: Duration as Time = "30s" / "1m" / "15s", in "100ms" to "1h", from "Serf's ReconnectInterval (lan)", live;
     /// How long one attempt to contact a member may take.
@@ -360,6 +378,21 @@ group "Agreement" {
     quorum_heartbeat: Duration as Time = "100ms" / "300ms" / "50ms", in "5ms" to "10s", from "etcd's heartbeat interval (lan); its election timeout is ten times as long";
 }
 
+group "Links through HTTP" {
+    /// A second address to listen on, at which members connect by WebSocket: `0.0.0.0:443`, or `127.0.0.1:8080` behind a proxy. If it is empty, there is none. See docs/WEBSOCKETS.md.
+    websocket: String as WebSocketListen = "", from "chosen: a port that nobody asked for is a surprise";
+    /// The path of this member's WebSocket. Every other path is refused.
+    websocket_path: String as UrlPath = "/", from "chosen: the path of an address without one";
+    /// A secret that members which connect by WebSocket have to send in their HTTP request (`Authorization: Bearer`). All members need the same value. It is sent in clear to seeds that begin with `ws://`. If it is empty, the cluster's key alone decides who is let in.
+    websocket_token: String as Token = "", from "RFC 6750";
+    /// A file with the certificate of this member's WebSocket and those of the authorities between, in PEM format. If it is empty, there is no TLS, as behind a proxy that has the certificate. A changed file is read within a minute.
+    websocket_cert: String as Path = "", from "chosen: the usual file of a web server";
+    /// The file with the private key for `websocket_cert`, in PEM format.
+    websocket_key: String as Path = "", from "chosen: the usual file of a web server";
+    /// A file with the certificates of the authorities that this node trusts for seeds that begin with `wss://`, in PEM format. If it is empty, it trusts those that the system trusts.
+    websocket_ca: String as Path = "", from "chosen: networks that inspect HTTPS add their own authority to the system";
+}
+
 group "Limits and resources" {
     /// The largest datagram, with its envelope. Larger packets go by stream.
     max_datagram: usize as Size = "1400B" / "1200B" / "1400B", in "576B" to "8900B", from "memberlist's UDPBufferSize; wan: what RFC 9000 §14 lets every path carry";
@@ -383,6 +416,10 @@ group "Limits and resources" {
     dispatch: Dispatch as Dispatch = "thread", from "chosen: works without an event loop";
     /// How often the node writes a log line with what it received and sent. 0: never. See docs/INSIGHT.md.
     log_stats: Duration as Time = "0", in "0" to "24h", from "chosen: gossip.cr writes one each minute", live;
+    /// What the command-line tool `bruit` may do through this node. `all`: everything that this program's node could do. `read`: only look. `none`: nothing. A tool needs the cluster's key. Where packets in clear are accepted, and where this node has an identity, only tools on the same machine may do more than look. See docs/CLI.md.
+    tools: Tools as Tools = "all", from "chosen: who has the key can join, and do the same as a member", live;
+    /// Serves metrics, members and a status page by HTTP: see docs/MONITORING.md. A port alone, `9100`, can be reached from this machine only, and `0.0.0.0:9100` from everywhere. If it is empty, there is no server, and no thread for it.
+    http: String as HttpAddress = "", from "ours: off, because a program should open no port that nobody asked for";
     /// How many events may wait for the application. Beyond that, membership events are merged, and other events are dropped and reported.
     inbox_capacity: usize as Count = 8192, in 16 to 1048576, unit "items", from "chosen by feel";
 }

@@ -249,6 +249,7 @@ fn only_live_options_change_while_running() {
     let live: Vec<_> = Config::descs().iter().filter(|desc| desc.live).map(|desc| desc.key).collect();
     let named = [
         "plaintext",
+        "tools",
         "log_stats",
         "anti_entropy",
         "heal_interval",
@@ -410,6 +411,7 @@ fn seeds_and_keys_are_kept_once_and_in_order() {
     }
     assert_eq!(config.seeds, ["b", "a:1"]);
     refused(Code::Address, "nothing changed", config.add_seed("a:"));
+    refused(Code::Address, "srv+_name._proto.domain", config.add_seed("srv+shop"));
     config.add_key(&[9; 32]).unwrap();
     config.add_key_text(BASE64).unwrap();
     config.add_key_text(HEX).unwrap();
@@ -649,7 +651,8 @@ proptest! {
     #[test]
     fn what_is_accepted_comes_back(value in "[0-9]{1,4}([.][0-9]{1,3})?(|ns|us|ms|s|m|h|B|KiB|MiB|GiB)", row in 0..DESCS.len()) {
         let mut config = Config::new();
-        if config.set(DESCS[row].key, &value).is_ok() {
+        // Nothing shows a token.
+        if DESCS[row].key != "websocket_token" && config.set(DESCS[row].key, &value).is_ok() {
             let text = config.get(DESCS[row].key).unwrap();
             let mut again = Config::new();
             again.set(DESCS[row].key, &text).unwrap();

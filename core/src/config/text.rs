@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::net::{IpAddr, SocketAddr};
 
 use super::{Milli, OptionKind, SEATS_MAX, address};
 use crate::error::{Code, Error, Result};
@@ -282,6 +283,59 @@ impl Codec for Advertised {
     fn print(value: &String) -> String {
         value.clone()
     }
+}
+
+/// The address of the server for monitoring. If it is empty, there is none. A port alone is one of 127.0.0.1.
+pub(super) struct HttpAddress;
+
+impl Codec for HttpAddress {
+    type Value = String;
+    const KIND: OptionKind = OptionKind::Text;
+    const EXPECTED: &'static str = match cfg!(feature = "http") {
+        true => "a port, such as 9100, or address:port, such as 0.0.0.0:9100, or nothing",
+        false => "nothing, because bruit was built without its feature `http`",
+    };
+    const BOUNDS: &'static str = "a port, such as 9100, or address:port, such as 0.0.0.0:9100, or nothing";
+    const CODE: Code = Code::Address;
+
+    fn parse(text: &str) -> Option<String> {
+        let has_port = || address::split(text).is_some_and(|parts| parts.port.is_some());
+        (text.is_empty() || cfg!(feature = "http") && has_port()).then(|| text.into())
+    }
+
+    fn expected(text: &str) -> String {
+        address::expected(text, Self::EXPECTED)
+    }
+
+    fn print(value: &String) -> String {
+        value.clone()
+    }
+}
+
+/// A name server. If it is empty, the system names it.
+pub(super) struct NameServer;
+
+impl Codec for NameServer {
+    type Value = String;
+    const KIND: OptionKind = OptionKind::Text;
+    const EXPECTED: &'static str =
+        "an IP address, with or without a port, such as 10.0.0.53 or [fd00::53]:5353, or nothing";
+    const CODE: Code = Code::Address;
+
+    fn parse(text: &str) -> Option<String> {
+        (text.is_empty() || name_server(text).is_some()).then(|| text.into())
+    }
+
+    fn print(value: &String) -> String {
+        value.clone()
+    }
+}
+
+/// The address of a name server, with the port of the DNS if it has none.
+pub(super) fn name_server(text: &str) -> Option<SocketAddr> {
+    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    let with_port = text.parse().ok().filter(|addr: &SocketAddr| addr.port() > 0);
+    with_port.or_else(|| Some(SocketAddr::new(bare.parse::<IpAddr>().ok()?, 53)))
 }
 
 /// Reads a key in one of its usual forms: base64 (44 characters) or hex (64 characters). `None` gives no reason,

@@ -175,6 +175,9 @@ impl Endpoint {
         });
         if let Some(end) = self.links.end(link) {
             end.reader = reader;
+            if proves {
+                end.challenge = self.envelope.link_challenge();
+            }
             end.connected(now.mono);
             if is_valid {
                 end.last = now.mono;

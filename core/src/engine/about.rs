@@ -26,6 +26,11 @@ impl Engine {
         about.rtt = entry.rtt.mean();
         about.phi = self.phi(now, name);
         about.reliability = self.probe.reliability.score(entry.run);
+        let peer = self.members.find(entry.run);
+        let accusers = peer.into_iter().flat_map(|peer| self.suspicions.accusers(peer));
+        let name = |run| self.members.find(run).and_then(|peer| self.members.get(peer)).map(|entry| entry.name.clone());
+        about.accusers = accusers.filter_map(name).collect();
+        about.lists_differ = self.antientropy.dissents(entry.run);
         Ok(about)
     }
 }

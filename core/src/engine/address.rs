@@ -32,6 +32,10 @@ impl Engine {
         observed: SocketAddr,
         out: &mut Outbox,
     ) -> bool {
+        if !self.config.proxy.is_empty() {
+            // Peers see the proxy.
+            return false;
+        }
         let (run, ours) = (self.members.local().run, self.members.local().addr());
         if self.advertised_address.has_moved() && observed.ip() == ours.ip() && by.home.is_some() {
             // The member still lists the old address.
@@ -83,7 +87,7 @@ impl Engine {
             Some(home) => Some(home.addr),
             None => self.members.find(by.run).and_then(|peer| self.members.get(peer)).map(|e| e.addr()),
         };
-        let Some(listed) = listed else { return };
+        let Some(listed) = listed.filter(|&listed| listed != by.from) else { return };
         if listed.ip() != by.from.ip() {
             let cookie = self.cookies.cookie(now, by.from, by.run);
             out.send(by.back, &Frame::Cookie { cookie, observed: by.from });

@@ -59,6 +59,8 @@ pub(super) struct Agreement {
     called: Vec<(RunId, Instant)>,
     /// This node led the voters after the last turn.
     leads: bool,
+    /// Who led them then, and since when.
+    pub leader: (Option<RunId>, Instant),
     /// This run as a voter, and the lease that it would grant.
     me: Voter,
     lease: u32,
@@ -95,6 +97,7 @@ impl Agreement {
             sought: Vec::new(),
             called: Vec::new(),
             leads: false,
+            leader: (None, now.mono),
             me: Voter { seat: me.name.clone(), run: me.run, epoch: me.epoch, version: crate::wire::PROTOCOL_MAX },
             lease: config.quorum_lease.as_millis() as u32,
             rules: Rules::default(),
@@ -424,19 +427,23 @@ impl Engine {
         if agreement.has_changed_seats() {
             self.find_voters(now, &mut events);
         }
-        self.count_agreed(&events);
+        self.count_agreed(now, &events);
         to_others.iter().for_each(|(to, say)| self.tell_voter(*to, say, out));
         out.completions.extend(events.into_iter().map(Completion::Agreed));
         result
     }
 
-    fn count_agreed(&mut self, events: &[Agreed]) {
+    fn count_agreed(&mut self, now: Now, events: &[Agreed]) {
         let count = |is: fn(&Agreed) -> bool| events.iter().filter(|event| is(event)).count() as u64;
         self.counters.claims_granted += count(|event| matches!(event, Agreed::Granted { .. }));
         self.counters.claims_lost += count(|event| matches!(event, Agreed::Lost { .. }));
         let leads = self.agreement.group.as_ref().is_some_and(|group| group.raft().is_informed_leader());
         self.counters.quorum_leads += u64::from(leads && !self.agreement.leads);
         self.agreement.leads = leads;
+        let leader = self.agreement.group.as_ref().and_then(|group| group.raft().leader());
+        if leader != self.agreement.leader.0 {
+            self.agreement.leader = (leader, now.mono);
+        }
     }
 
     fn tell_voter(&self, to: RunId, say: &Say, out: &mut Outbox) {

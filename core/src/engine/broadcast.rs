@@ -341,7 +341,7 @@ impl Engine {
     pub(super) fn relink(&mut self, now: Now, change: Change, met: Option<(&Sender, Record<'_>)>, out: &mut Outbox) {
         if let Some(run) = change.down {
             self.counters.neighbours_lost += 1;
-            self.tree.on_down(run);
+            self.tree.on_down(cx!(self, now, out), run);
             self.on_neighbour_change(run);
             self.on_neighbour_lost(now, run, out);
         }
@@ -375,7 +375,7 @@ impl Engine {
     }
 
     pub(super) fn on_stream_unreachable(&mut self, now: Now, addr: core::net::SocketAddr, out: &mut Outbox) {
-        self.on_connection_refused(addr);
+        self.on_connection_refused(now, addr, out);
         let change = self.overlay.on_unreachable(cx!(self, now, out), &self.members, addr);
         self.relink(now, change, None, out);
     }
@@ -418,10 +418,18 @@ impl Engine {
 
     /// Delivers broadcasts as far as the application has room. If a broadcast of this node was refused, it may be tried
     /// again once there is some room.
+    #[inline]
     pub(super) fn deliver_broadcasts(&mut self, now: Now, out: &mut Outbox) {
         if self.tree.has_deliveries() {
             self.deliver_waiting(now, out);
         }
+        if self.broadcaster_waits || self.collections_wait || self.large_waits {
+            self.report_room(now, out);
+        }
+    }
+
+    /// Tells those that wait for room for a broadcast, if there is some.
+    fn report_room(&mut self, now: Now, out: &mut Outbox) {
         if (self.broadcaster_waits || self.collections_wait) && !self.is_busy(now, limit(&self.config) / 2) {
             out.wake |= core::mem::take(&mut self.collections_wait);
             if core::mem::take(&mut self.broadcaster_waits) {
@@ -491,6 +499,7 @@ impl Engine {
             origins_forgotten: forgotten,
             broadcasts_waiting: self.tree.waiting_bytes() as u64,
             broadcasts_overrun: overrun,
+            broadcasts_missing: self.tree.missing(),
             rumor_rounds: rounds,
             ..counters
         }

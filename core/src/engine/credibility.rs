@@ -58,7 +58,8 @@ impl Engine {
 
     /// Checks a RECORD before it is applied.
     pub(super) fn check_record(&mut self, now: Now, by: &Sender, claimed: Record<'_>, out: &mut Outbox) {
-        let listed = self.members.find(claimed.run).and_then(|peer| self.members.get(peer));
+        let peer = self.members.find(claimed.run);
+        let listed = peer.and_then(|peer| self.members.get(peer));
         // A run keeps its name. A record with another name is wrong.
         if !self.may_hear(by, &claimed) || listed.is_some_and(|e| *e.name != *claimed.name) {
             self.counters.unexpected += 1;
@@ -68,7 +69,7 @@ impl Engine {
         if record.run == self.members.local().run {
             self.override_false_claims(now, &record);
         }
-        self.apply_record(now, by, record, out);
+        self.apply_found_record(now, by, peer, record, out);
         if record.run != by.run {
             return;
         }
@@ -87,7 +88,9 @@ impl Engine {
         }
         if claimed.version > me.metadata.version() && matches!(self.life, Life::Member) {
             let me = self.members.me();
-            self.change(me, |e| e.metadata.raise_version_above(claimed.version));
+            // Not simply the next version: other members may have false metadata under that one, and would never notice.
+            let above = Version(claimed.version.0 + self.rng.below(1 << 16));
+            self.change(me, |e| e.metadata.raise_version_above(above));
             self.view_changed();
             self.spread(now, me, Aspect::Metadata);
         }

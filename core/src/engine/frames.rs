@@ -6,9 +6,11 @@ use core::net::SocketAddr;
 use super::application_view::Warning;
 use super::broken_rules::Mutant;
 use super::{Engine, Inbound, Life, cx};
+use crate::config::Membership;
 use crate::id::{Epoch, NodeName, Peer, RunId, Version};
+use crate::link::observed;
 use crate::members::Arrival;
-use crate::outbox::{Destination, Outbox, Via};
+use crate::outbox::{Destination, Outbox, ToolNews, Via};
 use crate::protocol::Cx;
 use crate::protocol::name_conflict::HolderStatus;
 use crate::protocol::suspicion::DurationInputs;
@@ -25,6 +27,7 @@ pub const REFUSED_NAME: u32 = 3;
 pub const REFUSED_FULL: u32 = 4;
 pub const REFUSED_MEMBERSHIP: u32 = 5;
 pub const REFUSED_APPLICATION: u32 = 6;
+pub const REFUSED_IDENTITY: u32 = 7;
 
 /// How many answers one packet can get, because each may search the whole table.
 const SCANS_MAX: u32 = 64;
@@ -66,6 +69,16 @@ impl Allowance {
 impl Engine {
     pub(super) fn packet(&mut self, now: Now, packet: Inbound<'_>, out: &mut Outbox) {
         self.counters.packets_in += 1;
+        if self.identities.is_on
+            && let Some(frames) = self.without_refused(&packet, out)
+        {
+            return self.trusted(now, Inbound { frames: &frames, ..packet }, out);
+        }
+        self.trusted(now, packet, out);
+    }
+
+    #[inline]
+    fn trusted(&mut self, now: Now, packet: Inbound<'_>, out: &mut Outbox) {
         if self.on_packet(now, packet, out).is_err() {
             self.counters.malformed += 1;
         }
@@ -136,7 +149,10 @@ impl Engine {
             if packet.via == Via::Datagram {
                 self.on_called(now, &sender, out);
             }
-            self.answer_unlisted(now, &sender, out);
+            // Most pings come alone and from live members, who need nothing more. With a ping may come that its sender leaves.
+            if first.len() > 1 || sender.home.is_none() || self.config.membership == Membership::Partial {
+                self.answer_unlisted(now, &sender, out);
+            }
         }
     }
 
@@ -276,6 +292,16 @@ impl Engine {
                 self.on_agreement_frame(now, by, *frame, out);
             }
 
+            // Members that nobody can connect to.
+            Frame::Relay { to, packet } => self.pass_on(by, to, packet, out),
+            Frame::Relayed { packet } if by.home.is_some() => out.relayed.push(packet.into()),
+
+            // Tools connect, because a datagram may be lost.
+            Frame::Tool { body } if via == Via::Stream => {
+                out.tools.push(ToolNews::Frame { from: by.back, body: body.into() });
+            }
+            Frame::Tool { .. } => self.counters.unexpected += 1,
+
             // The driver has unpacked what was packed once. Nothing is packed twice.
             Frame::Packed { .. } => self.counters.unexpected += 1,
 
@@ -374,7 +400,7 @@ impl Engine {
             return;
         }
         let cookie = self.cookies.cookie(now, by.from, by.run);
-        out.send(by.back, &Frame::Cookie { cookie, observed: by.from });
+        out.send(by.back, &Frame::Cookie { cookie, observed: observed(by.from) });
     }
 
     fn incompatible(&self, protocol: (u32, u32), app: (u32, u32)) -> Option<(u32, alloc::string::String)> {
@@ -511,6 +537,7 @@ impl Engine {
             entry.note_alive(now.mono);
             if let Some(rtt) = answer.rtt {
                 entry.rtt.sample(rtt);
+                self.round_trips += rtt;
             }
         }
         let Some(entry) = self.members.get(peer) else { return };
@@ -524,7 +551,7 @@ impl Engine {
             self.suspicions.renew(clock, &self.config, inputs, peer, entry.incarnation);
         }
         self.counters.acks_by_stream += u64::from(answer.by_stream);
-        if answer.again {
+        if answer.again && !self.is_by_stream_only(answer.run) {
             let text = format!("{} answers by TCP and not by UDP: datagrams are lost on the way", entry.name);
             self.warn(now, Warning::UdpBlocked, || text, out);
         } else if answer.late && !reminded && entry.status == MemberState::Suspect && self.config.buddy {

@@ -181,6 +181,11 @@ impl Engine {
 
     // --- closing ---
 
+    /// Whether the node is about to leave, and still finishes what it accepted before.
+    pub fn is_closing(&self) -> bool {
+        self.leave.closing.is_some()
+    }
+
     pub(super) fn closing_deadline(&self) -> Option<Instant> {
         self.leave.closing.map(|closing| closing.until)
     }
@@ -347,7 +352,9 @@ impl Engine {
 
     pub(super) fn end_farewell_if_over(&mut self, now: Now, out: &mut Outbox) {
         let Life::Leaving { until, .. } = self.life else { return };
-        if self.is_farewell_known() || self.is_rest_gone(now) {
+        // A late tick must not find more than a punctual one would have.
+        let then = Now { mono: now.mono.min(until), ..now };
+        if self.is_farewell_known() || self.is_rest_gone(then) {
             self.leave_done(true, out);
         } else if until <= now.mono {
             self.leave_done(false, out);

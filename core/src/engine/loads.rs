@@ -10,6 +10,7 @@ use super::frames::PULLS_MAX;
 use super::gossip::RECENT_DEATHS_MAX;
 use super::leave::UNANSWERED_MAX;
 use super::membership::{ACQUAINTANCES_MAX, table_max};
+use super::suspicion_history::REMEMBERED_MAX;
 use crate::message::WEIGHT;
 use crate::protocol::admission::JOINERS_MAX;
 use crate::protocol::forgotten::MARKS_MAX;
@@ -35,11 +36,12 @@ pub struct Load {
 
 impl Engine {
     /// Everything that grows with what peers send.
-    pub fn loads(&self) -> [Load; 42] {
+    pub fn loads(&self) -> [Load; 44] {
         let [log, sessions, clients, requests] = self.agreement_loads();
         let (listed, live) = (self.members.listed(), self.members.live_len());
         let (flights, relays, robin) = self.probe.load();
         let (calls, remembered) = self.contacts.load();
+        let (dissenters, dissenters_max) = self.antientropy.load();
         let (neighbours, passive, questions) = self.overlay.load();
         let (origins, waiting, hot) = self.tree.load();
         // The latest broadcast is kept even if it is larger than the window.
@@ -50,6 +52,7 @@ impl Engine {
             ("members", listed, table_max(&self.config)),
             ("acquaintances", self.neighbourhood.acquaintances(), ACQUAINTANCES_MAX),
             ("suspicions", self.suspicions.len(), live),
+            ("remembered suspicions", self.suspicion_history.len(), REMEMBERED_MAX),
             ("doubts", self.reprobes.len(), DOUBTS_MAX),
             ("stalls", self.stalls.len(), listed),
             ("rumors", self.rumors.len(), RUMORS_MAX.min(Aspect::ALL.len() * listed + self.forgotten.len())),
@@ -57,6 +60,7 @@ impl Engine {
             ("probes", flights, FLIGHTS_MAX),
             ("relays", relays, RELAYS_MAX),
             ("members to probe", robin, self.config.max_members),
+            ("members with another table", dissenters, dissenters_max),
             ("name conflicts", self.name_conflicts.len(), CONFLICTS_MAX),
             ("joiners that wait for a verdict", self.admission.len(), JOINERS_MAX),
             ("pulls of metadata", self.pulls.len(), PULLS_MAX),

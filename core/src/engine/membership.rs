@@ -417,6 +417,9 @@ impl Engine {
             return by.home.map_or((0, 0), |_| self.own_root(now));
         }
         self.probe.on_beat(now.mono, beat);
+        if by.home.is_some() {
+            self.antientropy.note(now.mono, &self.members, by.run, word);
+        }
         // A stranger gets the shortest ACK: together with the question that follows it must not be larger than the
         // ping.
         match by.home {

@@ -13,7 +13,8 @@
 //! | `membership` | which members the table lists: all, or neighbours only |
 //! | `metadata_lifetimes` | keys of the own metadata that expire |
 //! | `application_calls`, `application_view` | what an application can call, and what it sees: members, views, events |
-//! | `about` | what is known of the dealings with one member |
+//! | `about`, `overview` | what is known of the dealings with one member, and of the cluster as a whole |
+//! | `suspicion_history` | why members were suspected and considered dead, for people who ask |
 //! | `collections` | who has shared collections open, and how their messages travel |
 //! | `gossip_events` | what gossip does, for programs that ask for it |
 //! | `pause` | what a paused node does, and what it leaves to others |
@@ -38,6 +39,7 @@ mod forget;
 mod frames;
 mod gossip;
 mod gossip_events;
+mod identity;
 mod join_by_name;
 mod leave;
 mod loads;
@@ -45,10 +47,13 @@ mod memberlist_mode;
 mod membership;
 mod metadata_lifetimes;
 mod news;
+mod overview;
 mod pause;
 mod ping_and_sync;
 mod query;
+mod relay;
 mod stream;
+mod suspicion_history;
 mod tick;
 mod voters;
 
@@ -70,12 +75,13 @@ use membership::Neighbourhood;
 pub use ping_and_sync::{Exchanged, exchanged, round_trip};
 pub use query::{AnswerContent, Question};
 pub use stream::FIRST_ROOM;
+pub use suspicion_history::RememberedSuspicion;
 
 use crate::config::{Config, Detector};
 use crate::entry_frames::EntryFrames;
 use crate::id::{Epoch, Incarnation, NodeName, Peer, RunId, Version};
 use crate::members::{self, Members};
-use crate::outbox::{Outbox, Via};
+use crate::outbox::{Outbox, ToolNews, Via};
 use crate::protocol::Cx;
 use crate::protocol::admission::Admission;
 use crate::protocol::antientropy::AntiEntropy;
@@ -102,10 +108,11 @@ use crate::protocol::suspicion::Suspicions;
 use crate::protocol::suspicion_clock::{Pace, SuspicionClock};
 use crate::rng::Rng;
 use crate::time::{Instant, Now, earliest};
+use crate::view::overview::RoundTrips;
 use crate::view::{MemberState, View};
 use crate::wire::PROTOCOL_MAX;
 use crate::wire::envelope::CookieJar;
-use crate::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, Record, Traits, UNPACKS};
+use crate::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY, Traits, UNPACKS};
 
 /// The identity of this node in this run.
 #[derive(Clone, Debug)]
@@ -153,6 +160,7 @@ pub struct Engine {
     probe: Probe,
     heartbeats: Heartbeats,
     suspicions: Suspicions,
+    suspicion_history: suspicion_history::SuspicionHistory,
     reprobes: Reprobes,
     stalls: Stalls,
     suspicion_clock: SuspicionClock,
@@ -186,6 +194,7 @@ pub struct Engine {
     open: collections::Open,
     entry_frames: EntryFrames,
     counters: Counters,
+    round_trips: RoundTrips,
     life: Life,
     lifetimes: metadata_lifetimes::Lifetimes,
     leave: leave::Leave,
@@ -212,6 +221,8 @@ pub struct Engine {
     /// When collections want to be woken.
     wake_at: Option<Instant>,
     agreement: agreement::Agreement,
+    identities: identity::Identities,
+    relays: relay::Relays,
     /// Members whose `send_queue` was full. A [`Completion::Writable`](crate::outbox::Completion) follows.
     refused: BTreeSet<RunId>,
     /// What the application has received, and has not finished with.
@@ -256,7 +267,8 @@ impl Engine {
         );
         let max_message = config.max_message as u64;
         let max_message = if max_message == MAX_MESSAGE_DEFAULT { 0 } else { max_message };
-        let flags = if config.compress_min > 0 { UNPACKS } else { 0 };
+        let unpacks = if config.compress_min > 0 { UNPACKS } else { 0 };
+        let flags = unpacks | if config.has_streams_only() { STREAMS_ONLY } else { 0 };
         let traits = Traits { max_message, flags, ..Traits::default() };
         let record = Record {
             name: &me.name,
@@ -278,6 +290,7 @@ impl Engine {
             probe: Probe::new(rng.below(1 << 20)),
             heartbeats: Heartbeats::new(&config, now.mono),
             suspicions: Suspicions::default(),
+            suspicion_history: Default::default(),
             reprobes: Reprobes::default(),
             stalls: Stalls::default(),
             suspicion_clock: SuspicionClock::new(now.mono),
@@ -305,6 +318,7 @@ impl Engine {
             open: collections::Open::default(),
             entry_frames: EntryFrames::new(now.mono),
             counters: Counters::default(),
+            round_trips: RoundTrips::default(),
             life: Life::New,
             lifetimes: Default::default(),
             leave: leave::Leave::default(),
@@ -322,6 +336,8 @@ impl Engine {
             receipts: BTreeSet::new(),
             wake_at: None,
             agreement: agreement::Agreement::new(&config, &me, now, &mut rng),
+            identities: identity::Identities::default(),
+            relays: relay::Relays::default(),
             refused: BTreeSet::new(),
             unread: Unread::default(),
             arrived: Vec::new(),
@@ -358,7 +374,10 @@ impl Engine {
                     self.on_certain_death(now, addr, out);
                 }
             }
-            Input::Severed { run, .. } => {
+            Input::Severed { run, last } => {
+                if last && self.members.find(run).is_none() {
+                    out.tools.push(ToolNews::Gone(run));
+                }
                 self.on_severed(now, run, out);
                 self.on_link_severed(now, run, out);
                 self.call_suspect(now, run, out);
@@ -377,7 +396,9 @@ impl Engine {
         self.look_for_voters(now, out);
         self.continue_closing(now, out);
         self.observe_exchanges(now, out);
-        self.antientropy.watch(cx!(self, now, out), &self.members);
+        if self.antientropy.has_changed(&self.members) {
+            self.antientropy.on_change(cx!(self, now, out), &self.members);
+        }
         self.lane_tick(now, out);
         self.send_parts(now, out);
         self.send_own_changes(now, out);
@@ -396,6 +417,7 @@ impl Engine {
         self.counters.outbox_dropped += out.dropped;
         self.deliver_broadcasts(now, out);
         self.end_farewell_if_over(now, out);
+        self.avoid_datagrams(out);
     }
 
     /// When the driver has to pass [`Input::Tick`].
@@ -432,7 +454,8 @@ impl Engine {
     /// The part of [`Engine::deadline`] that concerns messages, requests and replies to single members. Sending one makes
     /// nothing else due earlier.
     pub fn messages_deadline(&self) -> Option<Instant> {
-        earliest([self.lanes.deadline(), self.requests.deadline()])
+        // The receipt of a message to this node itself may be due.
+        earliest([self.lanes.deadline(), self.requests.deadline(), self.queries.deadline()])
     }
 
     /// The driver did not run for `lost`, and received no answers in that time. The other members are not to blame:
@@ -463,6 +486,8 @@ impl Engine {
 
     pub fn counters(&self) -> Counters {
         let counters = Counters {
+            views: self.antientropy.views() as u64,
+            messages_waiting: self.lanes.all_waiting() as u64,
             rumors_waiting: self.rumors.len() as u64,
             state_declined: self.members.declined(),
             streams: self.streams.len() as u64,

@@ -40,6 +40,26 @@ pub(super) struct StatusNews {
 impl Engine {
     /// Applies the record of a member.
     pub(super) fn apply_record(&mut self, now: Now, by: &Sender, record: Record<'_>, out: &mut Outbox) {
+        let peer = self.members.find(record.run);
+        if peer.and_then(|peer| self.members.get(peer)).is_some_and(|e| *e.name != *record.name) {
+            self.counters.unexpected += 1;
+            return;
+        }
+        self.apply_found_record(now, by, peer, record, out);
+    }
+
+    /// `peer` is the listed member of the record's run, and has the record's name.
+    pub(super) fn apply_found_record(
+        &mut self,
+        now: Now,
+        by: &Sender,
+        peer: Option<Peer>,
+        record: Record<'_>,
+        out: &mut Outbox,
+    ) {
+        if !record.traits.extension.is_empty() {
+            self.note_relays(&record);
+        }
         if record.run == self.members.local().run {
             let news =
                 StatusNews { run: record.run, status: MemberState::Alive, incarnation: record.incarnation, age: 0 };
@@ -52,11 +72,7 @@ impl Engine {
         if record.name == &*self.members.local().name {
             return self.on_namesake(now, record, out);
         }
-        if let Some(peer) = self.members.find(record.run) {
-            if self.members.get(peer).is_some_and(|e| *e.name != *record.name) {
-                self.counters.unexpected += 1;
-                return;
-            }
+        if let Some(peer) = peer {
             self.update_member(now, peer, by, record, out);
         } else if self.is_forgotten(now, by, record.run, record.incarnation, out) {
             // An application removed it from the list, and it stays off.
@@ -97,7 +113,7 @@ impl Engine {
     fn update_member(&mut self, now: Now, peer: Peer, by: &Sender, record: Record<'_>, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer) else { return };
         let moved = !entry.is_at(record.addr);
-        let (changed, older) = (moved || entry.metadata.traits() != record.traits, entry.epoch < record.epoch);
+        let (changed, older) = (moved || !entry.metadata.traits().says(&record.traits), entry.epoch < record.epoch);
         match self.rule((entry.status, entry.incarnation), (MemberState::Alive, record.incarnation)) {
             Ruling::News => {
                 let refuted = record.incarnation.0.saturating_sub(entry.incarnation.0);
@@ -240,6 +256,7 @@ impl Engine {
             let suspect = StatusNews { status: MemberState::Suspect, ..news };
             self.change_status(now, peer, suspect, iter::once(by.run), out);
         }
+        self.remember_declaration(news.run, by.run);
         // The member that reports the death may not know that the subject stalls.
         let patience = self.stalls.patience(now.mono, &self.config, self.members.live_len(), peer);
         let (pace, grace) = (self.pace(), patience.max(self.config.probe_interval));
@@ -333,7 +350,10 @@ impl Engine {
         let inputs = DurationInputs { live, patience: self.stalls.patience(now.mono, &self.config, live, peer) };
         match self.suspicions.accuse(since, &self.config, inputs, peer, incarnation, accusers) {
             // Lifeguard §IV-B: independent confirmations are gossiped on.
-            AccuseResult::New | AccuseResult::Confirmed => self.spread(now, peer, Aspect::Status),
+            AccuseResult::New | AccuseResult::Confirmed => {
+                self.remember_accusers(now, peer, incarnation);
+                self.spread(now, peer, Aspect::Status);
+            }
             AccuseResult::Known => {}
         }
     }
@@ -428,6 +448,9 @@ impl Engine {
             }
         });
         if status != MemberState::Suspect {
+            if let Some(run) = self.members.get(peer).map(|e| e.run) {
+                self.remember_end(now, run, status);
+            }
             self.reprobes.end(peer);
             self.suspicions.clear(peer);
         }

@@ -29,7 +29,8 @@ pub struct Mending {
     reported: BTreeSet<u64>,
     /// Damaged positions whose events are sought.
     sought: BTreeSet<u64>,
-    missing: Vec<Dot>,
+    /// Their events, as ranges: a damaged note about missing events may have had any number of them.
+    missing: Vec<(Dot, u64)>,
     asked: Vec<RunId>,
     answered: Vec<RunId>,
     /// Of the last question. An answer to an earlier one does not say that a member lacks what is missing since.
@@ -53,7 +54,7 @@ pub struct Examined {
 #[derive(Debug, Default)]
 pub struct Damage {
     positions: Vec<u64>,
-    missing: Vec<Dot>,
+    missing: Vec<(Dot, u64)>,
 }
 
 impl Mending {
@@ -74,8 +75,7 @@ impl Examined {
     }
 
     pub fn run(self, store: &dyn Store) -> Stored<Damage> {
-        let (mut damage, mut there) = (Damage::default(), BTreeSet::new());
-        let covers = |dot: Dot| self.last.iter().any(|last| last.writer == dot.writer && dot.seq <= last.seq);
+        let (mut damage, mut there) = (Damage::default(), Vec::new());
         store.read(self.place.start, &mut |position, found| {
             if position >= self.place.end {
                 return false;
@@ -83,23 +83,49 @@ impl Examined {
             match found {
                 Found::Damaged => damage.positions.push(position),
                 Found::Record(bytes) => match Record::read(bytes) {
-                    Ok(Record::Event(event) | Record::Withheld(event)) => _ = there.insert(event.dot),
-                    Ok(Record::Gap(gap) | Record::Removed(gap)) => {
-                        let events = gap
-                            .into_iter()
-                            .flat_map(|(first, last)| (first.seq..=last).map(move |seq| Dot { seq, ..first }));
-                        there.extend(events.filter(|&dot| covers(dot)));
-                    }
+                    Ok(Record::Event(event) | Record::Withheld(event)) => there.push((event.dot, event.dot.seq)),
+                    Ok(Record::Gap(gap) | Record::Removed(gap)) => there.extend(gap),
                     _ => {}
                 },
             }
             true
         })?;
+        there.sort_unstable();
         for last in self.last {
-            let events = (self.before.get(last.writer) + 1..=last.seq).map(|seq| Dot { seq, ..last });
-            damage.missing.extend(events.filter(|dot| !there.contains(dot)));
+            let mut next = self.before.get(last.writer) + 1;
+            let of_writer = there.partition_point(|(first, _)| first.writer < last.writer);
+            let of_writer = there[of_writer..].iter().take_while(|(first, _)| first.writer == last.writer);
+            for &(first, end) in of_writer.chain([&(Dot { seq: last.seq + 1, ..last }, last.seq)]) {
+                let upto = last.seq.min(first.seq - 1);
+                if next <= upto {
+                    damage.missing.push((Dot { seq: next, ..last }, upto));
+                }
+                next = next.max(end + 1);
+            }
         }
         Ok(damage)
+    }
+}
+
+/// Sorts ranges. Those that overlap or follow each other become one.
+fn unite(ranges: &mut Vec<(Dot, u64)>) {
+    ranges.sort_unstable();
+    ranges.dedup_by(|(first, last), before| {
+        let is_one = first.writer == before.0.writer && first.seq <= before.1 + 1;
+        if is_one {
+            before.1 = before.1.max(*last);
+        }
+        is_one
+    });
+}
+
+/// Takes an event out of ranges.
+fn remove(ranges: &mut Vec<(Dot, u64)>, dot: Dot) {
+    let has = |(first, last): &(Dot, u64)| first.writer == dot.writer && (first.seq..=*last).contains(&dot.seq);
+    while let Some(at) = ranges.iter().position(has) {
+        let (first, last) = ranges[at];
+        let rest = [(first, dot.seq - 1), (Dot { seq: dot.seq + 1, ..dot }, last)];
+        ranges.splice(at..=at, rest.into_iter().filter(|(first, last)| first.seq <= *last));
     }
 }
 
@@ -147,8 +173,7 @@ impl Log {
         }
         mending.sought.extend(new);
         mending.missing.extend(damage.missing);
-        mending.missing.sort_unstable();
-        mending.missing.dedup();
+        unite(&mut mending.missing);
         (mending.asked, mending.answered, mending.rounds) = (Vec::new(), Vec::new(), 0);
         self.seek(now, out);
     }
@@ -179,16 +204,17 @@ impl Log {
         mending.asked.push(to);
         mending.number += 1;
         mending.until = Some(now.mono + self.settings.patience * 4);
-        let wanted = &mending.missing[..mending.missing.len().min(messages::SOUGHT_MAX)];
-        let bytes = messages::seek(self.settings.id, mending.number, wanted);
+        let missing = mending.missing.iter();
+        let missing = missing.flat_map(|&(first, last)| (first.seq..=last).map(move |seq| Dot { seq, ..first }));
+        let wanted: Vec<Dot> = missing.take(messages::SOUGHT_MAX).collect();
+        let bytes = messages::seek(self.settings.id, mending.number, &wanted);
         out.letters.push(Letter { to, bytes, may_be_lost: false });
     }
 
     /// Nobody has the missing events.
     fn give_up(&mut self, out: &mut Outcome) {
         let mending = &mut self.mending;
-        let missing = core::mem::take(&mut mending.missing);
-        let mut gaps: Vec<(Dot, u64)> = missing.into_iter().map(|dot| (dot, dot.seq)).collect();
+        let mut gaps = core::mem::take(&mut mending.missing);
         for position in core::mem::take(&mut mending.sought) {
             self.counts.gaps += 1;
             mending.lost.insert(position, core::mem::take(&mut gaps));
@@ -213,8 +239,7 @@ impl Log {
         }
         let records: Vec<Vec<u8>> = messages::records(records).flatten().map(<[u8]>::to_vec).collect();
         // Each is offered for all positions.
-        let found: BTreeSet<Dot> = records.iter().filter_map(|record| Record::dot(record)).collect();
-        mending.missing.retain(|dot| !found.contains(dot));
+        records.iter().filter_map(|record| Record::dot(record)).for_each(|dot| remove(&mut mending.missing, dot));
         out.jobs.push(Job::Mend(records, self.mending.sought.iter().copied().collect()));
     }
 

@@ -40,6 +40,8 @@ const PAGES: u64 = 4;
 pub struct Repair {
     compare_at: Option<Instant>,
     stage: Stage,
+    /// What another member had when it last had more than this one.
+    ahead: VersionVector,
     /// The events of another member have come once, or there was no other member.
     is_complete: bool,
     /// What this member had when it became so. Some of it may still wait for the store.
@@ -200,10 +202,12 @@ impl Log {
         let theirs = compare.known.restore(&self.stored);
         if let Some(theirs) = &theirs {
             if *theirs == self.stored {
+                self.repair.ahead = VersionVector::default();
                 return;
             }
             if !self.taken.covers_all(theirs) && matches!(self.repair.stage, Stage::Idle) {
                 let (theirs, until) = (theirs.clone(), now.mono + self.settings.patience);
+                self.repair.ahead = theirs.clone();
                 self.repair.stage = Stage::Behind { from, theirs, until };
             }
         }
@@ -218,6 +222,11 @@ impl Log {
             None => Wants::Whole,
         };
         self.send_compare(from, known, wants, out);
+    }
+
+    /// How many events other members are known to have, and this one does not have yet.
+    pub fn behind(&self) -> u64 {
+        self.taken.lacks(&self.repair.ahead)
     }
 
     // --- the side that misses something ---

@@ -46,10 +46,11 @@ impl Cut {
     pub fn next(&self, known: &VersionVector, floor: &VersionVector) -> Cut {
         let mut covered = VersionVector::default();
         known.iter().filter(|&dot| !floor.covers(dot)).for_each(|dot| covered.raise(dot));
-        let old: u64 = self.covered.iter().map(|dot| covered.get(dot.writer).saturating_sub(dot.seq)).sum();
+        let old = self.covered.iter().map(|dot| covered.get(dot.writer).saturating_sub(dot.seq));
         let others = covered.iter().filter(|dot| self.covered.get(dot.writer) == 0);
-        let size = old + others.map(|dot| dot.seq - floor.get(dot.writer)).sum::<u64>();
-        Cut { number: self.number + 1, before: self.before + self.size, size, covered }
+        // Members that lie may have made up any numbers.
+        let size = old.chain(others.map(|dot| dot.seq - floor.get(dot.writer))).fold(0, u64::saturating_add);
+        Cut { number: self.number + 1, before: self.before.saturating_add(self.size), size, covered }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::id::{Epoch, Incarnation, NodeName, RunId};
 use crate::outbox::{Destination, Via};
 use crate::time::{Duration, Instant};
 use crate::view::MemberState;
-use crate::wire::frame::{MAX_MESSAGE_DEFAULT, Record};
+use crate::wire::frame::{MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY};
 
 /// One member. The table is most of a node's memory, and a simulated cluster of 10,000 nodes has 10^8 entries. So data
 /// that only some members need at some times is elsewhere (snapshots, pulls under way).
@@ -73,6 +73,11 @@ impl Entry {
     /// known a second too recently, but never too early.
     pub fn is_silent_since(&self, at: Instant) -> bool {
         self.last_alive < second(at)
+    }
+
+    /// Whether datagrams reach the member. Otherwise others send it everything by stream.
+    pub fn takes_datagrams(&self) -> bool {
+        self.metadata.traits().flags & STREAMS_ONLY == 0
     }
 
     /// The largest message that the member accepts, in bytes.

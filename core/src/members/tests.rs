@@ -131,7 +131,8 @@ fn a_protocol_of_the_far_future_is_not_taken_for_an_old_one() {
 
 #[test]
 fn an_entry_keeps_what_its_member_says_of_itself() {
-    let traits = Traits { protocol_min: 1, flags: 1 << 63, max_message: 1 << 30, extension: b"of a later version" };
+    let traits =
+        Traits { protocol_min: 1, flags: 1 << 63, max_message: 1 << 30, extension: b"of a later version", proof: &[] };
     let mut entry = newcomer(2);
     assert_eq!((entry.max_message(), entry.metadata.traits()), (4 << 20, Traits::default()), "where it says nothing");
 

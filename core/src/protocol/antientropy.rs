@@ -14,11 +14,13 @@
 //! down, each member also compares fingerprints with one other, without waiting for its next probe. A new member
 //! differs in everything, so it pulls the table part by part (TABLE_PULL). The receiver sets the pace.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::Cx;
 use crate::config::Membership;
 use crate::entry_frames::EntryFrames;
+use crate::id::RunId;
 use crate::members::{Entry, Members};
 use crate::outbox::Destination;
 use crate::time::{Duration, Instant};
@@ -30,6 +32,12 @@ const RESTLESS: u32 = 10;
 
 /// How many members a bucket should have.
 const BUCKET_AIM: usize = 8;
+
+/// How many members with other tables are remembered. Chosen: enough to tell a split from a straggler.
+const DISSENTERS_MAX: usize = 256;
+
+/// How long they are remembered. Chosen: with the usual options, some dozens of members report their fingerprints in this time.
+const DISSENT: Duration = Duration::from_secs(30);
 
 impl SummaryEntry {
     fn of(e: &Entry) -> SummaryEntry {
@@ -64,6 +72,9 @@ pub struct AntiEntropy {
     pub partner: Option<Destination>,
     /// How many members this node knew better than the one that it compared with.
     pub told: u64,
+    /// Members whose tables differ from this node's, with their fingerprints and when these arrived. Emptied when this node's
+    /// table changes, because then nothing is known of them.
+    dissenters: BTreeMap<RunId, (u64, Instant)>,
 }
 
 /// What is due.
@@ -89,6 +100,7 @@ impl AntiEntropy {
             asked: None,
             partner: None,
             told: 0,
+            dissenters: BTreeMap::new(),
         }
     }
 
@@ -97,13 +109,16 @@ impl AntiEntropy {
         self.changed
     }
 
-    /// Called at the end of every turn.
-    pub fn watch(&mut self, cx: &mut Cx<'_>, members: &Members) {
-        if self.seen == members.fingerprint() || !self.lists_all {
-            return;
-        }
+    /// Whether the table differs from that of the last [`Self::on_change`]. Asked at the end of every turn.
+    #[inline]
+    pub fn has_changed(&self, members: &Members) -> bool {
+        self.seen != members.fingerprint() && self.lists_all
+    }
+
+    pub fn on_change(&mut self, cx: &mut Cx<'_>, members: &Members) {
         self.seen = members.fingerprint();
         self.changed = cx.now.mono;
+        self.dissenters.clear();
         if members.live_len() < 2 {
             // Without other members there is nothing to compare. Nothing counts as overdue when the first one joins.
             (self.restless, self.compare) = (None, None);
@@ -150,9 +165,37 @@ impl AntiEntropy {
         None
     }
 
+    /// How many different tables there are, as far as this node knows: its own, and those of members that have reported another
+    /// one lately.
+    pub fn views(&self) -> usize {
+        1 + self.dissenters.values().map(|&(fingerprint, _)| fingerprint).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Whether that member has reported another table lately.
+    pub fn dissents(&self, run: RunId) -> bool {
+        self.dissenters.contains_key(&run)
+    }
+
+    /// How many members have reported another table lately, and how many are remembered at most.
+    pub fn load(&self) -> (usize, usize) {
+        (self.dissenters.len(), DISSENTERS_MAX)
+    }
+
+    /// Notes the fingerprint of a member's table. 0: it has sent none.
+    pub fn note(&mut self, now: Instant, members: &Members, run: RunId, theirs: u64) {
+        if !self.dissenters.is_empty() {
+            self.dissenters.retain(|&other, &mut (_, at)| other != run && now.since(at) < DISSENT);
+        }
+        let differs = theirs != members.fingerprint() && theirs != 0 && self.lists_all;
+        if differs && self.dissenters.len() < DISSENTERS_MAX {
+            self.dissenters.insert(run, (theirs, now));
+        }
+    }
+
     /// A member's fingerprint arrived with its ACK.
     pub fn on_fingerprint(&mut self, cx: &mut Cx<'_>, members: &Members, from: Destination, theirs: u64) {
         let now = cx.now.mono;
+        from.run.into_iter().for_each(|run| self.note(now, members, run, theirs));
         let rest = cx.config.gossip_interval;
         let fresh = now.since(self.changed) < rest && !core::mem::take(&mut self.overdue);
         let explained = fresh || self.asked.is_some_and(|at| now.since(at) < rest);

@@ -31,10 +31,11 @@ use super::Cx;
 use crate::config::{Config, SEED_FUNCTION};
 use crate::error::Code;
 use crate::id::RunId;
+use crate::link::is_stand_in;
 use crate::members::Members;
 use crate::outbox::{Completion, Destination, Outbox, Via};
 use crate::rng::Rng;
-use crate::time::{Duration, Instant, nanos};
+use crate::time::{Duration, Instant, earliest, nanos};
 use crate::view::{Event, EventKind, MemberState};
 use crate::wire::frame::COOKIE_LEN;
 
@@ -58,6 +59,8 @@ pub struct Contacts {
     calls: Vec<Call>,
     joins: Vec<Join>,
     seeds: Vec<Seed>,
+    /// Seeds without an address, and why: the driver's words for a warning.
+    causes: Vec<(String, String)>,
     /// Seeds that a new configuration added while this node runs, and when. The next tick calls them.
     added: Option<(Instant, Vec<usize>)>,
     /// Addresses of members that died and were forgotten, the oldest first.
@@ -122,9 +125,8 @@ struct Join {
 /// A contact of a join, which may have several addresses.
 #[derive(Clone, Copy, Debug, Default)]
 struct JoinContact {
-    /// How many calls are still open, and one more while the addresses are unknown.
+    /// How many calls are still open, and one more while further addresses may follow.
     open: usize,
-    is_sought: bool,
     /// A node at one of the addresses has accepted this node.
     answered: bool,
     /// The member table of that node is applied.
@@ -178,6 +180,7 @@ impl Contacts {
             calls: Vec::new(),
             joins: Vec::new(),
             seeds: alloc::vec![Seed::default(); seeds],
+            causes: Vec::new(),
             added: None,
             remembered: VecDeque::new(),
             retry: None,
@@ -218,7 +221,16 @@ impl Contacts {
             new.iter().map(|name| state(name).filter(|seed| seed.resolving.is_none())).collect();
         let added: Vec<usize> = (0..new.len()).filter(|&i| known[i].is_none()).collect();
         self.seeds = known.into_iter().map(Option::unwrap_or_default).collect();
+        self.causes.retain(|(seed, _)| new.contains(seed));
         self.added = (!added.is_empty()).then_some((now, added));
+    }
+
+    /// Why a seed has no address. The warning about a node that is alone quotes it.
+    pub fn explain(&mut self, seed: &str, cause: String) {
+        match self.causes.iter_mut().find(|(name, _)| name == seed) {
+            Some(known) => known.1 = cause,
+            None => self.causes.push((seed.into(), cause)),
+        }
     }
 
     /// The addresses of a seed. None: its name does not resolve. Further addresses may follow.
@@ -307,14 +319,14 @@ impl Contacts {
         self.join_also(cx, members, names, 0)
     }
 
-    /// Like [`Contacts::join`], with `sought` further names whose addresses [`Contacts::on_found`] brings later. The
-    /// known ones do not wait for that.
+    /// Like [`Contacts::join`], with `sought` further names whose addresses [`Contacts::on_found`] brings later. They
+    /// have the numbers behind the known ones, which do not wait for them.
     pub fn join_also(&mut self, cx: &mut Cx<'_>, members: &Members, names: &[Vec<SocketAddr>], sought: usize) -> u64 {
         let id = self.next_join;
         self.next_join += 1;
         let until = cx.now.mono + cx.config.join_timeout;
         let mut all = alloc::vec![JoinContact::default(); names.len()];
-        all.resize(names.len() + sought, JoinContact { open: 1, is_sought: true, ..JoinContact::default() });
+        all.resize(names.len() + sought, JoinContact { open: 1, ..JoinContact::default() });
         self.joins.push(Join { id, names: all, until, refused: None });
         for (i, addrs) in names.iter().enumerate() {
             self.call_name(cx, members, self.joins.len() - 1, i, addrs);
@@ -332,22 +344,26 @@ impl Contacts {
         }
     }
 
-    /// The addresses of a name for which a join waits. None: it does not resolve. If the join is over, they are a new
-    /// one.
-    pub fn on_found(&mut self, cx: &mut Cx<'_>, members: &Members, join: u64, addrs: &[SocketAddr]) {
+    /// Addresses of the name with that number, for which a join waits. If the join is over, they are a new one.
+    pub fn on_found(
+        &mut self,
+        cx: &mut Cx<'_>,
+        members: &Members,
+        (join, name): (u64, usize),
+        addrs: &[SocketAddr],
+        is_last: bool,
+    ) {
         let Some(at) = self.joins.iter().position(|j| j.id == join) else {
             if !addrs.is_empty() {
                 self.join(cx, members, &[addrs.to_vec()]);
             }
             return;
         };
-        let Some(name) = self.joins[at].names.iter().position(|name| name.is_sought) else { return };
-        self.joins[at].names[name].is_sought = false;
         if !addrs.is_empty() {
             self.joins[at].until = cx.now.mono + cx.config.join_timeout;
         }
         self.call_name(cx, members, at, name, addrs);
-        self.joins[at].names[name].open -= 1;
+        self.joins[at].names[name].open -= usize::from(is_last);
         self.end_joins(cx);
     }
 
@@ -511,19 +527,20 @@ impl Contacts {
     }
 
     pub fn deadline(&self, members: &Members) -> Option<Instant> {
-        let calls = self.calls.iter().map(|c| c.again.min(c.until));
-        let joins = self.joins.iter().map(|j| j.until);
-        let alone = members.live_len() < 2;
-        let calls = calls.chain(joins);
+        let calls = self.calls.iter().map(|c| c.again.min(c.until)).min();
+        let joins = self.joins.iter().map(|j| j.until).min();
         if self.rests {
-            return calls.min();
+            return earliest([calls, joins]);
         }
-        let retry = self.retry.filter(|_| alone && !self.seeds.is_empty());
+        let names = self.seeds.iter().filter(|seed| !seed.failed).filter_map(|seed| seed.resolving).min();
         let added = self.added.as_ref().map(|(at, _)| *at);
-        let complain = self.complain.filter(|_| alone && self.has_every_seed_failed());
-        let names = self.seeds.iter().filter(|seed| !seed.failed).filter_map(|seed| seed.resolving);
-        let calls = calls.chain(names);
-        calls.chain(retry).chain(complain).chain(added).chain(core::iter::once(self.heal)).min()
+        let next = earliest([calls, joins, names, added, Some(self.heal)]);
+        if members.live_len() > 1 {
+            return next;
+        }
+        let retry = self.retry.filter(|_| !self.seeds.is_empty());
+        let complain = self.complain.filter(|_| self.has_every_seed_failed());
+        earliest([next, retry, complain])
     }
 
     /// To be called until it returns `None`.
@@ -594,14 +611,17 @@ impl Contacts {
         let mute: Vec<(Seed, String)> = self.seeds.iter().zip(names).filter_map(mute).collect();
         let (mut silent, mut said) = (Vec::new(), Vec::new());
         for (seed, name) in mute.iter().take(NAMED_MAX) {
-            let is_other_family = seed.addr.is_some_and(|addr| addr.is_ipv4() != ours.is_ipv4());
+            let is_other_family = seed.addr.is_some_and(|addr| addr.is_ipv4() != ours.is_ipv4() && !is_stand_in(addr));
             match seed.silence {
                 // A refused connection may only mean that there is no route to that address family.
                 Silence::Silent | Silence::Closed if is_other_family => said.push(of_other_family(name, ours)),
                 Silence::Silent => silent.push(name.as_str()),
                 Silence::Closed => said.push(format!("no process listens at {name}")),
-                Silence::Unresolved if name == SEED_FUNCTION => said.push(format!("{name} has named no address")),
-                Silence::Unresolved => said.push(format!("{name} does not resolve")),
+                Silence::Unresolved => said.push(match self.causes.iter().find(|(seed, _)| seed == name) {
+                    Some((_, cause)) => cause.clone(),
+                    None if name == SEED_FUNCTION => format!("{name} has named no address"),
+                    None => format!("{name} does not resolve"),
+                }),
                 Silence::Undecided => said.push(format!("{name} has answered, but has not let this node in yet")),
                 Silence::None => {}
             }

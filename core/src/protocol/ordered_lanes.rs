@@ -153,6 +153,11 @@ impl Lanes {
         self.of.get(&run).map_or(0, Pair::waiting)
     }
 
+    /// How many bytes of messages wait for an acknowledgement, of all members.
+    pub fn all_waiting(&self) -> usize {
+        self.of.values().map(Pair::waiting).sum()
+    }
+
     /// How much was exchanged with that member.
     pub fn both_ways(&self, run: RunId) -> BothWays {
         self.of.get(&run).map_or(BothWays::default(), |pair| pair.both_ways)

@@ -408,6 +408,9 @@ impl Plumtree {
                 (origin.pushed, origin.pushed_at, origin.via) = (seq, now, Some(slot));
             }
             self.brought(cx, (run, seq), slot, way.own);
+        } else if !way.lot && !way.own {
+            (self.newest.message, self.newest.at) = (Some((run, seq)), now);
+            self.reattach(cx);
         }
         let body = Body::asking(gossip.topic, gossip.terms, gossip.data);
         let manner = match Terms::read(body.terms()) {
@@ -466,13 +469,14 @@ impl Plumtree {
         }
     }
 
-    /// Broadcasts up to `seq` are lost, or not for this node.
-    fn skip(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64) {
-        self.forgo_cut(run, seq);
-        let Some(origin) = self.origins.get_mut(&run) else { return };
+    /// Broadcasts up to `seq` are lost, or not for this node. Returns how many of the missing ones were parts of large ones.
+    fn skip(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64) -> u64 {
+        let parts = self.forgo_cut(run, seq);
+        let Some(origin) = self.origins.get_mut(&run) else { return parts };
         origin.seen.skip(seq);
         self.order.release(run, &origin.seen, 0..=seq, &mut self.ready);
         self.settle(cx, run);
+        parts
     }
 
     // --- time ---

@@ -107,6 +107,18 @@ pub struct Probe {
     silent: Option<RunId>,
     /// A member that answered by stream, until it also answers by datagram.
     streamed: Option<RunId>,
+    /// The last probe without any answer.
+    last_silence: Option<Silence>,
+}
+
+/// What is known of a probe without any answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Silence {
+    pub run: RunId,
+    /// How many members were asked to ping it.
+    pub asked: u32,
+    /// How many of them reported that they got no answer either.
+    pub nacks: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -188,7 +200,12 @@ impl Probe {
             unanswered: 0,
             silent: None,
             streamed: None,
+            last_silence: None,
         }
+    }
+
+    pub fn last_silence(&self) -> Option<Silence> {
+        self.last_silence
     }
 
     /// Lifeguard's local health multiplier, minus one: 0 is healthy.
@@ -263,6 +280,7 @@ impl Probe {
                 Stage::Indirect { asked, nacks, cleared, .. } => {
                     self.unanswered += u32::from(nacks == 0);
                     let flight = self.flights.swap_remove(i);
+                    self.last_silence = Some(Silence { run: flight.run, asked, nacks });
                     // Lifeguard §IV-A: relays that can answer NACK and do not are a sign against this node, and not
                     // against the target.
                     let helpers = asked.min(cx.config.indirect_checks as u32);

@@ -26,6 +26,10 @@ const MISFITS: usize = 3;
 /// How many outdated rumors the queues may always hold before they are cleaned up.
 const SPARE: usize = 32;
 
+/// If this many members are new together, a cluster starts. Then the second round of a rumor leaves as early as its first. One
+/// round misses a member in twenty, and among so many rumors some would always wait for the next interval. Chosen.
+const CROWD: u32 = 16;
+
 /// What is new about a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Aspect {
@@ -85,6 +89,8 @@ pub struct Rumors {
     /// The latest start of each rumor. Earlier ones do not count.
     current: BTreeMap<Rumor, u32>,
     next_start: u32,
+    /// How many members were new since there last was no rumor.
+    new_members: u32,
     /// Rumors that the present packet has passed over.
     aside: Vec<Waiting>,
     gossip_schedule: GossipSchedule,
@@ -117,6 +123,7 @@ impl Rumors {
     /// The rumor that was just started is about a new member.
     pub fn on_new_member(&mut self, now: Instant, config: &Config) {
         if !self.is_empty() {
+            self.new_members = self.new_members.saturating_add(1);
             self.gossip_schedule.on_new_member(now, config);
         }
     }
@@ -126,7 +133,7 @@ impl Rumors {
         if self.current.remove(&rumor).is_some() && self.current.is_empty() {
             // This also frees their memory, which is much after many joins or deaths.
             self.queues.clear();
-            self.queued = 0;
+            (self.queued, self.new_members) = (0, 0);
         }
     }
 
@@ -172,7 +179,12 @@ impl Rumors {
             }
             return false;
         }
-        self.gossip_schedule.is_due(now, config)
+        let is_due = self.gossip_schedule.is_due(now, config);
+        let has_first_round = || self.queues.iter().take(config.gossip_fanout).any(|queue| !queue.is_empty());
+        if is_due && self.new_members >= CROWD && has_first_round() {
+            self.gossip_schedule.on_new_member(now, config);
+        }
+        is_due
     }
 
     /// Whether `bytes` more may be sent now.

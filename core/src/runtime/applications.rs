@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 
 use super::app::message::Message;
-use super::node::{Node, random};
+use super::node::Node;
+use super::os::random::random;
 use super::os::{clock, spawn};
 use super::types::Wait;
 use crate::application::{App, AppNode, Letter};

@@ -67,6 +67,10 @@ runtime_counters! {
     links_broken: "links closed by errors, ours or the peer's",
     accept_errors: "connections that could not be accepted: no descriptors or no memory left",
     strangers_refused: "connections closed at once because too many were open that had not proven their membership",
+    identities_unproven: "packets dropped because their sender has an identity, and they do not prove it (option `identity`)",
+    websockets_accepted: "links that peers opened by WebSocket",
+    websockets_refused: "HTTP requests refused at the port for WebSockets: another path or token, or no WebSocket",
+    websockets_failed: "connections to that port without a complete request: closed, too late, too many, or TLS failed",
     sessions: "senders whose packets can be opened without deriving a new key, now",
     names_unresolved: "look-ups of host names that failed",
     late_ticks: "timers that fired late by more than stall_threshold",
@@ -100,8 +104,15 @@ runtime_counters! {
     messages_in_peak: "the highest messages_in_rate so far",
     messages_out_rate: "messages, requests and broadcasts sent a second, lately, with those of shared collections and event logs",
     messages_out_peak: "the highest messages_out_rate so far",
+    tools_answered: "questions of command-line tools answered (option `tools`)",
+    tools_refused: "questions of command-line tools refused: damaged, too many at a time, or the node was stopping",
     handler_panics: "panics of the application's handlers",
     log_dropped: "log lines dropped because too many waited",
+    http_requests: "requests that the server for monitoring has answered (option `http`)",
+    http_refused: "connections and requests that this server refused, because there were too many",
+    inbox_waiting: "events and messages that wait for the application's handlers, now",
+    collections_behind: "writes to open collections that other members have and this node does not have yet, now",
+    event_logs_behind: "events of open event logs that other members have and this node does not have yet, now",
 }
 
 /// A copy of all counters of one node.

@@ -22,6 +22,9 @@
 
 pub mod applications;
 pub mod check;
+#[cfg(feature = "std")]
+pub mod command;
+#[cfg(feature = "std")]
 pub mod disk;
 pub mod faulty_network;
 mod json;

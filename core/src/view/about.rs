@@ -30,6 +30,10 @@ pub struct About {
     pub received: Traffic,
     /// Those of `sent` that the member has not acknowledged. What goes by datagram never waits.
     pub queued: Traffic,
+    /// The members that suspect it, while it is suspected: up to eight of them.
+    pub accusers: Vec<NodeName>,
+    /// The member has another list of members than this node, or had one when the two compared theirs lately.
+    pub lists_differ: bool,
 }
 
 impl About {
@@ -43,6 +47,8 @@ impl About {
             sent: Traffic::default(),
             received: Traffic::default(),
             queued: Traffic::default(),
+            accusers: Vec::new(),
+            lists_differ: false,
         }
     }
 }

@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::cursor::{Malformed, Read, Reader, Writer};
-use crate::id::{NodeName, RunId};
+use crate::id::{COUNTER_MAX, NodeName, RunId};
 
 /// The protocol that has brought the first commands. A group uses none that its oldest voter does not understand.
 pub const FIRST_COMMANDS: u32 = 2;
@@ -274,9 +274,10 @@ fn read_name(r: &mut Reader<'_>) -> Read<NodeName> {
     NodeName::new(r.text()?).map_err(|_| Malformed)
 }
 
-/// `None` is zero, so no value may be: values are counted from 1.
+/// `None` is zero, so no value may be: values are counted from 1. An application may expect any version. Those that are
+/// too high to be read become the highest one, which no key reaches either.
 fn write_option(w: &mut Writer<'_>, value: Option<u64>) {
-    w.varint(value.map_or(0, |value| value + 1));
+    w.varint(value.map_or(0, |value| value.saturating_add(1).min(COUNTER_MAX)));
 }
 
 fn read_option(r: &mut Reader<'_>) -> Read<Option<u64>> {
@@ -592,5 +593,20 @@ impl Reply {
                 Ok(News { prefix, from, upto, gone, entries: read_list(r, Entry::read)? })
             })?,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Found by the target `voters` of `make fuzz`. The highest version became "no condition", so the write took place.
+    #[test]
+    fn a_write_that_expects_an_impossible_version_keeps_its_condition() {
+        for version in [COUNTER_MAX, u64::MAX - 1, u64::MAX] {
+            let mut bytes = Vec::new();
+            write_option(&mut Writer(&mut bytes), Some(version));
+            assert_eq!(read_option(&mut Reader::new(&bytes)), Ok(Some(COUNTER_MAX - 1)));
+        }
     }
 }

@@ -142,7 +142,10 @@ impl<'a> Reader<'a> {
     }
 
     pub fn text(&mut self) -> Read<&'a str> {
-        core::str::from_utf8(self.bytes()?).map_err(|_| Malformed)
+        match self.bytes()? {
+            [] => Ok(""),
+            bytes => core::str::from_utf8(bytes).map_err(|_| Malformed),
+        }
     }
 
     /// Eight bytes, little-endian, never zero. Run ids are random, so a varint would not be shorter.

@@ -7,6 +7,10 @@ use alloc::vec::Vec;
 
 use super::cursor::{Read, Reader, Writer};
 
+/// In a record: the statement of the owner's identity. See [`identity`](super::identity).
+pub const IDENTITY: u32 = 1;
+/// In a record: the members that pass packets on to the owner, 8 bytes each. See `engine/relay.rs`.
+pub const RELAYS: u32 = 2;
 /// In a broadcast: it is a query, and these are its [`Terms`](super::query_terms::Terms).
 pub const QUERY: u32 = 1;
 /// In a broadcast: its sender wants receipts, as [`Confirm`](super::query_terms::Confirm) says.
@@ -31,6 +35,17 @@ pub fn find(parts: &[u8], wanted: u32) -> Option<&[u8]> {
         }
     }
     None
+}
+
+/// The same extensions without those of one kind.
+pub fn without(parts: &[u8], unwanted: u32) -> Vec<u8> {
+    let (mut others, mut rest) = (Vec::new(), Reader::new(parts));
+    while let Some((kind, body)) = (!rest.is_empty()).then(|| part(&mut rest).ok()).flatten() {
+        if kind != unwanted {
+            push(&mut others, kind, |w| w.0.extend_from_slice(body));
+        }
+    }
+    others
 }
 
 /// Checks that the bytes are whole extensions, to their end.

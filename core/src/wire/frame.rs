@@ -56,6 +56,9 @@
 //! | 65 | AGREE | a member asks the leader of the quorum group, through any voter | a [`Request`](super::agreement::Request) |
 //! | 66 | AGREED | what the voters have agreed on; answers AGREE, and comes unasked | a [`Reply`](super::agreement::Reply) |
 //! | 67 | PACKED | the whole content of a packet, for a member whose record has [`UNPACKS`] | how many bytes the frames have · the frames as an lz4 block |
+//! | 68 | RELAY | to a member that has a link with the receiver of a packet: passes it on | run of the receiver (8 B) · sealed packet |
+//! | 69 | RELAYED | a packet that the sender passes on | sealed packet |
+//! | 72 | TOOL | between a command-line tool and a running program, by stream | a [`Tool`](super::tools::Tool) |
 //!
 //! What these bodies are made of:
 //!
@@ -63,7 +66,7 @@
 //! |---|---|
 //! | address | 4 or 6 · IP address (4 or 16 B) · port (2 B, little-endian) |
 //! | contact | length · (run (8 B) · address) |
-//! | record | length · (owner's part · age · state entries) |
+//! | record | length · (owner's part · age · state entries · proof of the owner's [identity](super::identity), or missing) |
 //! | owner's part | length · (name · run (8 B) · epoch · incarnation · address · protocol · application version · state version · traits) |
 //! | traits | oldest protocol understood · flags · largest message accepted · extensions. Nothing if all of it is zero. See [`Traits`] |
 //! | extension | kind · length · bytes. A member keeps and passes on kinds that it does not know. See [`extensions`](super::extensions) |
@@ -156,6 +159,9 @@ pub const MARKS_MAX: usize = 1024;
 
 /// A flag in [`Traits`]: the member understands PACKED.
 pub const UNPACKS: u64 = 1;
+
+/// A flag in [`Traits`]: the member sends and takes no datagrams.
+pub const STREAMS_ONLY: u64 = 2;
 
 /// How many buckets a DIGEST has at most: 2^BUCKET_BITS_MAX sums of 4 bytes still fit in the smallest datagram.
 pub const BUCKET_BITS_MAX: u32 = 7;
@@ -332,7 +338,7 @@ pub enum Frame<'a> {
         before: bool,
         age: u64,
     },
-    /// The bodies of this and the next three kinds are read when they are needed.
+    /// The bodies of this and the next four kinds are read when they are needed.
     Kept {
         body: &'a [u8],
     },
@@ -343,6 +349,17 @@ pub enum Frame<'a> {
         body: &'a [u8],
     },
     Agreed {
+        body: &'a [u8],
+    },
+    /// The packet in it is sealed for `to`, and the driver of `to` opens it.
+    Relay {
+        to: RunId,
+        packet: &'a [u8],
+    },
+    Relayed {
+        packet: &'a [u8],
+    },
+    Tool {
         body: &'a [u8],
     },
     /// The driver reads it, so the engine never sees what was packed.
@@ -546,6 +563,18 @@ pub struct Traits<'a> {
     pub max_message: u64,
     /// [`extensions`](super::extensions) that later versions add.
     pub extension: &'a [u8],
+    /// The proof of the member's [identity](super::identity), or nothing. It is at the end of the record.
+    pub proof: &'a [u8],
+}
+
+impl Traits<'_> {
+    /// Whether another record says the same, apart from the proof, which some members leave out.
+    #[inline]
+    pub fn says(&self, other: &Traits<'_>) -> bool {
+        let numbers = |traits: &Traits<'_>| (traits.protocol_min, traits.flags, traits.max_message);
+        let has_none = self.extension.is_empty() && other.extension.is_empty();
+        numbers(self) == numbers(other) && (has_none || self.extension == other.extension)
+    }
 }
 
 #[cfg(test)]

@@ -10,11 +10,13 @@ pub mod cursor;
 pub mod envelope;
 pub mod extensions;
 pub mod frame;
+pub mod identity;
 pub mod kept;
 pub mod pieces;
 pub mod query_terms;
 pub mod quorum;
 pub mod stream;
+pub mod tools;
 
 /// Versions of the protocol that this build speaks. HELLO offers the range, and two members use the highest version
 /// that both speak.

@@ -196,7 +196,9 @@ mod tests {
     #[test]
     fn a_first_valid_record_raises_the_limit_and_an_invalid_one_does_not() {
         let bytes = stream(&[vec![1; 50], vec![2; ENVELOPE_MAX]]);
-        for pieces in [&[54][..], &[1400], &[2 * ENVELOPE_MAX]] {
+        // Miri would need minutes for many small pieces.
+        let some = if cfg!(miri) { 2 } else { 0 };
+        for pieces in &[&[54][..], &[1400], &[2 * ENVELOPE_MAX]][some..] {
             let (records, read_all) = read(&mut StreamReader::new(), &bytes, pieces, true);
             assert_eq!((records.len(), read_all), (2, Ok(())));
             let (records, refused) = read(&mut StreamReader::new(), &bytes, pieces, false);

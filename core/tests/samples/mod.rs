@@ -12,6 +12,7 @@ use bruit_core::wire::frame::{
 use bruit_core::wire::kept::Kept;
 use bruit_core::wire::query_terms::{Terms, Texts};
 use bruit_core::wire::quorum::{self, Call, Configuration, Generation, Index, Payload, Position, Term, Voter};
+use bruit_core::wire::tools::Tool;
 
 /// The data that the frames borrow.
 pub struct Stock {
@@ -30,6 +31,7 @@ pub struct Stock {
     pub raft: Vec<u8>,
     pub request: Vec<u8>,
     pub reply: Vec<u8>,
+    pub tool: Vec<u8>,
     pub long_name: String,
 }
 
@@ -87,6 +89,7 @@ impl Stock {
             raft: raft(),
             request: request(),
             reply: reply(),
+            tool: tool(),
             long_name: "é".repeat(127) + "n",
         }
     }
@@ -114,7 +117,13 @@ impl Stock {
             incarnation: Incarnation(most),
             addr: v6,
             protocol: u32::MAX,
-            traits: Traits { protocol_min: u32::MAX, flags: u64::MAX, max_message: u64::MAX, extension: &self.parts },
+            traits: Traits {
+                protocol_min: u32::MAX,
+                flags: u64::MAX,
+                max_message: u64::MAX,
+                extension: &self.parts,
+                proof: &[],
+            },
             app_version: u32::MAX,
             version: Version(most),
             age: most,
@@ -292,7 +301,14 @@ impl Stock {
             ("RAFT", Frame::Raft { body: &self.raft }),
             ("AGREE", Frame::Agree { body: &self.request }),
             ("AGREED", Frame::Agreed { body: &self.reply }),
+            ("TOOL", Frame::Tool { body: &self.tool }),
             ("PACKED", Frame::Packed { len: 300, block: &self.reply }),
+            (
+                "RECORD with a proof",
+                Frame::Record(Record { traits: Traits { proof: &[7; 104], ..small.traits }, ..small }),
+            ),
+            ("RELAY", Frame::Relay { to: id, packet: &self.reply }),
+            ("RELAYED", Frame::Relayed { packet: &self.reply }),
         ]
     }
 }
@@ -300,6 +316,12 @@ impl Stock {
 fn kept(kept: &Kept<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     kept.write(&mut Writer(&mut bytes));
+    bytes
+}
+
+fn tool() -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Tool::Ask { id: 3, question: r#"{"do":"members"}"#, data: b"hello" }.write(&mut Writer(&mut bytes));
     bytes
 }
 
@@ -450,7 +472,10 @@ pub fn kind(frame: &Frame<'_>) -> usize {
         Frame::Agreed { .. } => 45,
         Frame::Kept { .. } => 46,
         Frame::Packed { .. } => 47,
+        Frame::Relay { .. } => 48,
+        Frame::Relayed { .. } => 49,
+        Frame::Tool { .. } => 50,
     }
 }
 
-pub const KINDS: usize = 48;
+pub const KINDS: usize = 51;

@@ -9,6 +9,7 @@ pub mod places;
 pub mod relay;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -29,6 +30,21 @@ pub fn eventually(what: &str, mut fact: impl FnMut() -> bool, state: impl Fn() -
         assert!(Instant::now() < end, "not within {LIMIT:?}: {what}\n{}", state());
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+/// This test program, told to run only one test of a module. `module` is `module_path!()`.
+pub fn only(module: &str, test: &str) -> Command {
+    let (_program, module) = module.split_once("::").expect("the tests of a module");
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", &format!("{module}::{test}"), "--nocapture", "--test-threads=1"]);
+    command
+}
+
+/// Runs one `#[ignore]`d test in a process of its own, because it changes the whole process.
+pub fn in_own_process(module: &str, test: &str) {
+    let run = only(module, test).arg("--ignored").output().unwrap();
+    let text = String::from_utf8_lossy(&run.stdout).into_owned() + &String::from_utf8_lossy(&run.stderr);
+    assert!(run.status.success() && text.contains("1 passed"), "{text}");
 }
 
 /// A node with a key on a free loopback port. Its timers are five times as fast as `local`.

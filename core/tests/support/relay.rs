@@ -28,6 +28,18 @@ pub struct Recorded {
     pub bytes: Vec<u8>,
 }
 
+/// What one side of a stream has said so far.
+#[derive(Clone, Debug)]
+pub struct RecordedStream {
+    /// The number of the stream.
+    pub number: u64,
+    /// The node that was called.
+    pub called: Place,
+    /// Whether the caller said it.
+    pub by_caller: bool,
+    pub bytes: Vec<u8>,
+}
+
 #[derive(Default)]
 struct Rules {
     /// Datagrams from .0 to .1 are lost.
@@ -49,6 +61,7 @@ struct Rules {
     dead_streams: u64,
     streams: u64,
     recording: Option<Vec<Recorded>>,
+    recorded_streams: Vec<RecordedStream>,
     dropped: u64,
 }
 
@@ -98,7 +111,7 @@ impl Relay {
         fronts.push(front.clone());
         let (datagrams, streams) = (self.shared.clone(), self.shared.clone());
         self.threads.push(std::thread::spawn(move || datagrams.carry_datagrams(place, &front)));
-        self.threads.push(std::thread::spawn(move || streams.carry_streams(&tcp, real)));
+        self.threads.push(std::thread::spawn(move || streams.carry_streams(place, &tcp, real)));
         place
     }
 
@@ -197,6 +210,11 @@ impl Relay {
         self.rules(|r| r.recording = Some(Vec::new()));
     }
 
+    /// The streams since [`Relay::record`]. Their first bytes are missing if they were older.
+    pub fn recorded_streams(&self) -> Vec<RecordedStream> {
+        self.rules(|r| r.recorded_streams.clone())
+    }
+
     pub fn recorded(&self) -> Vec<Recorded> {
         self.rules(|r| r.recording.clone().unwrap_or_default())
     }
@@ -252,7 +270,7 @@ impl Shared {
         let _ = source.udp.send_to(bytes, target);
     }
 
-    fn carry_streams(self: &Arc<Self>, listener: &TcpListener, real: SocketAddr) {
+    fn carry_streams(self: &Arc<Self>, called: Place, listener: &TcpListener, real: SocketAddr) {
         while !self.over() && !self.rules.lock().unwrap().no_stream_ports {
             let Ok((near, _)) = listener.accept() else {
                 std::thread::sleep(LOOK / 10);
@@ -272,12 +290,17 @@ impl Shared {
                 rules.streams += 1;
                 rules.streams - 1
             };
-            for (mut source, mut sink) in [
-                (near.try_clone().expect("a socket can be cloned"), far.try_clone().expect("a socket can be cloned")),
-                (far, near),
+            for (by_caller, mut source, mut sink) in [
+                (
+                    true,
+                    near.try_clone().expect("a socket can be cloned"),
+                    far.try_clone().expect("a socket can be cloned"),
+                ),
+                (false, far, near),
             ] {
                 let shared = self.clone();
-                std::thread::spawn(move || shared.pump(number, &mut source, &mut sink));
+                let said = RecordedStream { number, called, by_caller, bytes: Vec::new() };
+                std::thread::spawn(move || shared.pump(said, &mut source, &mut sink));
             }
         }
     }
@@ -292,15 +315,16 @@ impl Shared {
         }
     }
 
-    fn pump(&self, number: u64, source: &mut TcpStream, sink: &mut TcpStream) {
+    fn pump(&self, said: RecordedStream, source: &mut TcpStream, sink: &mut TcpStream) {
         let mut buf = [0; 16384];
         source.set_nonblocking(false).expect("a stream can block");
         source.set_read_timeout(Some(LOOK)).expect("a timeout above zero");
         while !self.over() {
             match source.read(&mut buf) {
                 Ok(0) => break,
-                Ok(_) if number < self.rules.lock().unwrap().dead_streams => {}
+                Ok(_) if said.number < self.rules.lock().unwrap().dead_streams => {}
                 Ok(len) => {
+                    self.rules.lock().unwrap().note(&said, &buf[..len]);
                     if sink.write_all(&buf[..len]).is_err() {
                         break;
                     }
@@ -334,6 +358,16 @@ impl Rules {
         }
         self.dropped += u64::from(lost);
         !lost
+    }
+
+    fn note(&mut self, said: &RecordedStream, bytes: &[u8]) {
+        if self.recording.is_some() {
+            let is_it = |other: &&mut RecordedStream| (other.number, other.by_caller) == (said.number, said.by_caller);
+            match self.recorded_streams.iter_mut().find(is_it) {
+                Some(stream) => stream.bytes.extend(bytes),
+                None => self.recorded_streams.push(RecordedStream { bytes: bytes.to_vec(), ..said.clone() }),
+            }
+        }
     }
 
     /// Xorshift64, so that the same packets are lost in each run.

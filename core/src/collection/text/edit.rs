@@ -12,6 +12,7 @@ use super::span::{Anchor, Content, Head, SPAN_MAX};
 use crate::collection::blob::Blob;
 use crate::collection::entries::{ENTRY_WEIGHT, Entry, FOREVER, Replaced, Value};
 use crate::collection::replica::{Kind, Outcome, Replica};
+use crate::collection::vector::Writer;
 use crate::error::{Code, Error, Result};
 use crate::time::Now;
 
@@ -100,7 +101,8 @@ impl Replica {
     pub(in crate::collection) fn edit_text(&mut self, out: &mut Outcome) {
         for key in out.changed.drain(..) {
             if let Some(entry) = self.entries.get(&key) {
-                self.counts.malformed += u64::from(!take_in(&mut self.text, entry, &mut out.edits));
+                self.counts.malformed +=
+                    u64::from(!take_in(&mut self.text, self.settings.writer, entry, &mut out.edits));
             }
         }
     }
@@ -108,13 +110,13 @@ impl Replica {
     /// Makes the text from all entries.
     pub(in crate::collection) fn load_text(&mut self) {
         for entry in self.entries.after(None) {
-            self.counts.malformed += u64::from(!take_in(&mut self.text, entry, &mut Vec::new()));
+            self.counts.malformed += u64::from(!take_in(&mut self.text, self.settings.writer, entry, &mut Vec::new()));
         }
     }
 }
 
 /// Returns false if the entry is damaged. It is no part of the text then.
-fn take_in(text: &mut Text, entry: &Entry, edits: &mut Vec<Edit>) -> bool {
+fn take_in(text: &mut Text, own: Writer, entry: &Entry, edits: &mut Vec<Edit>) -> bool {
     let contents = entry.siblings().filter_map(|sibling| match &sibling.value {
         Value::Bytes(bytes) => Content::read(bytes).ok(),
         Value::Number(_) => None,
@@ -124,7 +126,7 @@ fn take_in(text: &mut Text, entry: &Entry, edits: &mut Vec<Edit>) -> bool {
         joined
     });
     match (Head::read(&entry.key), joined) {
-        (Ok(head), Some(content)) => text.take_in(&entry.key, head, content, edits),
+        (Ok(head), Some(content)) => text.take_in(own, &entry.key, head, content, edits),
         _ => false,
     }
 }

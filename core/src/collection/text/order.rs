@@ -290,10 +290,12 @@ impl Text {
 
     // --- what others write ---
 
-    /// Takes in an entry. Returns false if the text has its span under another key: then it is ignored.
-    pub fn take_in(&mut self, key: &Blob, head: Head, content: Content, edits: &mut Vec<Edit>) -> bool {
+    /// Takes in an entry. Returns false if the text has its span under another key, or if it is an own span (`own`: this member) that
+    /// was never begun: then somebody has made it up, and it is ignored.
+    pub fn take_in(&mut self, own: Writer, key: &Blob, head: Head, content: Content, edits: &mut Vec<Edit>) -> bool {
         let has_other_key = |number: &u32| self.spans[*number as usize].key != *key;
-        if self.numbers.get(&head.id).is_some_and(has_other_key) {
+        let is_made_up = head.id.writer == own.get() && head.id.number >= self.begun;
+        if is_made_up || self.numbers.get(&head.id).is_some_and(has_other_key) {
             return false;
         }
         let mut todo = Vec::from([(key.clone(), head, content)]);

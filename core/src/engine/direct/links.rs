@@ -6,7 +6,6 @@ use core::net::SocketAddr;
 
 use super::super::frames::Sender;
 use super::super::{Engine, cx};
-use crate::config::Transport;
 use crate::id::RunId;
 use crate::outbox::{Destination, Outbox, Packet, Via};
 use crate::protocol::Cx;
@@ -29,11 +28,11 @@ impl Engine {
     }
 
     /// Watches the links on which this turn sends something. The first frame of each packet decides: if answers were
-    /// watched as well, there would always be one more. Pings are watched if they have no other transport.
+    /// watched as well, there would always be one more. Pings are watched if no datagram reaches the member.
     pub(in crate::engine) fn watch_links(&mut self, now: Now, out: &mut Outbox) {
         let new = out.ridden..out.len();
-        let has_streams_only = self.has_streams_only();
         for Packet { to, buf } in &out.packets()[new] {
+            let has_streams_only = to.run.map_or(self.config.has_streams_only(), |run| self.is_by_stream_only(run));
             // Most packets are datagrams.
             if (to.via != Via::Stream && !has_streams_only) || self.imitates_memberlist() {
                 continue;
@@ -48,9 +47,29 @@ impl Engine {
     }
 
     /// Nobody accepts connections at that address.
-    pub(in crate::engine) fn on_connection_refused(&mut self, addr: SocketAddr) {
+    pub(in crate::engine) fn on_connection_refused(&mut self, now: Now, addr: SocketAddr, out: &mut Outbox) {
         let run = self.members.live().find(|(_, entry)| entry.is_at(addr)).map(|(_, entry)| entry.run);
-        run.into_iter().for_each(|run| self.probe.dead_links.on_refused(run));
+        let Some(run) = run else { return };
+        self.probe.dead_links.on_refused(run);
+        if self.is_by_stream_only(run) {
+            // The report stands for the one that a datagram would have caused: no ping arrives there.
+            self.probe.on_unreachable(cx!(self, now, out), &self.members, addr);
+        }
+    }
+
+    /// Whether all packets between this node and that run go by stream.
+    pub(in crate::engine) fn is_by_stream_only(&self, run: RunId) -> bool {
+        self.config.has_streams_only() || !self.members.takes_datagrams(run)
+    }
+
+    /// Sends everything by stream to members that no datagram reaches. This is the last step of a turn, because gossip
+    /// puts news into datagrams only.
+    pub(in crate::engine) fn avoid_datagrams(&self, out: &mut Outbox) {
+        for packet in out.packets().iter_mut().filter(|packet| packet.to.via == Via::Datagram) {
+            if packet.to.run.is_some_and(|run| !self.members.takes_datagrams(run)) {
+                packet.to.via = Via::Stream;
+            }
+        }
     }
 
     /// Called once per tick, after everything else in the turn, because it closes links.
@@ -71,7 +90,7 @@ impl Engine {
 
     fn ask_both_ways(&mut self, now: Now, run: RunId, out: &mut Outbox) {
         let Some(to) = self.home(run, Via::Datagram) else { return self.probe.dead_links.forget(run) };
-        let has_streams_only = self.has_streams_only();
+        let has_streams_only = self.is_by_stream_only(run);
         let mut ask =
             |via| self.probe.send_numbered_ping(cx!(self, now, out), &self.members, Destination { via, ..to });
         let by_stream = ask(Via::Stream);
@@ -83,7 +102,7 @@ impl Engine {
     fn warn_of_blocked_streams(&mut self, now: Now, run: RunId, refused: bool, out: &mut Outbox) {
         let Some(entry) = self.members.find(run).and_then(|peer| self.members.get(peer)) else { return };
         let (name, addr) = (entry.name.clone(), entry.addr());
-        if self.has_streams_only() {
+        if self.is_by_stream_only(run) {
             return;
         }
         let text = || match refused {
@@ -97,9 +116,5 @@ impl Engine {
             ),
         };
         self.warn_of(now, run, text, out);
-    }
-
-    fn has_streams_only(&self) -> bool {
-        self.config.transport == Transport::Tcp
     }
 }

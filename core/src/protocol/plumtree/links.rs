@@ -68,12 +68,12 @@ impl Plumtree {
         }
     }
 
-    pub fn on_down(&mut self, run: RunId) {
+    pub fn on_down(&mut self, cx: &mut Cx<'_>, run: RunId) {
         let Some(slot) = self.slot(run) else { return };
         self.links[slot as usize] = None;
         self.window.vacate(slot);
         if self.newest.by == Source::Link(slot) {
-            self.newest.by = Source::Gone;
+            self.reattach(cx);
         }
         for origin in self.origins.values_mut() {
             origin.via = origin.via.filter(|&via| via != slot);
@@ -134,6 +134,15 @@ impl Plumtree {
             *lazy &= !(1 << slot);
             self.grow(cx, run, slot, own);
         }
+    }
+
+    /// The newest broadcast of the shared tree came by a link that is gone, so the tree may not lead here any more. Departure
+    /// from §3.5, where the next broadcast waits for an announcement: all links become eager, and that broadcast prunes them again.
+    pub(super) fn reattach(&mut self, cx: &mut Cx<'_>) {
+        self.newest.by = Source::Gone;
+        let Some((run, _)) = self.newest.message else { return };
+        let lazy = core::mem::take(&mut self.shared);
+        (0..LINKS_MAX as u8).filter(|slot| lazy >> slot & 1 == 1).for_each(|slot| self.grow(cx, run, slot, false));
     }
 
     fn grow(&mut self, cx: &mut Cx<'_>, run: RunId, slot: u8, own: bool) {

@@ -82,6 +82,12 @@ impl Plumtree {
         lost
     }
 
+    /// How many broadcasts are known to exist, and have not arrived yet.
+    pub fn missing(&self) -> u64 {
+        let origins = self.repairs.iter().filter_map(|(_, run)| self.origins.get(run));
+        origins.flat_map(|origin| origin.seen.missing(origin.top)).map(|(first, last)| last - first + 1).sum()
+    }
+
     pub(super) fn misses_any_of(&self, run: RunId) -> bool {
         self.origins.get(&run).is_some_and(|origin| origin.seen.next() <= origin.top)
     }
@@ -127,8 +133,7 @@ impl Plumtree {
             let last = origin.seen.missing(lost).last().map_or(lost, |(_, last)| last);
             repair.at = now;
             self.repairs.insert((now, run));
-            let parts = self.forgo_cut(run, lost);
-            self.skip(cx, run, lost);
+            let parts = self.skip(cx, run, lost);
             self.stir(cx);
             let lost = self.with_cut(Lost { origin: run, first, last, count: count - parts });
             self.counts.lost += lost.count;
@@ -203,6 +208,9 @@ impl Plumtree {
         let own = own || !spans.0.is_empty() && origin.lazy.is_some();
         if let Some(slot) = slot.filter(|_| grow) {
             *lazy_in(&mut self.shared, origin, own) &= !(1 << slot);
+            if spans.0.is_empty() {
+                return self.push_late(cx, run, slot, own);
+            }
         }
         let Some((first, _)) = spans.iter().next() else { return };
         let (before, sent) = self.window.before(run, now - Duration::from_millis(here));

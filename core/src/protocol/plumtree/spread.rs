@@ -129,10 +129,10 @@ impl Plumtree {
             }
         }
         let mut pushed = 0;
+        let gossip = Frame::Gossip(origin.gossip(cx.config, now, (run, seq), kept, Way { lot: false, ..way }));
         for (slot, link) in self.links.iter().enumerate().filter(|&(slot, _)| eager(slot)) {
             if let Some(link) = link {
-                let gossip = origin.gossip(cx.config, now, (run, seq), kept, Way { lot: false, ..way });
-                cx.out.send(link.to, &Frame::Gossip(gossip));
+                cx.out.send(link.to, &gossip);
                 self.counts.pushed += 1;
                 pushed |= 1 << slot;
             }
@@ -146,6 +146,20 @@ impl Plumtree {
         if self.announce.is_none() {
             let half = cx.config.gossip_interval / 2;
             self.announce = Some(now + half + Duration::from_nanos(cx.rng.below(nanos(half) + 1)));
+        }
+    }
+
+    /// A neighbour has made its link eager. If the newest broadcast of that tree came by while the GRAFT was on its way, it was
+    /// not pushed there, and now it would not be announced there either.
+    pub(super) fn push_late(&mut self, cx: &mut Cx<'_>, run: RunId, slot: u8, own: bool) {
+        let run = self.newest.message.filter(|_| !own).map_or(run, |(origin, _)| origin);
+        let (Some(origin), Some(link)) = (self.origins.get(&run), &self.links[slot as usize]) else { return };
+        let Some((_, seq)) = origin.news else { return };
+        if let Some(kept) = self.window.get_mut(run, seq).filter(|kept| kept.had >> slot & 1 == 0) {
+            kept.had |= 1 << slot;
+            self.counts.answered += 1;
+            let way = Way { repair: true, own, lot: false };
+            cx.out.send(link.to, &Frame::Gossip(origin.gossip(cx.config, cx.now.mono, (run, seq), kept, way)));
         }
     }
 

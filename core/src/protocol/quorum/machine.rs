@@ -352,6 +352,12 @@ impl Machine {
         Some(self.entry(key, item))
     }
 
+    /// The keys that members hold.
+    pub fn held(&self) -> impl Iterator<Item = Entry> + '_ {
+        let held = self.keys.iter().filter(|(_, item)| !item.holders.is_empty());
+        held.map(|(key, item)| self.entry(key, item))
+    }
+
     /// Who shall vote, if the application has said so, and the number of that change.
     pub fn wanted_voters(&self) -> Option<(u64, Vec<NodeName>)> {
         let item = self.keys.get(VOTERS_KEY)?;

@@ -10,7 +10,8 @@
 //! | `watch` | changes of a collection that wait for a reader |
 //! | `inbox` | the bounded queue of events and messages for one reader |
 //! | `callbacks` | the application's callbacks, and the rules under which they run |
-//! | `finders` | the application's functions that find addresses, and their threads |
+//! | `finders` | the application's functions that find addresses and connect to them |
+//! | `calls` | threads for these functions |
 //! | `topics` | the callbacks and queues of each topic |
 //! | `freed` | bytes that the application has dropped, until the engine is informed |
 //! | `log` | log lines on their way to the application |
@@ -20,6 +21,7 @@
 
 pub(crate) mod answer;
 pub(crate) mod callbacks;
+pub(crate) mod calls;
 pub(crate) mod finders;
 pub(crate) mod freed;
 pub(crate) mod host;
@@ -29,7 +31,7 @@ pub(crate) mod log;
 pub(crate) mod log_activity;
 pub(crate) mod message;
 pub(crate) mod stream;
-mod stream_compression;
+pub(super) mod stream_compression;
 mod stream_messages;
 pub(crate) mod topics;
 pub(crate) mod watch;

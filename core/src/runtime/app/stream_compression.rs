@@ -21,6 +21,12 @@ pub(super) fn unpack(data: &[u8]) -> Option<Vec<u8>> {
     (count == len).then_some(inflated)
 }
 
+/// For `fuzz/`: any bytes as a compressed part.
+#[cfg(feature = "sim")]
+pub fn fuzz(bytes: &[u8]) {
+    assert!(unpack(bytes).is_none_or(|part| part.len() <= CHUNK_MAX));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use socket2::Socket;
 
+use super::dial::{Attempt, Made};
 use super::sockets::Sockets;
 use crate::runtime::os::fork::Born;
 use crate::runtime::os::lock::Mutex;
@@ -35,6 +36,24 @@ pub(crate) enum Command<N> {
         /// Its text, because its place in the configuration may have changed meanwhile.
         seed: String,
         addrs: Vec<SocketAddr>,
+    },
+    /// Another thread has made the connection of a link, or could not.
+    Dialed {
+        node: Arc<N>,
+        attempt: Attempt,
+        made: io::Result<Made>,
+    },
+    /// Another thread has accepted a connection for the node. `from` is unique among the node's links.
+    Accepted {
+        node: Arc<N>,
+        socket: Socket,
+        from: SocketAddr,
+    },
+    /// The application has carried a packet to the node.
+    Delivered {
+        node: Arc<N>,
+        from: SocketAddr,
+        packet: Vec<u8>,
     },
     Exit,
     #[cfg(test)]

@@ -3,14 +3,17 @@
 //! It is a trait, so that they do not depend on the parts of a node. Only one type implements it, and all of `io` is
 //! generic over that type, so no packet costs a dynamic call.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::*};
 use std::sync::{Arc, OnceLock, Weak};
 
+use super::dial::{Attempt, Dialing};
 use super::outgoing::Outgoing;
 use super::sockets::Sockets;
 use crate::engine::{Engine, Inbound};
 use crate::outbox::Outbox;
+use crate::runtime::os::carrier::Carrier;
 use crate::runtime::os::lock::Mutex;
 use crate::runtime::os::poll::Poller;
 use crate::runtime::os::udp::Called;
@@ -37,6 +40,15 @@ pub(crate) trait Driven: Send + Sync + Sized + 'static {
 
     /// The engine's deadline after another thread has changed it.
     fn deadline(self: &Arc<Self>) -> Option<Instant>;
+
+    /// Decides who connects to an address: see [`dial`](super::dial).
+    fn dial(self: &Arc<Self>, attempt: Attempt) -> io::Result<Dialing>;
+
+    /// The node starts. If the application carries its packets, the thread for that starts as well.
+    fn begin_carrying(self: &Arc<Self>) -> io::Result<Option<Arc<Carrier>>>;
+
+    /// Another thread could not connect, or took too long.
+    fn dial_failed(self: &Arc<Self>, to: SocketAddr, why: &io::Error);
 
     /// Called when a timer of the node has fired.
     fn measure(self: &Arc<Self>);
@@ -118,12 +130,17 @@ impl IoState {
         self.poller.get().and_then(Weak::upgrade).into_iter().for_each(|poller| poller.notify());
     }
 
-    /// Takes the packets for links, and leaves `empty` in their place. Returns false if there are none.
-    pub(super) fn take_outgoing(&self, empty: &mut Outgoing) -> bool {
-        let has_some = self.has_outgoing.swap(false, AcqRel);
-        if has_some {
-            std::mem::swap(&mut *self.outgoing.lock(), empty);
+    /// Takes the packets for links if there are some and they are `wanted`, and leaves `empty` in their place.
+    pub(super) fn take_outgoing_if(&self, empty: &mut Outgoing, wanted: impl FnOnce(&Outgoing) -> bool) -> bool {
+        if !self.has_outgoing.load(SeqCst) {
+            return false;
         }
-        has_some
+        let mut outgoing = self.outgoing.lock();
+        let is_wanted = wanted(&outgoing);
+        if is_wanted {
+            self.has_outgoing.store(false, Relaxed);
+            std::mem::swap(&mut *outgoing, empty);
+        }
+        is_wanted
     }
 }

@@ -6,18 +6,25 @@
 //! unread, and a peer would be blamed for our own delay. A timer that is late nevertheless is reported to its engine as
 //! a stall of this node. The cost of a round depends on how many nodes have something to do, not on how many there are.
 //!
-//! This file has the rounds, commands and timers. `datagrams` and `links` handle the two kinds of sockets.
+//! This file has the rounds, commands and timers. `datagrams` and `links` handle the two kinds of sockets, `relays` the
+//! packets that other members pass on, and `carried` those that the application carries. `asleep` lets other threads write to
+//! links between two rounds.
 
+mod asleep;
+mod carried;
 mod datagrams;
 mod links;
+mod relays;
 
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+pub(super) use self::asleep::Asleep;
 use super::channel::{Channel, Command, Key};
 use super::driven::Driven;
 use super::outgoing::Outgoing;
@@ -78,6 +85,10 @@ struct Io<N> {
     overflow_known: u32,
     /// The timer of the log line of `log_stats`.
     stats_at: Option<Instant>,
+    /// Handshakes for runs whose packets relays have passed on.
+    relay_replies: Replies,
+    /// How many packets lie around the one that is handled now.
+    nested: u8,
 }
 
 type Timers = BTreeSet<(Instant, Timer)>;
@@ -96,6 +107,9 @@ impl<N: Driven> Io<N> {
         out.set_datagram_max(self.sockets.datagram_max);
         let Some(deadline) = self.node.turn(out, now, called, replies, f) else { return false };
         self.arm(timers, slot, deadline, now.mono);
+        if !out.relayed.is_empty() {
+            self.on_relayed((out, timers), slot, now);
+        }
         true
     }
 
@@ -158,6 +172,8 @@ pub(crate) struct Driver<N> {
     has_signal: bool,
     /// The program has closed the poller's descriptors.
     is_robbed: bool,
+    /// Another thread has panicked while it wrote to a link. The next round fails with that.
+    panic: Option<Box<dyn Any + Send>>,
 }
 
 /// Informs a node that its sockets are closed, even if closing them panics.
@@ -193,6 +209,7 @@ impl<N: Driven> Driver<N> {
             flooded: false,
             looked: clock::mono(),
             is_robbed: false,
+            panic: None,
         }
     }
 
@@ -207,7 +224,24 @@ impl<N: Driven> Driver<N> {
     /// One round: waits for at most `limit`, and then does what is due. Returns `None` if it has panicked, and then the
     /// driver has ended.
     pub(crate) fn round(mut self: Box<Driver<N>>, limit: Option<Duration>) -> Option<Box<Driver<N>>> {
-        let fault = match catch_unwind(AssertUnwindSafe(|| self.work(limit))) {
+        let mut events = self.take_events();
+        let waited = self.channel.poller.wait(&mut events, self.patience(limit));
+        self.finish_round(events, waited)
+    }
+
+    /// How long a round may wait for events.
+    fn patience(&self, limit: Option<Duration>) -> Option<Duration> {
+        let timer = self.timers.first().map(|&(at, _)| at.since(clock::mono()));
+        [timer, limit, Some(LOOK_EVERY)].into_iter().flatten().min()
+    }
+
+    fn take_events(&mut self) -> Events {
+        self.events.take().unwrap_or_else(Events::new)
+    }
+
+    /// The part of a round that follows its wait.
+    fn finish_round(mut self: Box<Driver<N>>, events: Events, waited: io::Result<bool>) -> Option<Box<Driver<N>>> {
+        let fault = match catch_unwind(AssertUnwindSafe(|| self.work(events, waited))) {
             Ok(()) if self.is_robbed => ROBBED.into(),
             Ok(()) => return Some(self),
             Err(panic) => format!("a bug in bruit: {}", panic_text(&*panic)),
@@ -260,15 +294,19 @@ impl<N: Driven> Driver<N> {
         nodes.into_iter().for_each(|node| node.driver_is_done());
     }
 
-    fn work(&mut self, limit: Option<Duration>) {
+    fn work(&mut self, events: Events, waited: io::Result<bool>) {
+        if let Some(panic) = self.panic.take() {
+            resume_unwind(panic);
+        }
         self.has_signal = false;
-        let timer = self.timers.first().map(|&(at, _)| at.since(clock::mono()));
-        self.drain([timer, limit, Some(LOOK_EVERY)].into_iter().flatten().min());
+        self.drain(events, waited);
         let mut now = clock::mono();
         // A timer is late although everything was read, so this thread was delayed since then. Packets that arrived
         // meanwhile are handled first.
         if self.timers.first().is_some_and(|&(at, _)| now.since(at) > LATE) && !self.exit && !self.is_over() {
-            self.drain(Some(Duration::ZERO));
+            let mut events = self.take_events();
+            let waited = self.channel.poller.wait(&mut events, Some(Duration::ZERO));
+            self.drain(events, waited);
             now = clock::mono();
         }
         self.look_for_theft(now);
@@ -298,9 +336,7 @@ impl<N: Driven> Driver<N> {
         }
     }
 
-    fn drain(&mut self, timeout: Option<Duration>) {
-        let mut events = self.events.take().unwrap_or_else(Events::new);
-        let waited = self.channel.poller.wait(&mut events, timeout);
+    fn drain(&mut self, events: Events, waited: io::Result<bool>) {
         // A signal handler of the application may have forked. In the child, locked locks stay locked.
         self.elsewhere = self.channel.born.elsewhere();
         self.is_robbed = waited.is_err();
@@ -354,10 +390,25 @@ impl<N: Driven> Driver<N> {
                         self.turn(slot, now, |engine, out| resolved(engine, now, &seed, &addrs, out));
                     }
                 }
+                Command::Dialed { node, attempt, made } => {
+                    if let Some(slot) = node.io().slot().filter(|&slot| self.holds(slot, &node)) {
+                        self.dialed(slot, &attempt, made);
+                    }
+                }
+                Command::Accepted { node, socket, from } => {
+                    if let Some(slot) = node.io().slot().filter(|&slot| self.holds(slot, &node)) {
+                        self.accepted(slot, socket, from);
+                    }
+                }
+                Command::Delivered { node, from, packet } => {
+                    if let Some(slot) = node.io().slot().filter(|&slot| self.holds(slot, &node)) {
+                        self.delivered(slot, from, packet);
+                    }
+                }
                 Command::Exit => self.exit = true,
                 // This panics without a message on stderr.
                 #[cfg(test)]
-                Command::Panic => std::panic::resume_unwind(Box::new("on purpose")),
+                Command::Panic => resume_unwind(Box::new("on purpose")),
             }
         }
     }
@@ -381,6 +432,8 @@ impl<N: Driven> Driver<N> {
             overflow: 0,
             overflow_known: 0,
             stats_at: None,
+            relay_replies: Replies::default(),
+            nested: 0,
         });
         self.log_stats(slot);
     }
@@ -402,7 +455,7 @@ impl<N: Driven> Driver<N> {
         }
         for &id in io.peers.by_addr.values() {
             if let Some(link) = self.links.take(id) {
-                let _ = self.channel.poller.delete(&*link.socket);
+                let _ = link.socket().map(|socket| self.channel.poller.delete(socket));
                 self.timers.remove(&(link.armed, Timer::Link(id)));
             }
         }

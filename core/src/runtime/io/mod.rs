@@ -6,7 +6,9 @@
 //! | `handoff` | which thread runs the event loop: the runtime's own, or one that waits |
 //! | `driver` | the event loop: sockets and timers of all nodes |
 //! | `driver/datagrams`, `driver/links` | input and output by UDP and by TCP |
+//! | `driver/asleep` | other threads write to links while the event loop waits |
 //! | `channel` | how other threads reach the driver |
+//! | `dial` | connections that other threads make and accept |
 //! | `callback_thread` | the thread that runs callbacks |
 //! | `sockets` | the sockets of one node: sealing and sending |
 //! | `outgoing` | packets for links, which wait for the driver |
@@ -17,10 +19,12 @@
 pub(crate) mod callback_thread;
 mod channel;
 pub(crate) mod cuts;
+pub(crate) mod dial;
 pub(crate) mod driven;
 pub(crate) mod driver;
 pub(crate) mod handoff;
 pub(crate) mod outgoing;
 pub(crate) mod packing;
+pub(crate) mod pairing;
 pub(crate) mod sockets;
 pub(crate) mod threads;

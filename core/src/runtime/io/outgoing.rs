@@ -5,7 +5,7 @@
 //! Buffers are used again: the driver returns them here after writing, and the outboxes take them from here.
 
 use crate::id::RunId;
-use crate::outbox::{Packet, TOGETHER_MAX};
+use crate::outbox::{Destination, Packet, TOGETHER_MAX};
 
 /// How many bytes may wait for the driver. Protocols repeat packets that do not fit, and lanes send theirs again.
 const OUTGOING_MAX: usize = 4 << 20;
@@ -17,12 +17,17 @@ const LOOK_BACK: usize = 16;
 /// How many buffers are kept for later packets.
 const SPARE_MAX: usize = 8;
 
+/// A thread of the application writes at most this many bytes itself. Chosen: more take longer than waking the driver.
+const LITTLE: usize = 8 << 10;
+
 #[derive(Default)]
 pub(crate) struct Outgoing {
     packets: Vec<Packet>,
     bytes: usize,
     /// Runs that have become members, or are not members any more.
     pub marks: Vec<(RunId, bool)>,
+    /// Runs to which relays pass packets on, and the relay of each.
+    pub relays: Vec<(RunId, Destination)>,
     spare: Vec<Vec<u8>>,
 }
 
@@ -46,6 +51,11 @@ impl Outgoing {
         true
     }
 
+    /// Whether the packets are few and small, and all are for such runs.
+    pub(crate) fn is_little_for(&self, is_such: impl Fn(RunId) -> bool) -> bool {
+        self.bytes <= LITTLE && self.packets.iter().all(|packet| packet.to.run.is_some_and(&is_such))
+    }
+
     /// Takes all packets in the engine's order. They are gone even if the iterator is dropped early.
     pub(crate) fn packets(&mut self) -> impl Iterator<Item = Packet> {
         self.bytes = 0;
@@ -63,7 +73,7 @@ impl Outgoing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outbox::{Destination, Via};
+    use crate::outbox::Via;
     use crate::wire::envelope::HEADER;
 
     fn packet(to: u64, frames: &[u8]) -> Packet {

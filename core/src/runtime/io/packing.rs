@@ -84,7 +84,8 @@ impl Packing {
 /// How many bytes a frame PACKED has at most, besides its block: its kind, and three lengths.
 const OVERHEAD: usize = 1 + 3 * 5;
 
-fn unpack(frames: &[u8]) -> Option<Vec<u8>> {
+/// The frames in a frame PACKED.
+pub fn unpack(frames: &[u8]) -> Option<Vec<u8>> {
     let Some(Frame::Packed { len, block }) = Frames::parse(frames).ok()?.next() else { return None };
     let len = usize::try_from(len).ok().filter(|&len| len <= ENVELOPE_MAX)?;
     let mut plain = vec![0; len];

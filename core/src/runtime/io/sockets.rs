@@ -3,22 +3,26 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use socket2::Socket;
 
 use super::cuts::Cuts;
 use super::packing::Packing;
+use super::pairing::Pairing;
+use crate::id::RunId;
 use crate::link::LinkLimits;
 use crate::outbox::{Destination, Outbox, Packet, Via};
 use crate::runtime::os::address::zone_of;
+use crate::runtime::os::carrier::{Carrier, Kind};
 use crate::runtime::os::fork::Listed;
-use crate::runtime::os::interfaces;
+use crate::runtime::os::random::random;
 use crate::runtime::os::tcp::Lent;
 use crate::runtime::os::udp::{Called, Route, Udp, local};
+use crate::runtime::os::{clock, interfaces};
 use crate::runtime::stats::Tally;
 use crate::time::{Duration, Now};
-use crate::wire::envelope::{Envelope, HEADER, Replies, TAG};
+use crate::wire::envelope::{Envelope, HEADER, Replies, Sessions, TAG};
 
 /// The sockets that a node gives to its driver. Other threads send through them, too.
 pub(crate) struct Sockets {
@@ -31,9 +35,15 @@ pub(crate) struct Sockets {
     pub listener: Listed<Socket>,
     pub links: LinkLimits,
     pub datagram_max: usize,
+    /// Other members can connect to this node.
+    pub is_reachable: bool,
     pub stall_threshold: Duration,
     pub packing: Packing,
+    /// `None`: the node has no identity.
+    pub pairing: Option<Pairing>,
     pub cuts: Cuts,
+    /// Set by the start of a node whose packets the application carries. The sockets send nothing then.
+    pub carrier: OnceLock<Arc<Carrier>>,
     /// The interface that leads to link-local addresses without a zone, such as those of members. It is the one that
     /// the node is bound to, or the one on which a peer with such an address was received last.
     pub zone: AtomicU32,
@@ -46,11 +56,44 @@ impl Sockets {
     }
 
     pub(crate) fn envelope(&self) -> RwLockReadGuard<'_, Envelope> {
+        if let Some(pairing) = &self.pairing {
+            pairing.learn(|(run, key)| self.learn_key(run, key));
+        }
         self.envelope.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The envelope, for packets that leave now.
+    pub(crate) fn sealing(&self, now: Now) -> RwLockReadGuard<'_, Envelope> {
+        let envelope = self.envelope();
+        envelope.follow_clock(now, || random().map_or(0, u64::from_le_bytes));
+        envelope
     }
 
     pub(crate) fn envelope_mut(&self) -> RwLockWriteGuard<'_, Envelope> {
         self.envelope.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn learn_key(&self, run: RunId, key: Option<[u8; 32]>) {
+        let envelope = self.envelope.read().unwrap_or_else(PoisonError::into_inner);
+        let met = key.and_then(|key| envelope.agree(run, &key));
+        drop(envelope);
+        let mut envelope = self.envelope_mut();
+        match met {
+            Some(met) => envelope.meet(&met, true),
+            None => envelope.set_listed(run, key.is_some()),
+        }
+    }
+
+    /// Passes the runs that have introduced themselves to the envelope.
+    #[inline]
+    pub(crate) fn greet(&self, tally: &Tally, sessions: &mut Sessions) {
+        if self.pairing.is_some() {
+            tally.identities_unproven.store(sessions.unproven, Relaxed);
+            if !sessions.met.is_empty() {
+                let mut envelope = self.envelope_mut();
+                sessions.met.drain(..).for_each(|met| envelope.meet(&met, false));
+            }
+        }
     }
 
     pub(crate) fn learn_zone(&self, from: SocketAddr) {
@@ -77,7 +120,7 @@ impl Sockets {
     pub(crate) fn send(&self, tally: &Tally, out: &mut Outbox, now: Now, called: &[Called], replies: &mut Replies) {
         let Some(udp) = &self.udp else { return };
         if out.packets().iter().any(Packet::is_datagram) {
-            let envelope = self.envelope();
+            let envelope = self.sealing(now);
             for packet in out.packets().iter_mut().filter(|packet| packet.is_datagram()) {
                 self.packing.pack(tally, packet);
                 let room = self.datagram_max.saturating_sub(packet.buf.len() + TAG);
@@ -93,6 +136,15 @@ impl Sockets {
     }
 
     fn send_sealed(&self, tally: &Tally, udp: &Udp, packets: &[Packet], called: &[Called]) {
+        if let Some(carrier) = self.carrier.get() {
+            for packet in packets.iter().filter(|packet| packet.is_datagram()) {
+                let is_sent = carrier.send(packet.to.addr, Kind::Datagram, &packet.buf);
+                tally.datagrams_out.fetch_add(u64::from(is_sent), Relaxed);
+                tally.datagrams_failed.fetch_add(u64::from(!is_sent), Relaxed);
+                tally.datagram_bytes_out.fetch_add(packet.buf.len() as u64, Relaxed);
+            }
+            return;
+        }
         let sent = udp.send(packets, Route { called, zone: self.zone.load(Relaxed) });
         tally.datagrams_out.fetch_add(sent.datagrams, Relaxed);
         tally.datagram_bytes_out.fetch_add(sent.bytes, Relaxed);
@@ -105,7 +157,7 @@ impl Sockets {
         for (run, addr, handshake) in replies.rest() {
             let to = Destination { addr, run: Some(run), via: Via::Datagram };
             let mut packet = Packet { to, buf: vec![0; HEADER] };
-            self.envelope().seal_with(handshake, packet.to.run, &mut packet.buf);
+            self.sealing(clock::now()).seal_with(handshake, packet.to.run, &mut packet.buf);
             self.send_sealed(tally, udp, &[packet], called);
         }
     }

@@ -9,7 +9,7 @@ use super::callback_thread::Dispatcher;
 pub(crate) use super::channel::Command;
 use super::channel::{Channel, Key};
 use super::driven::Driven;
-use super::driver::Driver;
+use super::driver::{Asleep, Driver};
 use super::handoff::{Awaited, Handoff};
 use super::sockets::Sockets;
 use crate::error::Result;
@@ -18,6 +18,7 @@ use crate::runtime::os::spawn;
 
 pub(crate) struct Threads<N> {
     channel: Arc<Channel<N>>,
+    pub asleep: Asleep<N>,
     pub handoff: Handoff<N>,
     pub dispatcher: Dispatcher<N>,
     living: Mutex<Living>,
@@ -36,6 +37,7 @@ impl<N: Driven> Threads<N> {
     pub(crate) fn start() -> io::Result<Arc<Threads<N>>> {
         let threads = Arc::new(Threads {
             channel: Arc::new(Channel::new()?),
+            asleep: Asleep::new(),
             handoff: Handoff::new(),
             dispatcher: Dispatcher::new(),
             living: Mutex::new(Living::default()),
@@ -49,7 +51,7 @@ impl<N: Driven> Threads<N> {
     fn run_driver(&self) {
         let mut driver = Box::new(Driver::new(self.channel.clone()));
         while !driver.is_ending() {
-            let passed = driver.round(None).and_then(|driver| self.handoff.pass_round(driver));
+            let passed = self.asleep.round(driver).and_then(|driver| self.handoff.pass_round(driver));
             let Some(back) = passed else { return };
             driver = back;
         }
@@ -112,6 +114,9 @@ impl<N: Driven> Threads<N> {
 
     /// Passes a node and its sockets to the driver. Returns the node's number.
     pub(crate) fn add(&self, node: &Arc<N>, sockets: Arc<Sockets>) -> io::Result<usize> {
+        if let Some(carrier) = node.begin_carrying()? {
+            let _ = sockets.carrier.set(carrier);
+        }
         let slot = self.channel.new_slot();
         // The driver must know the node before the poller reports events for its number.
         if !self.command(Command::Add { slot, node: node.clone(), sockets: sockets.clone() }) {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Node, open};
+use super::Node;
 use crate::error::Result;
 use crate::rng::Rng;
+use crate::runtime::os::random::random;
 use crate::view::{Filter, Member, View};
 
 impl Node {
@@ -18,7 +19,7 @@ impl Node {
 
     /// The same for a view: the positions in [`View::members`].
     pub fn draw(view: &View, count: usize, filter: &Filter) -> Result<Vec<usize>> {
-        let seed = u64::from_le_bytes(open::random()?);
+        let seed = u64::from_le_bytes(random()?);
         Ok(view.draw(&mut Rng::new(seed), count, filter))
     }
 }

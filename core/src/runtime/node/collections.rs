@@ -13,6 +13,7 @@
 mod edits;
 mod exchanging;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;
 use std::sync::Arc;
@@ -24,8 +25,8 @@ pub(super) use edits::{Reading, Step};
 pub(super) use exchanging::{ExchangedFn, Exchanging, await_exchange, too_many};
 use siphasher::sip::SipHasher13;
 
-use super::open::random;
 use super::saving::{Disk, Saved};
+use super::turn::TOGETHER;
 use super::{Live, Shared};
 use crate::collection::blob::Blob;
 use crate::collection::messages::{self, CollectionId};
@@ -40,12 +41,10 @@ use crate::outbox::Outbox;
 use crate::runtime::app::watch::{Note, WatchQueue};
 use crate::runtime::os::clock;
 use crate::runtime::os::lock::Mutex;
+use crate::runtime::os::random::random;
 use crate::runtime::stats::RuntimeCounters;
 use crate::runtime::types::NodeState;
 use crate::time::{Duration, Instant, Now, nanos};
-
-/// A write that comes so soon after a delta belongs to a burst. One that waited until others had seen the last write comes later.
-const TOGETHER: Duration = Duration::from_micros(30);
 
 /// How long the first write of a burst waits for the others. Writing a hundred keys takes less. If the burst goes on, each delta
 /// waits four times as long as the one before, because every delta costs each member some microseconds.
@@ -82,6 +81,11 @@ const RANGE: usize = 64;
 /// Values of [`Opened::due`] besides a time. `AT_ONCE`: writes are left that whoever works on the collection next has to send.
 const NOTHING_DUE: u64 = u64::MAX;
 const AT_ONCE: u64 = 0;
+
+thread_local! {
+    /// When this thread last wrote to any collection. Its burst may go to many collections in turn, and then none of them sees one.
+    static WROTE: Cell<Instant> = const { Cell::new(Instant::ZERO) };
+}
 
 #[derive(Default)]
 pub(super) struct Collections {
@@ -294,13 +298,13 @@ impl Opened {
         Some(NextDelta { bytes, last, has_all: last == replica.last_write(), letters: replica.with_delta(now, last) })
     }
 
-    /// When a write of this moment is sent.
-    fn next_send(&self, now: Instant) -> Instant {
+    /// When a write of this moment is sent. `follows`: its thread has written just before.
+    fn next_send(&self, now: Instant, follows: bool) -> Instant {
         let last = Instant::from_nanos(self.sent_at.load(Relaxed));
         let burst = Duration::from_nanos(self.burst.load(Relaxed));
         if !self.window.is_zero() {
             last + (self.window / 100).clamp(BURST, RATE_TOGETHER)
-        } else if now < last + if burst.is_zero() { TOGETHER } else { BURST_OVER } {
+        } else if follows || now < last + if burst.is_zero() { TOGETHER } else { BURST_OVER } {
             now + burst.max(BURST)
         } else {
             now
@@ -415,7 +419,7 @@ fn full_name(name: &str, window: Duration) -> String {
 }
 
 /// Identifies a kind and name in messages.
-fn id_of(kind: Kind, name: &str) -> CollectionId {
+pub(super) fn id_of(kind: Kind, name: &str) -> CollectionId {
     let mut hasher = SipHasher13::new_with_keys(0x6272_7569_7400_0001, kind as u64);
     hasher.write(name.as_bytes());
     CollectionId(hasher.finish())
@@ -587,7 +591,10 @@ impl Shared {
         let open = self.opened();
         runtime.collections = open.len() as u64;
         for opened in &open {
-            let (keys, bytes, counts) = opened.read(|replica| (replica.len(), replica.bytes(), replica.counts()));
+            let (size, behind, counts) =
+                opened.read(|replica| ((replica.len(), replica.bytes()), replica.behind(), replica.counts()));
+            let (keys, bytes) = size;
+            runtime.collections_behind += behind;
             runtime.collection_keys += keys as u64;
             runtime.collection_bytes += bytes as u64;
             runtime.collection_deltas += counts.deltas_in;
@@ -605,6 +612,10 @@ impl Shared {
         tally.collection_pages.fetch_add(counts.pages, Relaxed);
     }
 
+    pub(super) fn has_collection(&self, id: CollectionId) -> bool {
+        self.collections.open.lock().contains_key(&id)
+    }
+
     fn opened(&self) -> Vec<Arc<Opened>> {
         self.collections.open.lock().values().cloned().collect()
     }
@@ -617,11 +628,13 @@ impl Shared {
     /// Called after a write: sends it now, or lets the driver send it together with others.
     pub(super) fn send_writes_soon(self: &Arc<Self>, opened: &Arc<Opened>) {
         let now = clock::mono();
-        let next = opened.next_send(now);
+        let next = opened.next_send(now, now < WROTE.replace(now) + TOGETHER);
         if now >= next {
             self.send_writes(opened);
+            WROTE.set(clock::mono());
         } else if opened.due.compare_exchange(NOTHING_DUE, next.as_nanos(), SeqCst, SeqCst).is_ok() {
             self.rearm();
+            WROTE.set(clock::mono());
         }
     }
 

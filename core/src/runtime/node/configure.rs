@@ -11,6 +11,7 @@ use super::Node;
 use super::turn::{Concluded, Who};
 use crate::config::{self, Config};
 use crate::error::Result;
+use crate::key_memory::KeyVec;
 use crate::runtime::os::clock;
 use crate::runtime::types::{Adopt, NodeState};
 use crate::wire::envelope::Replies;
@@ -27,7 +28,8 @@ impl Node {
             None if shared.state() != NodeState::New => return Err(shared.why_not()),
             _ => {}
         }
-        shared.configure_keys(&config, &new);
+        let keys = shared.keys.lock().clone();
+        shared.configure_keys(&config, &new, keys);
         shared.io.log_changed.store(true, Relaxed);
         *config = new;
         drop(config);
@@ -50,11 +52,17 @@ impl Node {
     /// Errors are those of [`Config::validate`], also if a live option conflicts with an old value that stays until a
     /// restart; and `E_STATE` if the node has left or stopped.
     pub fn configure(&self, config: &Config) -> Result<Vec<&'static str>> {
+        self.shared().check()?;
+        let mut config = config.clone();
+        let keys = config.take_keys();
+        self.reconfigure(config, keys)
+    }
+
+    /// `config` has only the fingerprints of `keys`, as the node's own configuration.
+    pub(super) fn reconfigure(&self, mut config: Config, keys: KeyVec<[u8; 32]>) -> Result<Vec<&'static str>> {
         let shared = self.shared();
-        shared.check()?;
         let now = clock::now();
         let mut current = shared.config.lock();
-        let mut config = config.clone();
         if shared.adopt != Adopt::default() && config.bind == Config::default().bind {
             config.bind.clone_from(&current.bind);
         }
@@ -70,7 +78,7 @@ impl Node {
             None => Err(shared.why_not()),
         };
         if taken.is_ok() {
-            shared.configure_keys(&current, &new);
+            shared.configure_keys(&current, &new, keys);
             shared.io.log_changed.store(true, Relaxed);
             *current = new;
         }
@@ -85,10 +93,14 @@ impl Node {
     }
 
     /// An option's value, in the form of [`Config::get`]. `seeds`, `meta` and `meta.KEY` can be read as well; metadata
-    /// is returned as peers see it now. `E_NOT_FOUND` for an unknown key.
+    /// is returned as peers see it now, and `http` with the port that the system chose. `E_NOT_FOUND` for an unknown key.
     pub fn get(&self, key: &str) -> Result<String> {
         let shared = self.shared();
         shared.check()?;
+        #[cfg(feature = "http")]
+        if let Some(at) = shared.http.address().filter(|_| key == "http") {
+            return Ok(at.to_string());
+        }
         let config = shared.config.lock().clone();
         if !config::is_about_meta(key) {
             return config.get(key);

@@ -20,7 +20,6 @@ use siphasher::sip::SipHasher13;
 use super::bell::Bell;
 use super::collections::{HandleId, await_exchange};
 use super::logs::OpenLog;
-use super::open::random;
 use super::{Node, Shared, receive};
 use crate::collection::blob::Blob;
 use crate::collection::circle::Copies;
@@ -43,6 +42,7 @@ pub use crate::runtime::app::log_activity::LogEvent;
 use crate::runtime::app::watch::{ReadyFn, WatchQueue};
 use crate::runtime::os::clock;
 use crate::runtime::os::lock::Mutex;
+use crate::runtime::os::random::random;
 use crate::runtime::store::memory::Memory;
 use crate::runtime::store::segments::Segments;
 use crate::runtime::types::{NodeState, Wait};
@@ -262,7 +262,7 @@ impl Shared {
 }
 
 /// Identifies a log in messages.
-fn id_of(name: &str) -> CollectionId {
+pub(super) fn id_of(name: &str) -> CollectionId {
     let mut hasher = SipHasher13::new_with_keys(0x6272_7569_7400_0001, 4);
     hasher.write(name.as_bytes());
     CollectionId(hasher.finish())

@@ -1,23 +1,47 @@
-//! Joining and leaving a cluster. `seeds`: the addresses of seeds. `names`: the addresses of host names.
+//! Joining and leaving a cluster, and the ways to the addresses of members:
+//!
+//! | file | |
+//! |---|---|
+//! | `seeds` | the seeds of the configuration, and the function for seeds |
+//! | `search` | the search for one seed or contact, and what is kept of it |
+//! | `names` | host names |
+//! | `lists` | files, commands and functions that list seeds |
+//! | `services` | service records in the DNS |
+//! | `links` | members on the same link |
 
+#[cfg(feature = "discovery")]
+mod links;
+mod lists;
 mod names;
+mod search;
 mod seeds;
+#[cfg(feature = "discovery")]
+mod services;
+
+#[cfg(not(feature = "discovery"))]
+mod left_out;
+#[cfg(not(feature = "discovery"))]
+use left_out as links;
+#[cfg(not(feature = "discovery"))]
+use left_out as services;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::*};
+use std::sync::atomic::Ordering::*;
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
 use super::{Answered, EVER, Shared, receive};
+use crate::config::Seed;
 use crate::engine::{of_other_family, unanswered};
 use crate::error::{Code, Error, Result};
 use crate::outbox::Completion;
 use crate::runtime::app::inbox::{Inbox, Item};
-use crate::runtime::os::address::Target;
 use crate::runtime::os::fork::forked;
 use crate::runtime::types::{NodeState, Wait};
 use crate::time::Duration;
+pub(super) use search::Sources;
+use search::{JoinSearch, Search, Wish};
 
 /// How long `leave(Wait::Now)` tries to tell the peers.
 const LEAVE_TIME: Duration = Duration::from_secs(5);
@@ -37,26 +61,36 @@ impl Shared {
         if contacts.is_empty() {
             return Err(Error::new(Code::Invalid, "no address to join; expected host:port"));
         }
-        let targets = contacts.iter().map(|text| Target::contact(text)).collect::<Result<Vec<_>>>()?;
-        let (mut known, mut names) = (Vec::new(), Vec::new());
-        for target in targets {
-            match target {
-                Target::Literal(addr) => known.push(vec![addr]),
-                Target::Name { host, port } => names.push((host, port)),
+        for contact in contacts {
+            if let Seed::Command(_) = Seed::parse(contact)?
+                && !self.config.lock().join_commands
+            {
+                let text =
+                    format!("{contact:?} runs a command: set join_commands = true if only you choose the contacts");
+                return Err(Error::new(Code::Invalid, text));
+            }
+        }
+        let (mut known, mut sought) = (Vec::new(), Vec::new());
+        for contact in contacts {
+            match seeds::literal(contact) {
+                Some(addr) => known.push(vec![addr]),
+                None => sought.push(*contact),
             }
         }
         let deadline = wait.deadline();
         let (tell, told) = bounded(1);
         let id = self.call(|live, out, now| {
-            let id = live.engine.join_by_name(now, &known, names.len(), out)?;
+            let id = live.engine.join_by_name(now, &known, sought.len(), out)?;
             if wait != Wait::Now {
                 live.joins.insert(id, tell);
             }
             Ok(id)
         })??;
-        let search = Arc::new(Search { sought: names.len().into(), found: known.len().into() });
-        for (host, port) in names {
-            self.look_up_contact(id, host, port, search.clone());
+        let search =
+            Arc::new(JoinSearch { sought: sought.len().into(), found: known.len().into(), ..JoinSearch::default() });
+        for (at, contact) in sought.into_iter().enumerate() {
+            let wish = Wish::Join { contact: (id, known.len() + at), all: search.clone() };
+            self.seek(Search::new(self, contact, wish), contact);
         }
         if wait == Wait::Now {
             return Ok(0);
@@ -79,10 +113,11 @@ impl Shared {
             Answered { count: 0, refused: Some(text) } => Err(Error::new(Code::Refused, text)),
             Answered { count: 0, refused: None } if search.found.load(Acquire) == 0 => {
                 Err(match search.sought.load(Acquire) {
-                    0 => Error::new(
-                        Code::Address,
-                        format!("no contact has an address: none of {} resolves", contacts.join(", ")),
-                    ),
+                    0 => {
+                        let causes = search.causes.lock().join("; ");
+                        let why = if causes.is_empty() { contacts.join(", ") } else { causes };
+                        Error::new(Code::Address, format!("no contact has an address: {why}"))
+                    }
                     _ => {
                         let text = format!("{} did not resolve in time; the node goes on trying", contacts.join(", "));
                         Error::new(Code::Timeout, text)
@@ -97,20 +132,6 @@ impl Shared {
             }
             Answered { count, .. } => Ok(count),
         }
-    }
-
-    /// Resolves a contact's host name. The resolver's thread passes the addresses to the engine.
-    fn look_up_contact(self: &Arc<Self>, join: u64, host: String, port: u16, search: Arc<Search>) {
-        let (node, name) = (Arc::downgrade(self), host.clone());
-        let done = move |found| {
-            let Some(node) = node.upgrade() else { return };
-            let addrs = node.found(&name, found);
-            search.found.fetch_add(usize::from(!addrs.is_empty()), AcqRel);
-            search.sought.fetch_sub(1, AcqRel);
-            // An error says that the node has left or stopped in the meantime.
-            let _ = node.call(|live, out, now| live.engine.found(now, join, &addrs, out));
-        };
-        self.look_up(host, port, Box::new(done));
     }
 
     pub(super) fn leave(self: &Arc<Self>, wait: Wait) -> Result<()> {
@@ -199,12 +220,4 @@ impl Shared {
             _ => Error::new(Code::Canceled, "the node was stopped meanwhile"),
         }
     }
-}
-
-/// The state of the name resolution of one join.
-struct Search {
-    /// Host names that are still being resolved.
-    sought: AtomicUsize,
-    /// Contacts that have an address.
-    found: AtomicUsize,
 }

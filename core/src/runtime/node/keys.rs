@@ -9,6 +9,7 @@ use crate::config::{Config, Plaintext};
 use crate::engine::Question;
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
+use crate::key_memory::KeyVec;
 use crate::message::{Manner, Read};
 use crate::outbox::Outbox;
 use crate::runtime::app::log::level;
@@ -216,7 +217,10 @@ impl Shared {
 
     /// Applies the keys of a new configuration. If they equal those of the old configuration, keys that were changed
     /// otherwise stay.
-    pub(super) fn configure_keys(self: &Arc<Self>, old: &Config, new: &Config) {
+    ///
+    /// Both configurations have only fingerprints of their keys. `keys` are those of the new one.
+    pub(super) fn configure_keys(self: &Arc<Self>, old: &Config, new: &Config, keys: KeyVec<[u8; 32]>) {
+        self.keys.lock().clone_from(&keys);
         if (&old.keys, old.plaintext) == (&new.keys, new.plaintext) {
             return;
         }
@@ -225,7 +229,7 @@ impl Shared {
         let mut ring = envelope.keyring().clone();
         ring.plaintext = new.plaintext;
         if old.keys != new.keys {
-            ring.keys.clone_from(&new.keys);
+            ring.keys = keys;
             if ring.changed > 0 {
                 (ring.changed, ring.is_private) = (clock::wall().0.max(ring.changed + 1), true);
             }

@@ -14,6 +14,7 @@ use super::{Control, Last, Live, Phase, Shared, Started};
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::runtime::app::log::level;
+use crate::runtime::os::random::random;
 use crate::runtime::os::{clock, interfaces};
 use crate::runtime::types::{NodeState, Wait};
 use crate::view::{Event, EventKind};
@@ -36,12 +37,17 @@ impl Shared {
         let config = self.config.lock().clone();
         // Children of a fork must not use the random name that their parent generated.
         let is_drawn_anew = config.name.is_empty() && std::process::id() != self.maker;
+        let mut websockets = None;
         let name = if is_drawn_anew { automatic_name() } else { Ok(self.first_name.clone()) };
         let opened = name.and_then(|name| {
-            let opened = open::open(&config, self.adopt, &name, &|host, port, done| self.look_up(host, port, done))?;
+            let keys = self.keys.lock().clone();
+            let look_up = |host: String, port, done| self.look_up(host, port, done);
+            let opened = open::open(&config, keys, self.adopt, &name, &look_up)?;
+            websockets = self.open_websockets(&config)?;
             Ok((name, opened))
         });
         let begun = self.begin(opened)?;
+        websockets.into_iter().for_each(|listener| self.listen_for_websockets(listener));
         if let Some(why) = begun.open_to_all {
             let text =
                 format!("{why}: anybody who can reach this node can join the cluster, read messages and forge them");
@@ -167,10 +173,12 @@ impl Shared {
             self.set_state(NodeState::Stopped);
             control.threads.take()
         };
+        self.close_websockets();
         self.callbacks.close();
         self.close_collections();
         self.meta_watches.close();
         self.close_logs();
+        self.tools.close();
         self.inbox.close();
         self.close_queues();
         let live = self.live.lock().take();
@@ -189,6 +197,7 @@ impl Shared {
     /// Drops the engine, and keeps its last view and counters, which the application may still read. Threads that wait
     /// for a completion wake up, because the sending ends are dropped with the engine.
     fn end_engine(&self, live: Option<Live>) {
+        self.sources.end();
         let Some(mut live) = live else { return };
         let now = clock::now();
         for pipe in std::mem::take(&mut live.streams).into_values() {
@@ -204,7 +213,11 @@ impl Shared {
 
     fn finish_stop(&self, deadline: Option<Clock>) -> bool {
         let is_written = || self.collections_are_saved(deadline) && self.logs_are_written(deadline);
-        if !self.callbacks.clear(deadline) || !is_written() || !self.remembered.join(deadline) {
+        if !self.tools_are_done(deadline)
+            || !self.callbacks.clear(deadline)
+            || !is_written()
+            || !self.remembered.join(deadline)
+        {
             return false;
         }
         let mut control = self.control.lock();
@@ -220,7 +233,7 @@ impl Shared {
         }
         let ending = control.ending.clone();
         drop(control);
-        if !ending.is_none_or(|threads| threads.join(deadline)) {
+        if !self.have_websockets_ended(deadline) || !ending.is_none_or(|threads| threads.join(deadline)) {
             return false;
         }
         let mut control = self.control.lock();
@@ -270,6 +283,6 @@ struct Begun {
 
 /// host-pid-random, so that workers forked from one parent never share a name.
 pub(super) fn automatic_name() -> Result<NodeName> {
-    let [a, b, c, d] = open::random::<4>()?;
+    let [a, b, c, d] = random::<4>()?;
     NodeName::new(&format!("{}-{}-{a:02x}{b:02x}{c:02x}{d:02x}", interfaces::hostname(), std::process::id()))
 }

@@ -319,8 +319,9 @@ impl Shared {
         let open = self.open_logs();
         runtime.event_logs = open.len() as u64;
         for log in &open {
-            let ((records, bytes), counts) = log.read(|log| (log.size(), log.counts()));
+            let ((records, bytes), behind, counts) = log.read(|log| (log.size(), log.behind(), log.counts()));
             runtime.event_log_records += records;
+            runtime.event_logs_behind += behind;
             runtime.event_log_bytes += bytes;
             runtime.event_log_in += counts.events_in;
             runtime.event_log_dropped += counts.events_dropped;

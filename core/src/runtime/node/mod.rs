@@ -16,6 +16,8 @@
 //! | `life` | start and stop |
 //! | `open` | what a start opens: sockets, the envelope, and this run's identity |
 //! | `runtime` | what several nodes share: threads and outboxes |
+//! | `carried` | packets that the application carries |
+//! | `dial` | who connects to a peer, and connections that other threads have accepted |
 //! | `join` | joining, leaving, and looking up the names of seeds |
 //! | `settle` | whether the first view is complete; why this node was refused; forgetting a member |
 //! | `metadata_watch` | changes of metadata, over all members |
@@ -24,6 +26,7 @@
 //! | `foreign` | log lines about packets under a foreign key |
 //! | `configure`, `keys` | options and keys of a running node |
 //! | `throughput` | bytes and messages a second, and their log line |
+//! | `metrics`, `http` | metrics as text, and whether the node is healthy; a server for both, and for a status page |
 //! | `trace` | each frame as a log line, at level TRACE |
 //! | `turn` | the engine gets input under its lock, and what it concluded is carried out |
 //! | `messages` | sending messages, broadcasts and requests |
@@ -44,9 +47,11 @@
 //! | `futures` | requests for tasks of any executor |
 //! | `stream` | byte streams: opening them, and who gets those that members open |
 //! | `queue`, `queues` | queues that an application reads at its own pace; which of them a topic concerns |
+//! | `tools` | answers command-line tools |
 //! | `wait_for` | waiting until the view fulfils a condition |
 //! | `weak` | a handle that does not keep the node running |
 //! | `testing` | tests of applications break the network between nodes |
+//! | `websocket` | links through HTTP: the port for WebSockets, and seeds that are URLs |
 //! | `traits` | the node as `app` and `io` see it |
 //!
 //! Order of locks: first `control`, then `live`, then the locks of the inbox, the queues and the outgoing packets.
@@ -56,23 +61,29 @@ mod admit;
 mod agreed;
 mod bell;
 mod candidates;
+mod carried;
 mod collection;
 mod collections;
 mod configure;
 mod deadlock;
 mod deliver;
+mod dial;
 mod election;
 mod event_log;
 mod foreign;
 mod futures;
 mod gossip_watch;
 mod history;
+#[cfg(feature = "http")]
+mod http;
+mod identity;
 mod join;
 mod keys;
 mod life;
 mod logs;
 mod messages;
 mod metadata_watch;
+mod metrics;
 mod open;
 mod pause;
 mod ping_and_sync;
@@ -86,6 +97,7 @@ mod settle;
 mod stream;
 pub mod testing;
 mod throughput;
+pub mod tools;
 mod trace;
 mod traits;
 mod turn;
@@ -93,6 +105,8 @@ mod validate;
 mod voters;
 mod wait_for;
 mod weak;
+#[cfg_attr(not(feature = "websocket"), path = "no_websocket.rs")]
+mod websocket;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -119,15 +133,19 @@ use crate::config::{self, Config};
 use crate::engine::{Counters, Engine};
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
+use crate::key_memory::KeyVec;
 use crate::message::StreamId;
 use crate::time::{Duration, Instant};
 use crate::view::{Event, View};
+use crate::wire::envelope::PAIR_MORE;
 use admit::Joiners;
 use agreed::Agreements;
 pub use agreed::{AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Claimed};
 pub use collection::{Change, Collection, DataEntry, EntryView, SharedText, Watch};
 use collections::Collections;
 pub use collections::Position;
+use dial::Dials;
+pub use dial::check_connection;
 pub use election::{AgreedChange, Leader};
 pub use event_log::{ActivityReader, EventLog, LogEvent, LogNews, LogReader, Place};
 use foreign::ForeignPackets;
@@ -135,6 +153,8 @@ pub use futures::PendingRequest;
 pub use gossip_watch::GossipWatch;
 use gossip_watch::GossipWatches;
 use history::LateListeners;
+pub use identity::{certify, identity};
+use join::Sources;
 pub use keys::{KeyId, KeyReport, KeyScope, MemberKeys};
 use life::automatic_name;
 use logs::Logs;
@@ -142,7 +162,6 @@ use messages::Asker;
 pub use messages::{Each, Parcel, Sent, To};
 use metadata_watch::MetaWatches;
 pub use metadata_watch::{MetaChange, MetaWatch};
-pub(crate) use open::random;
 pub use query::Query;
 use query::{Gatherer, QueryNews};
 use queue::Queue;
@@ -154,6 +173,7 @@ use runtime::{Inner, Threads};
 use throughput::Throughput;
 use turn::Wake;
 pub use weak::WeakNode;
+use websocket::HttpLinks;
 
 /// The time that "no limit" means for the engine, which needs a number.
 const EVER: Duration = Duration::from_secs(24 * 60 * 60);
@@ -211,10 +231,16 @@ impl Node {
     /// Opens the sockets, starts the threads, and begins to join the seeds, which it never stops trying. After an error
     /// the node is still NEW. A stopped node cannot start again: `E_STATE`.
     pub fn start(&self) -> Result<()> {
-        self.shared().start()
+        #[cfg(feature = "http")]
+        let has_opened = self.shared().open_http()?;
+        let started = self.shared().start();
+        #[cfg(feature = "http")]
+        self.shared().serve_http(has_opened, started.is_ok());
+        started
     }
 
-    /// Joins a cluster through these contacts (`host:port`, or `host` with the default port). Returns how many contacts
+    /// Joins a cluster through these contacts, in the notation of [`Config::add_seed`]. `exec:COMMAND` needs the option
+    /// `join_commands`. Returns how many contacts
     /// answered, as soon as the member table of one of them is applied, so that [`Node::members`] lists its cluster. If
     /// the time ends between the answer and the table, gossip completes the list: [`Node::settled`] waits for that.
     /// With `Wait::Now` it returns `Ok(0)` at once, and a JOINED event follows.
@@ -237,12 +263,19 @@ impl Node {
     /// callback runs, their boxes are dropped and the threads have ended. `Wait::Now` only begins to stop, and is
     /// allowed everywhere: `E_TIMEOUT` if something is still ending.
     pub fn stop(&self, wait: Wait) -> Result<()> {
-        self.shared().stop(wait)
+        #[cfg(feature = "http")]
+        let deadline = wait.deadline();
+        self.shared().stop(wait)?;
+        #[cfg(feature = "http")]
+        if !self.shared().http.join(deadline) {
+            return Err(Error::new(Code::Timeout, "the node is still stopping; stop it again to wait for it"));
+        }
+        Ok(())
     }
 
     /// Calls `stop(Wait::Forever)`; `E_DEADLOCK` in a callback of this node.
     pub fn free(&self) -> Result<()> {
-        self.shared().stop(Wait::Forever)
+        self.stop(Wait::Forever)
     }
 
     /// Begins to stop, and returns without waiting. No further callback starts. Allowed everywhere.
@@ -366,7 +399,10 @@ impl Node {
     /// A snapshot of all members. As long as nothing changes, a call costs only a copy of a pointer. After a stop it
     /// returns the last view.
     pub fn members(&self) -> Result<Arc<View>> {
-        let shared = self.shared();
+        Node::members_of(self.shared())
+    }
+
+    fn members_of(shared: &Arc<Shared>) -> Result<Arc<View>> {
         shared.check()?;
         let now = clock::now();
         match shared.peek(|live| live.engine.view(now)) {
@@ -403,7 +439,10 @@ impl Node {
 
 /// The state of a node, shared by its handles and the threads.
 pub(crate) struct Shared {
+    /// It has fingerprints in the place of the cluster's keys.
     config: Mutex<Arc<Config>>,
+    /// The keys with which the node starts.
+    keys: Mutex<KeyVec<[u8; 32]>>,
     is_manual: bool,
     datagram_max: usize,
     adopt: Adopt,
@@ -428,12 +467,18 @@ pub(crate) struct Shared {
     meta_watches: MetaWatches,
     gossip_watches: GossipWatches,
     logs: Logs,
+    #[cfg(feature = "http")]
+    http: super::http::Server,
     callbacks: Callbacks,
     joiners: Joiners,
     foreign: ForeignPackets,
     remembered: Remembered,
+    tools: tools::Tools,
     /// Seeds whose names are being resolved. A slow name is not looked up a second time in parallel.
     asked: Mutex<BTreeSet<String>>,
+    dials: Dials,
+    http_links: HttpLinks,
+    sources: Sources,
     log: LogRing,
     last: Mutex<Last>,
     pub tally: Tally,
@@ -504,7 +549,7 @@ enum Phase {
 }
 
 impl Shared {
-    fn new(config: Config, runtime: Arc<Inner>, adopt: Adopt, log: Option<LogSink>) -> Result<Shared> {
+    fn new(mut config: Config, runtime: Arc<Inner>, adopt: Adopt, log: Option<LogSink>) -> Result<Shared> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let first_name = if config.name.is_empty() { automatic_name()? } else { NodeName::new(&config.name)? };
         let bounds = Bounds {
@@ -514,7 +559,7 @@ impl Shared {
         };
         Ok(Shared {
             is_manual: config.dispatch == config::Dispatch::Manual,
-            datagram_max: config.max_datagram,
+            datagram_max: config.max_datagram - if config.identity.is_empty() { 0 } else { PAIR_MORE },
             adopt,
             first_name,
             maker: std::process::id(),
@@ -541,16 +586,23 @@ impl Shared {
             meta_watches: MetaWatches::default(),
             gossip_watches: GossipWatches::default(),
             logs: Logs::default(),
+            #[cfg(feature = "http")]
+            http: super::http::Server::default(),
             log: LogRing::new(log.as_ref().map(|sink| sink.max_level)),
             callbacks: Callbacks::new(NEXT.fetch_add(1, Relaxed), log),
             joiners: Joiners::default(),
             foreign: ForeignPackets::default(),
             remembered: Remembered::default(),
+            tools: tools::Tools::default(),
             asked: Mutex::new(BTreeSet::new()),
+            dials: Dials::default(),
+            http_links: HttpLinks::default(),
+            sources: Sources::default(),
             last: Mutex::new(Last::default()),
             tally: Tally::default(),
             throughput: Mutex::default(),
             freed: Freed::new(config.inbox_bytes / 64),
+            keys: Mutex::new(config.take_keys()),
             config: Mutex::new(Arc::new(config)),
         })
     }
@@ -598,6 +650,10 @@ impl Shared {
     fn set_state(&self, new: NodeState) {
         let stays = |old| (old != NodeState::Stopped as i32).then_some(new as i32);
         let _ = self.state.fetch_update(AcqRel, Acquire, stays);
+        #[cfg(feature = "http")]
+        if new == NodeState::Stopped {
+            self.http.end();
+        }
     }
 
     fn name(&self) -> NodeName {
@@ -630,6 +686,11 @@ impl Shared {
         }
         drop(queues);
         runtime.log_dropped = self.log.dropped();
+        runtime.inbox_waiting = self.inbox.len() as u64;
+        #[cfg(feature = "http")]
+        {
+            (runtime.http_requests, runtime.http_refused) = self.http.counts();
+        }
         Ok(Stats { engine, runtime })
     }
 }

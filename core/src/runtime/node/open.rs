@@ -4,32 +4,39 @@
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::os::fd::{BorrowedFd, RawFd};
+use std::path::Path;
 use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Instant as Clock;
 
 use crossbeam_channel::bounded;
 use socket2::{Socket, Type};
+use zeroize::Zeroizing;
 
+use super::identity::{self, IdentityFile};
+use crate::config::Config;
 use crate::config::address::port_alone;
-use crate::config::{Config, Transport};
 use crate::engine::{Engine, Identity};
 use crate::error::{Code, Error, Result};
-use crate::id::{Epoch, NodeName, RunId};
+use crate::id::{Epoch, NodeName};
+use crate::key_memory::KeyVec;
 use crate::link::LinkLimits;
 use crate::runtime::io::cuts::Cuts;
 use crate::runtime::io::packing::Packing;
+use crate::runtime::io::pairing::Pairing;
 use crate::runtime::io::sockets::Sockets;
 use crate::runtime::os::address::{DEFAULT_PORT, Target, zone_of};
 use crate::runtime::os::advertise::advertised;
 use crate::runtime::os::clock;
 use crate::runtime::os::fork::Listed;
+use crate::runtime::os::random::random;
 use crate::runtime::os::resolver::Done;
 use crate::runtime::os::tcp::{self, Lent};
 use crate::runtime::os::udp::{Udp, local};
 use crate::runtime::types::Adopt;
 use crate::time::Duration;
-use crate::wire::envelope::{Envelope, Keyring, Limits};
+use crate::wire::envelope::{Envelope, Keyring, Limits, PAIR_MORE, run_key};
+use crate::wire::identity::Verifier;
 
 /// With port 0: how many ports are tried until one is free for both UDP and TCP.
 const PORTS_TRIED: usize = 64;
@@ -46,9 +53,16 @@ pub(crate) struct Opened {
 }
 
 /// Resolves a host name: see [`resolve`](crate::runtime::os::resolver::resolve).
-type LookUp<'a> = &'a dyn Fn(String, u16, Done);
+pub(super) type LookUp<'a> = &'a dyn Fn(String, u16, Done);
 
-pub(crate) fn open(config: &Arc<Config>, adopt: Adopt, name: &NodeName, look_up: LookUp<'_>) -> Result<Opened> {
+/// `keys`: those of the cluster. `config` has only their fingerprints.
+pub(crate) fn open(
+    config: &Arc<Config>,
+    keys: KeyVec<[u8; 32]>,
+    adopt: Adopt,
+    name: &NodeName,
+    look_up: LookUp<'_>,
+) -> Result<Opened> {
     let bind = match port_alone(&config.bind) {
         Some(port) if config.prefer_ipv6 => SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)),
         _ => address(&config.bind, DEFAULT_PORT, "bind", config, look_up)?,
@@ -86,34 +100,58 @@ pub(crate) fn open(config: &Arc<Config>, adopt: Adopt, name: &NodeName, look_up:
         }
     };
     let now = clock::now();
-    let run = loop {
-        if let Some(run) = RunId::new(u64::from_le_bytes(random()?)) {
-            break run;
-        }
+    let mut identity = match config.identity.as_str() {
+        "" => None,
+        path => Some(IdentityFile::open(Path::new(path))?),
     };
+    let secret = Zeroizing::new(random()?);
+    let (run, run_key) = run_key(&secret);
     let limits = Limits { max_sessions: config.max_sessions, derive_rate: config.derive_rate };
-    let me = Identity { name: name.clone(), epoch: Epoch::at(clock::wall().0), run, address };
-    let mut envelope = Envelope::new(&config.cluster, &config.keys, run, random()?, limits);
-    envelope.set_keyring(Keyring {
-        keys: config.keys.clone(),
-        plaintext: config.plaintext,
-        changed: 0,
-        is_private: false,
-    });
+    let (start, is_kept) = identity.as_mut().map_or((clock::wall().0, Ok(())), IdentityFile::begin_run);
+    is_kept?;
+    let me = Identity { name: name.clone(), epoch: Epoch::at(start), run, address };
+    let mut envelope = Envelope::new(&config.cluster, &[], run, random()?, limits);
+    if has_aes() {
+        envelope.use_aes(config.max_datagram);
+    }
+    envelope.set_keyring(Keyring { keys, plaintext: config.plaintext, changed: 0, is_private: false });
+    if identity.is_some() {
+        envelope.begin_pairs(*secret);
+    }
+    let authority = identity::unhex(&config.identity_authority);
+    let pairing = || Pairing::new(Verifier::new(&config.cluster, authority, config.identity_required));
+    let room = if identity.is_some() { PAIR_MORE } else { 0 };
     let sockets = Sockets {
+        pairing: identity.as_ref().map(|_| pairing()),
         envelope: RwLock::new(envelope),
         _lent: lent,
         zone: AtomicU32::new(zone_of(bound)),
         udp,
         listener,
         links: LinkLimits::of(config),
-        datagram_max: config.max_datagram,
+        datagram_max: config.max_datagram - room,
+        is_reachable: config.reachable,
         stall_threshold: config.stall_threshold,
         packing: Packing::new(config.compress_min),
         cuts: Cuts::default(),
+        carrier: OnceLock::new(),
     };
-    let engine = Engine::new(config.clone(), me, now, random()?);
+    let mut engine = Engine::new(config.clone(), me, now, random()?);
+    if let Some(identity) = identity.map(|file| file.identity()) {
+        engine.prove_identity(&identity.statement(&config.cluster, name, run, start), &identity.proof(&run_key));
+    }
     Ok(Opened { sockets, engine, address, open_to_all: openness })
+}
+
+/// Whether the processor has instructions for AES-GCM.
+fn has_aes() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    let has = std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
+    #[cfg(target_arch = "aarch64")]
+    let has = std::arch::is_aarch64_feature_detected!("aes") && std::arch::is_aarch64_feature_detected!("pmull");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    let has = false;
+    has
 }
 
 struct Bound {
@@ -124,7 +162,7 @@ struct Bound {
 
 /// Binds UDP and TCP to one port.
 fn bind_sockets(config: &Config, adopt: Adopt, bind: SocketAddr) -> Result<Bound> {
-    let wants_udp = config.transport == Transport::Both;
+    let wants_udp = !config.has_streams_only();
     let adopted_udp = adopt.udp.filter(|_| wants_udp).map(|fd| adopted(fd, "UDP", Type::DGRAM)).transpose()?;
     let adopted_tcp = adopt.tcp.map(|fd| adopted(fd, "TCP", Type::STREAM)).transpose()?;
     if let (Some((_, udp)), Some((_, tcp))) = (&adopted_udp, &adopted_tcp)
@@ -215,7 +253,14 @@ fn duplicate(fd: RawFd) -> io::Result<Socket> {
     Ok(Socket::from(own))
 }
 
-fn address(text: &str, default_port: u16, what: &str, config: &Config, look_up: LookUp<'_>) -> Result<SocketAddr> {
+/// The address that an option names. A host name is resolved.
+pub(super) fn address(
+    text: &str,
+    default_port: u16,
+    what: &str,
+    config: &Config,
+    look_up: LookUp<'_>,
+) -> Result<SocketAddr> {
     match Target::parse(text, default_port)? {
         Target::Literal(addr) => Ok(addr),
         Target::Name { host, port } => {
@@ -232,10 +277,4 @@ fn address(text: &str, default_port: u16, what: &str, config: &Config, look_up: 
             }
         }
     }
-}
-
-pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|e| Error::new(Code::Io, format!("the system has no random numbers: {e}")))?;
-    Ok(bytes)
 }

@@ -1,8 +1,8 @@
 //! The node as messages and streams see it ([`Host`]), and as the threads see it ([`Driven`]).
 
-use std::sync::{Arc, Weak};
-
+use std::io;
 use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
 
 use super::Shared;
 use super::turn::Who;
@@ -12,8 +12,10 @@ use crate::id::{NodeName, RunId};
 use crate::message::{Account, Delivery, Manner, StreamId, ValidationResult, Weight};
 use crate::outbox::Outbox;
 use crate::runtime::app::host::{Host, StreamCall};
+use crate::runtime::io::dial::{Attempt, Dialing};
 use crate::runtime::io::driven::{Driven, IoState};
 use crate::runtime::io::sockets::Sockets;
+use crate::runtime::os::carrier::Carrier;
 use crate::runtime::os::udp::Called;
 use crate::runtime::stats::Tally;
 use crate::time::{Instant, Now};
@@ -69,12 +71,31 @@ impl Driven for Shared {
         replies: &mut Replies,
         f: impl FnOnce(&mut Engine, &mut Outbox),
     ) -> Option<Option<Instant>> {
-        let turned = self.turn_as(Who::Driver, out, now, called, replies, |live, out| f(&mut live.engine, out));
+        let mut tools = Vec::new();
+        let turned = self.turn_as(Who::Driver, out, now, called, replies, |live, out| {
+            f(&mut live.engine, out);
+            tools = std::mem::take(&mut out.tools);
+        });
+        if !tools.is_empty() {
+            self.on_tools(tools);
+        }
         turned.map(|((), deadline)| deadline)
     }
 
     fn deadline(self: &Arc<Self>) -> Option<Instant> {
         self.peek_deadline()
+    }
+
+    fn dial(self: &Arc<Self>, attempt: Attempt) -> io::Result<Dialing> {
+        Shared::dial(self, attempt)
+    }
+
+    fn begin_carrying(self: &Arc<Self>) -> io::Result<Option<Arc<Carrier>>> {
+        Shared::begin_carrying(self)
+    }
+
+    fn dial_failed(self: &Arc<Self>, to: SocketAddr, why: &io::Error) {
+        Shared::dial_failed(self, to, why);
     }
 
     fn measure(self: &Arc<Self>) {
@@ -86,6 +107,7 @@ impl Driven for Shared {
     }
 
     fn log_received(self: &Arc<Self>, packet: &Inbound<'_>) {
+        self.note_url(packet);
         Shared::log_received(self, packet);
     }
 

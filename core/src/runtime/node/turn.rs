@@ -3,6 +3,7 @@
 //! application's.
 
 use std::any::Any;
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
@@ -11,10 +12,12 @@ use crossbeam_channel::Sender;
 
 use super::runtime::Threads;
 use super::{Answered, Gatherer, Live, QueryNews, Shared};
-use crate::engine::Input;
+use crate::engine::{Engine, Input};
 use crate::error::Result;
+use crate::id::RunId;
+use crate::link::is_stand_in;
 use crate::message::Body;
-use crate::outbox::{Completion, Outbox, Packet, Via};
+use crate::outbox::{Completion, Destination, Outbox, Packet, Via};
 use crate::runtime::app::callbacks::panic_text;
 use crate::runtime::app::inbox::Inbox;
 use crate::runtime::app::log::level;
@@ -28,9 +31,17 @@ use crate::runtime::os::lock::MutexGuard;
 use crate::runtime::os::udp::{Called, Udp};
 use crate::runtime::os::{clock, spawn};
 use crate::runtime::types::NodeState;
-use crate::time::{Instant, Now};
+use crate::time::{Duration, Instant, Now};
 use crate::view::Event;
 use crate::wire::envelope::Replies;
+
+/// A thread that sends or writes again within this time is in a burst. A thread that has waited for an answer comes later.
+pub(super) const TOGETHER: Duration = Duration::from_micros(30);
+
+thread_local! {
+    /// When this thread last had packets for links.
+    static SENT: Cell<Instant> = const { Cell::new(Instant::ZERO) };
+}
 
 /// What a call on the engine returned, and what remains to be done after the lock.
 pub(super) struct Concluded<T> {
@@ -42,6 +53,8 @@ pub(super) struct After {
     sockets: Arc<Sockets>,
     deadline: Option<Instant>,
     poke: bool,
+    /// Another thread than the driver has queued packets for links.
+    has_outgoing: bool,
     /// Something was queued for readers.
     tell: bool,
     wakes: Vec<Wake>,
@@ -165,7 +178,7 @@ impl Shared {
             self.note_events(live, out);
             let has_data = self.note_data(live, out);
             let frames = self.lines_of_sent(live, out);
-            let has_outgoing = self.queue_output(live, out);
+            let has_outgoing = self.queue_output(live, out) && who != Who::Driver;
             let version = live.engine.view_version();
             if self.version.load(Relaxed) != version {
                 self.version.store(version, Release);
@@ -186,12 +199,12 @@ impl Shared {
             } else {
                 live.engine.deadline(now.mono)
             };
-            let poke = who != Who::Driver && (has_outgoing || is_sooner(deadline));
+            let poke = who != Who::Driver && is_sooner(deadline);
             if who == Who::Driver {
                 live.armed = deadline;
             }
             let sockets = live.sockets.clone();
-            Concluded { value, after: After { sockets, deadline, poke, tell, wakes, has_data, frames } }
+            Concluded { value, after: After { sockets, deadline, poke, has_outgoing, tell, wakes, has_data, frames } }
         })
     }
 
@@ -258,12 +271,19 @@ impl Shared {
         }
         self.queue_for_validation(out);
         self.queue_messages(out);
+        out.packets().iter_mut().filter(|p| is_stand_in(p.to.addr)).for_each(|p| p.to.via = Via::Stream);
+        let relays = if live.engine.has_relays() { find_relays(&live.engine, out) } else { Vec::new() };
+        self.send_by_url(out.packets());
         let by_stream = |p: &Packet| p.to.via == Via::Stream || live.sockets.udp.is_none();
+        if let Some(pairing) = &live.sockets.pairing {
+            pairing.note(&live.engine, &marks);
+        }
         if marks.is_empty() && !out.packets().iter().any(by_stream) {
             return false;
         }
         let mut outgoing = self.io.outgoing.lock();
         outgoing.marks.append(&mut marks);
+        outgoing.relays.extend(relays);
         for packet in out.packets().iter_mut().filter(|p| by_stream(p)) {
             if !outgoing.add(packet) {
                 self.tally.records_dropped.fetch_add(1, Relaxed);
@@ -305,7 +325,7 @@ impl Shared {
         called: &[Called],
         replies: &mut Replies,
     ) -> Option<Instant> {
-        let After { sockets, deadline, mut poke, tell, wakes, has_data, frames } = after;
+        let After { sockets, deadline, mut poke, has_outgoing, tell, wakes, has_data, frames } = after;
         // Most turns have nothing for anybody here.
         if !wakes.is_empty() {
             self.wake(wakes);
@@ -314,6 +334,7 @@ impl Shared {
             self.log_sent(frames);
         }
         sockets.send(&self.tally, out, now, called, replies);
+        poke |= has_outgoing && !self.write_to_links(now.mono);
         poke |= sockets.udp.as_ref().is_some_and(Udp::has_reports);
         out.events.iter().for_each(|event| self.log_event(event));
         if tell {
@@ -329,6 +350,17 @@ impl Shared {
             return deadline;
         }
         self.find_addresses(who, out, now, (&sockets, deadline), (called, replies))
+    }
+
+    /// Writes a lone packet on this thread, which saves waking the driver. False: that is left to the driver, which puts the
+    /// packets of a burst into few records.
+    fn write_to_links(self: &Arc<Self>, now: Instant) -> bool {
+        let is_lone = SENT.replace(now) + TOGETHER <= now;
+        let Some(slot) = self.io.slot().filter(|_| is_lone && !self.io.poked.load(Relaxed)) else { return false };
+        let mut is_written = false;
+        self.with_threads(|threads| is_written = threads.asleep.write(slot, self));
+        SENT.set(clock::mono());
+        is_written
     }
 
     /// The engine wants to know addresses: of its seeds, or of this machine. Returns its next deadline.
@@ -395,6 +427,18 @@ impl Shared {
             f(&threads);
         }
     }
+}
+
+/// Packets to members that nobody can connect to go by link. Returns the relays that pass them on.
+#[cold]
+fn find_relays(engine: &Engine, out: &mut Outbox) -> Vec<(RunId, Destination)> {
+    let mut relays = Vec::new();
+    for packet in out.packets() {
+        let Some(run) = packet.to.run.filter(|&run| engine.goes_by_link(run)) else { continue };
+        packet.to.via = Via::Stream;
+        relays.extend(engine.relay_to(run).map(|relay| (run, relay)));
+    }
+    relays
 }
 
 /// Packets are packed for members that say that they unpack them.

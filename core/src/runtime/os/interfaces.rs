@@ -6,24 +6,29 @@ use std::ptr;
 
 /// The addresses of all interfaces that are up. Empty if the system does not tell them.
 pub(crate) fn addresses() -> Vec<IpAddr> {
+    let mut found = Vec::new();
+    each(|_, ip| found.push(ip));
+    found
+}
+
+/// Calls `f` with each address of an interface that is up, and with its entry in the system's list.
+fn each(mut f: impl FnMut(&libc::ifaddrs, IpAddr)) {
     let mut first: *mut libc::ifaddrs = ptr::null_mut();
     // SAFETY: getifaddrs writes the head of a list that it has allocated, or fails.
     if unsafe { libc::getifaddrs(&raw mut first) } != 0 {
-        return Vec::new();
+        return;
     }
-    let mut found = Vec::new();
     let mut next = first;
     // SAFETY: null, or an entry of the list, which lives until freeifaddrs.
     while let Some(entry) = unsafe { next.as_ref() } {
         next = entry.ifa_next;
         if entry.ifa_flags & libc::IFF_UP as libc::c_uint != 0 {
             // SAFETY: null, or the address of that entry.
-            found.extend(unsafe { read(entry.ifa_addr) });
+            unsafe { read(entry.ifa_addr) }.into_iter().for_each(|ip| f(entry, ip));
         }
     }
     // SAFETY: the list came from getifaddrs, and nothing refers to it any more.
     unsafe { libc::freeifaddrs(first) };
-    found
 }
 
 /// # Safety
@@ -44,6 +49,19 @@ unsafe fn read(addr: *const libc::sockaddr) -> Option<IpAddr> {
         }
         _ => None,
     }
+}
+
+/// The number of the interface that has this address. The name in the list is the only thing that leads to it.
+#[cfg(feature = "discovery")]
+pub(crate) fn number_at(ip: IpAddr) -> Option<u32> {
+    let mut number = None;
+    each(|entry, at| {
+        if at == ip && number.is_none() {
+            // SAFETY: the system gives every entry a name that ends with a NUL.
+            number = Some(unsafe { libc::if_nametoindex(entry.ifa_name) }).filter(|&number| number > 0);
+        }
+    });
+    number
 }
 
 /// The number of an interface, from its name or from that number as text.

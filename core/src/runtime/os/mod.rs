@@ -8,6 +8,11 @@
 //! | `advertise` | the address that a node advertises |
 //! | `interfaces` | this machine's network interfaces and its name |
 //! | `resolver` | look-ups of host names, on threads of their own |
+//! | `dns` | service records, with the feature `discovery` |
+//! | `mdns` | members on this link, with the feature `discovery` |
+//! | `command` | commands whose output a node reads |
+//! | `proxy` | what a node says to a proxy |
+//! | `carrier` | packets that the application carries |
 //! | `udp`, `tcp` | sockets: datagrams in batches, and links that carry records |
 //! | `poll` | waiting until sockets are ready |
 //! | `lock` | mutexes and condition variables that work after a fork |
@@ -16,22 +21,32 @@
 //! | `signal` | a descriptor that an application puts into its own poll loop |
 //! | `spawn` | starting threads, and the identity of the current one |
 //! | `fork` | what happens in a forked child |
+//! | `random` | random bytes |
 //! | `record_file` | a file of records with checksums |
 //! | `descriptors` | descriptors that the program may have closed |
 
 pub(crate) mod address;
 pub(crate) mod advertise;
+pub(crate) mod carrier;
 #[allow(unsafe_code)]
 pub(crate) mod clock;
 #[allow(unsafe_code)]
+pub(crate) mod command;
+#[allow(unsafe_code)]
 pub(crate) mod descriptors;
+#[cfg(feature = "discovery")]
+pub(crate) mod dns;
 #[allow(unsafe_code)]
 pub(crate) mod fork;
 #[allow(unsafe_code)]
 pub(crate) mod interfaces;
 pub(crate) mod lock;
+#[cfg(feature = "discovery")]
+pub(crate) mod mdns;
 #[allow(unsafe_code)]
 pub(crate) mod poll;
+pub(crate) mod proxy;
+pub(crate) mod random;
 #[allow(unsafe_code)]
 pub(crate) mod record_file;
 #[allow(unsafe_code)]

@@ -192,7 +192,7 @@ mod imp {
             let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
             let mut until = std::ptr::null();
             if let Some(timeout) = timeout {
-                time.tv_sec = libc::time_t::try_from(timeout.as_secs()).unwrap_or(libc::time_t::MAX);
+                time.tv_sec = timeout.as_secs().min(i32::MAX as u64) as _;
                 time.tv_nsec = timeout.subsec_nanos() as _;
                 until = &raw const time;
             }

@@ -19,17 +19,16 @@ pub(crate) fn spawn(name: &str, f: impl FnOnce() + Send + 'static) -> io::Result
 
 /// Whether the caller runs on that thread. `thread::current` would panic in destructors that run late.
 pub(crate) fn is_current(thread: &JoinHandle<()>) -> bool {
-    // SAFETY: both are threads that have not been joined.
-    unsafe { libc::pthread_equal(thread.as_pthread_t(), libc::pthread_self()) != 0 }
+    Id(thread.as_pthread_t() as usize) == current()
 }
 
-/// A thread, as long as it exists.
+/// A thread, as long as it exists. `pthread_t` is a number with glibc, and a pointer with musl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Id(libc::pthread_t);
+pub(crate) struct Id(usize);
 
 pub(crate) fn current() -> Id {
     // SAFETY: no arguments, and it cannot fail.
-    Id(unsafe { libc::pthread_self() })
+    Id(unsafe { libc::pthread_self() } as usize)
 }
 
 /// The kernel sends these signals to the thread that has caused them. If they were blocked, it would kill the process

@@ -1,5 +1,8 @@
-//! TCP links. They stay open and carry records in both directions, so messages need no connection of their own.
+//! Links. They stay open and carry records in both directions, so messages need no connection of their own.
 //! [`LinkEnd`] knows who is at the other end, and has the packets that wait.
+//!
+//! A link runs over any connected stream socket. Usually that is a TCP connection, which the driver makes or accepts. Other
+//! threads may also make connections (`runtime/io/dial.rs`).
 //!
 //! The engine finds out whether a link still works (`protocol::dead_link`), because it knows which members answer.
 //! TCP's acknowledgements are not enough: a proxy acknowledges data that nobody reads. With `TCP_USER_TIMEOUT` a paused
@@ -12,11 +15,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::address::zoned;
+use super::carrier::{Carrier, Kind};
 use super::fork::Listed;
+use super::proxy::Greeting;
 use super::udp::{is_passing, local, unmapped};
 use crate::id::RunId;
 use crate::link::{LinkEnd, Stage};
@@ -79,7 +85,9 @@ pub(crate) fn is_shortage(e: &io::Error) -> bool {
 
 pub(crate) struct Link {
     pub node: usize,
-    pub socket: Listed<Socket>,
+    connection: Connection,
+    /// The socket leads to a proxy, which has yet to connect it to the peer.
+    greeting: Option<Box<Greeting>>,
     end: LinkEnd,
     /// Whether the poller reports when the socket can be written.
     pub awaits_room: bool,
@@ -107,6 +115,14 @@ impl DerefMut for Link {
     }
 }
 
+enum Connection {
+    Made(Listed<Socket>),
+    /// Another thread makes it, as long as the link has this.
+    Awaited(Arc<()>),
+    /// The application carries each record as a packet.
+    Carried(Arc<Carrier>),
+}
+
 struct Sealed {
     prefix: [u8; PREFIX],
     envelope: Vec<u8>,
@@ -123,13 +139,16 @@ pub(crate) enum Flow {
 pub(crate) struct Written {
     pub records: u64,
     pub bytes: u64,
+    /// How many records the application had no room for.
+    pub lost: u64,
 }
 
 impl Link {
-    fn new(node: usize, socket: Socket, peer: SocketAddr, stage: Stage, now: Instant) -> Link {
+    fn new(node: usize, connection: Connection, peer: SocketAddr, stage: Stage, now: Instant) -> Link {
         Link {
             node,
-            socket: Listed::new(socket),
+            connection,
+            greeting: None,
             end: LinkEnd::new(peer, stage, now),
             awaits_room: matches!(stage, Stage::Connecting { .. }),
             armed: now,
@@ -141,16 +160,85 @@ impl Link {
 
     /// Begins to connect. Returns an error if the system refuses at once. `zone`: for a link-local address without one.
     pub(crate) fn dial(node: usize, peer: SocketAddr, zone: u32, now: Instant, until: Instant) -> io::Result<Link> {
-        let socket = Socket::new(Domain::for_address(peer), Type::STREAM, Some(Protocol::TCP))?;
+        let socket = begin_to_connect(zoned(peer, zone))?;
+        Ok(Link::new(node, Connection::Made(Listed::new(socket)), peer, Stage::Connecting { until }, now))
+    }
+
+    /// A link whose connection another thread makes. `wanted` is dropped with the link.
+    pub(crate) fn await_connection(
+        node: usize,
+        peer: SocketAddr,
+        wanted: Arc<()>,
+        now: Instant,
+        until: Instant,
+    ) -> Link {
+        Link::new(node, Connection::Awaited(wanted), peer, Stage::Connecting { until }, now)
+    }
+
+    /// The other thread has made the connection, or has begun to connect to a proxy.
+    pub(crate) fn connect(&mut self, socket: Socket, greeting: Option<Box<Greeting>>) -> io::Result<()> {
         socket.set_nonblocking(true)?;
-        match socket.connect(&zoned(peer, zone).into()) {
-            Ok(()) => {}
-            Err(e) if e.raw_os_error() == Some(libc::EINPROGRESS) => {}
-            Err(e) => return Err(e),
-        }
-        // The link works without this option, too.
         let _ = socket.set_tcp_nodelay(true);
-        Ok(Link::new(node, socket, peer, Stage::Connecting { until }, now))
+        (self.connection, self.greeting) = (Connection::Made(Listed::new(socket)), greeting);
+        Ok(())
+    }
+
+    /// Whether the proxy has yet to connect the socket to the peer.
+    pub(crate) fn is_greeting(&self) -> bool {
+        self.greeting.is_some()
+    }
+
+    /// Goes on talking to the proxy. [`Link::is_greeting`] says whether more is to be said, and the result whether that
+    /// waits until the socket has room.
+    pub(crate) fn greet(&mut self) -> io::Result<Flow> {
+        let (Some(greeting), Connection::Made(socket)) = (&mut self.greeting, &self.connection) else {
+            return Ok(Flow::Drained);
+        };
+        if let Some(e) = socket.take_error()? {
+            return Err(greeting.unreachable(&e));
+        }
+        let waits = |e: &io::Error| matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected);
+        let mut buf = [0; 1024];
+        loop {
+            while !greeting.output().is_empty() {
+                match socket.send_with_flags(greeting.output(), NO_SIGNAL) {
+                    Ok(n) => greeting.wrote(n),
+                    Err(e) if waits(&e) => return Ok(Flow::Blocked),
+                    Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                    Err(e) => return Err(greeting.unreachable(&e)),
+                }
+            }
+            match io::Read::read(&mut &**socket, &mut buf) {
+                Ok(0) => return Err(greeting.closed()),
+                Ok(n) => {
+                    if greeting.read(&buf[..n])? {
+                        self.greeting = None;
+                        return Ok(Flow::Drained);
+                    }
+                }
+                Err(e) if waits(&e) => return Ok(Flow::Drained),
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) => return Err(greeting.unreachable(&e)),
+            }
+        }
+    }
+
+    /// A link over packets that the application carries. It needs no connection.
+    pub(crate) fn carried(node: usize, carrier: Arc<Carrier>, peer: SocketAddr, stage: Stage, now: Instant) -> Link {
+        Link::new(node, Connection::Carried(carrier), peer, stage, now)
+    }
+
+    /// A connection that another thread has accepted.
+    pub(crate) fn accepted(
+        node: usize,
+        socket: Socket,
+        peer: SocketAddr,
+        now: Instant,
+        until: Instant,
+    ) -> io::Result<Link> {
+        socket.set_nonblocking(true)?;
+        let _ = socket.set_tcp_nodelay(true);
+        Ok(Link::new(node, Connection::Made(Listed::new(socket)), peer, Stage::Stranger { until }, now))
     }
 
     /// `None` if no connection waits.
@@ -160,16 +248,31 @@ impl Link {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(None),
             Err(e) => return Err(e),
         };
-        socket.set_nonblocking(true)?;
-        let _ = socket.set_tcp_nodelay(true);
         let Some(peer) = peer.as_socket().map(unmapped) else { return Ok(None) };
-        Ok(Some(Link::new(node, socket, peer, Stage::Stranger { until }, now)))
+        Link::accepted(node, socket, peer, now, until).map(Some)
+    }
+
+    /// `None` while another thread makes the connection, and if the application carries the records.
+    pub(crate) fn socket(&self) -> Option<&Socket> {
+        match &self.connection {
+            Connection::Made(socket) => Some(socket),
+            Connection::Awaited(_) | Connection::Carried(_) => None,
+        }
+    }
+
+    /// What the thread that makes the connection has a weak reference to.
+    pub(crate) fn awaited(&self) -> Option<&Arc<()>> {
+        match &self.connection {
+            Connection::Made(_) | Connection::Carried(_) => None,
+            Connection::Awaited(wanted) => Some(wanted),
+        }
     }
 
     /// A socket that connects to a free port of its own host may get that port itself, and is then connected to itself
     /// (RFC 9293 §3.5, simultaneous open). It would keep the port from the next program that wants to listen there.
     pub(crate) fn leads_to_itself(&self) -> bool {
-        local(&self.socket).is_ok_and(|own| unmapped(own) == unmapped(self.peer))
+        let own = self.socket().and_then(|socket| local(socket).ok());
+        own.is_some_and(|own| unmapped(own) == unmapped(self.peer))
     }
 
     /// How many records are not completely written.
@@ -192,6 +295,17 @@ impl Link {
             if self.records.is_empty() {
                 return Ok(Flow::Drained);
             }
+            if let Connection::Carried(carrier) = &self.connection {
+                for Sealed { envelope, .. } in self.records.drain(..) {
+                    let is_sent = carrier.send(self.end.peer, Kind::Record, &envelope);
+                    self.end.wrote(PREFIX + envelope.len());
+                    done.records += u64::from(is_sent);
+                    done.lost += u64::from(!is_sent);
+                    done.bytes += envelope.len() as u64;
+                    spare(envelope);
+                }
+                continue;
+            }
             match self.write_once() {
                 Ok(n) => {
                     done.bytes += n as u64;
@@ -211,7 +325,8 @@ impl Link {
         let count = slices.iter_mut().zip(pairs).map(|(slice, bytes)| *slice = IoSlice::new(bytes)).count();
         let mut slices = &mut slices[..count];
         IoSlice::advance_slices(&mut slices, self.written);
-        self.socket.send_vectored_with_flags(slices, NO_SIGNAL)
+        let socket = self.socket().ok_or(io::ErrorKind::NotConnected)?;
+        socket.send_vectored_with_flags(slices, NO_SIGNAL)
     }
 
     fn wrote(&mut self, n: usize, done: &mut Written, spare: &mut impl FnMut(Vec<u8>)) {
@@ -229,6 +344,20 @@ impl Link {
             self.records.shrink_to(AT_ONCE);
         }
     }
+}
+
+/// Begins to connect. Returns an error if the system refuses at once.
+pub(crate) fn begin_to_connect(to: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_nonblocking(true)?;
+    match socket.connect(&to.into()) {
+        Ok(()) => {}
+        Err(e) if e.raw_os_error() == Some(libc::EINPROGRESS) => {}
+        Err(e) => return Err(e),
+    }
+    // The link works without this option, too.
+    let _ = socket.set_tcp_nodelay(true);
+    Ok(socket)
 }
 
 /// All links of a driver, by their numbers, which the poller uses as keys.
@@ -372,7 +501,7 @@ mod tests {
         sessions.set_member(Instant::ZERO, RunId::new(1).unwrap(), true);
         let mut buf = vec![0; 100_000];
         while sizes.len() < sent {
-            if let Ok(n) = io::Read::read(&mut &*far.socket, &mut buf) {
+            if let Ok(n) = io::Read::read(&mut far.socket().unwrap(), &mut buf) {
                 let open = |record: &mut [u8]| {
                     let from = (to, 0);
                     let opened = two
@@ -408,7 +537,10 @@ mod tests {
         socket.bind(&"127.0.0.1:0".parse::<SocketAddr>().unwrap().into()).unwrap();
         let own = local(&socket).unwrap();
         socket.connect(&own.into()).expect("simultaneous open");
-        assert!(Link::new(0, socket, own, Stage::Open { run: None }, Instant::ZERO).leads_to_itself());
+        assert!(
+            Link::new(0, Connection::Made(Listed::new(socket)), own, Stage::Open { run: None }, Instant::ZERO)
+                .leads_to_itself()
+        );
     }
 
     #[test]

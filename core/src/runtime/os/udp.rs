@@ -307,7 +307,7 @@ impl Udp {
                     self.socket.as_raw_fd(),
                     heads[at].as_mut_ptr(),
                     (batch.len() - at) as libc::c_uint,
-                    libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL,
+                    (libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) as _,
                 )
             };
             if n > 0 {

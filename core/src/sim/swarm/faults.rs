@@ -1,5 +1,7 @@
 //! Kinds of faults, and how each of them becomes a few actions of a schedule.
 
+use alloc::vec::Vec;
+
 use super::actions::{Action, Net, Who};
 use super::messages::MessageKind;
 use super::queries::{Query, Receivers};

@@ -264,11 +264,12 @@ impl Swarm<'_> {
         self.ours[0] == i
     }
 
-    /// It runs, and has neither left nor lost its name.
+    /// It runs, and has neither begun to leave nor lost its name.
     pub(super) fn is_member(&mut self, i: NodeIndex) -> bool {
         let now = self.world.now().mono;
         self.world.is_up(i)
             && self.world.engine(i).deadline(now).is_some()
+            && !self.world.engine(i).is_closing()
             && self.world.view(i).local().state == MemberState::Alive
     }
 

@@ -6,6 +6,7 @@ use core::net::SocketAddr;
 use super::super::faulty_network::{Damage, Fate, chance};
 use super::machine::{Machine, Node};
 use super::{Entry, Happening, KINDS, Letter, NodeIndex, World, index};
+use crate::config::Transport;
 use crate::engine::{Inbound, Input};
 use crate::id::RunId;
 use crate::outbox::{Destination, Via};
@@ -114,7 +115,11 @@ impl World {
         *sent = (sent.0 + 1, sent.1 + len as u64);
 
         let receiver = self.at(to.addr).or_else(|| index(to.addr).filter(|&j| j < self.nodes.len()));
-        let fate = self.paths.send(&mut self.rng, self.now, i, receiver, to.via, len);
+        let mut fate = self.paths.send(&mut self.rng, self.now, i, receiver, to.via, len);
+        if to.via == Via::Datagram && receiver.is_some_and(|j| self.nodes[j].config.transport == Transport::Tcp) {
+            // It has no socket for datagrams.
+            fate.arrivals = [None, None];
+        }
         self.fates.sent += 1;
         self.fates.duplicated += u64::from(fate.arrivals[1].is_some());
         self.fates.damaged += u64::from(fate.damage.is_some());

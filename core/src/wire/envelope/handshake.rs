@@ -8,7 +8,8 @@
 //!    8  changed    when the sender's keys were last changed for the whole cluster, in ms since 1970; or 0
 //!    1  keys       how many keys follow, 0 to 6
 //! 32 each          the sender's keys, for a receiver with older ones. Never in clear
-//!    n  …          fields of later versions, such as a key for this link alone; a reader skips them
+//!    1  abilities  1 if the sender offers AES (`aes`). Only if there are any
+//!    n  …          fields of later versions; a reader skips them
 //!    1  length     of all fields before it
 //! ```
 //! Missing fields are 0. A packet with a handshake has the flag HANDSHAKE.
@@ -30,6 +31,10 @@ pub struct Handshake {
     /// The key with which the receiver seals, if that is not ours: it may have no other. As in
     /// [`SessionKey`](super::sessions::SessionKey).
     pub(super) under: u64,
+    /// The receiver does not know this run's public key. The packet introduces it, whatever the handshake says.
+    pub(super) introduces: bool,
+    /// The receiver sends many packets, and should seal them with AES.
+    pub(super) offers_aes: bool,
 }
 
 /// The fields of a received handshake.
@@ -40,12 +45,13 @@ pub(super) struct HandshakeFields<'a> {
     pub since: u64,
     pub changed: u64,
     pub keys: &'a [[u8; 32]],
+    pub offers_aes: bool,
 }
 
-/// How many bytes the fields take without keys.
+/// How many bytes the fields take without keys and abilities.
 const FULL: usize = 31;
 /// How many bytes a handshake adds to a packet at most.
-pub(super) const HANDSHAKE_MAX: usize = FULL + 32 * KEYS_MAX + 1;
+const HANDSHAKE_MAX: usize = FULL + 32 * KEYS_MAX + 2;
 /// How many keys a handshake carries at most.
 pub const KEYS_MAX: usize = 6;
 
@@ -67,17 +73,30 @@ impl Handshake {
 
     /// Whether it must be sent even if no other packet goes to the receiver.
     pub fn matters(&self) -> bool {
-        self.challenge != 0 || self.answer != 0 || self.sends_keys || self.requests_keys
+        self.challenge != 0
+            || self.answer != 0
+            || self.sends_keys
+            || self.requests_keys
+            || self.introduces
+            || self.offers_aes
     }
 
     fn most(&self) -> usize {
-        if self.sends_keys { HANDSHAKE_MAX } else { FULL + 1 }
+        if self.sends_keys { HANDSHAKE_MAX } else { FULL + 2 }
     }
 
     /// With `full` all fields are written: the answer to a stranger's packet is then never larger than the packet.
-    pub(super) fn write(&self, since: u64, changed: u64, keys: &[[u8; 32]], full: bool, buf: &mut Vec<u8>) {
+    pub(super) fn write(
+        &self,
+        since: u64,
+        changed: u64,
+        keys: &[[u8; 32]],
+        offers_aes: bool,
+        full: bool,
+        buf: &mut Vec<u8>,
+    ) {
         let keys = if self.sends_keys { &keys[..keys.len().min(KEYS_MAX)] } else { &[] };
-        let is_full = full || self.answer != 0 || changed != 0;
+        let is_full = full || self.answer != 0 || changed != 0 || offers_aes;
         let start = buf.len();
         buf.extend_from_slice(&self.challenge.to_le_bytes());
         if is_full {
@@ -86,6 +105,9 @@ impl Handshake {
             buf.extend_from_slice(&changed.to_le_bytes());
             buf.push(keys.len() as u8);
             keys.iter().for_each(|key| buf.extend_from_slice(key));
+            if offers_aes {
+                buf.push(1);
+            }
         }
         buf.push((buf.len() - start) as u8);
     }
@@ -100,7 +122,8 @@ impl Handshake {
         let count = usize::from(fields.get(FULL - 1).copied().unwrap_or(0));
         let keys = fields.get(FULL..FULL + 32 * count).unwrap_or_default().as_chunks().0;
         let (challenge, answer, since, changed) = (field(0, 8), field(8, 8), field(16, 6), field(22, 8));
-        Some((frames, HandshakeFields { challenge, answer, since, changed, keys }))
+        let offers_aes = fields.get(FULL + 32 * count).is_some_and(|abilities| abilities & 1 != 0);
+        Some((frames, HandshakeFields { challenge, answer, since, changed, keys, offers_aes }))
     }
 }
 
@@ -157,19 +180,19 @@ mod tests {
             (Handshake { sends_keys: true, ..Handshake::new(0, 9) }, false, 4, 96),
         ] {
             let mut bytes = b"frames".to_vec();
-            handshake.write(5, changed, &keys, full, &mut bytes);
+            handshake.write(5, changed, &keys, false, full, &mut bytes);
             assert_eq!(bytes.len(), 6 + len);
             let Handshake { challenge, answer, .. } = handshake;
             let since = if len == 9 { 0 } else { 5 };
-            let fields =
-                HandshakeFields { challenge, answer, since, changed, keys: if len == 96 { &keys } else { &[] } };
+            let keys = if len == 96 { &keys[..] } else { &[] };
+            let fields = HandshakeFields { challenge, answer, since, changed, keys, offers_aes: false };
             assert_eq!(Handshake::split(&bytes), Some((6, fields)));
             if len == 32 {
-                // Such as a key for this link alone.
+                // The abilities, and a field of a later version.
                 bytes.pop();
-                bytes.extend_from_slice(&[9; 32]);
+                bytes.extend_from_slice(&[1; 32]);
                 bytes.push(31 + 32);
-                assert_eq!(Handshake::split(&bytes), Some((6, fields)));
+                assert_eq!(Handshake::split(&bytes), Some((6, HandshakeFields { offers_aes: true, ..fields })));
             }
         }
     }

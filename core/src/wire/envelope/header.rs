@@ -2,15 +2,24 @@
 
 use ring::aead::{self, LessSafeKey, UnboundKey};
 
+use super::aes::PreparedKeys;
+use super::pairs::INTRODUCTION;
 use super::{HEADER, OVERHEAD, Reject, TAG, VERSION, le64};
 use crate::id::RunId;
 
 const TO_STRANGER: u8 = 1 << 0;
 const PLAIN: u8 = 1 << 1;
 const HANDSHAKE: u8 = 1 << 2;
-const FLAGS: u8 = TO_STRANGER | PLAIN | HANDSHAKE;
+/// The last byte of the packet has further flags.
+const MORE: u8 = 1 << 3;
 /// The generation is in the upper bits of the flags' byte.
 const GENERATION: u32 = 4;
+
+/// The further flags: see `envelope`.
+pub(super) const PAIR: u8 = 1 << 0;
+pub(super) const INTRODUCES: u8 = 1 << 1;
+pub(super) const AES: u8 = 1 << 2;
+const KNOWN_MORE: u8 = PAIR | INTRODUCES | AES;
 
 /// One of a sender's two counters. The number is the first byte of the nonce. It is not sent: the receiver knows by
 /// which transport a packet arrived, and a packet that was sealed for the other one fails its tag.
@@ -28,6 +37,8 @@ pub(super) struct Header {
     /// A [`Handshake`](super::Handshake) follows the frames.
     pub handshake: bool,
     pub generation: u8,
+    /// The flags in the last byte, or 0 if there is none.
+    pub more: u8,
     pub key_id: u16,
     pub run: RunId,
     pub counter: u64,
@@ -39,6 +50,7 @@ impl Header {
         flags |= if self.stranger { TO_STRANGER } else { 0 };
         flags |= if self.plain { PLAIN } else { 0 };
         flags |= if self.handshake { HANDSHAKE } else { 0 };
+        flags |= if self.more != 0 { MORE } else { 0 };
         let mut bytes = [0; HEADER];
         bytes[0] = VERSION;
         bytes[1] = flags;
@@ -57,20 +69,39 @@ impl Header {
         if bytes[0] != VERSION {
             return Err(Reject::Version);
         }
-        let flags = bytes[1] & ((1 << GENERATION) - 1);
-        if flags & !FLAGS != 0 {
+        let flags = bytes[1];
+        let more = if flags & MORE == 0 { 0 } else { bytes[bytes.len() - 1] };
+        if flags & MORE != 0 && (more == 0 || more & !KNOWN_MORE != 0) {
             return Err(Reject::Flags);
+        }
+        if more & INTRODUCES != 0 && bytes.len() < OVERHEAD + INTRODUCTION + 1 {
+            return Err(Reject::Short);
         }
         Ok(Header {
             lane,
             stranger: flags & TO_STRANGER != 0,
             plain: flags & PLAIN != 0,
             handshake: flags & HANDSHAKE != 0,
-            generation: bytes[1] >> GENERATION,
+            generation: flags >> GENERATION,
+            more,
             key_id: u16::from_le_bytes([bytes[2], bytes[3]]),
             run: RunId::new(le64(&bytes[4..12])).ok_or(Reject::Session)?,
             counter: le64(&bytes[12..18]),
         })
+    }
+
+    /// How many bytes the packet has behind its tag.
+    pub(super) fn rest(&self) -> usize {
+        match self.more {
+            0 => 0,
+            more if more & INTRODUCES == 0 => 1,
+            _ => INTRODUCTION + 1,
+        }
+    }
+
+    /// Most packets have no flag but AES, and generation 0.
+    pub(super) fn is_usual(&self) -> bool {
+        !(self.plain | self.stranger | self.handshake) && self.generation | (self.more & !AES) == 0
     }
 
     fn nonce(&self) -> aead::Nonce {
@@ -85,27 +116,44 @@ impl Header {
 pub(super) struct Bound([u8; HEADER + 8]);
 
 impl Bound {
-    /// `header`: as it is sent.
-    pub(super) fn new(header: &[u8; HEADER], to: Option<RunId>) -> Bound {
+    /// `header`: as it is sent. The further flags share the byte of the version.
+    pub(super) fn new(header: &[u8; HEADER], more: u8, to: Option<RunId>) -> Bound {
         let mut bytes = [0; HEADER + 8];
         bytes[..HEADER].copy_from_slice(header);
+        bytes[0] |= more << 4;
         bytes[HEADER..].copy_from_slice(&to.map_or(0, RunId::get).to_le_bytes());
         Bound(bytes)
     }
 
-    pub(super) fn encrypt(&self, key: &[u8; 32], head: &Header, frames: &mut [u8]) -> [u8; TAG] {
-        let tag = cipher(key)
-            .seal_in_place_separate_tag(head.nonce(), aead::Aad::from(&self.0), frames)
-            .expect("frames are far below ChaCha20's 256 GiB");
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    #[inline(always)]
+    pub(super) fn encrypt(&self, aes: &PreparedKeys, key: &[u8; 32], head: &Header, frames: &mut [u8]) -> [u8; TAG] {
+        let aad = aead::Aad::from(&self.0);
+        let tag =
+            with_cipher(aes, key, head, |cipher| cipher.seal_in_place_separate_tag(head.nonce(), aad, frames).ok());
         let mut bytes = [0; TAG];
-        bytes.copy_from_slice(tag.as_ref());
+        bytes.copy_from_slice(tag.expect("frames are far below the 64 GiB that both ciphers take").as_ref());
         bytes
     }
 
     /// False if the tag is wrong. Then `frames` are zeros.
-    pub(super) fn decrypt(&self, key: &[u8; 32], head: &Header, frames: &mut [u8], tag: &[u8; TAG]) -> bool {
+    #[inline(always)]
+    pub(super) fn decrypt(
+        &self,
+        aes: &PreparedKeys,
+        key: &[u8; 32],
+        head: &Header,
+        frames: &mut [u8],
+        tag: &[u8; TAG],
+    ) -> bool {
         let aad = aead::Aad::from(&self.0);
-        cipher(key).open_in_place_separate_tag(head.nonce(), aad, (*tag).into(), frames, 0..).is_ok()
+        let open = |cipher: &LessSafeKey| {
+            cipher.open_in_place_separate_tag(head.nonce(), aad, (*tag).into(), frames, 0..).ok().map(drop)
+        };
+        with_cipher(aes, key, head, open).is_some()
     }
 
     pub(super) fn checksum(&self, label: &crc32fast::Hasher, head: &Header, frames: &[u8]) -> [u8; TAG] {
@@ -120,7 +168,17 @@ impl Bound {
     }
 }
 
-/// The cipher is made for each packet. That takes 25 ns, and a stored one would be 16 times as large as its key.
-fn cipher(key: &[u8; 32]) -> LessSafeKey {
-    LessSafeKey::new(UnboundKey::new(&aead::CHACHA20_POLY1305, key).expect("a key of 32 bytes"))
+/// Calls `f` with the cipher of a packet. ChaCha20 is made for each packet: that takes 25 ns, and a stored one would be 16
+/// times as large as its key.
+#[inline(always)]
+fn with_cipher<T>(
+    aes: &PreparedKeys,
+    key: &[u8; 32],
+    head: &Header,
+    f: impl FnOnce(&LessSafeKey) -> Option<T>,
+) -> Option<T> {
+    if head.more & AES != 0 {
+        return aes.with(key, (head.lane as u8, head.counter), f);
+    }
+    f(&LessSafeKey::new(UnboundKey::new(&aead::CHACHA20_POLY1305, key).expect("a key of 32 bytes")))
 }

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use super::{Envelope, KEYS_MAX, Keyring};
 use crate::config::Plaintext;
+use crate::key_memory::KeyMemory;
 
 /// Queries under this topic are answered by the nodes themselves. Applications never see them.
 pub const KEYS_TOPIC: &str = "bruit/keys";
@@ -17,7 +18,8 @@ impl Keyring {
     /// The change in a query of another member. `None`: the member only asks for keys.
     pub fn in_query(data: &[u8]) -> Option<Keyring> {
         let (changed, keys) = data.split_first_chunk()?;
-        let keys = keys.as_chunks().0.iter().take(KEYS_MAX).copied().collect();
+        let keys = keys.as_chunks().0;
+        let keys = KeyMemory::copied(&keys[..keys.len().min(KEYS_MAX)]);
         let changed = u64::from_le_bytes(*changed);
         Some(Keyring { keys, changed, plaintext: Plaintext::Refused, is_private: false })
     }
@@ -25,13 +27,13 @@ impl Keyring {
 
 impl Envelope {
     /// Applies a change of the cluster's keys. False: this node has the same keys, or newer ones.
-    pub fn adopt_keys(&mut self, ring: Keyring) -> bool {
+    pub fn adopt_keys(&mut self, mut ring: Keyring) -> bool {
         let own = self.keyring();
         if ring.changed < own.changed || ring.keys.is_empty() || ring == *own {
             return false;
         }
-        let plaintext = own.plaintext;
-        self.set_keyring(Keyring { plaintext, ..ring });
+        ring.plaintext = own.plaintext;
+        self.set_keyring(ring);
         true
     }
 
@@ -43,8 +45,11 @@ impl Envelope {
             return false;
         }
         if own.changed == 0 {
-            let more: Vec<_> = own.keys.iter().filter(|key| !ring.keys.contains(key)).copied().collect();
-            ring.keys.extend(more);
+            for key in &own.keys {
+                if !ring.keys.contains(key) {
+                    ring.keys.push(*key);
+                }
+            }
         }
         self.adopt_keys(ring)
     }

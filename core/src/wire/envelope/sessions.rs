@@ -4,20 +4,23 @@
 //! its sessions can have been dropped: then no packet of it was ever accepted, so none can be a replay. A table of
 //! hashes remembers which runs had a session that was dropped. Two runs with the same hash cost each other a handshake.
 
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::Hasher;
 use core::net::IpAddr;
 
 use hashbrown::HashTable;
 use siphasher::sip::{SipHasher13, SipHasher24};
+use zeroize::Zeroize;
 
 use super::Limits;
 use super::handshake::HandshakeFields;
 use super::header::{Header, Lane};
+use super::keyring::is_of_pair;
+use super::pairs::Met;
 use super::replay_window::Window;
 use super::waiting_packets::{WaitingPacket, WaitingPackets};
 use crate::id::RunId;
+use crate::key_memory::{KeyMemory, KeyVec};
 use crate::time::{Duration, Instant, nanos};
 
 /// The sessions: for each sender its derived key and its replay windows.
@@ -25,9 +28,11 @@ use crate::time::{Duration, Instant, nanos};
 /// Sessions of members stay. Those of others stay until there are `max_sessions` and they are the least recently used.
 /// A session takes about 350 bytes.
 pub struct Sessions {
-    slots: Vec<Session>,
+    slots: KeyVec<Session>,
     /// Slot numbers by run id.
     index: HashTable<u32>,
+    /// The sender of the last usual packet, and its slot. Packets come in bursts, so this saves most hashes.
+    latest: Option<(RunId, u32)>,
     members: HashTable<RunId>,
     challenges: Challenges,
     limits: Limits,
@@ -38,13 +43,24 @@ pub struct Sessions {
     evictable: usize,
     /// First of the unused slots, chained through `older`.
     vacant: u32,
-    /// When a session was last dropped, by a hash of its run. Empty until that happens.
-    dropped: Vec<u32>,
+    /// Sessions that were dropped, by a hash of their run. Empty until that happens.
+    dropped: Vec<Dropped>,
     /// Key derivations, by a hash of the network that caused them.
     derivations: [Bucket; SOURCES],
     /// The last keys that were derived, each with its run.
-    derived: VecDeque<(RunId, SessionKey)>,
+    derived: KeyVec<(RunId, SessionKey)>,
     pub(super) held: WaitingPackets,
+    /// Runs that have introduced themselves. The caller passes each to [`Envelope::meet`](super::Envelope::meet).
+    pub met: KeyVec<Met>,
+    /// How many packets did not count, because their sender has an identity and they do not prove it.
+    pub unproven: u64,
+}
+
+impl Drop for Sessions {
+    fn drop(&mut self) {
+        self.slots.iter_mut().map(|session| &mut session.key).for_each(|key| key.key.zeroize());
+        self.derived.iter_mut().for_each(|(_, key)| key.key.zeroize());
+    }
 }
 
 struct Session {
@@ -55,6 +71,13 @@ struct Session {
     newer: u32,
     older: u32,
     member: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Dropped {
+    /// The period of the last one, or 0.
+    period: u32,
+    count: u32,
 }
 
 /// The key with which a run seals, derived from one key of the ring.
@@ -70,7 +93,7 @@ const _: () = assert!(size_of::<Session>() <= 344, "the table's docs promise abo
 /// No slot.
 const NONE: u32 = u32::MAX;
 
-/// How many places the table of dropped sessions has: 16 KiB.
+/// How many places the table of dropped sessions has: 32 KiB.
 const DROPPED: usize = 4096;
 
 /// How many buckets networks are hashed into. Two networks in the same bucket share its rate.
@@ -90,7 +113,7 @@ const DERIVED: usize = 32;
 pub(super) enum Responder {
     /// The node that answers a HELLO, whichever it is.
     Anybody,
-    /// This run. The number is the period in which its session was last dropped, or 0.
+    /// This run. The number counts its dropped sessions, so an answer that has opened one session opens no later one.
     Run(RunId, u32),
     /// The other end of a link, by the link's number.
     Link(u64),
@@ -128,8 +151,9 @@ impl Challenges {
 impl Sessions {
     pub(super) fn new(limits: Limits, challenges: Challenges) -> Sessions {
         Sessions {
-            slots: Vec::new(),
+            slots: KeyVec::new_in(KeyMemory),
             index: HashTable::new(),
+            latest: None,
             members: HashTable::new(),
             challenges,
             limits: Limits { max_sessions: limits.max_sessions.max(1), ..limits },
@@ -139,9 +163,16 @@ impl Sessions {
             vacant: NONE,
             dropped: Vec::new(),
             derivations: [Bucket::default(); SOURCES],
-            derived: VecDeque::new(),
+            derived: KeyVec::new_in(KeyMemory),
             held: WaitingPackets::default(),
+            met: KeyVec::new_in(KeyMemory),
+            unproven: 0,
         }
+    }
+
+    /// Whether the session's packets are sealed for the pair.
+    pub(super) fn is_of_pair(&self, slot: u32) -> bool {
+        is_of_pair(&self.at(slot).key)
     }
 
     /// Sessions of members are never dropped. This may be called before the session exists.
@@ -193,7 +224,17 @@ impl Sessions {
 
     #[inline]
     pub(super) fn find(&self, run: RunId) -> Option<u32> {
-        self.index.find(self.hash(run), |&slot| self.at(slot).run == run).copied()
+        match self.latest {
+            Some((latest, slot)) if latest == run => Some(slot),
+            _ => self.index.find(self.hash(run), |&slot| self.at(slot).run == run).copied(),
+        }
+    }
+
+    /// The derived key, if it comes from the key `of` the ring.
+    #[inline]
+    pub(super) fn usual_key(&self, slot: u32, of: u64) -> Option<&[u8; 32]> {
+        let key = &self.at(slot).key;
+        if key.of == of { Some(&key.key) } else { None }
     }
 
     /// The derived key, if it comes from this key of the ring.
@@ -210,13 +251,13 @@ impl Sessions {
 
     pub(super) fn note_derived(&mut self, run: RunId, key: SessionKey) {
         if self.derived.len() == DERIVED {
-            self.derived.pop_front();
+            self.derived.remove(0);
         }
-        self.derived.push_back((run, key));
+        self.derived.push((run, key));
     }
 
     /// Packets to strangers have no replay window: they are sent to any node, and anybody can repeat them.
-    #[inline]
+    #[inline(always)]
     pub(super) fn has_seen(&self, slot: u32, head: &Header) -> bool {
         let session = self.at(slot);
         !head.stranger
@@ -243,18 +284,19 @@ impl Sessions {
 
     /// The challenge that the run has to answer before its packets count.
     pub(super) fn challenge(&self, now: Instant, run: RunId) -> u64 {
-        self.challenges.number(&Responder::Run(run, self.dropped_at(run)), period(now))
+        self.challenges.number(&Responder::Run(run, self.dropped_of(run).count), period(now))
     }
 
-    /// The fast path for most packets: the run is known in this lane, and uses the same key as before. False:
+    /// The fast path for most packets: the run is known in this lane, and uses the same key (`of`) as before. False:
     /// [`accept`](Sessions::accept) has to decide.
-    #[inline]
-    pub(super) fn accept_usual(&mut self, slot: u32, head: &Header, key: &SessionKey) -> bool {
+    #[inline(always)]
+    pub(super) fn accept_usual(&mut self, slot: u32, head: &Header, of: u64) -> bool {
         let session = &mut self.slots[slot as usize];
-        let is_usual = session.is_open(head.lane) && session.key.of == key.of && self.held.is_empty();
+        let is_usual = session.is_open(head.lane) && session.key.of == of && self.held.is_empty();
         if is_usual {
             session.mark(head);
             self.touch(slot);
+            self.latest = Some((head.run, slot));
         }
         is_usual
     }
@@ -270,10 +312,15 @@ impl Sessions {
         fields: &HandshakeFields<'_>,
         on_link: bool,
     ) -> bool {
-        let (dropped, since) = (self.dropped_at(head.run), fields.since);
-        let is_new = dropped == 0;
+        if let Some(slot) = known.filter(|&slot| is_of_pair(&key) && !self.is_of_pair(slot)) {
+            // So far anybody with the cluster's key may have sealed the packets of this run.
+            let session = self.at_mut(slot);
+            (session.key, session.datagrams, session.records) = (key, Window::closed(), Window::closed());
+        }
+        let (dropped, since) = (self.dropped_of(head.run), fields.since);
+        let is_new = dropped.period == 0;
         let answers = on_link
-            || self.challenges.accepts(&Responder::Run(head.run, dropped), now, fields.answer)
+            || self.challenges.accepts(&Responder::Run(head.run, dropped.count), now, fields.answer)
             || (is_new && self.challenges.accepts(&Responder::Anybody, now, fields.answer));
         if let Some(slot) = known.filter(|&slot| self.at(slot).is_open(head.lane)) {
             if self.held.has(head.run, head.lane) {
@@ -282,6 +329,8 @@ impl Sessions {
                 if head.lane == Lane::Record && !answers {
                     return false;
                 }
+                // It may wait itself: then it counts once.
+                self.at_mut(slot).mark(head);
                 self.release(slot, head, if answers { since } else { u64::MAX });
             }
             self.touch(slot);
@@ -303,8 +352,8 @@ impl Sessions {
             session.records.open_after(0);
         }
         let floor = match is_new {
-            true => since.saturating_sub(1).min(head.counter - 1),
-            false => head.counter - 1,
+            true => since.saturating_sub(1).min(head.counter.saturating_sub(1)),
+            false => head.counter.saturating_sub(1),
         };
         match head.lane {
             Lane::Datagram => session.datagrams.open_after(floor),
@@ -312,9 +361,9 @@ impl Sessions {
         }
         // `since` reaches back some time. If the session was dropped within that time, a waiting packet may be a
         // replay.
-        let since = if is_new || dropped + 3 < period(now) { since } else { u64::MAX };
-        self.release(slot, head, since);
+        let since = if is_new || dropped.period + 3 < period(now) { since } else { u64::MAX };
         self.at_mut(slot).mark(head);
+        self.release(slot, head, since);
         true
     }
 
@@ -333,8 +382,8 @@ impl Sessions {
         });
     }
 
-    fn dropped_at(&self, run: RunId) -> u32 {
-        self.dropped.get(self.hash(run) as usize % DROPPED).copied().unwrap_or(0)
+    fn dropped_of(&self, run: RunId) -> Dropped {
+        self.dropped.get(self.hash(run) as usize % DROPPED).copied().unwrap_or_default()
     }
 
     fn insert(&mut self, now: Instant, run: RunId, key: SessionKey) -> u32 {
@@ -370,13 +419,15 @@ impl Sessions {
     fn shrink_to(&mut self, now: Instant, evictable: usize) {
         while self.evictable > evictable {
             let slot = self.oldest;
+            self.latest = None;
             self.unlink(slot);
             let hash = self.hash(self.at(slot).run);
             if let Ok(entry) = self.index.find_entry(hash, |&s| s == slot) {
                 entry.remove();
             }
-            self.dropped.resize(DROPPED, 0);
-            self.dropped[hash as usize % DROPPED] = period(now);
+            self.dropped.resize(DROPPED, Dropped::default());
+            let dropped = &mut self.dropped[hash as usize % DROPPED];
+            *dropped = Dropped { period: period(now), count: dropped.count.wrapping_add(1) };
             self.at_mut(slot).older = self.vacant;
             self.vacant = slot;
         }
@@ -436,6 +487,7 @@ impl Sessions {
 }
 
 impl Session {
+    #[inline(always)]
     fn is_open(&self, lane: Lane) -> bool {
         match lane {
             Lane::Datagram => self.datagrams.is_open(),
@@ -443,6 +495,7 @@ impl Session {
         }
     }
 
+    #[inline(always)]
     fn mark(&mut self, head: &Header) {
         match head.lane {
             Lane::Datagram => self.datagrams.mark(head.counter),
@@ -508,7 +561,17 @@ mod tests {
 
     fn head(id: u64, counter: u64) -> Header {
         let (lane, run) = (Lane::Datagram, run(id));
-        Header { lane, stranger: false, plain: false, handshake: false, generation: 0, key_id: 0, run, counter }
+        Header {
+            lane,
+            stranger: false,
+            plain: false,
+            handshake: false,
+            generation: 0,
+            more: 0,
+            key_id: 0,
+            run,
+            counter,
+        }
     }
 
     #[test]

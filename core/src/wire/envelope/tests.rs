@@ -320,7 +320,7 @@ fn reordering_within_the_window_is_accepted_and_beyond_it_refused() {
 fn packets_may_change_places_although_their_sender_sent_many_to_others_in_between() {
     let (a, mut b) = (Node::new(1), Node::new(2));
     let early = a.seal(2, b"first");
-    (0..100_000).for_each(|_| _ = a.envelope.counters[0].fetch_add(1, Ordering::Relaxed));
+    (0..100_000).for_each(|_| _ = a.envelope.counters.next[0].fetch_add(1, Ordering::Relaxed));
     b.open(&a.seal(2, b"second")).unwrap();
     b.open(&early).unwrap();
     assert_eq!(b.open(&early), Err(Reject::Replay));
@@ -386,7 +386,7 @@ fn packets_for_another_run_use_up_one_derivation() {
 // ---- keys that change
 
 fn rekey(node: &mut Node, keys: &[[u8; 32]], plaintext: Plaintext) {
-    node.envelope.set_keyring(Keyring { keys: keys.to_vec(), plaintext, changed: 0, is_private: false });
+    node.envelope.set_keyring(Keyring { keys: KeyMemory::copied(keys), plaintext, changed: 0, is_private: false });
 }
 
 #[test]
@@ -424,7 +424,12 @@ fn a_cluster_in_clear_gets_its_first_key_and_no_packet_is_refused_on_the_way() {
 #[test]
 fn a_packet_under_an_old_key_is_answered_under_it_with_the_new_keys() {
     let (a, mut b) = (Node::member("test", &[OLD_KEY], 1), Node::new(2));
-    let new = Keyring { keys: vec![KEY, OLD_KEY], plaintext: Plaintext::Refused, changed: 5, is_private: false };
+    let new = Keyring {
+        keys: KeyMemory::copied(&[KEY, OLD_KEY]),
+        plaintext: Plaintext::Refused,
+        changed: 5,
+        is_private: false,
+    };
     b.envelope.set_keyring(new.clone());
     let reply = b.reply(T0, &a.seal(2, b"x"));
     let (mut a, from) = (a, FROM.parse().unwrap());
@@ -443,7 +448,7 @@ fn a_packet_under_an_old_key_is_answered_under_it_with_the_new_keys() {
 fn keys_from_a_configuration_are_sent_to_nobody() {
     let (a, mut b) = (Node::member("test", &[OLD_KEY], 1), Node::new(2));
     b.envelope.set_keyring(Keyring {
-        keys: vec![KEY, OLD_KEY],
+        keys: KeyMemory::copied(&[KEY, OLD_KEY]),
         plaintext: Plaintext::Refused,
         changed: 5,
         is_private: true,
@@ -459,7 +464,7 @@ fn keys_from_a_configuration_are_sent_to_nobody() {
 fn a_node_requests_newer_keys() {
     let (mut a, mut b) = (Node::new(1), Node::new(2));
     b.envelope.set_keyring(Keyring {
-        keys: vec![KEY, OLD_KEY],
+        keys: KeyMemory::copied(&[KEY, OLD_KEY]),
         plaintext: Plaintext::Refused,
         changed: 5,
         is_private: false,
@@ -469,7 +474,7 @@ fn a_node_requests_newer_keys() {
     let answer = b.reply(T0, &a.seal_with(question, 2, b""));
     let (from, mut packet) = (FROM.parse().unwrap(), b.seal_with(answer, 1, b""));
     let opened = a.envelope.open(&mut a.sessions, T0, from, &mut packet).unwrap();
-    assert_eq!(opened.keyring.map(|ring| ring.keys), Some(vec![KEY, OLD_KEY]));
+    assert_eq!(opened.keyring.map(|ring| ring.keys.to_vec()), Some(vec![KEY, OLD_KEY]));
     assert!(!opened.reply.matters());
 }
 
@@ -607,7 +612,7 @@ fn a_forgotten_member_keeps_its_window_until_room_is_needed_and_then_goes_first(
 #[test]
 fn a_run_falls_silent_before_its_counter_repeats() {
     let (a, mut b) = (Node::new(1), Node::new(2));
-    a.envelope.counters[0].store(COUNTER_END - 1, Ordering::Relaxed);
+    a.envelope.counters.next[0].store(COUNTER_END - 1, Ordering::Relaxed);
     b.open(&a.seal(2, b"the last")).unwrap();
     assert!(a.seal(2, b"one more").is_empty());
     assert!(a.seal(2, b"and another").is_empty());
@@ -675,4 +680,211 @@ proptest! {
         let opened = if record { b.open_record(&packet) } else { b.open(&packet) };
         prop_assert_eq!(opened, Ok((run(from), stranger, frames)));
     }
+}
+
+/// Found by the target `packets` of `make fuzz`. A challenge stayed the same if the session was dropped twice within ten
+/// seconds. The recorded answer then opened the next session, and counted again.
+#[test]
+fn a_recorded_answer_opens_no_second_session() {
+    let mut b = Node::of("test", &[KEY], 2, Limits { max_sessions: 1, ..LIMITS });
+    let (a, other) = (Node::new(1), Node::new(3));
+    for _ in 0..3 {
+        let challenge = b.reply(T0, &a.seal(2, b"")).challenge;
+        let answer = a.seal_with(Handshake::new(0, challenge), 2, b"once");
+        assert_eq!(b.open(&answer).unwrap().2, b"once");
+        b.meet(T0, &other);
+        assert_eq!(b.open(&answer).unwrap().2, b"");
+        assert_eq!(b.next_held(), None);
+    }
+}
+
+// ---- AES
+
+const ENOUGH: [u8; AES_MIN] = [7; AES_MIN];
+
+fn with_aes(id: u64) -> Node {
+    let mut node = Node::new(id);
+    node.envelope.use_aes(1400);
+    node
+}
+
+/// A node that has an offer from run 2.
+fn offered(id: u64) -> Node {
+    let node = with_aes(id);
+    node.envelope.aes_offers.note(run(2));
+    node
+}
+
+fn is_aes(packet: &[u8]) -> bool {
+    Header::read(Lane::Datagram, packet).unwrap().more & AES != 0
+}
+
+/// The tags were computed from the table at the top of `envelope.rs`, with Python's `cryptography` and `hmac`.
+#[test]
+fn the_key_of_aes_changes_within_a_run_and_every_node_opens_it() {
+    let (a, mut b) = (offered(1), Node::new(2));
+    a.envelope.counters.next[0].store(aes::PACKETS_PER_KEY - 1, Ordering::Relaxed);
+    let (early, late) = (a.seal(2, &ENOUGH), a.seal(2, &ENOUGH));
+    for (sealed, tag) in [(late, "1aed3061efc07d26304cb9fff55d7012"), (early, "21c29f8d540108eb1df0035c83cc974f")] {
+        assert_eq!(sealed[HEADER + AES_MIN..], [hex(tag), vec![AES]].concat());
+        for bit in 0..sealed.len() * 8 {
+            let mut bent = sealed.clone();
+            bent[bit / 8] ^= 1 << (bit % 8);
+            assert!(b.open(&bent).is_err(), "bit {bit}");
+        }
+        assert!(b.open_record(&sealed).is_err());
+        assert_eq!(b.open(&sealed), Ok((run(1), false, ENOUGH.into())));
+        assert_eq!(b.open(&sealed), Err(Reject::Replay));
+    }
+}
+
+#[test]
+fn a_busy_sender_changes_to_aes_if_both_processors_have_it() {
+    for (sender_has, receiver_has) in [(true, true), (true, false), (false, true)] {
+        let node = |id, has| if has { with_aes(id) } else { Node::new(id) };
+        let (mut a, mut b) = (node(1, sender_has), node(2, receiver_has));
+        for sent in 0..2 * aes::OFFER_EVERY {
+            let packet = a.seal(2, &ENOUGH);
+            assert_eq!(is_aes(&packet), sender_has && receiver_has && sent >= aes::OFFER_EVERY, "{sent}");
+            let reply = b.reply(T0, &packet);
+            if reply.matters() {
+                a.open(&b.seal_with(reply, 1, b"")).unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn the_first_record_of_a_link_offers_aes() {
+    for (b, has_aes) in [(Node::new(2), false), (with_aes(2), true)] {
+        let (mut a, mut record) = (with_aes(1), room(b"x"));
+        b.envelope.seal_record_with(Handshake::new(5, 0), RunId::new(1), &mut record);
+        a.open_record(&record).unwrap();
+        assert_eq!(is_aes(&a.seal_record(2, &ENOUGH)), has_aes);
+        assert!(!is_aes(&a.seal_record(3, &ENOUGH)));
+    }
+}
+
+#[test]
+fn aes_makes_no_probe_and_no_full_packet_longer() {
+    let a = offered(1);
+    assert_eq!(a.seal(2, b"ping").len(), OVERHEAD + 4);
+    for spare in [0, 1] {
+        assert_eq!(a.seal(2, &vec![7; 1400 - OVERHEAD - spare]).len(), 1400);
+        assert_eq!(a.seal_record(2, &vec![7; ENVELOPE_MAX - OVERHEAD - spare]).len(), ENVELOPE_MAX);
+    }
+}
+
+#[test]
+fn more_senders_than_prepared_keys_are_all_understood() {
+    let mut b = with_aes(2);
+    let senders: Vec<Node> = (3..3 * aes::KEPT as u64).map(offered).collect();
+    for sender in senders.iter().cycle().take(3 * senders.len()) {
+        b.sessions.set_member(T0, sender.envelope.run, true);
+        assert_eq!(b.open(&sender.seal(2, &ENOUGH)).unwrap().2, ENOUGH);
+        assert_eq!(b.open_record(&sender.seal_record(2, &ENOUGH)).unwrap().2, ENOUGH);
+    }
+}
+
+/// No version sends that number. It made a subtraction overflow.
+#[test]
+fn a_first_packet_with_the_number_zero_does_no_harm() {
+    let (a, mut b) = (Node::new(1), Node::new(2));
+    a.envelope.counters.next[0].store(0, Ordering::Relaxed);
+    let zero = a.seal(2, b"zero");
+    b.open(&zero).unwrap();
+    assert_eq!(b.open(&zero), Err(Reject::Replay));
+    assert_eq!(b.open(&a.seal(2, b"one")).unwrap().2, b"one");
+}
+
+// ---- pairs
+
+/// A node with an identity. Each number has the same keys every time.
+fn proven(number: u8) -> (Node, RunId, [u8; 32]) {
+    let secret = [number; 32];
+    let (run, public) = run_key(&secret);
+    let mut node = Node::of("test", &[KEY], run.get(), LIMITS);
+    node.envelope.begin_pairs(secret);
+    (node, run, public)
+}
+
+fn lists(node: &mut Node, run: RunId, public: &[u8; 32]) {
+    let met = node.envelope.agree(run, public).unwrap();
+    node.envelope.meet(&met, true);
+    node.sessions.set_member(T0, run, true);
+}
+
+#[test]
+fn a_pair_has_keys_of_its_own_and_others_cannot_speak_for_it() {
+    let ((mut a, run_a, key_a), (mut b, run_b, key_b)) = (proven(1), proven(2));
+    lists(&mut a, run_b, &key_b);
+    lists(&mut b, run_a, &key_a);
+    let first = a.seal(run_b.get(), b"hello");
+    assert_eq!(first.len(), OVERHEAD + 5 + PAIR_MORE, "it introduces a");
+    b.open(&first).unwrap();
+    a.open(&b.seal(run_a.get(), b"hello")).unwrap();
+    let next = a.seal(run_b.get(), b"news");
+    assert_eq!(next.len(), OVERHEAD + 4 + 1);
+    for bit in 0..next.len() * 8 {
+        let mut bent = next.clone();
+        bent[bit / 8] ^= 1 << (bit % 8);
+        assert!(b.open(&bent).is_err(), "bit {bit}");
+    }
+    assert_eq!(b.open(&next).unwrap().2, b"news");
+    assert_eq!(b.open(&next), Err(Reject::Replay));
+
+    // Somebody else has the cluster's key and uses a's run id, also with the highest possible number.
+    let forger = Node::of("test", &[KEY], run_a.get(), LIMITS);
+    for counter in [1, 100, COUNTER_END - 1] {
+        forger.envelope.counters.next[0].store(counter, Ordering::Relaxed);
+        assert_eq!(b.open(&forger.seal(run_b.get(), b"forged")).unwrap().2, b"");
+    }
+    assert_eq!(b.sessions.unproven, 3);
+    assert_eq!(b.open(&a.seal(run_b.get(), b"still there")).unwrap().2, b"still there");
+    assert!(b.envelope.agree(run_a, &key_b).is_none(), "the run id belongs to another key");
+}
+
+#[test]
+fn a_run_that_is_not_listed_introduces_itself() {
+    let ((mut a, run_a, _), (mut b, run_b, key_b)) = (proven(1), proven(2));
+    lists(&mut a, run_b, &key_b);
+    b.sessions.set_member(T0, run_a, true);
+    assert_eq!(b.open(&a.seal(run_b.get(), b"x")).unwrap().2, b"x");
+    let met = b.sessions.met.pop().unwrap();
+    assert_eq!(met.run, run_a);
+    b.envelope.meet(&met, false);
+    assert_eq!(a.open(&b.seal(run_a.get(), b"y")).unwrap().2, b"y");
+    // The keys of the cluster change, and those of the pair with them.
+    for keys in [&[KEY, OLD_KEY][..], &[OLD_KEY, KEY], &[OLD_KEY]] {
+        for node in [&mut a, &mut b] {
+            rekey(node, keys, Plaintext::Refused);
+        }
+        assert_eq!(b.open(&a.seal(run_b.get(), b"x")).unwrap().2, b"x");
+        assert_eq!(a.open(&b.seal(run_a.get(), b"y")).unwrap().2, b"y");
+    }
+}
+
+#[test]
+fn a_node_without_an_identity_refuses_packets_of_pairs() {
+    let ((mut a, run_a, _), (b, run_b, key_b)) = (proven(1), proven(2));
+    lists(&mut a, run_b, &key_b);
+    let mut plain = Node::of("test", &[KEY], run_b.get(), LIMITS);
+    assert_eq!(plain.open(&a.seal(run_b.get(), b"x")), Err(Reject::Key));
+    // In the other direction both understand each other.
+    let mut c = Node::new(3);
+    c.sessions.set_member(T0, run_a, true);
+    assert_eq!(c.open(&a.seal(3, b"x")).unwrap().2, b"x");
+    drop(b);
+}
+
+/// Found by fuzzing: the sender became a member while its packet waited, and the packet arrived once more.
+#[test]
+fn a_packet_that_waits_counts_once_if_a_copy_arrives() {
+    let (a, mut b) = (Node::new(1), Node::of("test", &[KEY], 2, LIMITS));
+    let packet = a.seal(2, b"once");
+    assert_eq!(b.open(&packet).unwrap().2, b"");
+    b.sessions.set_member(T0, run(1), true);
+    assert_eq!(b.open(&packet).unwrap().2, b"once");
+    assert_eq!(b.next_held(), None);
+    assert_eq!(b.open(&packet), Err(Reject::Replay));
 }

@@ -53,6 +53,12 @@ impl WaitingPackets {
         self.waiting.iter().any(|held| held.run == run && held.lane == lane)
     }
 
+    /// Drops the packets of a run.
+    pub(super) fn forget(&mut self, run: RunId) {
+        self.waiting.retain(|held| held.run != run);
+        self.bytes = self.waiting.iter().map(|held| held.frames.len()).sum();
+    }
+
     /// The run has answered. Packets with a counter from `since` on are handed over, and older ones are dropped. `seen`
     /// gets each of those counters, and returns whether the packet was received before.
     pub(super) fn release(&mut self, run: RunId, lane: Lane, since: u64, mut seen: impl FnMut(u64) -> bool) {

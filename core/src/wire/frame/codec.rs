@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::super::cursor::{Malformed, Read, Reader, Writer, cut};
 use super::super::extensions;
+use super::super::identity::PROOF_MAX;
 use super::super::query_terms;
 use super::kind::*;
 use super::list::{Beats, Contacts, Entries, Marks, Runs, Spans, StateEntry, SummaryEntry};
@@ -173,9 +174,16 @@ impl<'a> Frame<'a> {
                 w.varint(len);
                 w.bytes(block);
             }
-            Frame::Kept { body } | Frame::Raft { body } | Frame::Agree { body } | Frame::Agreed { body } => {
-                w.bytes(body)
+            Frame::Relay { to, packet } => {
+                w.run(to);
+                w.bytes(packet);
             }
+            Frame::Relayed { packet } => w.bytes(packet),
+            Frame::Kept { body }
+            | Frame::Raft { body }
+            | Frame::Agree { body }
+            | Frame::Agreed { body }
+            | Frame::Tool { body } => w.bytes(body),
             Frame::Gone { origin, upto, before, age } => {
                 w.run(origin);
                 w.varint(upto);
@@ -306,6 +314,9 @@ impl<'a> Frame<'a> {
             AGREE => Frame::Agree { body: r.bytes()? },
             AGREED => Frame::Agreed { body: r.bytes()? },
             PACKED => Frame::Packed { len: r.varint()?, block: r.bytes()? },
+            RELAY => Frame::Relay { to: r.run()?, packet: r.bytes()? },
+            RELAYED => Frame::Relayed { packet: r.bytes()? },
+            TOOL => Frame::Tool { body: r.bytes()? },
             _ => return Ok(None),
         }))
     }
@@ -430,6 +441,9 @@ impl<'a> Record<'a> {
             });
             w.varint(self.age);
             w.bytes(self.state.0);
+            if !self.traits.proof.is_empty() {
+                w.bytes(self.traits.proof);
+            }
         });
     }
 
@@ -452,6 +466,12 @@ impl<'a> Record<'a> {
             })?;
             record.age = r.counter()?;
             record.state = Entries::read::<StateEntry<'_>>(r, STATE_ENTRIES_MAX)?;
+            if !r.is_empty() {
+                record.traits.proof = r.bytes()?;
+                if record.traits.proof.len() > PROOF_MAX {
+                    return Err(Malformed);
+                }
+            }
             Ok(record)
         })
     }
@@ -459,7 +479,7 @@ impl<'a> Record<'a> {
 
 impl<'a> Traits<'a> {
     fn write(&self, w: &mut Writer<'_>) {
-        if *self != Traits::default() {
+        if *self != (Traits { proof: self.proof, ..Traits::default() }) {
             w.varint(self.protocol_min.into());
             w.varint(self.flags);
             w.varint(self.max_message);
@@ -479,7 +499,7 @@ impl<'a> Traits<'a> {
             return Err(Malformed);
         }
         extensions::check(extension)?;
-        Ok(Traits { protocol_min, flags, max_message, extension })
+        Ok(Traits { protocol_min, flags, max_message, extension, proof: &[] })
     }
 }
 

@@ -96,6 +96,9 @@ impl fmt::Display for Frame<'_> {
             Frame::Raft { body } => write!(f, "RAFT {} B", body.len()),
             Frame::Agree { body } => write!(f, "AGREE {} B", body.len()),
             Frame::Agreed { body } => write!(f, "AGREED {} B", body.len()),
+            Frame::Relay { to, packet } => write!(f, "RELAY {} B to {to:?}", packet.len()),
+            Frame::Relayed { packet } => write!(f, "RELAYED {} B", packet.len()),
+            Frame::Tool { body } => write!(f, "TOOL {} B", body.len()),
             Frame::Packed { len, block } => write!(f, "PACKED {len} B in {} B", block.len()),
         }
     }

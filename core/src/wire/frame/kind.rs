@@ -26,7 +26,8 @@ kinds! {
     OVERLAY_JOIN = 48; FORWARD_JOIN = 49; NEIGHBOR = 50; NEIGHBOR_REPLY = 51; DISCONNECT = 52;
     SHUFFLE = 53; SHUFFLE_REPLY = 54;
     GOSSIP = 56; IHAVE = 57; GRAFT = 58; PRUNE = 59; IDONTWANT = 60; VECTOR = 61; GONE = 62; KEPT = 63;
-    RAFT = 64; AGREE = 65; AGREED = 66; PACKED = 67;
+    RAFT = 64; AGREE = 65; AGREED = 66; PACKED = 67; RELAY = 68; RELAYED = 69;
+    TOOL = 72;
 }
 
 impl Frame<'_> {
@@ -95,6 +96,9 @@ impl Frame<'_> {
             Frame::Agree { .. } => AGREE,
             Frame::Agreed { .. } => AGREED,
             Frame::Packed { .. } => PACKED,
+            Frame::Relay { .. } => RELAY,
+            Frame::Relayed { .. } => RELAYED,
+            Frame::Tool { .. } => TOOL,
         }
     }
 

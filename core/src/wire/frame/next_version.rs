@@ -56,9 +56,10 @@ pub fn in_later_words(run: RunId, packet: &[u8], buf: &mut Vec<u8>) {
         let mut w = Writer(buf);
         w.byte(frame.kind());
         w.prefixed(|w| {
-            if let Frame::Record(_) = frame {
+            if let Frame::Record(record) = frame {
                 // The fields of the member that passes the record on.
-                w.bytes(&[body.bytes().expect("we wrote it"), MORE].concat());
+                let no_proof: &[u8] = if record.traits.proof.is_empty() { &[0] } else { &[] };
+                w.bytes(&[body.bytes().expect("we wrote it"), no_proof, MORE].concat());
             }
             w.0.extend_from_slice(body.rest());
             w.0.extend_from_slice(MORE);

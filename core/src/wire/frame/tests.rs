@@ -95,7 +95,7 @@ fn what_an_older_node_does_not_say_is_zero() {
     is(TABLE_PULL, &[], Frame::TablePull { cursor: 0 });
 }
 
-/// A newer node adds fields at the end: of a body, of a record, of an entry.
+/// A newer node adds fields at the end: of a body, of a record behind its proof, of an entry.
 #[test]
 fn what_a_newer_node_adds_is_ignored() {
     let mut state = Vec::new();
@@ -106,7 +106,7 @@ fn what_a_newer_node_adds_is_ignored() {
     let inner = Reader::new(body.bytes().unwrap()).bytes().unwrap();
 
     let mut longer = Vec::new();
-    Writer(&mut longer).prefixed(|w| w.0.extend_from_slice(&[inner, b"new in the record"].concat()));
+    Writer(&mut longer).prefixed(|w| w.0.extend_from_slice(&[inner, &[0], b"new in the record"].concat()));
     longer.extend_from_slice(b"new in the body");
     let longer = raw(RECORD, &longer);
     assert_eq!(decoded(&longer), Ok(alloc::vec![frame]));

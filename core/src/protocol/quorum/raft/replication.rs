@@ -26,6 +26,10 @@ use crate::wire::quorum::{
     Call, Configuration, Entry, Generation, Index, Memory, Message, PART_MAX, Payload, Position, Term,
 };
 
+/// After this many refusals in a row a follower waits for the next heartbeat or round. One false message of a faulty voter can
+/// make it refuse for ever, and both would answer each other as fast as they can. Chosen: each usual refusal skips a whole term.
+const REFUSALS_MAX: u32 = 32;
+
 #[derive(Debug)]
 pub struct Leader {
     /// Its first entry. Once that is committed, it knows which entries are (§8).
@@ -49,6 +53,7 @@ struct Follower {
     sent: Instant,
     /// It was silent, or is new: one message, then its answer.
     is_probed: bool,
+    refusals: u32,
     transfer: Option<Transfer>,
 }
 
@@ -74,7 +79,16 @@ pub struct Incoming {
 
 impl Follower {
     fn new(now: Instant, next: Index) -> Follower {
-        Follower { matched: Index(0), next, round: 0, heard: now, sent: now, is_probed: true, transfer: None }
+        Follower {
+            matched: Index(0),
+            next,
+            round: 0,
+            heard: now,
+            sent: now,
+            is_probed: true,
+            refusals: 0,
+            transfer: None,
+        }
     }
 
     /// When it is spoken to although there is nothing new. Sooner where something may be lost.
@@ -220,6 +234,9 @@ impl Raft {
         for (&run, follower) in &mut leader.followers {
             let mut send = |call| cx.out.push((run, Message { group: *group, term: *term, call }));
             let is_due = follower.due(cx.timing) <= cx.now;
+            if is_due || asks {
+                follower.refusals = 0;
+            }
             if follower.heard + cx.timing.election < cx.now {
                 (follower.is_probed, follower.transfer) = (true, None);
             }
@@ -276,7 +293,8 @@ impl Raft {
         let last = self.log.last().index;
         let Some(follower) = self.answering(cx.now, from, term, round) else { return };
         let upto = upto.min(last);
-        follower.is_probed = false;
+        follower.refusals = if matched { 0 } else { follower.refusals.saturating_add(1) };
+        follower.is_probed = follower.refusals > REFUSALS_MAX;
         if matched {
             follower.transfer = None;
             follower.matched = follower.matched.max(upto);

@@ -71,6 +71,11 @@ impl<N: Driven> Io<N> {
                 break;
             }
         }
+        self.sockets.greet(self.node.tally(), &mut self.sessions);
+        let mut unproven = Vec::new();
+        if let Some(pairing) = &self.sockets.pairing {
+            opened.iter().flatten().for_each(|packet| pairing.find_unproven(now.wall, packet.frames, &mut unproven));
+        }
         let called = &called[..callers];
         if opened[0].is_none() {
             self.sockets.send_replies(self.node.tally(), writes.replies, called);
@@ -81,8 +86,14 @@ impl<N: Driven> Io<N> {
                 if let Some(lost) = stall.take() {
                     engine.stalled(lost);
                 }
+                if !unproven.is_empty() {
+                    engine.distrust(&unproven);
+                }
                 for inbound in opened.iter().flatten() {
                     engine.handle(now, Input::Packet(*inbound), out);
+                }
+                if !unproven.is_empty() {
+                    engine.distrust(&[]);
                 }
             });
         if has_engine {
@@ -163,6 +174,18 @@ impl<N: Driven> Driver<N> {
         }
     }
 
+    /// Handles a datagram that came by no socket.
+    pub(super) fn one_datagram(&mut self, slot: usize, from: SocketAddr, bytes: &mut [u8]) {
+        let now = clock::now();
+        let Some(io) = self.nodes.get_mut(slot).and_then(Option::as_mut) else { return };
+        let mut datagrams = std::iter::once(Datagram { from, at: None, bytes: Some(bytes) });
+        let mut writes = Writes { out: &mut self.outbox, timers: &mut self.timers, replies: &mut self.replies };
+        io.hear::<1>(slot, now, &mut datagrams, &mut None, &mut writes);
+        io.node.tally().sessions.store(io.sessions.len() as u64, Relaxed);
+        self.hear_held(slot, now, Via::Datagram);
+        self.send_streams(slot);
+    }
+
     /// Opens datagrams without the engine's lock, and passes them to the engine in groups.
     fn batch(&mut self, slot: usize) {
         let now = clock::now();
@@ -195,7 +218,11 @@ impl<N: Driven> Driver<N> {
             let Some(frames) = io.sockets.packing.unpacked(io.node.tally(), &packet) else { continue };
             let packet = Inbound { frames: &frames, ..packet };
             io.node.log_received(&packet);
-            self.turn(slot, now, |engine, out| engine.handle(now, Input::Packet(packet), out));
+            let mut unproven = Vec::new();
+            if let Some(pairing) = &io.sockets.pairing {
+                pairing.find_unproven(now.wall, packet.frames, &mut unproven);
+            }
+            self.turn(slot, now, |engine, out| engine.handle_checked(now, packet, &unproven, out));
         }
     }
 

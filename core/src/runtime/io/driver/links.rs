@@ -2,14 +2,18 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+
+use socket2::Socket;
 
 use super::{Budget, Driven, Driver, Io, Key, Timer, Timers};
 use crate::engine::{Inbound, Input};
 use crate::id::RunId;
 use crate::link::{ANSWERS, STRANGERS_MAX, STRANGERS_OF_ONE, Stage};
-use crate::outbox::{Outbox, Packet, Via};
+use crate::outbox::{Destination, Outbox, Packet, Via};
 use crate::runtime::app::log::level;
+use crate::runtime::io::dial::{Attempt, Dialing, Made};
 use crate::runtime::os::clock;
 use crate::runtime::os::tcp::{Flow, Link, Unaccepted, Written, is_shortage, unaccepted};
 use crate::time::{Duration, Instant, Now};
@@ -30,12 +34,16 @@ const WARN_AGAIN: Duration = Duration::from_secs(60);
 
 impl<N: Driven> Io<N> {
     /// Passes one record to the engine.
-    fn on_record(&mut self, writes: (&mut Outbox, &mut Timers), slot: usize, now: Now, packet: Inbound<'_>) {
+    pub(super) fn on_record(&mut self, writes: (&mut Outbox, &mut Timers), slot: usize, now: Now, packet: Inbound<'_>) {
         let Some(frames) = self.sockets.packing.unpacked(self.node.tally(), &packet) else { return };
         let packet = Inbound { frames: &frames, ..packet };
         self.node.log_received(&packet);
         let none = (&[][..], &mut Replies::default());
-        self.turn(writes, slot, now, none, |engine, out| engine.handle(now, Input::Packet(packet), out));
+        let mut unproven = Vec::new();
+        if let Some(pairing) = &self.sockets.pairing {
+            pairing.find_unproven(now.wall, packet.frames, &mut unproven);
+        }
+        self.turn(writes, slot, now, none, |engine, out| engine.handle_checked(now, packet, &unproven, out));
     }
 }
 
@@ -43,28 +51,40 @@ impl<N: Driven> Driver<N> {
     /// Queues the packets that engines have for streams at their links.
     pub(super) fn send_streams(&mut self, slot: usize) {
         let Some(io) = self.nodes.get_mut(slot).and_then(Option::as_mut) else { return };
-        let mut outgoing = std::mem::take(&mut self.outgoing);
-        if io.node.io().take_outgoing(&mut outgoing) {
-            let now = clock::mono();
-            for (run, is_member) in outgoing.marks.drain(..) {
-                io.sessions.set_member(now, run, is_member);
-            }
-            self.enqueue(slot, outgoing.packets());
+        if io.node.io().take_outgoing_if(&mut self.outgoing, |_| true) {
+            self.enqueue_outgoing(slot);
         }
-        // All packets are taken. Links that write from now on return their buffers there.
-        std::mem::swap(&mut self.outgoing, &mut outgoing);
-        let mut touched = std::mem::take(&mut self.touched);
-        for id in touched.drain(..) {
-            self.write(id);
-        }
-        self.touched = touched;
+        self.write_touched();
         for run in std::mem::take(&mut self.outbox.hang_up) {
             self.hang_up(slot, run);
         }
     }
 
-    fn enqueue(&mut self, slot: usize, packets: impl Iterator<Item = Packet>) {
+    pub(super) fn enqueue_outgoing(&mut self, slot: usize) {
+        let mut outgoing = std::mem::take(&mut self.outgoing);
+        let io = self.nodes[slot].as_mut().expect("the packets are those of this node");
+        for (run, is_member) in outgoing.marks.drain(..) {
+            io.sessions.set_member(clock::mono(), run, is_member);
+        }
+        let relays = std::mem::take(&mut outgoing.relays);
+        self.enqueue(slot, &relays, outgoing.packets());
+        // All packets are taken. Links that write from now on return their buffers there.
+        self.outgoing = outgoing;
+    }
+
+    pub(super) fn write_touched(&mut self) {
+        let mut touched = std::mem::take(&mut self.touched);
+        for id in touched.drain(..) {
+            self.write(id);
+        }
+        self.touched = touched;
+    }
+
+    fn enqueue(&mut self, slot: usize, relays: &[(RunId, Destination)], packets: impl Iterator<Item = Packet>) {
         for mut packet in packets {
+            if let (false, Some(io)) = (relays.is_empty(), self.nodes[slot].as_mut()) {
+                packet = io.wrap_for_relay(relays, packet);
+            }
             let Some(id) = self.link_for(slot, &packet) else {
                 if let Some(io) = &self.nodes[slot] {
                     io.node.tally().records_dropped.fetch_add(1, Relaxed);
@@ -119,8 +139,18 @@ impl<N: Driven> Driver<N> {
         self.make_room(slot);
         let now = clock::mono();
         let io = self.nodes.get(slot)?.as_ref()?;
-        let (limits, tally) = (io.sockets.links, io.node.tally());
-        match Link::dial(slot, addr, io.sockets.zone.load(Relaxed), now, now + limits.timeout) {
+        let (until, tally) = (now + io.sockets.links.timeout, io.node.tally());
+        if let Some(carrier) = io.sockets.carrier.get().cloned() {
+            tally.links_dialed.fetch_add(1, Relaxed);
+            return self.put(slot, Link::carried(slot, carrier, addr, Stage::Open { run: None }, now));
+        }
+        let wanted = Arc::new(());
+        let link = match io.node.dial(Attempt::new(addr, until, &wanted)) {
+            Ok(Dialing::Directly) => Link::dial(slot, addr, io.sockets.zone.load(Relaxed), now, until),
+            Ok(Dialing::Elsewhere) => Ok(Link::await_connection(slot, addr, wanted, now, until)),
+            Err(e) => Err(e),
+        };
+        match link {
             Ok(link) => {
                 tally.links_dialed.fetch_add(1, Relaxed);
                 self.put(slot, link)
@@ -131,6 +161,56 @@ impl<N: Driven> Driver<N> {
                 None
             }
         }
+    }
+
+    /// Another thread has made the connection of a link, or could not.
+    pub(super) fn dialed(&mut self, slot: usize, attempt: &Attempt, made: io::Result<Made>) {
+        let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) else { return };
+        let Some(&id) = io.peers.by_addr.get(&attempt.to) else { return };
+        // The link may have ended meanwhile, and another one to the same address may wait for another attempt.
+        let Some(link) = self.links.get(id).filter(|link| link.awaited().is_some_and(|it| attempt.is_for(it))) else {
+            return;
+        };
+        let connected = made.and_then(|made| link.connect(made.socket, made.greeting));
+        let interest = Key::Link(id).interest(true, link.awaits_room);
+        let watched = connected.and_then(|()| link.socket().map_or(Ok(()), |s| self.channel.poller.add(s, interest)));
+        match watched {
+            // The proxy comes first, as soon as the socket can be written.
+            Ok(()) if link.is_greeting() => {}
+            Ok(()) => self.connected(id),
+            Err(e) => self.unconnected(id, &e),
+        }
+    }
+
+    fn connected(&mut self, id: usize) {
+        self.open(id, clock::mono(), None, false);
+        self.write(id);
+    }
+
+    fn unconnected(&mut self, id: usize, why: &io::Error) {
+        let Some((slot, peer)) = self.links.peek(id).map(|link| (link.node, link.peer)) else { return };
+        if let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) {
+            io.node.dial_failed(peer, why);
+        }
+        self.refused(id, why);
+    }
+
+    /// The socket of this link leads to a proxy, which has answered or can be written to.
+    fn greet(&mut self, id: usize) {
+        let Some(link) = self.links.get(id) else { return };
+        match link.greet() {
+            Ok(_) if !link.is_greeting() => self.connected(id),
+            Ok(flow) => self.await_room(id, flow == Flow::Blocked),
+            Err(e) => self.unconnected(id, &e),
+        }
+    }
+
+    /// Sets whether the poller reports when the link's socket has room.
+    fn await_room(&mut self, id: usize, awaits_room: bool) {
+        let Some(link) = self.links.get(id).filter(|link| link.awaits_room != awaits_room) else { return };
+        link.awaits_room = awaits_room;
+        let interest = Key::Link(id).interest(true, awaits_room);
+        let _ = link.socket().map(|socket| self.channel.poller.modify(socket, interest));
     }
 
     /// The program must know if it has used up its descriptors, because records wait until it closes some. Other
@@ -160,7 +240,8 @@ impl<N: Driven> Driver<N> {
         let io = self.nodes.get_mut(slot)?.as_mut()?;
         let id = self.links.next_id();
         let interest = Key::Link(id).interest(true, link.awaits_room);
-        if let Err(e) = self.channel.poller.add(&*link.socket, interest) {
+        let watched = link.socket().map_or(Ok(()), |socket| self.channel.poller.add(socket, interest));
+        if let Err(e) = watched {
             io.node.tally().links_broken.fetch_add(1, Relaxed);
             self.report(slot, true, &e, || format!("cannot watch the link with {}", link.peer));
             return None;
@@ -197,7 +278,7 @@ impl<N: Driven> Driver<N> {
 
     fn close(&mut self, id: usize) {
         let Some(link) = self.links.take(id) else { return };
-        let _ = self.channel.poller.delete(&*link.socket);
+        let _ = link.socket().map(|socket| self.channel.poller.delete(socket));
         let Some(io) = self.nodes.get_mut(link.node).and_then(Option::as_mut) else { return };
         self.timers.remove(&(link.armed, Timer::Link(id)));
         io.peers.strangers -= usize::from(matches!(link.stage, Stage::Stranger { .. }));
@@ -303,11 +384,7 @@ impl<N: Driven> Driver<N> {
             let now = clock::mono();
             match Link::accept(slot, &io.sockets.listener, now, now + io.sockets.links.timeout) {
                 Ok(None) => return,
-                Ok(Some(link)) => {
-                    io.node.tally().links_accepted.fetch_add(1, Relaxed);
-                    self.send_stranger_away(slot, link.peer.ip());
-                    self.put(slot, link);
-                }
+                Ok(Some(link)) => self.take_in(slot, link),
                 Err(e) if unaccepted(&e) == Unaccepted::Ended => ended += 1,
                 Err(e) => {
                     io.node.tally().accept_errors.fetch_add(1, Relaxed);
@@ -322,10 +399,34 @@ impl<N: Driven> Driver<N> {
         }
     }
 
+    pub(super) fn take_in(&mut self, slot: usize, link: Link) {
+        let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) else { return };
+        io.node.tally().links_accepted.fetch_add(1, Relaxed);
+        self.send_stranger_away(slot, link.peer.ip());
+        self.put(slot, link);
+    }
+
+    /// Another thread has accepted a connection for this node.
+    pub(super) fn accepted(&mut self, slot: usize, socket: Socket, from: SocketAddr) {
+        let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) else { return };
+        let now = clock::mono();
+        match Link::accepted(slot, socket, from, now, now + io.sockets.links.timeout) {
+            Ok(link) => self.take_in(slot, link),
+            Err(e) => {
+                io.node.tally().accept_errors.fetch_add(1, Relaxed);
+                self.report(slot, is_shortage(&e), &e, || format!("cannot use the connection from {from}"));
+            }
+        }
+    }
+
     pub(super) fn link(&mut self, id: usize, readable: bool, writable: bool, budget: &mut Budget) {
         let Some(link) = self.links.get(id) else { return };
+        if link.is_greeting() {
+            return self.greet(id);
+        }
         if let Stage::Connecting { .. } = link.stage {
-            match link.socket.take_error() {
+            let Some(socket) = link.socket() else { return };
+            match socket.take_error() {
                 Ok(None) if writable && link.leads_to_itself() => {
                     let nobody = io::Error::new(
                         io::ErrorKind::ConnectionRefused,
@@ -368,20 +469,16 @@ impl<N: Driven> Driver<N> {
             return;
         }
         let mut done = Written::default();
-        let flow = link.write(&io.sockets.envelope(), &mut done, |buf| self.outgoing.keep(buf));
+        let flow = link.write(&io.sockets.sealing(clock::now()), &mut done, |buf| self.outgoing.keep(buf));
         io.node.tally().records_out.fetch_add(done.records, Relaxed);
         io.node.tally().record_bytes_out.fetch_add(done.bytes, Relaxed);
+        io.node.tally().records_dropped.fetch_add(done.lost, Relaxed);
         match flow {
             Ok(flow) => {
-                let awaits_room = flow == Flow::Blocked;
-                if link.awaits_room != awaits_room {
-                    link.awaits_room = awaits_room;
-                    let interest = Key::Link(id).interest(true, awaits_room);
-                    let _ = self.channel.poller.modify(&*link.socket, interest);
-                }
                 if done.bytes > 0 {
                     link.last = clock::mono();
                 }
+                self.await_room(id, flow == Flow::Blocked);
             }
             Err(e) => self.broken(id, &e),
         }
@@ -391,7 +488,8 @@ impl<N: Driven> Driver<N> {
         self.scratch.resize(READ, 0);
         for _ in 0..READS_MAX {
             let Some(link) = self.links.get(id) else { return };
-            let n = match io::Read::read(&mut &*link.socket, &mut self.scratch) {
+            let Some(mut socket) = link.socket() else { return };
+            let n = match io::Read::read(&mut socket, &mut self.scratch) {
                 Ok(0) => return self.broken(id, &"closed by the peer"),
                 Ok(n) => n,
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,
@@ -407,7 +505,7 @@ impl<N: Driven> Driver<N> {
     }
 
     /// `scratch[..n]` has been read from this link.
-    fn received(&mut self, id: usize, n: usize) {
+    pub(super) fn received(&mut self, id: usize, n: usize) {
         let now = clock::now();
         let Some(link) = self.links.get(id) else { return };
         let (slot, peer, speaker, asked) = (link.node, link.peer, link.speaker(), link.challenge);
@@ -450,6 +548,7 @@ impl<N: Driven> Driver<N> {
             (is_valid, proves) = (true, proves | proves_link);
             owed = if reply.is_empty() { owed } else { reply };
             keyring.into_iter().for_each(|keyring| io.node.catch_up_keys(&io.sockets, *keyring));
+            io.sockets.greet(io.node.tally(), &mut io.sessions);
             // These packets came earlier, and had to wait for this one.
             while let Some(held) = io.sessions.next_held() {
                 let inbound = Inbound { from: held.from, run, stranger, via: Via::Stream, frames: &held.frames };
@@ -465,6 +564,9 @@ impl<N: Driven> Driver<N> {
         io.node.tally().sessions.store(io.sessions.len() as u64, Relaxed);
         if let Some(link) = self.links.get(id) {
             (link.reader, link.has_gap) = (reader, has_gap);
+            if proves {
+                link.challenge = io.sockets.envelope().link_challenge();
+            }
             if is_valid {
                 link.last = now.mono;
             }
@@ -477,6 +579,7 @@ impl<N: Driven> Driver<N> {
         if has_changed {
             self.open(id, now.mono, owner, proves);
             self.touched.push(id);
+            self.choose_relays(slot, now);
         }
         if let Err(e) = pushed {
             self.broken(id, &e);
@@ -509,6 +612,11 @@ impl<N: Driven> Driver<N> {
         if link.run().is_none() && link.last + io.sockets.links.idle > now {
             io.node.tally().links_timed_out.fetch_add(1, Relaxed);
             let peer = link.peer;
+            if link.awaited().is_some() {
+                let why =
+                    format!("the function for connections has not returned within {:?}", io.sockets.links.timeout);
+                io.node.dial_failed(peer, &io::Error::other(why));
+            }
             io.node.log(level::DEBUG, "bruit::link", || format!("link with {peer} timed out"));
         }
         self.close(id);

@@ -3,12 +3,10 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::*;
 
 use super::super::{Node, Shared};
 use crate::error::Result;
 use crate::runtime::app::finders::ResolveFn;
-use crate::runtime::app::log::level;
 use crate::runtime::os::lock::Mutex;
 use crate::runtime::os::resolver::{self, Done};
 use crate::runtime::types::NodeState;
@@ -39,6 +37,9 @@ impl Node {
 impl Shared {
     /// Calls `done` with the addresses of a host name, on another thread or on this one.
     pub(in super::super) fn look_up(self: &Arc<Self>, host: String, port: u16, done: Done) {
+        if let Some(addr) = self.found_by_proxy(&host, port) {
+            return done(Ok(vec![addr]));
+        }
         let Some(f) = self.callbacks.finders.resolver().filter(|_| !resolver::is_localhost(&host)) else {
             return resolver::resolve(host, port, done);
         };
@@ -63,14 +64,5 @@ impl Shared {
         if let Err(e) = begun {
             tell(&done, Err(e));
         }
-    }
-
-    /// The addresses of a name. Counts and logs a name that does not resolve.
-    pub(super) fn found(self: &Arc<Self>, name: &str, found: io::Result<Vec<SocketAddr>>) -> Vec<SocketAddr> {
-        found.unwrap_or_else(|e| {
-            self.tally.names_unresolved.fetch_add(1, Relaxed);
-            self.log(level::DEBUG, "bruit::node", || format!("{name} does not resolve: {e}"));
-            Vec::new()
-        })
     }
 }

@@ -1,22 +1,15 @@
-//! The addresses of seeds. Host names are resolved, and a function of the application may list further members.
+//! The seeds of the configuration, and a function of the application that may list further members.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering::*};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use super::super::open::random;
 use super::super::{Node, Shared};
-use crate::config::{Config, REMEMBERED, SEED_FUNCTION};
+use super::search::{Search, Wish};
+use crate::config::{Config, REMEMBERED, SEED_FUNCTION, Seed};
 use crate::error::Result;
 use crate::runtime::app::finders::SeedsFn;
-use crate::runtime::app::log::level;
-use crate::runtime::io::threads::Command;
 use crate::runtime::os::address::Target;
 use crate::runtime::types::NodeState;
-
-/// How many addresses of one answer of the function are used. Chosen: enough to find a live one among many that are gone,
-/// and few enough that a whole cluster that starts at once does not flood itself.
-const LISTED_MAX: usize = 64;
 
 impl Node {
     /// Registers a function that lists members to contact, besides the seeds of the configuration. `None` removes it.
@@ -45,7 +38,8 @@ impl Node {
         // A new configuration keeps the function of the old one.
         *shared.config.lock() = Arc::new(config.clone());
         config.seeds.extend(is_there.then(|| SEED_FUNCTION.into()));
-        let (unused, done) = match self.configure(&config) {
+        let keys = shared.keys.lock().clone();
+        let (unused, done) = match self.reconfigure(config, keys) {
             Ok(_) => (old, Ok(())),
             Err(e) => (finders.set_seeds(old), Err(e)),
         };
@@ -56,8 +50,7 @@ impl Node {
 }
 
 impl Shared {
-    /// Returns the seeds that are literal addresses, and an empty list for each text that is not a valid address. Host
-    /// names go to the resolver, whose thread passes the addresses on.
+    /// Returns the seeds that are literal addresses. The others are sought, and their addresses follow.
     pub(in super::super) fn resolve_seeds(self: &Arc<Self>, seeds: &[usize]) -> Vec<(String, Vec<SocketAddr>)> {
         let config = self.config.lock().clone();
         let mut known = Vec::new();
@@ -67,113 +60,44 @@ impl Shared {
                 known.push((seed.clone(), self.remembered.members()));
                 continue;
             }
-            let target = if seed == SEED_FUNCTION { None } else { Some(Target::contact(seed)) };
-            match target {
-                Some(Ok(Target::Literal(addr))) => known.push((seed.clone(), vec![addr])),
-                Some(Err(_)) => known.push((seed.clone(), Vec::new())),
-                Some(Ok(Target::Name { host, port })) => {
-                    if let Some(search) = self.search(seed) {
-                        self.resolve(search.into(), host, port);
-                    }
-                }
-                None => {
-                    if let Some(search) = self.search(seed) {
-                        self.ask_for_seeds(search);
-                    }
+            if let Some(addr) = literal(seed) {
+                known.push((seed.clone(), vec![addr]));
+                continue;
+            }
+            // Otherwise the last search for this seed still runs.
+            if self.asked.lock().insert(seed.clone()) {
+                let search = Search::new(self, seed, Wish::Seed);
+                match &**seed {
+                    SEED_FUNCTION => self.ask_for_seeds(&search),
+                    _ => self.seek(search, seed),
                 }
             }
         }
         known
     }
 
-    /// `None`: the last search for this seed still runs.
-    fn search(self: &Arc<Self>, seed: &str) -> Option<Search> {
-        let is_new = self.asked.lock().insert(seed.into());
-        is_new.then(|| Search { node: Arc::downgrade(self), seed: seed.into(), has_found: AtomicBool::new(false) })
-    }
-
-    fn resolve(self: &Arc<Self>, search: Arc<Search>, host: String, port: u16) {
-        let name = host.clone();
-        let done = move |found| {
-            if let Some(node) = search.node.upgrade() {
-                search.found(node.found(&name, found));
-            }
-        };
-        self.look_up(host, port, Box::new(done));
-    }
-
-    /// Has the application's function called, whose thread passes the addresses on.
-    fn ask_for_seeds(self: &Arc<Self>, search: Search) {
+    /// Has the application's function called, on a thread of its own.
+    fn ask_for_seeds(self: &Arc<Self>, search: &Arc<Search>) {
         let Some(f) = self.callbacks.finders.seeds() else { return };
-        let node = self.clone();
+        let (node, part) = (self.clone(), search.clone());
         let call = move || {
             // The function is dropped here if it was replaced meanwhile.
             match node.callbacks.beside(move || f()) {
-                Ok(Ok(listed)) => node.take_listed(search.into(), listed),
-                Ok(Err(why)) => node.no_seeds(&why),
-                Err(panic) => node.no_seeds(&format!("a panic: {panic}")),
+                Ok(Ok(listed)) => node.take_listed(&part, listed.into_iter().map(|seed| (None, seed)).collect()),
+                Ok(Err(why)) => part.failed(&why),
+                Err(panic) => part.failed(&format!("a panic: {panic}")),
             }
         };
         if let Err(e) = self.callbacks.finders.run(call) {
-            self.no_seeds(&e.to_string());
-        }
-    }
-
-    fn take_listed(self: &Arc<Self>, search: Arc<Search>, mut listed: Vec<String>) {
-        if listed.len() > LISTED_MAX {
-            // Some neighbours on the list, from a random one on. An error says that there is no randomness.
-            let start = random().map_or(0, u64::from_le_bytes) % listed.len() as u64;
-            listed.rotate_left(start as usize);
-            listed.truncate(LISTED_MAX);
-        }
-        let mut known = Vec::new();
-        for text in &listed {
-            match Target::contact(text) {
-                Ok(Target::Literal(addr)) => known.push(addr),
-                Ok(Target::Name { host, port }) => self.resolve(search.clone(), host, port),
-                Err(e) => self.no_seeds(&e.text),
-            }
-        }
-        search.found(known);
-    }
-
-    fn no_seeds(self: &Arc<Self>, why: &str) {
-        self.tally.names_unresolved.fetch_add(1, Relaxed);
-        self.log(level::WARNING, "bruit::node", || format!("the function for seeds: {why}"));
-    }
-}
-
-/// The search for the addresses of a seed. When it is dropped, the next one may begin.
-struct Search {
-    node: Weak<Shared>,
-    seed: String,
-    has_found: AtomicBool,
-}
-
-impl Search {
-    /// Passes addresses to the engine. There may be several parts.
-    fn found(&self, addrs: Vec<SocketAddr>) {
-        if !addrs.is_empty() {
-            self.has_found.store(true, Release);
-            self.tell(addrs);
-        }
-    }
-
-    fn tell(&self, addrs: Vec<SocketAddr>) {
-        if let Some(node) = self.node.upgrade() {
-            let command = Command::Resolved { node: node.clone(), seed: self.seed.clone(), addrs };
-            node.with_threads(|threads| _ = threads.command(command));
+            search.failed(&e.to_string());
         }
     }
 }
 
-impl Drop for Search {
-    fn drop(&mut self) {
-        if let Some(node) = self.node.upgrade() {
-            node.asked.lock().remove(&self.seed);
-        }
-        if !*self.has_found.get_mut() {
-            self.tell(Vec::new());
-        }
+/// The address, if the seed is one and needs no search.
+pub(super) fn literal(seed: &str) -> Option<SocketAddr> {
+    match (Seed::parse(seed), Target::contact(seed)) {
+        (Ok(Seed::Address(_)), Ok(Target::Literal(addr))) => Some(addr),
+        _ => None,
     }
 }

@@ -1,0 +1,201 @@
+//! What a seed can be. One text names an address, or a way to find addresses:
+//!
+//! | text | the members at |
+//! |---|---|
+//! | `host[:port]`, `:port` | this address, or all addresses of this name |
+//! | `srv+_name._proto.domain` | the targets of these service records in the DNS |
+//! | `mdns+name` | the addresses that answer on this link |
+//! | `wss://host[:port][/path]`, `ws://…` | the member that accepts WebSockets there |
+//! | `file:PATH` | the seeds in a file, one a line |
+//! | `exec:COMMAND` | the seeds that a command prints, one a line |
+
+use alloc::format;
+
+use super::{contact, line, websocket};
+use crate::error::{Code, Error, Result};
+
+/// The longest path or command, in bytes.
+const TEXT_MAX: usize = 4000;
+
+/// The longest name in the DNS, in letters.
+const DOMAIN_MAX: usize = 253;
+
+/// A seed, by the way to its addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seed<'a> {
+    /// [`contact`] splits it.
+    Address(&'a str),
+    /// The whole name of the service, such as `_shop._tcp.example.com`.
+    Service(&'a str),
+    /// The name that members on this link share.
+    Link(&'a str),
+    /// A member behind HTTP.
+    WebSocket(&'a str),
+    File(&'a str),
+    /// For the system's shell.
+    Command(&'a str),
+}
+
+impl<'a> Seed<'a> {
+    /// `E_ADDRESS` if the text is none of these forms. `E_UNSUPPORTED`: this build lacks the feature that it needs.
+    pub fn parse(text: &'a str) -> Result<Seed<'a>> {
+        let text = line::trim(text);
+        let refuse = |expected: &str| Err(Error::new(Code::Address, format!("seed {text:?}: expected {expected}")));
+        if let Some(name) = after(text, "srv+") {
+            if !is_service(name) {
+                return refuse("srv+_name._proto.domain, such as srv+_shop._tcp.example.com");
+            }
+            return discovered(text, Seed::Service(name));
+        }
+        if let Some(name) = after(text, "mdns+") {
+            if !is_link_name(name) {
+                return refuse("mdns+name, with 1 to 15 letters, digits and single hyphens, such as mdns+shop");
+            }
+            return discovered(text, Seed::Link(name));
+        }
+        if websocket::is_url(text) {
+            return match websocket::split(text) {
+                None => refuse(websocket::EXPECTED),
+                Some(_) if cfg!(feature = "websocket") => Ok(Seed::WebSocket(text)),
+                Some(_) => Err(websocket::unsupported(&format!("seed {text:?}"))),
+            };
+        }
+        // `file:80` has always been port 80 of the host `file`.
+        let is_port = |rest: &str| rest.parse::<u16>().is_ok();
+        if let Some(path) = after(text, "file:").filter(|rest| !is_port(rest)) {
+            // Two slashes begin the name of a host in a URL. People would lose the first part of their path.
+            let is_url_of_host = path.starts_with("//") && !path.starts_with("///");
+            if !is_text(path) || is_url_of_host {
+                return refuse("file:PATH, such as file:/etc/shop/seeds or file:seeds.txt");
+            }
+            return Ok(Seed::File(path));
+        }
+        if let Some(command) = after(text, "exec:").filter(|rest| !is_port(rest)) {
+            if !is_text(command) {
+                return refuse("exec:COMMAND, with 1 to 4000 bytes and without control characters");
+            }
+            return Ok(Seed::Command(command));
+        }
+        contact(text).map(|_| Seed::Address(text))
+    }
+}
+
+/// The seeds in one value of a configuration file, with commas between them. A command takes the rest of the value.
+pub(super) fn listed(value: &str) -> impl Iterator<Item = &str> {
+    let mut rest = value;
+    core::iter::from_fn(move || {
+        while !rest.is_empty() {
+            let end = if after(line::trim(rest), "exec:").is_some() { None } else { rest.split_once(',') };
+            let (seed, behind) = end.unwrap_or((rest, ""));
+            rest = behind;
+            let seed = line::trim(seed);
+            if !seed.is_empty() {
+                return Some(seed);
+            }
+        }
+        None
+    })
+}
+
+fn after<'a>(text: &'a str, scheme: &str) -> Option<&'a str> {
+    let start = text.get(..scheme.len())?;
+    start.eq_ignore_ascii_case(scheme).then(|| line::trim(&text[scheme.len()..]))
+}
+
+/// RFC 2782: `_service._proto.name`.
+fn is_service(name: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len()) && label.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
+    };
+    let mut labels = name.strip_suffix('.').unwrap_or(name).split('.');
+    let mut is_marked =
+        || labels.next().is_some_and(|label| label.len() > 1 && label.starts_with('_') && is_label(label));
+    let is_marked = is_marked() && is_marked();
+    let mut domain = labels.peekable();
+    is_marked && name.len() <= DOMAIN_MAX && domain.peek().is_some() && domain.all(is_label)
+}
+
+/// RFC 6335 §5.1, the name of a service.
+fn is_link_name(name: &str) -> bool {
+    (1..=15).contains(&name.len())
+        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+        && name.bytes().any(|b| b.is_ascii_alphabetic())
+        && !name.starts_with('-')
+        && !name.ends_with('-')
+        && !name.contains("--")
+}
+
+fn is_text(text: &str) -> bool {
+    (1..=TEXT_MAX).contains(&text.len()) && !text.chars().any(char::is_control)
+}
+
+#[cfg(feature = "discovery")]
+fn discovered<'a>(_: &str, seed: Seed<'a>) -> Result<Seed<'a>> {
+    Ok(seed)
+}
+
+#[cfg(not(feature = "discovery"))]
+fn discovered<'a>(text: &str, _: Seed<'a>) -> Result<Seed<'a>> {
+    let text = format!("seed {text:?}: bruit was built without the feature \"discovery\"");
+    Err(Error::new(Code::Unsupported, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec::Vec;
+
+    #[test]
+    fn each_form_of_a_seed_is_recognised() {
+        for (text, seed) in [
+            ("node1.example:7", Seed::Address("node1.example:7")),
+            (" 10.0.0.7 ", Seed::Address("10.0.0.7")),
+            (":7000", Seed::Address(":7000")),
+            ("srv+_shop._tcp.example.com", Seed::Service("_shop._tcp.example.com")),
+            ("SRV+_shop._udp.pods.", Seed::Service("_shop._udp.pods.")),
+            ("mdns+my-shop2", Seed::Link("my-shop2")),
+            ("file:/etc/shop/seeds, old", Seed::File("/etc/shop/seeds, old")),
+            ("file:///etc/shop/seeds", Seed::File("///etc/shop/seeds")),
+            ("file: seeds.txt", Seed::File("seeds.txt")),
+            ("exec:./list --zones a,b | sort", Seed::Command("./list --zones a,b | sort")),
+            ("file:80", Seed::Address("file:80")),
+            ("exec:80", Seed::Address("exec:80")),
+            ("file", Seed::Address("file")),
+        ] {
+            assert_eq!(Seed::parse(text), Ok(seed), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_malformed_seed_gets_the_right_form() {
+        for (text, expected) in [
+            ("srv+", "srv+_name._proto.domain"),
+            ("srv+example.com", "srv+_name._proto.domain"),
+            ("srv+_shop._tcp", "srv+_name._proto.domain"),
+            ("srv+_shop.tcp.example.com", "srv+_name._proto.domain"),
+            ("srv+_shop._tcp.example..com", "srv+_name._proto.domain"),
+            ("srv+_shop._tcp.example.com:7000", "srv+_name._proto.domain"),
+            ("mdns+", "mdns+name"),
+            ("mdns+a.b", "mdns+name"),
+            ("mdns+a-name-that-is-too-long", "mdns+name"),
+            ("file:", "file:PATH"),
+            ("file://seeds.txt", "file:PATH"),
+            ("exec:", "exec:COMMAND"),
+            ("exec:a\nb", "exec:COMMAND"),
+            ("dns+example.com", "srv+_name._proto.domain"),
+            ("consul://example.com", "exec:COMMAND"),
+            ("a:", "host:port"),
+        ] {
+            let e = Seed::parse(text).unwrap_err();
+            assert!(e.code == Code::Address && e.text.contains(expected), "{text}: {e}");
+        }
+    }
+
+    #[test]
+    fn commas_separate_seeds_and_belong_to_commands() {
+        let split = |value| listed(value).collect::<Vec<_>>();
+        assert_eq!(split("a:1, file:/b,, srv+_c._tcp.d ,"), ["a:1", "file:/b", "srv+_c._tcp.d"]);
+        assert_eq!(split("a, exec:list b,c"), ["a", "exec:list b,c"]);
+        assert!(split(" , ").is_empty());
+    }
+}

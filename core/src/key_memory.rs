@@ -1,0 +1,62 @@
+//! Memory for keys: core dumps leave it out.
+//!
+//! A core dump is often copied to other machines, and kept there for long. So the keys that a node keeps lie in mappings with
+//! `MADV_DONTDUMP` (Linux) or `MADV_NOCORE` (FreeBSD), and freed memory there is cleared. Elsewhere, and without the feature
+//! `std`, it is ordinary memory.
+
+use allocator_api2::alloc::{AllocError, Allocator, Layout};
+use allocator_api2::{boxed, vec};
+use core::ptr::NonNull;
+
+/// A vector whose content is in no core dump.
+pub type KeyVec<T> = vec::Vec<T, KeyMemory>;
+/// A box whose content is in no core dump.
+pub type KeyBox<T> = boxed::Box<T, KeyMemory>;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KeyMemory;
+
+impl KeyMemory {
+    pub fn boxed<T>(value: T) -> KeyBox<T> {
+        KeyBox::new_in(value, KeyMemory)
+    }
+
+    pub fn copied<T: Copy>(values: &[T]) -> KeyVec<T> {
+        let mut copy = KeyVec::new_in(KeyMemory);
+        copy.extend_from_slice(values);
+        copy
+    }
+}
+
+// SAFETY: see `imp`. The allocator has no state, so all copies are one.
+unsafe impl Allocator for KeyMemory {
+    fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
+        imp::allocate(layout).ok_or(AllocError)
+    }
+
+    unsafe fn deallocate(&self, at: NonNull<u8>, layout: Layout) {
+        // SAFETY: the caller passes what `allocate` has returned, with its layout.
+        unsafe { imp::deallocate(at, layout) }
+    }
+}
+
+#[cfg(all(feature = "std", not(miri), any(target_os = "linux", target_os = "android", target_os = "freebsd")))]
+#[path = "key_memory/mappings.rs"]
+mod imp;
+
+#[cfg(not(all(feature = "std", not(miri), any(target_os = "linux", target_os = "android", target_os = "freebsd"))))]
+mod imp {
+    use super::*;
+    use allocator_api2::alloc::Global;
+
+    pub fn allocate(layout: Layout) -> Option<NonNull<[u8]>> {
+        Global.allocate(layout).ok()
+    }
+
+    /// # Safety
+    /// `at` and `layout` are those of an [`allocate`], and nothing uses the memory any more.
+    pub unsafe fn deallocate(at: NonNull<u8>, layout: Layout) {
+        // SAFETY: the caller's promise is the one that is needed.
+        unsafe { Global.deallocate(at, layout) }
+    }
+}

@@ -1,0 +1,146 @@
+//! Asks another member for a tool, and passes its answer on unread.
+//!
+//! The member answers this node as it would answer the tool. So a tool that reaches one program reaches all.
+
+use std::sync::Arc;
+use std::time::Instant as Clock;
+
+use super::super::Shared;
+use super::job::{Flow, Job};
+use super::request::Request;
+use crate::error::{Code, Error, Result};
+use crate::id::RunId;
+use crate::outbox::{Destination, Via};
+use crate::runtime::os::lock::Mutex;
+use crate::time::Duration;
+use crate::view::MemberState;
+use crate::wire::tools::{ASK_MAX, Tool};
+
+/// A member begins to answer at once. One that does not is of a version without tools, or cannot be reached.
+const FIRST: Duration = Duration::from_secs(3);
+
+/// How often to tell the other member that somebody still reads, and to look whether it lives.
+const SIGN: Duration = Duration::from_secs(2);
+
+/// A question that another member answers.
+pub(super) struct Relayed {
+    of: RunId,
+    /// Wakes the thread that waits for parts.
+    flow: Arc<Flow>,
+    parts: Mutex<Parts>,
+}
+
+/// What has come of the answer, and was not passed on yet. The other member waits beyond `WINDOW`.
+#[derive(Default)]
+struct Parts {
+    bytes: Vec<u8>,
+    /// How many bytes have come in all.
+    come: u64,
+    has_begun: bool,
+    is_over: bool,
+    /// A part is missing.
+    is_broken: bool,
+}
+
+impl Relayed {
+    pub fn give_up(&self) {
+        self.parts.lock().is_over = true;
+        self.flow.ring();
+    }
+}
+
+impl Shared {
+    pub(super) fn relay(self: &Arc<Self>, job: &mut Job, member: &str, request: &Request, data: &[u8]) -> Result<()> {
+        if matches!(request, Request::Relay { .. }) {
+            return Err(Error::new(Code::Invalid, "the other member cannot relay the question once more"));
+        }
+        let question = serde_json::to_string(request).expect("it was read from such a text");
+        if question.len() + data.len() > ASK_MAX {
+            return Err(Error::new(Code::TooBig, "the question has more than 512 KiB"));
+        }
+        let to = self.reach(member)?;
+        let run = to.run.expect("it is listed with its run");
+        job.begin()?;
+        let relayed = Arc::new(Relayed { of: run, flow: job.flow(), parts: Mutex::default() });
+        let id = {
+            let mut work = self.tools.work.lock();
+            work.last_relayed += 1;
+            let id = work.last_relayed;
+            work.relayed.insert(id, relayed.clone());
+            id
+        };
+        let passed = if self.send_part(to, &Tool::Ask { id, question: &question, data }) {
+            self.pass_on(job, member, (to, id), &relayed)
+        } else {
+            Err(Error::new(Code::Busy, "too much is on its way to other members; try again"))
+        };
+        self.tools.work.lock().relayed.remove(&id);
+        if passed.is_err() {
+            self.send_part(to, &Tool::End { id });
+        }
+        passed
+    }
+
+    fn reach(self: &Arc<Self>, member: &str) -> Result<Destination> {
+        let view = super::Calls::new(self).members()?;
+        let Some(listed) = view.find(member) else {
+            return Err(Error::new(Code::NotFound, format!("{} lists no member {member:?}", self.name())));
+        };
+        if listed.state >= MemberState::Dead {
+            let text = format!("{member} cannot be asked, because it is {}", listed.state.name());
+            return Err(Error::new(Code::Unreachable, text));
+        }
+        Ok(Destination { addr: listed.address, run: Some(listed.run), via: Via::Stream })
+    }
+
+    fn pass_on(
+        self: &Arc<Self>,
+        job: &mut Job,
+        member: &str,
+        (to, id): (Destination, u64),
+        relayed: &Relayed,
+    ) -> Result<()> {
+        let (begun, mut sign) = (Clock::now(), Clock::now());
+        loop {
+            let (bytes, upto, has_begun, is_over) = {
+                let mut parts = relayed.parts.lock();
+                if parts.is_broken {
+                    return Err(Error::new(Code::Unreachable, format!("a part of the answer of {member} was lost")));
+                }
+                (std::mem::take(&mut parts.bytes), parts.come, parts.has_begun, parts.is_over)
+            };
+            if !bytes.is_empty() {
+                job.pass_on(&bytes)?;
+            }
+            if is_over {
+                return Ok(());
+            }
+            if !bytes.is_empty() || sign.elapsed() >= SIGN {
+                self.send_part(to, &Tool::Read { id, upto });
+                sign = Clock::now();
+                // It may have died meanwhile, and then nothing comes any more.
+                self.reach(member)?;
+            }
+            if !has_begun && begun.elapsed() >= FIRST {
+                let text = format!("{member} does not answer tools: its version may have none");
+                return Err(Error::new(Code::Unsupported, text));
+            }
+            job.rest(Some(if has_begun { SIGN } else { FIRST.saturating_sub(begun.elapsed()) }))?;
+        }
+    }
+
+    pub(super) fn on_relayed_part(&self, from: RunId, id: u64, (at, is_last): (u64, bool), bytes: &[u8]) {
+        let relayed = self.tools.work.lock().relayed.get(&id).filter(|relayed| relayed.of == from).cloned();
+        let Some(relayed) = relayed else { return };
+        let mut parts = relayed.parts.lock();
+        parts.has_begun = true;
+        parts.is_broken |= at != parts.come;
+        if !parts.is_broken {
+            parts.come += bytes.len() as u64;
+            parts.bytes.extend_from_slice(bytes);
+        }
+        parts.is_over |= is_last;
+        drop(parts);
+        relayed.flow.ring();
+    }
+}

@@ -1,0 +1,196 @@
+//! Pairs of runs that have proved themselves to each other seal their packets with keys that only the two have.
+//!
+//! With the option `identity` each run has an X25519 key pair, which it makes at its start and never stores. The run id is
+//! a hash of the public key. So nobody else can use the run id, although everybody who has the cluster's key could derive
+//! the run's session key. When both processes have ended, nobody can open recorded packets any more, whatever leaks later.
+//!
+//! ```text
+//! run id     SHA-256("bruit run" ‖ public key), its first 8 bytes (0 becomes 1)
+//! shared     X25519(own secret, public key of the other run)                                       RFC 7748 §6.1
+//! pair key   HMAC-SHA256(shared, "pair" ‖ session key of the sender)
+//! ```
+//!
+//! The session key is part of it, so a pair changes its keys when the cluster does.
+//!
+//! A node knows the public keys of listed members from their records. Until it has received a packet from the other run,
+//! its own packets end with an *introduction*: its public key, and a tag by which the receiver sees that it comes from a
+//! member. Without that tag strangers could make this node compute for them.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use core::sync::atomic::{AtomicU32, Ordering};
+
+use ring::{digest, hmac};
+use x25519_dalek::{PublicKey, StaticSecret};
+use zeroize::{Zeroize, ZeroizeOnDrop};
+
+use super::TAG;
+use super::header::Bound;
+use crate::id::RunId;
+use crate::key_memory::{KeyMemory, KeyVec};
+
+/// How many bytes an introduction has.
+pub(super) const INTRODUCTION: usize = 32 + TAG;
+
+/// After so many packets without one from the other run, packets carry introductions again. That run may have forgotten us.
+const UNHEARD_MAX: u32 = 8;
+
+/// How many runs are remembered that are not listed.
+const MET_MAX: usize = 1024;
+
+/// The public key of a run with that secret, and its run id.
+pub fn run_key(secret: &[u8; 32]) -> (RunId, [u8; 32]) {
+    let public = PublicKey::from(&StaticSecret::from(*secret)).to_bytes();
+    (run_of(&public), public)
+}
+
+/// The run id that belongs to a public key.
+pub fn run_of(public: &[u8; 32]) -> RunId {
+    let mut hash = digest::Context::new(&digest::SHA256);
+    [&b"bruit run"[..], public].iter().for_each(|part| hash.update(part));
+    let id = super::le64(&hash.finish().as_ref()[..8]);
+    RunId::new(id.max(1)).expect("at least one")
+}
+
+/// Another run, and what this run shares with it.
+#[derive(ZeroizeOnDrop)]
+pub struct Met {
+    #[zeroize(skip)]
+    pub run: RunId,
+    shared: [u8; 32],
+}
+
+pub(super) struct Pairs {
+    secret: StaticSecret,
+    pub public: [u8; 32],
+    all: KeyVec<Pair>,
+    /// Places in `all`.
+    index: BTreeMap<RunId, usize>,
+    /// Those that are not listed, the oldest first.
+    met: VecDeque<RunId>,
+}
+
+#[derive(ZeroizeOnDrop)]
+pub(super) struct Pair {
+    #[zeroize(skip)]
+    run: RunId,
+    shared: [u8; 32],
+    /// What this run seals with for the other one.
+    pub seal: [u8; 32],
+    #[zeroize(skip)]
+    unheard: AtomicU32,
+    #[zeroize(skip)]
+    is_listed: bool,
+}
+
+impl Pairs {
+    pub fn new(mut secret: [u8; 32]) -> Pairs {
+        let own = StaticSecret::from(secret);
+        secret.zeroize();
+        Pairs {
+            public: PublicKey::from(&own).to_bytes(),
+            secret: own,
+            all: KeyVec::new_in(KeyMemory),
+            index: BTreeMap::new(),
+            met: VecDeque::new(),
+        }
+    }
+
+    pub fn of(&self, run: RunId) -> Option<&Pair> {
+        self.index.get(&run).map(|&place| &self.all[place])
+    }
+
+    fn of_mut(&mut self, run: RunId) -> Option<&mut Pair> {
+        self.index.get(&run).map(|&place| &mut self.all[place])
+    }
+
+    /// Takes about 50 us. `None` if the run id does not belong to that key.
+    pub fn agree(&self, run: RunId, public: &[u8; 32]) -> Option<Met> {
+        let shared = self.secret.diffie_hellman(&PublicKey::from(*public));
+        (run_of(public) == run && shared.was_contributory()).then(|| Met { run, shared: shared.to_bytes() })
+    }
+
+    /// `session`: this run's session key.
+    pub fn add(&mut self, met: &Met, session: &[u8; 32], is_listed: bool) {
+        if let Some(pair) = self.of_mut(met.run) {
+            pair.is_listed |= is_listed;
+        } else {
+            let (shared, seal) = (met.shared, pair_key(&met.shared, session));
+            let unheard = AtomicU32::new(UNHEARD_MAX);
+            self.index.insert(met.run, self.all.len());
+            self.all.push(Pair { run: met.run, shared, seal, unheard, is_listed });
+            if !is_listed {
+                self.met.push_back(met.run);
+            }
+        }
+        self.forget_oldest();
+    }
+
+    pub fn list(&mut self, run: RunId, is_listed: bool) {
+        if let Some(pair) = self.of_mut(run).filter(|pair| pair.is_listed != is_listed) {
+            pair.is_listed = is_listed;
+            if !is_listed {
+                self.met.push_back(run);
+                self.forget_oldest();
+            }
+        }
+    }
+
+    fn forget_oldest(&mut self) {
+        while self.met.len() > MET_MAX {
+            let oldest = self.met.pop_front();
+            if let Some(run) = oldest.filter(|&run| self.of(run).is_some_and(|pair| !pair.is_listed)) {
+                self.remove(run);
+            }
+        }
+    }
+
+    fn remove(&mut self, run: RunId) {
+        let Some(place) = self.index.remove(&run) else { return };
+        self.all.swap_remove(place);
+        if let Some(moved) = self.all.get(place) {
+            self.index.insert(moved.run, place);
+        }
+    }
+
+    /// This run has another session key.
+    pub fn rekey(&mut self, session: &[u8; 32]) {
+        self.all.iter_mut().for_each(|pair| pair.seal = pair_key(&pair.shared, session));
+    }
+}
+
+impl Pair {
+    /// The key of packets that the owner of this session key seals.
+    pub fn key(&self, session: &[u8; 32]) -> [u8; 32] {
+        pair_key(&self.shared, session)
+    }
+
+    /// Whether the next packet has to introduce this run.
+    pub fn introduces(&self) -> bool {
+        self.unheard.fetch_add(1, Ordering::Relaxed) >= UNHEARD_MAX
+    }
+
+    pub fn note_heard(&self) {
+        self.unheard.store(0, Ordering::Relaxed);
+    }
+}
+
+impl Met {
+    pub fn key(&self, session: &[u8; 32]) -> [u8; 32] {
+        pair_key(&self.shared, session)
+    }
+}
+
+fn pair_key(shared: &[u8; 32], session: &[u8; 32]) -> [u8; 32] {
+    mac(shared, &[b"pair", session])
+}
+
+/// The tag of an introduction. `session`: the session key of the run that introduces itself.
+pub(super) fn tag(session: &[u8; 32], bound: &Bound, public: &[u8; 32]) -> [u8; TAG] {
+    *mac(session, &[b"introduction", bound.bytes(), public]).first_chunk().expect("32 bytes")
+}
+
+fn mac(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
+    let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
+    parts.iter().for_each(|part| mac.update(part));
+    mac.sign().as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
