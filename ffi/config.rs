@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
-use bruit_core::config::Config;
+use bruit_core::config::{Config, WipedConfig};
 use bruit_core::error::{Error, Result};
 use bruit_core::runtime::{LogAccess, Runtime};
 
@@ -201,11 +201,12 @@ pub unsafe extern "C" fn bruit_option_descs(count: *mut usize) -> *const bruit_o
     guard_ptr(|| unsafe { table(&OPTIONS.0, count) })
 }
 
-/// Adds a seed: a member that the node contacts when it starts, and again whenever it is alone.
+/// Adds a seed: a member that the node contacts when it starts, and again whenever it is alone, or a way to find members.
 ///
 /// \param address "host:port", "10.0.0.7:18946" or "[fd00::7]:18946". Without a port, the default port is used. ":7000"
 ///         is port 7000 of this machine. A host name stands for all of its addresses, and is resolved again at each
-///         attempt.
+///         attempt. Other forms find addresses, at each attempt again (docs/NETWORK.md): "srv+_name._proto.domain" by
+///         DNS service records, "mdns+name" on this link, "file:PATH" in a file, "exec:COMMAND" by a command.
 /// \return BRUIT_OK; BRUIT_E_ADDRESS.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_config_add_seed(config: *mut bruit_config, address: *const c_char) -> c_int {
@@ -348,7 +349,7 @@ pub extern "C" fn bruit_config_on_log(
 /// All settings that a node is made from.
 #[derive(Clone, Default)]
 pub struct Settings {
-    pub config: Config,
+    pub config: WipedConfig,
     pub udp: Option<Arc<OwnedFd>>,
     pub tcp: Option<Arc<OwnedFd>>,
     pub runtime: Option<Runtime>,

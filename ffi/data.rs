@@ -150,9 +150,11 @@ pub unsafe extern "C" fn bruit_data_open(
         give(
             out,
             match kind {
-                BRUIT_DATA_LOG => Shared::Log(node.log_for(name, rules.unwrap_or_default(), options.as_ref(), None)?),
+                BRUIT_DATA_LOG => {
+                    Shared::Log(node.log_for(name, rules.unwrap_or_default(), options.as_deref(), None)?)
+                }
                 BRUIT_DATA_AGREED => Shared::Agreed(Agreed::open(node, name)?),
-                _ => Shared::Gossiped(node.collection_with(kind_of(kind)?, name, options.as_ref())?),
+                _ => Shared::Gossiped(node.collection_with(kind_of(kind)?, name, options.as_deref())?),
             },
         )
     })

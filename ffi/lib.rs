@@ -44,11 +44,15 @@ mod membership;
 
 mod finding;
 
+mod transport;
+
 mod group;
 
 mod ring;
 
 mod keys;
+
+mod identity;
 
 mod entry;
 
@@ -79,5 +83,6 @@ mod testing;
 pub use {
     callback::*, claim::*, config::*, data::*, entry::*, error::*, event::*, event_log::*, exchange::*, finding::*,
     group::*, insight::*, keys::*, members::*, membership::*, message::*, metadata::*, node::*, ping_and_sync::*,
-    query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*, vector_clock::*, version::*,
+    query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*, transport::*, vector_clock::*,
+    version::*,
 };

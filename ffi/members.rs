@@ -11,7 +11,7 @@ use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::Node;
 use bruit_core::view::{Filter, Member, MemberState, Meta, View, changed_keys};
 
-use crate::convert::{Out, invalid, text, texts};
+use crate::convert::{Out, invalid, put_text, text, texts};
 use crate::error::{guard, guard_or, guard_ptr};
 use crate::node::{bruit_node, node_of};
 
@@ -146,6 +146,27 @@ pub extern "C" fn bruit_node_view(node: *const bruit_node) -> u64 {
 pub unsafe extern "C" fn bruit_members_len(members: *const bruit_members) -> usize {
     // SAFETY: NULL or a snapshot, as the caller promises.
     guard_or(0, || Ok(unsafe { snapshot(members) }?.view.members.len()))
+}
+
+/// Writes all members of a snapshot as JSON: {"view": 7, "local": "a", "members": [{"name": "a", "state": "alive", ...}]}.
+///
+/// \param buf receives the text with a NUL. May be NULL if `cap` is 0, to ask for the size.
+/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
+/// \return BRUIT_OK; BRUIT_E_BUFFER.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_members_json(
+    members: *const bruit_members,
+    buf: *mut c_char,
+    cap: usize,
+    len: *mut usize,
+) -> c_int {
+    guard(|| {
+        // SAFETY: NULL or a snapshot, as the caller promises.
+        let view = &*unsafe { snapshot(members) }?.view;
+        let text = serde_json::to_string(view).expect("the keys are texts, and no part of it can fail");
+        // SAFETY: NULL or `cap` bytes, NULL or valid, as the caller promises.
+        unsafe { put_text(&text, buf, cap, len) }
+    })
 }
 
 /// The version of a snapshot, to compare with bruit_event.view; 0 for NULL.

@@ -95,7 +95,7 @@ pub extern "C" fn bruit_node_start(node: *mut bruit_node) -> c_int {
 
 /// Asks members of a cluster to accept this node, in addition to the seeds of the configuration.
 ///
-/// \param addresses "host:port", "host" with the default port, or ":port" for a port of this machine.
+/// \param addresses as bruit_config_add_seed() takes them. "exec:COMMAND" needs the option "join_commands".
 /// \param timeout_ms 0 = begin, return 0 at once, and report BRUIT_EVENT_JOINED later; -1 = wait until it is done,
 ///         which takes at most the option "join_timeout".
 /// \return how many of them answered (at least 1, if the call waited); BRUIT_E_ADDRESS: a malformed address;

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use bruit_core::error::{Code, Error};
 use bruit_core::runtime::Stats;
 
-use crate::convert::{Out, c_string, count, invalid, table, text};
+use crate::convert::{Out, c_string, count, invalid, put_text, table, text};
 use crate::error::{guard, guard_ptr};
 use crate::filled::{Filled, FilledArray, up_to};
 use crate::node::{bruit_node, node_of};
@@ -580,6 +580,36 @@ const FIELDS: &[&str] = &[
 ];
 
 const _: () = assert!(size_of::<bruit_stats>() == size_of::<u64>() * (1 + FIELDS.len()));
+
+/// How many bytes more than now bruit_node_metrics() asks for, because numbers grow and members come.
+const METRICS_ROOM: usize = 1024;
+
+/// Writes all counters, and what the node knows of its cluster, as text that Prometheus reads (format 0.0.4). The names
+/// stay. docs/METRICS.md lists them. The option "http" serves the same text at /metrics.
+///
+/// \param buf receives the text with a NUL. 64 KiB are enough for most nodes. May be NULL if `cap` is 0, to ask for the
+///         size.
+/// \param len receives the length without the NUL. On BRUIT_E_BUFFER it receives the size that `buf` needs, with some room
+///         because the next text may be longer. May be NULL.
+/// \return BRUIT_OK; BRUIT_E_BUFFER.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_metrics(
+    node: *const bruit_node,
+    buf: *mut c_char,
+    cap: usize,
+    len: *mut usize,
+) -> c_int {
+    guard(|| {
+        let text = node_of(node)?.metrics()?;
+        // SAFETY: NULL or `cap` bytes, NULL or valid, as the caller promises.
+        unsafe { put_text(&text, buf, cap, len) }.inspect_err(|e| {
+            if e.code == Code::Buffer {
+                // SAFETY: as above.
+                unsafe { Out::optional(len) }.put(text.len() + METRICS_ROOM);
+            }
+        })
+    })
+}
 
 struct Descs(Vec<bruit_stat_desc>);
 

@@ -120,7 +120,7 @@ pub unsafe extern "C" fn bruit_data_open_in(
         let (options, rules) = settings.map(|settings| (settings.config, settings.rules)).unzip();
         let log = User::offer(store.user, store.free_fn, |user| {
             let store = Arc::new(Own::new(store, user)?);
-            node.log_for(name, rules.unwrap_or_default(), options.as_ref(), Some(store))
+            node.log_for(name, rules.unwrap_or_default(), options.as_deref(), Some(store))
         })?;
         give(out, Shared::Log(log))
     })

@@ -1124,6 +1124,25 @@ typedef struct bruit_search {
  */
 typedef int (*bruit_search_fn)(const bruit_search *search, void *user);
 
+/**
+ * Connects to a member. `address` is the one that the member advertises, such as "10.0.0.7:7000". Returns the descriptor
+ * of a connected stream socket, which then belongs to bruit. Returns -1 if it cannot connect, with the reason in errno.
+ * ECONNREFUSED says that no member listens there.
+ *
+ * It may block, because it runs on a thread of its own, beside other callbacks. It may make the same calls as a
+ * bruit_event_fn.
+ */
+typedef int (*bruit_dial_fn)(const char *address, void *user);
+
+/**
+ * Carries a packet of a node to the node that advertises `address`, such as "10.0.0.7:7000", where somebody passes it to
+ * bruit_node_deliver(). `packet` is valid during the call. A packet may be lost, repeated or late, but not divided.
+ *
+ * It may block, because it runs on a thread of its own, for one packet after another. It may make the same calls as a
+ * bruit_event_fn.
+ */
+typedef void (*bruit_send_fn)(const char *address, const void *packet, size_t len, void *user);
+
 /** One change of a group. Valid during the callback that receives it. */
 typedef struct bruit_group_change {
     /** How much of this struct the library filled. */
@@ -1810,14 +1829,16 @@ int bruit_config_get(const bruit_config *config, const char *key, char *buf, siz
 const bruit_option_desc *bruit_option_descs(size_t *count);
 
 /**
- * Adds a seed: a member that the node contacts when it starts, and again whenever it is alone.
+ * Adds a seed: a member that the node contacts when it starts, and again whenever it is alone, or a way to find members.
  *
  * \param address "host:port", "10.0.0.7:18946" or "[fd00::7]:18946". Without a port, the default port is used. ":7000"
  *         is port 7000 of this machine. A host name stands for all of its addresses, and is resolved again at each
- *         attempt.
+ *         attempt. Other forms find addresses, at each attempt again (docs/NETWORK.md): "srv+_name._proto.domain" by
+ *         DNS service records, "mdns+name" on this link, "file:PATH" in a file, "exec:COMMAND" by a command.
  * \return BRUIT_OK; BRUIT_E_ADDRESS.
  */
-int bruit_config_add_seed(bruit_config *config, const char *address);
+int bruit_config_add_seed(bruit_config *config,
+                          const char *address);
 
 /**
  * Adds a cluster key. The node seals what it sends with the first key, and opens what it receives with any of them.
@@ -1938,7 +1959,7 @@ int bruit_node_start(bruit_node *node);
 /**
  * Asks members of a cluster to accept this node, in addition to the seeds of the configuration.
  *
- * \param addresses "host:port", "host" with the default port, or ":port" for a port of this machine.
+ * \param addresses as bruit_config_add_seed() takes them. "exec:COMMAND" needs the option "join_commands".
  * \param timeout_ms 0 = begin, return 0 at once, and report BRUIT_EVENT_JOINED later; -1 = wait until it is done,
  *         which takes at most the option "join_timeout".
  * \return how many of them answered (at least 1, if the call waited); BRUIT_E_ADDRESS: a malformed address;
@@ -2728,6 +2749,18 @@ uint64_t bruit_node_view(const bruit_node *node);
 /** How many members a snapshot has, with this node and the members that are dead or have left; 0 for NULL. */
 size_t bruit_members_len(const bruit_members *members);
 
+/**
+ * Writes all members of a snapshot as JSON: {"view": 7, "local": "a", "members": [{"name": "a", "state": "alive", ...}]}.
+ *
+ * \param buf receives the text with a NUL. May be NULL if `cap` is 0, to ask for the size.
+ * \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
+ * \return BRUIT_OK; BRUIT_E_BUFFER.
+ */
+int bruit_members_json(const bruit_members *members,
+                       char *buf,
+                       size_t cap,
+                       size_t *len);
+
 /** The version of a snapshot, to compare with bruit_event.view; 0 for NULL. */
 uint64_t bruit_members_view(const bruit_members *members);
 
@@ -3004,6 +3037,58 @@ int bruit_node_on_resolve(bruit_node *node,
 int bruit_search_add(const bruit_search *search, const char *address);
 
 /**
+ * Lets a callback connect to other members, instead of the node: by a Unix socket, vsock, a tunnel, or one end of a
+ * socketpair(). bruit seals what it sends on such a connection as always. Datagrams still go by UDP, unless the option
+ * "transport" is "tcp".
+ *
+ * bruit waits for the option "link_timeout", and closes a connection that comes later. At most 16 calls run at a time.
+ * bruit_node_stop() waits for calls that run. Errors that no dead member explains are reported as
+ * BRUIT_EVENT_WARNING, also if the callback returns no connected stream socket. bruit does not close such a descriptor.
+ *
+ * \param callback replaces the one that was set before. NULL: the node connects by TCP again.
+ * \param user handed to the callback. May be NULL. Several threads may use it at a time.
+ * \param free_fn frees `user`. May be NULL. See bruit_free_fn.
+ * \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+ */
+int bruit_node_on_dial(bruit_node *node, bruit_dial_fn callback, void *user, bruit_free_fn free_fn);
+
+/**
+ * Passes a connection to a node that the application has accepted for it. At the other end is a member, or a node that
+ * joins. Nothing was read from the connection yet. If the node has no room for it, it closes it.
+ *
+ * \param connection a connected stream socket. It then belongs to bruit. After an error it is as it was.
+ * \return BRUIT_OK; BRUIT_E_INVALID: it is no connected stream socket; BRUIT_E_STATE: the node does not run.
+ */
+int bruit_node_accept(bruit_node *node, int connection);
+
+/**
+ * Lets a callback carry all packets of a node, instead of its sockets: over a serial line, a message bus, or to another
+ * node of the same process. Most packets have at most the option "max_datagram" and one byte more; none has more than
+ * 1 MiB and one byte. They are sealed. When more than 4 MiB wait for the callback, further packets are lost. The node
+ * opens its port all the same.
+ *
+ * \param callback replaces the one that was set before. NULL: the sockets carry the packets.
+ * \param user handed to the callback. May be NULL.
+ * \param free_fn frees `user`. May be NULL. See bruit_free_fn.
+ * \return BRUIT_OK; BRUIT_E_STATE: the node was started.
+ */
+int bruit_node_on_send(bruit_node *node, bruit_send_fn callback, void *user, bruit_free_fn free_fn);
+
+/**
+ * Passes a packet on to a node that has a bruit_send_fn. The packet came from the bruit_send_fn of another node. If it is
+ * damaged, it is counted, and nothing else happens.
+ *
+ * \param from the address that the other node advertises.
+ * \return BRUIT_OK; BRUIT_E_ADDRESS: `from` is no IP address with a port; BRUIT_E_BUSY: more than 4 MiB wait for the node,
+ *         and the packet is lost; BRUIT_E_TOO_BIG: no node sends such a packet; BRUIT_E_STATE: the node does not run, or
+ *         has no bruit_send_fn.
+ */
+int bruit_node_deliver(bruit_node *node,
+                       const char *from,
+                       const void *packet,
+                       size_t len);
+
+/**
  * Makes a group, which is empty until the first bruit_group_update().
  *
  * \param tags the members have all of these: each "key", "key=value", or "key*=part of the value". May be NULL if
@@ -3187,6 +3272,37 @@ const bruit_member_keys *bruit_keys_at(const bruit_keys *keys, size_t index);
 
 /** Frees a report. NULL is allowed. Freeing a report twice is undefined. */
 void bruit_keys_free(bruit_keys *keys);
+
+/**
+ * Reads the public key of the identity in a file, as 64 hexadecimal digits. The file is made if there is none: it is the
+ * value of the option "identity". docs/IDENTITY.md explains identities.
+ *
+ * \param buf receives the digits with a NUL. May be NULL if `cap` is 0, to ask for the size.
+ * \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
+ * \return BRUIT_OK; BRUIT_E_AUTH: other users can read the file; BRUIT_E_INVALID: the file has something else in it;
+ *         BRUIT_E_IO: it cannot be read or made; BRUIT_E_BUFFER.
+ */
+int bruit_identity(const char *file,
+                   char *buf,
+                   size_t cap,
+                   size_t *len);
+
+/**
+ * Confirms as an authority that a name belongs to an identity, and writes this certificate into the file of the identity.
+ * Nodes with the option "identity_authority" accept only members with a certificate of that authority.
+ *
+ * \param authority_file the authority's own identity.
+ * \param member_file the identity that gets the certificate.
+ * \param cluster the option "cluster" of the member, "" if it has none.
+ * \param name the name of the member.
+ * \param lifetime_ms for how long the member can join with it. 0: for ever.
+ * \return BRUIT_OK; otherwise as bruit_identity(), and nothing has changed.
+ */
+int bruit_identity_certify(const char *authority_file,
+                           const char *member_file,
+                           const char *cluster,
+                           const char *name,
+                           uint64_t lifetime_ms);
 
 /**
  * Keeps an entry until bruit_entry_unref(), without a copy.
@@ -3989,6 +4105,21 @@ const bruit_stat_desc *bruit_stat_descs(size_t *count);
  * \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such counter.
  */
 int bruit_node_stat(const bruit_node *node, const char *name, uint64_t *value);
+
+/**
+ * Writes all counters, and what the node knows of its cluster, as text that Prometheus reads (format 0.0.4). The names
+ * stay. docs/METRICS.md lists them. The option "http" serves the same text at /metrics.
+ *
+ * \param buf receives the text with a NUL. 64 KiB are enough for most nodes. May be NULL if `cap` is 0, to ask for the
+ *         size.
+ * \param len receives the length without the NUL. On BRUIT_E_BUFFER it receives the size that `buf` needs, with some room
+ *         because the next text may be longer. May be NULL.
+ * \return BRUIT_OK; BRUIT_E_BUFFER.
+ */
+int bruit_node_metrics(const bruit_node *node,
+                       char *buf,
+                       size_t cap,
+                       size_t *len);
 
 /**
  * For tests: from now on nothing passes between two nodes of this process, as in a broken network, until

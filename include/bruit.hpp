@@ -17,6 +17,7 @@
 #include "bruit.h"
 
 #include <algorithm>
+#include <cerrno>
 #include <charconv>
 #include <chrono>
 #include <cstddef>
@@ -174,6 +175,19 @@ private:
     const Row *rows_;
     std::size_t count_;
 };
+
+/// The public key of the identity in a file, which is made if there is none.
+inline std::string identity(const std::string &file) {
+    return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
+        return bruit_identity(file.c_str(), buffer, cap, len);
+    });
+}
+/// Confirms as an authority that a name belongs to an identity. A lifetime of 0: for ever.
+inline void certify(const std::string &authority_file, const std::string &member_file, const std::string &cluster,
+                    const std::string &name, std::chrono::milliseconds lifetime = now) {
+    detail::check(bruit_identity_certify(authority_file.c_str(), member_file.c_str(), cluster.c_str(), name.c_str(),
+                                         static_cast<std::uint64_t>(lifetime.count())));
+}
 
 /// All options of a configuration.
 inline table<bruit_option_desc> options() {
@@ -348,6 +362,12 @@ public:
     /// To compare with event::view().
     std::uint64_t view() const noexcept { return bruit_members_view(raw_.get()); }
     member local() const noexcept { return member(bruit_members_local(raw_.get())); }
+    /// All members as JSON: see bruit_members_json().
+    std::string json() const {
+        return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
+            return bruit_members_json(raw_.get(), buffer, cap, len);
+        });
+    }
     std::optional<member> find(const std::string &name) const {
         const bruit_member *found = bruit_members_find(raw_.get(), name.c_str());
         return found ? std::optional<member>(member(found)) : std::nullopt;
@@ -1170,6 +1190,37 @@ public:
         detail::check(bruit_node_on_resolve(raw_, &searched, user.get(), &registry_freed));
         user.release(); // bruit owns it now
     }
+    /// int(const std::string &address) connects to a member, instead of the node, and returns the descriptor of a connected
+    /// stream socket, or -1 with the reason in errno. It may be called on several threads at a time. After an exception
+    /// there is no connection. An empty function removes it. See bruit_node_on_dial().
+    void on_dial(std::function<int(const std::string &)> dials) {
+        if (!dials) {
+            detail::check(bruit_node_on_dial(raw_, nullptr, nullptr, nullptr));
+            return;
+        }
+        auto user = std::make_unique<dialer>(dialer{std::move(dials), sink_});
+        detail::check(bruit_node_on_dial(raw_, &dialed, user.get(), &dialer_freed));
+        user.release(); // bruit owns it now
+    }
+    /// Passes on a connected stream socket that the program has accepted for this node. It then belongs to bruit. See
+    /// bruit_node_accept().
+    void accept(int connection) { detail::check(bruit_node_accept(raw_, connection)); }
+    /// void(const std::string &address, std::string_view packet) carries all packets of this node, instead of its sockets.
+    /// Somebody passes them to deliver() of the node with that address. Call it before start(). An empty function removes
+    /// it. See bruit_node_on_send().
+    void on_send(std::function<void(const std::string &, std::string_view)> carries) {
+        if (!carries) {
+            detail::check(bruit_node_on_send(raw_, nullptr, nullptr, nullptr));
+            return;
+        }
+        auto user = std::make_unique<carrier>(carrier{std::move(carries), sink_});
+        detail::check(bruit_node_on_send(raw_, &carried, user.get(), &carrier_freed));
+        user.release(); // bruit owns it now
+    }
+    /// Passes on a packet of the node with the address `from`. See bruit_node_deliver().
+    void deliver(const std::string &from, std::string_view packet) {
+        detail::check(bruit_node_deliver(raw_, from.c_str(), packet.data(), packet.size()));
+    }
     /// Validates the broadcasts of other members under a topic, or under all ("*"), before this node passes them on. An
     /// exception rejects the broadcast.
     std::uint64_t on_validate(const std::string &topic, std::function<bool(const message &)> accepts) {
@@ -1390,6 +1441,11 @@ public:
         }
         all.resize(count);
         return all;
+    }
+    /// All counters, and what this node knows of its cluster, as text that Prometheus reads: see bruit_node_metrics().
+    std::string metrics() const {
+        return detail::text(
+            [&](char *buffer, std::size_t cap, std::size_t *len) { return bruit_node_metrics(raw_, buffer, cap, len); });
     }
     bruit_stats stats() const {
         bruit_stats all{};
@@ -1620,6 +1676,36 @@ private:
         }
     }
     static void registry_freed(void *user) noexcept { delete static_cast<registry *>(user); }
+
+    struct dialer {
+        std::function<int(const std::string &)> dial;
+        std::shared_ptr<detail::sink> sink;
+    };
+    static int dialed(const char *address, void *user) noexcept {
+        dialer *by = static_cast<dialer *>(user);
+        try {
+            return by->dial(address);
+        } catch (...) {
+            by->sink->take(std::current_exception());
+            errno = EIO;
+            return -1;
+        }
+    }
+    static void dialer_freed(void *user) noexcept { delete static_cast<dialer *>(user); }
+
+    struct carrier {
+        std::function<void(const std::string &, std::string_view)> carry;
+        std::shared_ptr<detail::sink> sink;
+    };
+    static void carried(const char *address, const void *packet, std::size_t len, void *user) noexcept {
+        carrier *by = static_cast<carrier *>(user);
+        try {
+            by->carry(address, std::string_view(static_cast<const char *>(packet), len));
+        } catch (...) {
+            by->sink->take(std::current_exception());
+        }
+    }
+    static void carrier_freed(void *user) noexcept { delete static_cast<carrier *>(user); }
     struct porter {
         std::function<bool(const joiner &)> accepts;
         std::shared_ptr<detail::sink> sink;

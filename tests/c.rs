@@ -24,12 +24,13 @@ macro_rules! suite {
 suite! {
     null_pointers wrong_arguments tokens racing_free tables options option_files new_configurations adopted_sockets
     life rounds stopped_waits exit_while_running waiting statistics
-    cluster_threads cluster_manual cluster_pull metadata watched_metadata snapshots rings groups shared_texts deaths keys new_keys cuts refused unheard overflow
-    settled silent_seeds joiners forgotten short_addresses seed_functions resolvers remembered
+    cluster_threads cluster_manual cluster_pull metadata watched_metadata snapshots rings groups shared_texts deaths keys new_keys core_dumps identities cuts refused unheard overflow
+    settled silent_seeds joiners forgotten connections short_addresses seed_functions resolvers remembered
     calls_in_callbacks release_in_callback user_data subscriptions one_dispatcher logging shared_runtime
     messages broadcasts large_broadcasts late_listeners dealings random_members gossip_events neighbours validation requests pulled_messages queries streams
     maps sets_and_counters rates map_of_counters siblings batches refused_data data_limits saved_data forked_data closed_waits watches dispatched_watches
     logs log_handlers log_readers log_stores store_promises log_exchanges log_rules vector_clocks hybrid_clocks
+    any_calls
     agreed_keys locks handed_over closed_claims elections candidates agreed_watches no_quorum stopped_holder forked_holder
     forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors
 }
@@ -284,6 +285,7 @@ fn valgrind_finds_nothing() {
             "pid_namespaces",
             "closed_descriptors",
             "no_descriptors",
+            "core_dumps",
         ];
         if ["rounds", "unheard"].contains(name) || about_the_process.contains(name) {
             continue;
@@ -315,6 +317,8 @@ fn address_and_undefined_behaviour_sanitizers_find_nothing() {
         "forked_data",
         "forked_holder",
         "pid_namespaces",
+        // With a sanitizer there are no core dumps.
+        "core_dumps",
     ];
     for name in SUITE.iter().filter(|name| !left_out.contains(name)) {
         silent(run(&suite, &[name]));
@@ -612,6 +616,12 @@ fn example_sqlite_log() {
     assert_eq!(run(&program, &[path, "again"]).passed(), "again\n");
     let refused = run(&program, &["/nowhere/events.db", "hello"]);
     assert!(!refused.ok && refused.stderr.contains("unable to open database file"), "{refused:?}");
+}
+
+#[test]
+fn in_memory_cuts_and_heals_a_cluster_without_a_network() {
+    let done = run(c::example("in_memory.c"), &[]).passed();
+    assert_eq!(done, "b has joined\nb is out of reach\nb is back\n");
 }
 
 #[test]

@@ -322,12 +322,17 @@ fn programs_with_shorter_structs_run_with_a_later_library() {
     let later = c::out().join("later-library");
     fs::create_dir_all(later.join("ffi")).unwrap();
     let _ = std::os::unix::fs::symlink(root().join("core"), later.join("core"));
-    // Without the build script, which generates the header, because it would take most of the build time.
+    // Only the name differs from the library of `make demo`, and no header is made. So both share the build of the core.
+    fs::write(later.join("build.rs"), "fn main() {}\n").unwrap();
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let line = |key: &str| manifest.lines().find(|line| line.starts_with(key)).expect("the workspace has members");
     let changes = [
-        (", \"rust\", \"python\", \"examples/rust\", \"bench/servers\"]", "]"),
-        ("default-members = [\".\", \"core\", \"rust\", \"examples/rust\"]\n", ""),
-        ("build = \"build.rs\"", "build = false"),
-        ("[build-dependencies]\ncbindgen = ", "[package.metadata]\ncbindgen = "),
+        (line("members ="), "members = [\".\", \"core\"]"),
+        (line("default-members ="), ""),
+        ("name = \"bruit-c\"", "name = \"later\""),
+        ("name = \"bruit\"", "name = \"later\""),
+        ("bruit-c = { path = \".\" }", ""),
+        (line("crate-type ="), "crate-type = [\"cdylib\"]"),
     ];
     change(&root().join("Cargo.toml"), &later.join("Cargo.toml"), &changes);
     change(&root().join("Cargo.lock"), &later.join("Cargo.lock"), &[]);
@@ -351,18 +356,19 @@ fn programs_with_shorter_structs_run_with_a_later_library() {
     }
     assert!(grown >= 22, "only {grown} structs that may grow were found");
 
-    let target = later.join("target");
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
-    cargo
-        .current_dir(&later)
-        .args(["build", "--quiet", "--offline", "--package", "bruit-c", "--target-dir"])
-        .arg(&target);
-    let built = cargo.output().unwrap();
+    // Cargo describes this package to its tests. Build scripts that watch these variables would run again.
+    for (name, _) in env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+            cargo.env_remove(name);
+        }
+    }
+    let words = "build --quiet --offline --profile plain --package later --features bruit-core/sim --target-dir";
+    let built = cargo.current_dir(&later).args(words.split(' ')).arg(target).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    let dir = target.join("debug").display().to_string();
-    // Cargo sets LD_LIBRARY_PATH, where the library of today is. Only an RPATH of the old kind comes before it.
-    let rpath = format!("-Wl,-rpath,{dir},--disable-new-dtags");
-    let flags = [&*format!("-L{dir}"), &*rpath, "-lbruit", "-pthread"];
+    let dir = target.join("plain").display().to_string();
+    let flags = [&*format!("-L{dir}"), &*format!("-Wl,-rpath,{dir}"), "-llater", "-pthread"];
     run_suite(&c::compile_suite_in(root(), "with-later", Link::Not, &flags), TAKE_LONG);
 }
 

@@ -28,6 +28,8 @@ void test_short_addresses(void) {
     OK(bruit_config_add_seed(config, "::1"));
     EQ(bruit_config_add_seed(config, "::1:18946"), BRUIT_E_ADDRESS);
     CHECK(strstr(bruit_last_error(), "[::1]:18946") != NULL);
+    EQ(bruit_config_add_seed(config, "srv+_shop._tcp"), BRUIT_E_ADDRESS);
+    EQ(bruit_config_add_seed(config, "mdns+"), BRUIT_E_ADDRESS);
     bruit_node *second = started(config), *third = test_started("third", "thread");
     until_known(second, 2);
     port++;

@@ -269,6 +269,15 @@ void test_statistics(void) {
     all[0].size = 8;
     EQ(bruit_node_counters(node, all, 300), BRUIT_E_INVALID);
 
+    /* The same as text. The size that is asked for suffices for the next text, too. */
+    size_t needed = 0, length = 0;
+    EQ(bruit_node_metrics(node, NULL, 0, &needed), BRUIT_E_BUFFER);
+    char *metrics = malloc(needed);
+    OK(bruit_node_metrics(node, metrics, needed, &length));
+    CHECK(length < needed && strlen(metrics) == length);
+    CHECK(strstr(metrics, "\nbruit_packets_in_total ") && metrics[length - 1] == '\n');
+    free(metrics);
+
     union {
         bruit_stats stats;
         uint64_t words[sizeof(bruit_stats) / 8 + 4];

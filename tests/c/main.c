@@ -28,6 +28,8 @@
     X(deaths) \
     X(keys) \
     X(new_keys) \
+    X(core_dumps) \
+    X(identities) \
     X(cuts) \
     X(refused) \
     X(unheard) \
@@ -36,6 +38,7 @@
     X(silent_seeds) \
     X(joiners) \
     X(forgotten) \
+    X(connections) \
     X(short_addresses) \
     X(seed_functions) \
     X(resolvers) \
@@ -76,6 +79,7 @@
     X(log_rules) \
     X(vector_clocks) \
     X(hybrid_clocks) \
+    X(any_calls) \
     X(agreed_keys) \
     X(locks) \
     X(handed_over) \

@@ -97,6 +97,15 @@ static int null_search(const bruit_search *search, void *user) {
     return BRUIT_OK;
 }
 
+static int null_dial(const char *address, void *user) {
+    (void)address, (void)user;
+    return -1;
+}
+
+static void null_send(const char *address, const void *packet, size_t len, void *user) {
+    (void)address, (void)packet, (void)len, (void)user;
+}
+
 void test_null_pointers(void) {
     char buf[64];
     size_t len;
@@ -179,6 +188,19 @@ void test_null_pointers(void) {
     ROW(bruit_node_on_resolve(NULL, null_search, NULL, NULL), BRUIT_E_HANDLE);
     OK(bruit_node_on_resolve(node, NULL, NULL, NULL));
     ROW(bruit_search_add(NULL, "127.0.0.1"), BRUIT_E_INVALID);
+    ROW(bruit_node_on_dial(NULL, null_dial, NULL, NULL), BRUIT_E_HANDLE);
+    OK(bruit_node_on_dial(node, null_dial, NULL, NULL));
+    OK(bruit_node_on_dial(node, NULL, NULL, NULL));
+    ROW(bruit_node_accept(NULL, -1), BRUIT_E_HANDLE);
+    ROW(bruit_node_accept(node, -1), BRUIT_E_INVALID);
+    ROW(bruit_node_on_send(NULL, null_send, NULL, NULL), BRUIT_E_HANDLE);
+    bruit_node *unstarted = test_node("unstarted", "thread");
+    OK(bruit_node_on_send(unstarted, null_send, NULL, NULL));
+    OK(bruit_node_on_send(unstarted, NULL, NULL, NULL));
+    OK(bruit_node_free(unstarted));
+    ROW(bruit_node_deliver(NULL, "127.0.0.1:1", "x", 1), BRUIT_E_HANDLE);
+    ROW(bruit_node_deliver(node, NULL, "x", 1), BRUIT_E_INVALID);
+    ROW(bruit_node_deliver(node, "127.0.0.1:1", NULL, 1), BRUIT_E_INVALID);
     ROW(bruit_joiner_refuse(NULL, "x"), BRUIT_E_INVALID);
     ROW(bruit_joiner_refuse(NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_pause(NULL), BRUIT_E_HANDLE);
@@ -296,6 +318,13 @@ void test_null_pointers(void) {
     /* keys */
     const char secret[BRUIT_KEY_LEN] = "a key";
     bruit_keys *keys = NULL;
+    ROW(bruit_identity(NULL, buf, sizeof buf, &len), BRUIT_E_INVALID);
+    ROW(bruit_identity("/dev/null/none", NULL, sizeof buf, &len), BRUIT_E_IO);
+    ROW(bruit_identity("/dev/null/none", buf, sizeof buf, NULL), BRUIT_E_IO);
+    ROW(bruit_identity_certify(NULL, "", "", "a", 0), BRUIT_E_INVALID);
+    ROW(bruit_identity_certify("", NULL, "", "a", 0), BRUIT_E_INVALID);
+    ROW(bruit_identity_certify("", "", NULL, "a", 0), BRUIT_E_INVALID);
+    ROW(bruit_identity_certify("", "", "", NULL, 0), BRUIT_E_INVALID);
     ROW(bruit_keys_install(NULL, secret, sizeof secret, 0, 0, &keys), BRUIT_E_HANDLE);
     ROW(bruit_keys_install(node, NULL, sizeof secret, 0, 0, &keys), BRUIT_E_INVALID);
     OK(bruit_keys_install(node, secret, sizeof secret, 0, 0, NULL));
@@ -415,7 +444,7 @@ void test_null_pointers(void) {
     exchange.size = sizeof exchange;
     ROW(bruit_data_exchange(NULL, "a", 0, &exchange), BRUIT_E_HANDLE);
     ROW(bruit_data_exchange(log, "", 0, NULL), BRUIT_E_INVALID);
-    ROW(bruit_data_exchange(log, NULL, 0, &exchange), BRUIT_E_TIMEOUT);
+    ROW(bruit_data_exchange(log, NULL, PATIENCE_MS, &exchange), BRUIT_E_NOT_FOUND);
     ROW(bruit_data_choose_by(NULL, BRUIT_CHOOSE_ROBIN), BRUIT_E_HANDLE);
     ROW(bruit_data_choose_by(log, 99), BRUIT_E_INVALID);
     ROW(bruit_data_on_activity(NULL, 0, "t", 1, "a", null_activity, NULL, NULL, &number), BRUIT_E_HANDLE);
@@ -561,6 +590,7 @@ void test_null_pointers(void) {
     NONE(bruit_node_view(NULL));
     NONE(bruit_members_len(NULL));
     NONE(bruit_members_view(NULL));
+    ROW(bruit_members_json(NULL, NULL, 0, NULL), BRUIT_E_INVALID);
     NONE(bruit_members_local(NULL));
     NONE(bruit_members_at(NULL, 0));
     NONE(bruit_members_find(NULL, "null"));
@@ -655,6 +685,9 @@ void test_null_pointers(void) {
     stats.size = sizeof stats;
     ROW(bruit_node_stats(NULL, &stats), BRUIT_E_HANDLE);
     ROW(bruit_node_stats(node, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_metrics(NULL, NULL, 0, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_metrics(node, NULL, 1, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_metrics(node, NULL, 0, NULL), BRUIT_E_BUFFER);
     ROW(bruit_node_counters(NULL, &counter, 1), BRUIT_E_HANDLE);
     ROW(bruit_node_counters(node, NULL, 1), BRUIT_E_INVALID);
     ROW(bruit_node_stat(NULL, "acks", &number), BRUIT_E_HANDLE);

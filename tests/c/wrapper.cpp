@@ -10,6 +10,7 @@
 #include <optional>
 #include <sstream>
 #include <stdexcept>
+#include <sys/socket.h>
 #include <string>
 #include <thread>
 #include <type_traits>
@@ -440,6 +441,56 @@ static void first_members_are_found_in_several_ways() {
     CHECK(!d.is_paused());
 }
 
+static void members_are_reached_through_connections_of_the_program() {
+    auto options = [](const char *name, const char *address) {
+        bruit::config config = local(name);
+        config.set("transport", "tcp").set("advertise", address).seed("127.1.0.1:1");
+        return config;
+    };
+    bruit::node a(options("a", "127.1.0.1:1")), b(options("b", "127.1.0.2:1"));
+    std::atomic<int> thrown = 0;
+    b.on_exception([&](std::exception_ptr) { thrown++; });
+    b.on_dial([&](const std::string &address) {
+        CHECK(address == "127.1.0.1:1");
+        if (thrown == 0)
+            throw std::runtime_error("the tunnel is down");
+        int pair[2];
+        CHECK(socketpair(AF_UNIX, SOCK_STREAM, 0, pair) == 0);
+        a.accept(pair[0]);
+        return pair[1];
+    });
+    a.start();
+    b.start();
+    b.settled(60s);
+    while (b.members().size() < 2)
+        std::this_thread::sleep_for(1ms);
+    CHECK(thrown == 1);
+    b.stop();
+}
+
+static void packets_are_carried_by_the_program() {
+    auto options = [](const char *name, const char *address) {
+        bruit::config config = local(name);
+        config.set("advertise", address).seed("127.1.0.1:1");
+        return config;
+    };
+    bruit::node a(options("a", "127.1.0.1:1")), b(options("b", "127.1.0.2:1"));
+    a.on_send([&](const std::string &to, std::string_view packet) {
+        if (to == "127.1.0.2:1")
+            b.deliver("127.1.0.1:1", packet);
+    });
+    b.on_send([&](const std::string &to, std::string_view packet) {
+        if (to == "127.1.0.1:1")
+            a.deliver("127.1.0.2:1", packet);
+    });
+    a.start();
+    b.start();
+    while (a.members().size() < 2 || b.members().size() < 2)
+        std::this_thread::sleep_for(1ms);
+    a.stop();
+    b.stop();
+}
+
 static void counters_have_names() {
     bruit::node node(local("counts"));
     node.start();
@@ -447,6 +498,8 @@ static void counters_have_names() {
     CHECK(all.size() >= bruit::counters().size());
     for (const bruit_counter &counter : all)
         CHECK(counter.size == sizeof counter && counter.value <= node.stat(counter.name));
+    CHECK(node.members().json().find("\"local\":\"counts\",\"members\":[{\"name\":\"counts\",\"state\":\"alive\"") != std::string::npos);
+    CHECK(node.metrics().find("# TYPE bruit_members gauge\nbruit_members{state=\"alive\"} ") != std::string::npos);
 }
 
 static void tables_are_ranges() {
@@ -1163,5 +1216,7 @@ int main() {
     members_settle_are_refused_and_forgotten();
     tables_are_ranges();
     first_members_are_found_in_several_ways();
+    members_are_reached_through_connections_of_the_program();
+    packets_are_carried_by_the_program();
     counters_have_names();
 }
