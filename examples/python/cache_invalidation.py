@@ -12,8 +12,7 @@ import contextlib
 import sqlite3
 import sys
 
-import bruit
-import bruit.aio
+import bruit.fastapi
 import fastapi
 import uvicorn
 
@@ -57,7 +56,7 @@ class Items:
 def application(path, bind, *seeds):
     @contextlib.asynccontextmanager
     async def lifespan(app):
-        async with bruit.aio.Node(bind=bind, seeds=seeds) as node:
+        async with bruit.fastapi.running(app, bind=bind, seeds=seeds) as node:
             app.state.items = Items(path, node.map("changed items"))
             print(f"{node.name} at {node.address}", flush=True)
             yield

@@ -14,11 +14,13 @@ mod activity;
 mod agreed;
 mod arrivals;
 mod collection;
+mod dialing;
 mod errors;
 mod event_log;
 mod finding;
 mod group;
 mod hybrid_clock;
+mod identity;
 mod insight;
 mod join;
 mod keys;
@@ -30,6 +32,7 @@ mod message;
 mod metadata;
 mod node;
 mod owner;
+mod packets;
 mod pending;
 mod query;
 mod queue;
@@ -40,6 +43,7 @@ mod synced;
 mod tables;
 mod testing;
 mod text;
+mod tool;
 mod vector_clock;
 mod wait;
 mod watch;
@@ -59,7 +63,9 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<collection::Collection>()?;
     module.add_class::<collection::Counters>()?;
     module.add_class::<collection::Map>()?;
+    module.add_class::<dialing::Dials>()?;
     module.add_class::<finding::Searches>()?;
+    module.add_class::<packets::Packets>()?;
     module.add_class::<group::GroupChanges>()?;
     module.add_class::<group::Ring>()?;
     module.add_class::<event_log::EventLog>()?;
@@ -87,6 +93,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<vector_clock::VectorClock>()?;
     module.add_class::<text::Text>()?;
     module.add_class::<watch::Watch>()?;
+    module.add_function(wrap_pyfunction!(identity::certify, module)?)?;
+    module.add_function(wrap_pyfunction!(identity::identity, module)?)?;
     module.add_function(wrap_pyfunction!(log_store::check_store, module)?)?;
     module.add_function(wrap_pyfunction!(sim::sim_check, module)?)?;
     module.add_function(wrap_pyfunction!(sim::sim_compare, module)?)?;
@@ -98,6 +106,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(tables::event_kinds, module)?)?;
     module.add_function(wrap_pyfunction!(tables::options, module)?)?;
     module.add_function(wrap_pyfunction!(tables::stat_docs, module)?)?;
+    module.add_function(wrap_pyfunction!(tool::run_tool, module)?)?;
     module.add("__version__", env!("CARGO_PKG_VERSION"))
 }
 

@@ -1,5 +1,6 @@
 //! The node as a Python object. Each method converts its arguments, calls the library, and converts the result.
 
+use std::os::fd::RawFd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use pyo3::types::{PyBytes, PyDict, PyString};
 use crate::agreed::Agreed;
 use crate::arrivals::Arrivals;
 use crate::collection::Collection;
+use crate::dialing::{Dials, duplicate};
 use crate::errors::{OrRaise, exception};
 use crate::finding::Searches;
 use crate::insight::GossipWatch;
@@ -24,6 +26,7 @@ use crate::members::{Member, Members};
 use crate::message::{self, Message, payload};
 use crate::metadata::MetaWatch;
 use crate::owner::Owner;
+use crate::packets::Packets;
 use crate::pending::Pending;
 use crate::query::Query;
 use crate::queue::{Of, Queue};
@@ -44,7 +47,7 @@ impl Runtime {
 }
 
 /// See [`Node::about`].
-type RawAbout = (u32, Option<f64>, Option<f64>, Option<f64>, (u64, u64), (u64, u64), (u64, u64));
+type RawAbout = (u32, Option<f64>, Option<f64>, Option<f64>, (u64, u64), (u64, u64), (u64, u64), Vec<String>, bool);
 
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Node {
@@ -141,6 +144,35 @@ impl Node {
         py.detach(|| node.on_resolve(desk.map(|desk| Box::new(move |host: &str| desk.resolve(host)) as _))).or_raise()
     }
 
+    /// Has the program connect to members. None: the node connects by TCP.
+    #[pyo3(signature = (dials))]
+    fn on_dial(&self, py: Python<'_>, dials: Option<&Dials>) -> PyResult<()> {
+        let (node, desk) = (self.node()?, dials.map(|dials| dials.0.clone()));
+        py.detach(|| node.on_dial(desk.map(|desk| Box::new(move |address: &str| desk.dial(address)) as _))).or_raise()
+    }
+
+    /// Has the program carry all packets. None: the sockets do.
+    #[pyo3(signature = (packets))]
+    fn on_send(&self, py: Python<'_>, packets: Option<&Packets>) -> PyResult<()> {
+        let (node, desk) = (self.node()?, packets.map(|packets| packets.0.clone()));
+        let carrier = desk.map(|desk| Box::new(move |to: &str, packet: &[u8]| desk.carry(to, packet)) as _);
+        py.detach(|| node.on_send(carrier)).or_raise()
+    }
+
+    /// Passes on a packet of another node.
+    fn deliver(&self, py: Python<'_>, sender: &str, packet: &Bound<'_, PyAny>) -> PyResult<()> {
+        let (node, packet) = (self.node()?, payload(packet)?);
+        let packet = packet.as_bytes();
+        py.detach(|| node.deliver(sender, packet)).or_raise()
+    }
+
+    /// Uses a connection that the program has accepted. The program keeps its descriptor.
+    fn accept(&self, py: Python<'_>, descriptor: RawFd) -> PyResult<()> {
+        let node = self.node()?;
+        let own = duplicate(descriptor).map_err(|e| Error::new(Code::Invalid, format!("connection: {e}")));
+        py.detach(|| node.accept(own?)).or_raise()
+    }
+
     /// Waits until the first view is complete.
     fn settled(&self, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
@@ -160,14 +192,16 @@ impl Node {
         Ok((self.begin(wait, call)?, synced))
     }
 
-    /// (reliability, heard, rtt, phi, messages and bytes that were sent, were received, and wait)
+    /// (reliability, heard, rtt, phi, messages and bytes that were sent, were received, and wait, accusers, whether lists differ)
     fn about(&self, py: Python<'_>, member: &str) -> PyResult<RawAbout> {
         let node = self.node()?;
         let about = py.detach(|| node.about(member)).or_raise()?;
         let rtt = (!about.rtt.is_zero()).then_some(about.rtt.as_secs_f64());
         let both = |traffic: Traffic| (traffic.messages, traffic.bytes);
         let (sent, received, queued) = (both(about.sent), both(about.received), both(about.queued));
-        Ok((about.reliability, about.heard.map(|ago| ago.as_secs_f64()), rtt, about.phi, sent, received, queued))
+        let heard = about.heard.map(|ago| ago.as_secs_f64());
+        let accusers = about.accusers.iter().map(ToString::to_string).collect();
+        Ok((about.reliability, heard, rtt, about.phi, sent, received, queued, accusers, about.lists_differ))
     }
 
     fn random_members(&self, py: Python<'_>, count: usize, tags: Vec<String>) -> PyResult<Vec<Member>> {
@@ -370,6 +404,11 @@ impl Node {
             found.set_item(desc.name, desc.get(&stats))?;
         }
         Ok(found)
+    }
+
+    fn metrics(&self, py: Python<'_>) -> PyResult<String> {
+        let node = self.node()?;
+        py.detach(|| node.metrics()).or_raise()
     }
 
     /// Sends a message. `timeout` is how long to wait for room (None: for ever).

@@ -44,6 +44,19 @@ def test_a_function_for_seeds_is_asked_until_it_names_a_member(caplog):
             assert b.get("seeds") == "127.0.0.1:1"
 
 
+def test_seeds_come_from_files_and_commands(tmp_path):
+    with alone("a") as a:
+        listed = tmp_path / "seeds.csv"
+        listed.write_text(f"\ufeff# seeds,,\r\n{a.address},,\r\n", encoding="utf-8", newline="")
+        with alone("b", seeds=f"file:{listed}") as b, alone("c", seeds=[f"exec:echo {a.address}"]) as c:
+            assert len(b.wait_for(3, timeout=20)) == len(c.wait_for(3, timeout=20)) == 3
+            with pytest.raises(bruit.InvalidError, match="join_commands = true"):
+                b.join(f"exec:echo {a.address}")
+    for seed in ("srv+shop", "mdns+my shop", "file:", "dns+shop"):
+        with pytest.raises(bruit.AddressError, match=r"srv\+_name|mdns\+name|file:PATH"):
+            alone(seeds=seed)
+
+
 def test_a_slow_function_for_seeds_delays_nothing():
     asked, answer = threading.Event(), threading.Event()
 

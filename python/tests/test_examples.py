@@ -228,3 +228,7 @@ def test_cache_invalidation(example, tmp_path):
         call(ports[0], "PUT", f"?text={text}")
         # A worker that kept the old text would return it every time.
         until(lambda text=text: call(ports[1]) == {"text": text, "cached": True})
+
+
+def test_in_memory(example):
+    assert example("in_memory.py").succeed(60).splitlines() == ["b has joined", "b is out of reach", "b is back"]

@@ -99,7 +99,7 @@ async def test_whatever_ends_a_reader_ends_its_registration():
             await a.request("b", b"", topic="x", timeout=30)
         x.cancel()
         outcomes = await asyncio.gather(*asking, return_exceptions=True)
-        assert [type(outcome) for outcome in outcomes].count(bruit.NoHandlerError) == 2
+        assert sorted(type(outcome).__name__ for outcome in outcomes) == ["NoHandlerError", "NoHandlerError", "NoReplyError"]
 
 
 @run

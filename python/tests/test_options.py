@@ -145,6 +145,7 @@ def typed(table):
         "ratio": "Union[float, str]",
     }
     types = {key: "Union[str, PathLike[str]]" if key in PATHS else kinds[row.kind] for key, row in sorted(table.items())}
+    types["http"] = "Union[int, str]"  # A port alone is a number.
     lines = {key: f"    {key}: {kind}\n" for key, kind in types.items() if key != "dispatch"}
     named = "".join(lines.pop(key) for key in ("advertise", "bind", "cluster", "name", "profile"))
     return f'''"""The types of all options, from the library's table. ``BRUIT_UPDATE=1 pytest test_options.py`` renews it."""

@@ -39,6 +39,7 @@ from bruit._convert import Duration, Key, Option, OptionValue, from_meta, genera
 from bruit._eventlog import Appended, EventLog, LogEvent, LogReader
 from bruit._exchange import ActivityLost, EventCreated, EventReceived, Exchange, LogActivity
 from bruit._groups import Group
+from bruit._identity import certify, identity
 from bruit._insight import About, GossipExchange, GossipRound, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query
 from bruit._keys import MemberKeys
@@ -48,6 +49,7 @@ from bruit._message import Gathered, Reach, Reply, Sent, Synced
 from bruit._metadata import MetaChange, MetaWatch
 from bruit._native import HybridClock, Member, Members, Message, Rate, Ring, Runtime, VectorClock
 from bruit._node import Meta, Node
+from bruit._same_machine import SameMachine
 from bruit._states import MemberState, NodeState
 from bruit._text import Edit, Text, TextWatch
 from bruit.errors import (
@@ -216,6 +218,7 @@ __all__ = [
     "Reply",
     "Ring",
     "Runtime",
+    "SameMachine",
     "Sent",
     "Set",
     "Settled",
@@ -235,10 +238,12 @@ __all__ = [
     "Write",
     "__version__",
     "aio",
+    "certify",
     "errors",
     "events",
     "from_meta",
     "generate_key",
+    "identity",
     "options",
     "projections",
     "sim",

@@ -130,7 +130,7 @@ class OwnThread(Subscription):
             self._callbacks._own_threads.discard(self)
 
 
-def check_is_function(call: str, fn: Handler) -> None:
+def check_is_function(call: str, fn: Callable[..., object]) -> None:
     """Raises `TypeError` for a coroutine function: the thread of the handlers has no event loop."""
     if inspect.iscoroutinefunction(fn) or inspect.iscoroutinefunction(type(fn).__call__):
         raise TypeError(f"{call}: {fn!r} is a coroutine function; {_ASYNC}")

@@ -61,7 +61,7 @@ class Option:
     group: str
 
 
-PATHS = ("data_dir", "remember")
+PATHS = ("data_dir", "identity", "remember", "websocket_ca", "websocket_cert", "websocket_key")
 """The options that also take a `pathlib.Path`."""
 
 OPTIONS: dict[str, Option] = {row[0]: Option(*row) for row in _native.options()}
@@ -121,7 +121,7 @@ _INSTEAD = {
 }
 
 # The arguments of `Node` that are not in the table of options.
-_ARGUMENTS = ("keys", "leave_timeout", "log_level", "meta", "resolver", "runtime", "seeds", "sockets")
+_ARGUMENTS = ("dial", "keys", "leave_timeout", "log_level", "meta", "resolver", "runtime", "seeds", "send", "sockets")
 
 
 def unknown_option(key: str) -> InvalidError:
@@ -166,7 +166,7 @@ def option(key: str, value: OptionValue) -> str:
         return f"{round(span * 1e6)}us"
     elif known.kind == "ratio" and isinstance(value, (int, float)):
         return f"{value:.3f}"
-    elif known.kind in ("count", "size") and isinstance(value, int):
+    elif (known.kind in ("count", "size") or key == "http") and isinstance(value, int):
         return str(value)
     expected = " or ".join(map(repr, known.choices)) if known.kind == "choice" else _EXAMPLES[known.kind]
     hint = f"; write {key}='127.0.0.1:{value}'" if key in ("bind", "advertise") and isinstance(value, int) else ""

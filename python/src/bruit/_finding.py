@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
 from collections.abc import Awaitable, Iterable
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, Callable, Optional, Union
 
-from bruit import _convert, _native, _threads
+from bruit import _convert, _log, _native, _threads
+from bruit._same_machine import Entry, SameMachine
 from bruit.errors import IoError
 
 Addresses = Union[str, Iterable[str]]
@@ -32,6 +34,7 @@ class Finding:
         self._searches = _native.Searches()
         self._has_thread = False
         self._awaited: set[Future[Any]] = set()
+        self._entry: Optional[Entry] = None
 
     def attach(self, native: _native.Node) -> None:
         """Let this node ask, and no earlier one."""
@@ -48,9 +51,20 @@ class Finding:
             _threads.Thread(lambda: self._run(searches), "bruit-find")
             self._has_thread = True
 
+    def started(self, address: str) -> None:
+        """The node runs at this address. Other processes of this machine may look for it."""
+        if isinstance(self.seeds, SameMachine):
+            try:
+                self._entry = self.seeds.enter(address)
+            except OSError as error:
+                _log.say(logging.WARNING, "%r: other processes may not find %s: %s", self.seeds, address, error)
+
     def close(self) -> None:
         """End all questions. The result of a call that still runs is ignored."""
         self._searches.close()
+        if self._entry is not None:
+            self._entry.close()
+            self._entry = None
         for one in list(self._awaited):
             one.cancel()
 
@@ -65,16 +79,17 @@ class Finding:
     def _answer(self, searches: _native.Searches, number: int, host: Optional[str]) -> None:
         try:
             if host is not None:
-                found = [] if self._resolver is None else _convert.addresses(self._result(self._resolver(host)), "resolver")
+                found = [] if self._resolver is None else _convert.addresses(self.result(self._resolver(host)), "resolver")
             else:
-                found = [] if self.seeds is None else _convert.addresses(self._result(self.seeds()), "seeds")
+                found = [] if self.seeds is None else _convert.addresses(self.result(self.seeds()), "seeds")
         except BaseException as error:
             # Never fatal, as for handlers. The library logs it.
             searches.answer(number, [], f"{type(error).__name__}: {error}")
         else:
             searches.answer(number, found)
 
-    def _result(self, outcome: Any) -> Any:
+    def result(self, outcome: Any) -> Any:
+        """What a function has returned. Coroutines run in the event loop."""
         if not inspect.isawaitable(outcome):
             return outcome
 

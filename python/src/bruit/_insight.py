@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Optional, Union
 
@@ -45,6 +46,10 @@ class About:
     messages_queued: int
     """Messages to the member that it has not acknowledged yet. Those in datagrams never wait."""
     bytes_queued: int
+    accusers: tuple[str, ...] = ()
+    """The members that suspect it, while it is suspected: up to eight of them."""
+    lists_differ: bool = False
+    """The member has another list of members than this node, or had one when the two compared theirs lately."""
 
 
 _Amount = tuple[int, int]
@@ -52,10 +57,12 @@ _Amount = tuple[int, int]
 
 def about(
     member: str,
-    raw: tuple[int, Optional[float], Optional[float], Optional[float], _Amount, _Amount, _Amount],
+    raw: tuple[
+        int, Optional[float], Optional[float], Optional[float], _Amount, _Amount, _Amount, Iterable[str], bool
+    ],
 ) -> About:
-    reliability, heard, rtt, phi, sent, received, queued = raw
-    return About(member, reliability, heard, rtt, phi, *sent, *received, *queued)
+    reliability, heard, rtt, phi, sent, received, queued, accusers, lists_differ = raw
+    return About(member, reliability, heard, rtt, phi, *sent, *received, *queued, tuple(accusers), lists_differ)
 
 
 def how_many(count: int, what: str) -> int:

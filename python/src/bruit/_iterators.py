@@ -151,6 +151,11 @@ class Stream(Generic[T]):
             if queue is self._queue and (ended or not await self._readable(loop, until)):
                 return None
 
+    def _ready(self) -> Optional[T]:
+        """An item that is there already. This takes a fraction of the time of a coroutine."""
+        item = self._queue.try_next()
+        return None if item is None else self._made(item)
+
     async def _readable(self, loop: asyncio.AbstractEventLoop, until: Optional[float]) -> bool:
         """Wait until there may be an item. Returns False if `until` has passed."""
         waiter: asyncio.Future[bool] = loop.create_future()

@@ -14,6 +14,7 @@ from bruit.errors import (
     BusyError,
     CanceledError,
     NoHandlerError,
+    NoReplyError,
     NotFoundError,
     Refuse,
     StateError,
@@ -197,6 +198,12 @@ def fail_without_handler(message: Message) -> None:
     """Ends a message whose last handler was canceled while the message waited. A request gets a `NoHandlerError`."""
     if message.is_request and not message.is_answered:
         _fail(message, f"the member has no handler for topic {message.topic!r} any more", NoHandlerError.code)
+
+
+def fail_cancelled(message: Message) -> None:
+    """Ends a message whose handler was cancelled. The traceback keeps the message, so its requester would go on waiting."""
+    if message.is_request and not message.is_answered:
+        _fail(message, "the handler was cancelled before it replied", NoReplyError.code)
 
 
 def _fail(message: Message, text: str, code: Optional[int] = None) -> None:

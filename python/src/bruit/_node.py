@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import logging
 import os
+import socket
 import sys
 import time
 import warnings
@@ -17,8 +18,10 @@ from bruit import _agreement, _collections, _convert, _insight, _keys, _log, _ma
 from bruit._agreement import AgreedKeys, Election, Lock
 from bruit._bytestream import ByteStream
 from bruit._callbacks import Callbacks, Handler, Subscription, check_is_function
+from bruit._carrying import Carrier, Carrying
 from bruit._collections import Counter, Flag, Map, Register, Set, lifetime
 from bruit._convert import Duration, Key, MetaValue, OptionValue, Tags, seconds
+from bruit._dialing import Dialer, Dialing
 from bruit._eventlog import EventLog
 from bruit._finding import Addresses, Finding, Resolver, SeedsFunction
 from bruit._groups import EVENTS, Group, GroupBase, States
@@ -176,6 +179,8 @@ class NodeBase:
         runtime: Optional[_native.Runtime] = None,
         resolver: Optional[Resolver] = None,
         sockets: Optional[Sockets] = None,
+        dial: Optional[Dialer] = None,
+        send: Optional[Carrier] = None,
         log_level: int = logging.INFO,
         **options: Unpack[Options],
     ) -> None:
@@ -190,7 +195,15 @@ class NodeBase:
         if resolver is not None:
             _message.check_handler("resolver", resolver)
             self._check_function("resolver", resolver)
+        if dial is not None:
+            _message.check_handler("dial", dial)
+            self._check_function("dial", dial)
         self._finding = Finding(function, resolver)
+        self._dialing = Dialing(dial, self._finding)
+        if send is not None:
+            _message.check_handler("send", send)
+            check_is_function("send", send)
+        self._carrying = Carrying(send)
         self._adopted = Adopted(sockets)
         self._made = _Made(
             [(key, _convert.option(key, value)) for key, value in given.items()],
@@ -217,6 +230,8 @@ class NodeBase:
     def _make(self) -> None:
         self._native = _native.Node(*self._made, _log.ring(), self._log_level)
         self._finding.attach(self._native)
+        self._dialing.attach(self._native)
+        self._carrying.attach(self._native)
         self._pid = os.getpid()
         self._lock = _threads.RLock()
         self._callbacks: Optional[Callbacks] = None
@@ -253,12 +268,15 @@ class NodeBase:
         _log.start()
         # Before the node runs, so that it is still new if a thread cannot be started.
         self._finding.start()
+        self._dialing.start()
+        self._carrying.start()
         if self._callbacks is not None:
             self._callbacks.start(self.name)
         return self._native.start()
 
     def _started(self) -> None:
         self._adopted.close()
+        self._finding.started(self.address)
         with _running_lock:
             _running.add(self)
         if self._callbacks is not None:
@@ -298,6 +316,25 @@ class NodeBase:
         its machine, the node takes that address. So read the address again each time you pass it on.
         """
         return self._native.address
+
+    def accept(self, connection: socket.socket) -> None:
+        """Use a connection that the program has accepted for this node. Another node has made it with its argument `dial`, for
+        example. The socket is closed, because the node has a duplicate.
+
+        `InvalidError`: it is no connected stream socket. `StateError`: the node does not run. The socket is as it was then.
+        """
+        self._native.accept(connection.fileno())
+        connection.close()
+
+    def deliver(self, sender: str, packet: Data) -> None:
+        """Pass on a packet that the function `send` of another node was given. This node needs such a function as well.
+
+        sender: the address that the other node advertises.
+
+        `BusyError`: too many packets wait for this node, and this one is lost. `StateError`: the node does not run, or has no
+        function `send`. A damaged packet is counted, and changes nothing else.
+        """
+        self._native.deliver(sender, packet)
 
     @property
     def state(self) -> NodeState:
@@ -510,6 +547,7 @@ class NodeBase:
                     self._finding.seeds = function
                     self._finding.attach(self._native)
                     self._finding.start()
+                    self._finding.started(self.address)
                 self._tell_groups()
                 return restart
             self._made, self._finding.seeds = new, function
@@ -550,6 +588,13 @@ class NodeBase:
         Most counters only grow. Counters of the current state (links, sessions, waiting rumors, health) also go down.
         """
         return self._native.stats()
+
+    def metrics(self) -> str:
+        """All counters, and what this node knows of its cluster, as text that Prometheus reads (format 0.0.4).
+
+        Serve it from the program's own web server, or let the node do that with the option `http`.
+        """
+        return self._native.metrics()
 
     # Events.
 
@@ -780,6 +825,8 @@ class NodeBase:
     def _quiet(self) -> None:
         """Start no further callback."""
         self._finding.close()
+        self._dialing.close()
+        self._carrying.close()
         if self._callbacks is not None:
             self._callbacks.close()
 
@@ -832,8 +879,10 @@ class Node(NodeBase):
         takes any free port. Without keys it has to be a loopback address, unless `insecure_plaintext` is set.
     advertise: the address that the other members use, if it is not `bind`.
     seeds: addresses of some members, ``"host:port"``, ``"host"`` or ``":port"`` on this machine. The node never stops
-        trying them. Or a function that returns such addresses, for example from a registry. The node asks it each time that it
-        contacts seeds. It runs on a thread of its own and may take its time. After an exception the node asks again later.
+        trying them. Other seeds find addresses: ``"srv+_name._proto.domain"`` by DNS service records, ``"mdns+name"`` on this
+        link, ``"file:PATH"`` in a file, ``"exec:COMMAND"`` by a command. Or a function that returns such addresses, for example
+        from a registry. The node asks it each time that it contacts seeds. It runs on a thread of its own and may take its
+        time. After an exception the node asks again later.
     keys: each 32 bytes, or the same as base64 (`bruit.generate_key`). The node seals packets with the first key, and opens
         packets with any of them.
     cluster: the name of the cluster. Nodes with different names ignore each other.
@@ -846,6 +895,12 @@ class Node(NodeBase):
         own. After an exception the name does not resolve, and the node asks again later. None: the system resolves names.
     sockets: a UDP and a TCP socket that are bound already, ``(udp, tcp)``, instead of `bind`. Each may be
         a `socket.socket`, a descriptor, or None for one that the node opens on the same port. The program may close its own.
+    dial: a function that connects to a member, instead of the node: ``lambda address: socket.create_connection(...)``. It gets
+        the address that the member advertises, ``"host:port"``, and returns a connected stream socket of any family, which the
+        node then owns. It runs on threads of its own. Datagrams still go by UDP, unless ``transport="tcp"``.
+    send: a function that carries all packets of the node, instead of its sockets: ``lambda address, packet: ...``. Somebody
+        passes the packet to `deliver` of the node that advertises the address. Packets may be lost. It runs on a thread of its
+        own.
     log_level: the most detailed level that the library logs to the logger ``bruit``, a level of `logging`.
     options: every key of `bruit.options`. For an unknown key, `InvalidError` (a `ValueError`) suggests the nearest one.
 
@@ -876,6 +931,7 @@ class Node(NodeBase):
     def join(self, addresses: Union[str, Iterable[str]], timeout: Optional[Duration] = None) -> int:
         """Ask the members at these addresses to accept this node. Returns how many of them did.
 
+        addresses: written as `seeds`. ``"exec:COMMAND"`` needs the option `join_commands`.
         timeout: None: wait until it is done, which takes at most the option `join_timeout`. 0: begin, and return 0 at once; a
             `JoinDone` event follows.
 

@@ -24,6 +24,7 @@ class Options(TypedDict, total=False):
     data_dir: Union[str, PathLike[str]]
     derive_rate: Union[int, str]
     detector: str
+    dns_server: str
     flap_half_life: Duration
     forget_dead: Duration
     forget_left: Duration
@@ -35,10 +36,15 @@ class Options(TypedDict, total=False):
     gossip_order: str
     gossip_to_dead: Duration
     heal_interval: Duration
+    http: Union[int, str]
+    identity: Union[str, PathLike[str]]
+    identity_authority: str
+    identity_required: Union[bool, str]
     inbox_bytes: Union[int, str]
     inbox_capacity: Union[int, str]
     indirect_checks: Union[int, str]
     insecure_plaintext: Union[bool, str]
+    join_commands: Union[bool, str]
     join_timeout: Duration
     keep_bytes: Union[int, str]
     keep_events: Union[int, str]
@@ -84,11 +90,13 @@ class Options(TypedDict, total=False):
     probe_order: str
     probe_timeout: Duration
     probe_timeout_min: Duration
+    proxy: str
     query_answer_max: Union[int, str]
     query_timeout_mult: Union[int, str]
     quorum: str
     quorum_heartbeat: Duration
     quorum_lease: Duration
+    reachable: Union[bool, str]
     recv_buffer: Union[int, str]
     remember: Union[str, PathLike[str]]
     resources: str
@@ -111,9 +119,16 @@ class Options(TypedDict, total=False):
     sync_interval: Duration
     sync_on_mismatch: Union[bool, str]
     sync_packets: Union[int, str]
+    tools: str
     transport: str
     validation_bytes: Union[int, str]
     validation_timeout: Duration
+    websocket: str
+    websocket_ca: Union[str, PathLike[str]]
+    websocket_cert: Union[str, PathLike[str]]
+    websocket_key: Union[str, PathLike[str]]
+    websocket_path: str
+    websocket_token: str
     window: Duration
 
 

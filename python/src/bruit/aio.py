@@ -717,7 +717,7 @@ class Subscription:
 
     async def _run(self) -> None:
         try:
-            while (what := await self._stream.anext()) is not None:
+            while (what := self._stream._ready()) is not None or (what := await self._stream.anext()) is not None:
                 self._begun += 1
                 outcome = self._begin_call(what)
                 if outcome is None:
@@ -773,7 +773,7 @@ class Subscription:
         """Call the handler. If its result is an awaitable, return it, to be awaited by `_call`."""
         try:
             outcome = self._call_handler(what)
-            if inspect.isawaitable(outcome):
+            if outcome is not None and inspect.isawaitable(outcome):
                 return outcome
             self._done(what, outcome)
         except (KeyboardInterrupt, SystemExit):
@@ -790,11 +790,13 @@ class Subscription:
             raise
         except BaseException as error:
             if isinstance(error, asyncio.CancelledError) and (self._gave_up or _is_cancelled(asyncio.current_task())):
+                if isinstance(what, Message):
+                    _message.fail_cancelled(what)
                 raise
             self._failed(what, error)
 
     def _done(self, what: Union[Event, Message, ByteStream], outcome: object) -> None:
-        if isinstance(what, Message):
+        if outcome is not None and isinstance(what, Message):
             _message.answer(what, outcome)
 
     def _failed(self, what: Union[Event, Message, ByteStream], error: BaseException) -> None:

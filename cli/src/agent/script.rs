@@ -1,0 +1,203 @@
+//! Commands that the agent runs on events, with the variables and the input that Serf's agent gives them.
+//!
+//! A command is written `script`, `type=script` or `type:name,type=script`. The types are member-join, member-leave,
+//! member-failed, member-update, member-reap, user and query. `/bin/sh` runs it. Each variable has two names: SERF_EVENT,
+//! and BRUIT_EVENT for new scripts.
+
+use std::io::{Read, Write};
+use std::process::{Command, Stdio};
+
+use bruit_core::message::{ALL_TOPICS, Manner};
+use bruit_core::runtime::{Heard, Message, Node};
+use bruit_core::view::{Event, EventKind, Member, MemberState};
+
+use crate::{Failure, Result, WRONG};
+
+/// How much output of a command is read. Serf has the same limit.
+const OUTPUT_MAX: u64 = 8 << 10;
+
+const TYPES: [&str; 7] =
+    ["member-join", "member-leave", "member-failed", "member-update", "member-reap", "user", "query"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Script {
+    /// One of `TYPES`, or `*` for all.
+    event: String,
+    /// Only for this topic. Empty: for all.
+    name: String,
+    command: String,
+}
+
+impl Script {
+    pub fn parse(text: &str) -> Result<Vec<Script>> {
+        let (events, command) = text.split_once('=').unwrap_or(("*", text));
+        let one = |event: &str| {
+            let (event, name) = event.split_once(':').unwrap_or((event, ""));
+            if event != "*" && !TYPES.contains(&event) {
+                let text = format!("--event-handler {text}: {event:?} is none of {}", TYPES.join(", "));
+                return Err(Failure::new(WRONG, text));
+            }
+            Ok(Script { event: event.into(), name: name.into(), command: command.into() })
+        };
+        events.split(',').map(one).collect()
+    }
+
+    fn is_for(&self, event: &str, name: &str) -> bool {
+        self.event == "*" || self.event == event && (self.name.is_empty() || self.name == name)
+    }
+
+    pub fn run(&self, node: &Node, heard: &Heard) {
+        let ran = match heard {
+            Heard::Event(event) => match (type_of(event), &event.member) {
+                (Some(kind), Some(member)) if self.is_for(kind, "") => self.on_member(node, kind, member),
+                _ => return,
+            },
+            Heard::Message(message) => {
+                let kind = if message.is_query() || message.is_request() { "query" } else { "user" };
+                if !self.is_for(kind, message.topic()) {
+                    return;
+                }
+                self.on_message(node, kind, message)
+            }
+            Heard::Stream(_) | Heard::Question(_) => return,
+        };
+        if let Err(e) = ran {
+            eprintln!("[err] handler {:?}: {e}", self.command);
+        }
+    }
+
+    fn on_member(&self, node: &Node, kind: &str, member: &Member) -> Result<()> {
+        let tags: Vec<String> = member.meta.iter().map(|(key, value)| format!("{key}={}", text(value))).collect();
+        let role = member.meta.get("role").map(|role| text(role)).unwrap_or_default();
+        let line =
+            [&*member.name, &*member.address.ip().to_string(), &role, &tags.join(",")].map(clean).join("\t") + "\n";
+        self.invoke(node, kind, &[], line.as_bytes()).map(drop)
+    }
+
+    fn on_message(&self, node: &Node, kind: &str, message: &Message) -> Result<()> {
+        let number = message.number().to_string();
+        let sender = ("SENDER".to_owned(), message.sender().to_string());
+        let (name, time) = if kind == "query" { ("QUERY_NAME", "QUERY_LTIME") } else { ("USER_EVENT", "USER_LTIME") };
+        let variables = [(name.to_owned(), message.topic().to_owned()), (time.to_owned(), number), sender];
+        let mut input = message.data().to_vec();
+        // `read` in a shell needs the end of the line.
+        if !input.is_empty() && !input.ends_with(b"\n") {
+            input.push(b'\n');
+        }
+        let output = self.invoke(node, kind, &variables, &input)?;
+        let wants_answer = matches!(message.manner(), Manner::Query(_) | Manner::Request { .. });
+        if wants_answer && !output.is_empty() && !message.is_answered() {
+            message.reply(&output)?;
+        }
+        Ok(())
+    }
+
+    fn invoke(&self, node: &Node, kind: &str, variables: &[(String, String)], input: &[u8]) -> Result<Vec<u8>> {
+        let mut command = Command::new("/bin/sh");
+        command.arg("-c").arg(&self.command).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut set = |name: &str, value: &str| {
+            command.env(format!("SERF_{name}"), value).env(format!("BRUIT_{name}"), value);
+        };
+        let view = node.members()?;
+        let tags = &view.local().meta;
+        set("EVENT", kind);
+        set("SELF_NAME", &view.local().name);
+        set("SELF_ROLE", &tags.get("role").map(|role| text(role)).unwrap_or_default());
+        tags.iter().for_each(|(key, value)| set(&format!("TAG_{}", variable(key)), &text(value)));
+        variables.iter().for_each(|(name, value)| set(name, value));
+        let mut child = command.spawn()?;
+        let (mut stdin, stdout) = (child.stdin.take(), child.stdout.take());
+        let mut output = Vec::new();
+        std::thread::scope(|scope| {
+            // A command that does not read its input closes the pipe.
+            scope.spawn(move || stdin.take().map(|mut stdin| stdin.write_all(input)));
+            if let Some(mut stdout) = stdout {
+                let _ = stdout.by_ref().take(OUTPUT_MAX).read_to_end(&mut output);
+                // The rest is read, so that the command can end.
+                let _ = std::io::copy(&mut stdout, &mut std::io::sink());
+            }
+        });
+        let status = child.wait()?;
+        if status.success() { Ok(output) } else { Err(Failure::new(crate::NO, status.to_string())) }
+    }
+}
+
+fn type_of(event: &Event) -> Option<&'static str> {
+    let was_gone = event.before.as_ref().is_none_or(|before| before.state >= MemberState::Dead);
+    match event.kind {
+        EventKind::Join => Some("member-join"),
+        EventKind::Alive if was_gone => Some("member-join"),
+        EventKind::Left => Some("member-leave"),
+        EventKind::Dead => Some("member-failed"),
+        EventKind::Update => Some("member-update"),
+        EventKind::Forgotten => Some("member-reap"),
+        _ => None,
+    }
+}
+
+/// The events that the scripts need. FATAL ends the agent.
+pub fn mask(scripts: &[Script]) -> u32 {
+    let members = EventKind::Join
+        | EventKind::Alive
+        | EventKind::Left
+        | EventKind::Dead
+        | EventKind::Update
+        | EventKind::Forgotten;
+    let any = scripts.iter().any(|script| script.event == "*" || script.event.starts_with("member-"));
+    EventKind::Fatal.bit() | if any { members } else { 0 }
+}
+
+/// The topics that the scripts need. Others stay without a handler, so their senders learn that.
+pub fn topics(scripts: &[Script]) -> Vec<String> {
+    let mut topics: Vec<String> = Vec::new();
+    for script in scripts.iter().filter(|script| matches!(&*script.event, "*" | "user" | "query")) {
+        let topic = if script.name.is_empty() { ALL_TOPICS } else { &script.name };
+        if !topics.iter().any(|known| known == topic) {
+            topics.push(topic.into());
+        }
+    }
+    if topics.iter().any(|topic| topic == ALL_TOPICS) { vec![ALL_TOPICS.into()] } else { topics }
+}
+
+fn text(value: &[u8]) -> String {
+    // A variable cannot have a NUL.
+    String::from_utf8_lossy(value).replace('\0', "")
+}
+
+/// Names of variables have capital letters, digits and `_`.
+fn variable(key: &str) -> String {
+    key.to_uppercase().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
+}
+
+fn clean(text: &str) -> String {
+    text.replace('\t', "\\t").replace('\n', "\\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_are_written_as_for_serf() {
+        let all = Script::parse("./all.sh").unwrap();
+        assert!(all[0].is_for("user", "x") && all[0].is_for("member-join", ""));
+        let some = Script::parse("user:deploy,member-join=./a.sh --x=1").unwrap();
+        assert_eq!((some.len(), &*some[1].command), (2, "./a.sh --x=1"));
+        assert!(some[0].is_for("user", "deploy") && !some[0].is_for("user", "other"));
+        assert!(Script::parse("member-dance=./a.sh").is_err());
+    }
+
+    #[test]
+    fn only_needed_topics_are_listened_to() {
+        let topics =
+            |texts: &[&str]| topics(&texts.iter().flat_map(|text| Script::parse(text).unwrap()).collect::<Vec<_>>());
+        assert_eq!(topics(&["member-join=a"]), Vec::<String>::new());
+        assert_eq!(topics(&["user:a=x", "query:b=x", "query:a=y"]), ["a", "b"]);
+        assert_eq!(topics(&["user:a=x", "query=x"]), ["*"]);
+    }
+
+    #[test]
+    fn tags_become_names_of_variables() {
+        assert_eq!(variable("my-zone.1"), "MY_ZONE_1");
+    }
+}

@@ -1,0 +1,168 @@
+//! Reads the words of the command line.
+//!
+//! `--name value`, `--name=value` and, as Serf's scripts write it, `-name=value`. Options may stand anywhere before `--`.
+//! After the first plain word, an unknown word that begins with `-` is a plain word as well: it may be a payload.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use crate::commands::{COMMON, Command, Opt};
+use crate::{Failure, Result, WRONG};
+
+#[derive(Debug, Default)]
+pub struct Args {
+    options: Vec<(&'static str, String)>,
+    pub words: Vec<String>,
+    /// The words after `--`.
+    pub rest: Vec<String>,
+}
+
+fn wrong(text: impl Into<String>) -> Failure {
+    Failure::new(WRONG, text)
+}
+
+impl Args {
+    pub fn parse(command: &Command, words: &[String]) -> Result<Args> {
+        let mut args = Args::default();
+        let mut words = words.iter();
+        while let Some(word) = words.next() {
+            if word == "--" {
+                args.rest = words.cloned().collect();
+                break;
+            }
+            let Some(option) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')).filter(|o| !o.is_empty())
+            else {
+                args.words.push(word.clone());
+                continue;
+            };
+            let (name, given) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
+            let Some(opt) = find(command, name) else {
+                if args.words.is_empty() {
+                    return Err(wrong(format!("{word}: no such option; see bruit {} --help", command.name)));
+                }
+                args.words.push(word.clone());
+                continue;
+            };
+            let value = match (opt.value, given) {
+                (_, Some(value)) => value.to_owned(),
+                ("", None) => "true".into(),
+                (what, None) => match words.next() {
+                    Some(value) => value.clone(),
+                    None => return Err(wrong(format!("{word}: expected {what} behind it"))),
+                },
+            };
+            if opt.value.is_empty() && !matches!(&*value, "true" | "false") {
+                return Err(wrong(format!("{word}: expected true or false")));
+            }
+            args.options.push((opt.name, value));
+        }
+        Ok(args)
+    }
+
+    /// The last value of an option.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.options.iter().rev().find(|(known, _)| *known == name).map(|(_, value)| &**value)
+    }
+
+    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.options.iter().filter(move |(known, _)| *known == name).map(|(_, value)| &**value)
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| value != "false")
+    }
+
+    pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        let read = |text: &str| text.parse().map_err(|_| wrong(format!("--{name} {text}: expected a number")));
+        self.get(name).map(read).transpose()
+    }
+
+    /// A time such as `500ms`, `2s` or `1m`. A plain number counts seconds.
+    pub fn time(&self, name: &str) -> Result<Option<Duration>> {
+        let read = |text: &str| {
+            time(text).ok_or_else(|| wrong(format!("--{name} {text}: expected a time such as 500ms, 2s or 1m")))
+        };
+        self.get(name).map(read).transpose()
+    }
+
+    pub fn is_json(&self) -> Result<bool> {
+        match self.get("format") {
+            None | Some("text") => Ok(false),
+            Some("json") => Ok(true),
+            Some(other) => Err(wrong(format!("--format {other}: expected text or json"))),
+        }
+    }
+
+    /// The plain words. `names` says what they are, in the order in which they are expected; those in brackets may be missing.
+    pub fn expect<const N: usize>(&self, names: [&str; N]) -> Result<[Option<&str>; N]> {
+        let missing = names.iter().zip(0..).find(|(name, at)| !name.starts_with('[') && *at >= self.words.len());
+        if let Some((name, _)) = missing {
+            return Err(wrong(format!("expected {name}")));
+        }
+        if let Some(word) = self.words.get(N) {
+            return Err(wrong(format!("{word:?}: nothing is expected here")));
+        }
+        Ok(std::array::from_fn(|at| self.words.get(at).map(|word| &**word)))
+    }
+}
+
+fn find(command: &Command, name: &str) -> Option<&'static Opt> {
+    command.options.iter().chain(COMMON).find(|opt| opt.name == name || opt.also == name)
+}
+
+fn time(text: &str) -> Option<Duration> {
+    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let number: f64 = text[..end].parse().ok()?;
+    let unit = match &text[end..] {
+        "ms" => 1e-3,
+        "" | "s" => 1.0,
+        "m" => 60.0,
+        "h" => 3600.0,
+        _ => return None,
+    };
+    Duration::try_from_secs_f64(number * unit).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::command;
+
+    fn parse(name: &str, line: &str) -> Result<Args> {
+        let words: Vec<String> = line.split(' ').filter(|word| !word.is_empty()).map(str::to_owned).collect();
+        Args::parse(command(name).unwrap(), &words)
+    }
+
+    #[test]
+    fn options_are_read_as_people_and_as_scripts_for_serf_write_them() {
+        for line in ["--status alive --tag role=db --tag a=b", "-status=alive -tag role=db -tag=a=b"] {
+            let args = parse("members", line).unwrap();
+            assert_eq!(args.get("status"), Some("alive"));
+            assert!(args.all("tag").eq(["role=db", "a=b"]));
+            assert!(args.words.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_payload_may_begin_with_a_dash() {
+        let args = parse("event", "-coalesce=false deploy -v1 --format json").unwrap();
+        assert_eq!(args.words, ["deploy", "-v1"]);
+        assert_eq!(args.get("format"), Some("json"));
+        assert!(!args.has("coalesce"));
+        assert!(parse("event", "-colaesce deploy").is_err());
+    }
+
+    #[test]
+    fn words_behind_two_dashes_belong_to_another_command() {
+        let args = parse("lock", "nightly --timeout 2s -- backup --format tar").unwrap();
+        assert_eq!((args.words.len(), args.rest.len()), (1, 3));
+        assert_eq!(args.time("timeout").unwrap(), Some(Duration::from_secs(2)));
+    }
+
+    #[test]
+    fn times_have_units() {
+        let times = ["500ms", "2s", "1.5", "1m", "2h"].map(|text| time(text).map(|time| time.as_millis()));
+        assert_eq!(times, [500, 2_000, 1_500, 60_000, 7_200_000].map(Some));
+        assert_eq!([time(""), time("2d"), time("-1s"), time("s")], [None; 4]);
+    }
+}

@@ -1,0 +1,487 @@
+//! The way to a running program: a connection to its port, sealed like every link between members.
+//!
+//! ```text
+//! HELLO, with a challenge           ──►
+//!                                   ◄──  COOKIE, with the answer and a challenge
+//! TOOL question, with the answer    ──►
+//!                                   ◄──  TOOL part, part, …
+//! ```
+//!
+//! HELLO is sent once under each key that the tool has, because the program may know only some of them. The first answer
+//! decides which key is used. A program that knows none of them does not answer.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::time::{Duration, Instant as Clock};
+
+use bruit_core::Config;
+use bruit_core::id::{Epoch, RunId};
+use bruit_core::key_memory::KeyMemory;
+use bruit_core::runtime::tools::Request;
+use bruit_core::time::Instant;
+use bruit_core::wire::cursor::Writer;
+use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Keyring, Limits, Opened, Sessions};
+use bruit_core::wire::frame::{Frame, Frames};
+use bruit_core::wire::stream::{StreamReader, write_record};
+use bruit_core::wire::tools::{ASK_MAX, Item, Tool};
+use bruit_core::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
+use serde_json::Value;
+
+use crate::settings::Settings;
+use crate::{Failure, NO, Result, UNREACHABLE};
+
+/// How long connecting may take, and the answer to HELLO.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A program begins to answer a question at once, unless its version has no tools.
+const FIRST: Duration = Duration::from_secs(3);
+
+/// How often to tell the program that somebody still reads.
+const SIGN: Duration = Duration::from_secs(2);
+
+/// The program is told how far its answer was read when so much is new.
+const READ: u64 = 16 << 10;
+
+/// One piece of an answer.
+#[derive(Debug)]
+pub struct Piece {
+    pub value: Value,
+    pub data: Vec<u8>,
+}
+
+/// What [`Program::next`] has found.
+#[derive(Debug)]
+pub enum Next {
+    Piece(Piece),
+    /// The answer is complete.
+    End,
+    /// The time is over.
+    Nothing,
+}
+
+/// A running program, and the questions that it is answering.
+pub struct Program {
+    pub place: String,
+    /// The address at which it was reached.
+    pub address: SocketAddr,
+    /// This machine's end of the connection, as it sees it itself, and as the program sees it.
+    pub seen: (SocketAddr, SocketAddr),
+    stream: TcpStream,
+    reader: StreamReader,
+    seal: Seal,
+    run: RunId,
+    answers: BTreeMap<u64, Answer>,
+    last: u64,
+    signed: Clock,
+}
+
+#[derive(Default)]
+struct Answer {
+    bytes: Vec<u8>,
+    /// How many bytes have come, and how many the program knows to be read.
+    come: u64,
+    told: u64,
+    pieces: VecDeque<Piece>,
+    has_begun: bool,
+    is_over: bool,
+    since: Option<Clock>,
+}
+
+/// Seals and opens packets under one key.
+struct Seal {
+    envelope: Envelope,
+    sessions: Sessions,
+    /// What the other end has to repeat, and what it has asked this one to repeat.
+    challenge: u64,
+    owed: Handshake,
+    begun: Clock,
+}
+
+impl Seal {
+    /// `first`: the key that seals.
+    fn new(settings: &Settings, first: usize) -> Result<Seal> {
+        let random = || {
+            let mut bytes = [0; 32];
+            let filled = getrandom::fill(&mut bytes);
+            filled.map(|()| bytes).map_err(|e| Failure::new(NO, format!("no random numbers: {e}")))
+        };
+        let (number, secret) = (random()?, random()?);
+        let run = u64::from_le_bytes(*number.first_chunk().expect("32 bytes"));
+        let run = RunId::new(run.max(1)).expect("at least one");
+        let limits = Limits { max_sessions: 4, derive_rate: 64 };
+        let mut envelope = Envelope::new(&settings.cluster, &[], run, secret, limits);
+        let mut keys = KeyMemory::copied(&settings.keys);
+        keys.rotate_left(first);
+        envelope.set_keyring(Keyring { keys, ..envelope.keyring().clone() });
+        let (sessions, challenge) = (envelope.sessions(), envelope.link_challenge());
+        Ok(Seal { envelope, sessions, challenge, owed: Handshake::default(), begun: Clock::now() })
+    }
+
+    fn now(&self) -> Instant {
+        // The clock of the envelope begins some time ago, so that nothing is near its zero.
+        Instant::from_nanos(3_600_000_000_000 + self.begun.elapsed().as_nanos() as u64)
+    }
+
+    fn hello(&self) -> Vec<u8> {
+        // A tool speaks no language of the application, so any version of it will do.
+        let app = (u32::MAX, 0);
+        let protocol = (PROTOCOL_MIN, PROTOCOL_MAX);
+        let mut packet = vec![0; HEADER];
+        Frame::Hello { protocol, app, name: "bruit", epoch: Epoch(1) }.write(&mut packet);
+        packet
+    }
+
+    fn record(&mut self, to: Option<RunId>, mut packet: Vec<u8>, out: &mut Vec<u8>) {
+        let owed = std::mem::take(&mut self.owed);
+        let handshake = if to.is_none() { owed.with_challenge(self.challenge) } else { owed };
+        self.envelope.seal_record_with(handshake, to, &mut packet);
+        write_record(out, &packet);
+    }
+
+    fn open<'a>(&mut self, from: SocketAddr, record: &'a mut [u8]) -> Option<(RunId, &'a [u8])> {
+        let now = self.now();
+        let opened = self.envelope.open_record(&mut self.sessions, now, (from, self.challenge), record);
+        let Opened { from: run, stranger, frames, reply, keyring, .. } = opened.ok()?;
+        if let Some(keyring) = keyring {
+            self.envelope.catch_up_keys(*keyring);
+        }
+        if !reply.is_empty() {
+            self.owed = reply;
+        }
+        (!stranger).then_some((run, frames))
+    }
+}
+
+fn seals(settings: &Settings) -> Result<Vec<Seal>> {
+    (0..settings.keys.len().max(1)).map(|first| Seal::new(settings, first)).collect()
+}
+
+impl Program {
+    /// Connects to the program, and shows that this tool has the key.
+    pub fn reach(settings: &Settings) -> Result<Program> {
+        let mut failed = None;
+        for address in &settings.addresses {
+            match TcpStream::connect_timeout(address, PATIENCE) {
+                Ok(stream) => return Program::greet(settings, *address, stream),
+                Err(e) => failed = Some(e),
+            }
+        }
+        let why = failed.map_or_else(String::new, |e| match e.kind() {
+            ErrorKind::ConnectionRefused => "no program listens there".into(),
+            _ => e.to_string(),
+        });
+        Err(Failure::new(UNREACHABLE, format!("{}: {why}", settings.place)))
+    }
+
+    fn greet(settings: &Settings, address: SocketAddr, mut stream: TcpStream) -> Result<Program> {
+        let place = settings.place.clone();
+        let lost = |why: String| Failure::new(UNREACHABLE, format!("{place}: {why}"));
+        let of_system = |e: std::io::Error| lost(e.to_string());
+        stream.set_nodelay(true).map_err(of_system)?;
+        let here = stream.local_addr().map_err(of_system)?;
+        let mut seals = seals(settings)?;
+        let mut hellos = Vec::new();
+        for seal in &mut seals {
+            let hello = seal.hello();
+            seal.record(None, hello, &mut hellos);
+        }
+        stream.write_all(&hellos).map_err(of_system)?;
+        let (until, mut reader) = (Clock::now() + PATIENCE, StreamReader::new());
+        let mut bytes = [0; 16 << 10];
+        loop {
+            let mut answer = None;
+            let n = match read_until(&mut stream, &mut bytes, until) {
+                Ok(n @ 1..) => n,
+                // A program closes connections on which nobody has shown the key for a while.
+                Ok(_) => return Err(lost(no_answer(settings))),
+                Err(e) if is_late(&e) => return Err(lost(no_answer(settings))),
+                Err(e) => return Err(of_system(e)),
+            };
+            let pushed = reader.push(&mut bytes[..n], |record| {
+                for (i, seal) in seals.iter_mut().enumerate() {
+                    // Opening destroys a record that is sealed for another run.
+                    let mut copy = record.to_vec();
+                    if let Some((run, frames)) = seal.open(address, &mut copy) {
+                        answer = answer.take().or_else(|| greeting(frames).map(|greeting| (i, run, greeting)));
+                        return true;
+                    }
+                }
+                false
+            });
+            pushed.map_err(|e| lost(format!("what answers there is not bruit: {e}")))?;
+            let Some((i, run, greeting)) = answer else { continue };
+            let observed =
+                greeting.map_err(|text| lost(format!("the program refuses this version of bruit: {text}")))?;
+            return Ok(Program {
+                address,
+                seen: (here, observed),
+                stream,
+                reader,
+                seal: seals.swap_remove(i),
+                run,
+                answers: BTreeMap::new(),
+                last: 0,
+                signed: Clock::now(),
+                place,
+            });
+        }
+    }
+
+    /// Asks one question, and returns the whole answer.
+    pub fn ask(&mut self, request: &Request) -> Result<Vec<Piece>> {
+        self.ask_with(request, &[])
+    }
+
+    pub fn ask_with(&mut self, request: &Request, data: &[u8]) -> Result<Vec<Piece>> {
+        let question = self.begin(request, data)?;
+        self.rest_of(question)
+    }
+
+    /// Asks a question that is answered with one piece.
+    pub fn ask_one(&mut self, request: &Request) -> Result<Value> {
+        let first = self.ask(request)?.into_iter().next();
+        first.map(|piece| piece.value).ok_or_else(|| Failure::new(NO, format!("{}: the answer is empty", self.place)))
+    }
+
+    pub fn rest_of(&mut self, question: u64) -> Result<Vec<Piece>> {
+        let mut pieces = Vec::new();
+        loop {
+            match self.next(question, None)? {
+                Next::Piece(piece) => pieces.push(piece),
+                Next::End => return Ok(pieces),
+                Next::Nothing => {}
+            }
+        }
+    }
+
+    /// Asks a question. [`Program::next`] returns the answer piece by piece, also of several questions at a time.
+    pub fn begin(&mut self, request: &Request, data: &[u8]) -> Result<u64> {
+        let question = serde_json::to_string(request).expect("questions have a JSON form");
+        if question.len() + data.len() > ASK_MAX {
+            return Err(Failure::new(NO, "more than 512 KiB are too much for a tool"));
+        }
+        self.last += 1;
+        let id = self.last;
+        self.answers.insert(id, Answer { since: Some(Clock::now()), ..Answer::default() });
+        self.send(&Tool::Ask { id, question: &question, data })?;
+        Ok(id)
+    }
+
+    /// The next piece of an answer. `wait`: for how long to wait for it at most.
+    pub fn next(&mut self, question: u64, wait: Option<Duration>) -> Result<Next> {
+        let until = wait.map(|wait| Clock::now() + wait);
+        loop {
+            let answer = self.answers.get_mut(&question).expect("the caller began it");
+            if let Some(piece) = answer.pieces.pop_front() {
+                return match piece.value.get("error") {
+                    None => Ok(Next::Piece(piece)),
+                    Some(error) => Err(refused(error)),
+                };
+            }
+            if answer.is_over {
+                self.answers.remove(&question);
+                return Ok(Next::End);
+            }
+            let first = answer.since.map(|since| since + FIRST).filter(|_| !answer.has_begun);
+            let now = Clock::now();
+            if first.is_some_and(|first| first <= now) {
+                let text = format!("{}: that program's version has no tools", self.place);
+                return Err(Failure::new(UNREACHABLE, text));
+            }
+            if until.is_some_and(|until| until <= now) {
+                return Ok(Next::Nothing);
+            }
+            let sign = self.signed + SIGN;
+            if sign <= now {
+                self.sign()?;
+                continue;
+            }
+            self.receive([Some(sign), until, first].into_iter().flatten().min().expect("there is one"))?;
+        }
+    }
+
+    /// The tool needs no more of an answer. Returns when the program has ended what it did for it.
+    pub fn end(&mut self, question: u64) -> Result<()> {
+        self.send(&Tool::End { id: question })?;
+        while !matches!(self.next(question, None), Ok(Next::End) | Err(_)) {}
+        Ok(())
+    }
+
+    fn sign(&mut self) -> Result<()> {
+        self.signed = Clock::now();
+        let open: Vec<(u64, u64)> = self.answers.iter().map(|(&id, answer)| (id, answer.come)).collect();
+        open.into_iter().try_for_each(|(id, upto)| self.send(&Tool::Read { id, upto }))
+    }
+
+    fn lost(&self, why: impl std::fmt::Display) -> Failure {
+        Failure::new(UNREACHABLE, format!("{}: {why}", self.place))
+    }
+
+    fn send(&mut self, tool: &Tool<'_>) -> Result<()> {
+        let (mut body, mut packet, mut out) = (Vec::new(), vec![0; HEADER], Vec::new());
+        tool.write(&mut Writer(&mut body));
+        if body.len() > 64 << 10 && self.seal.owed.matters() {
+            // A long record is accepted only after a short one has shown that this end has the key.
+            self.seal.record(Some(self.run), packet.clone(), &mut out);
+        }
+        Frame::Tool { body: &body }.write(&mut packet);
+        self.seal.record(Some(self.run), packet, &mut out);
+        self.stream.write_all(&out).map_err(|e| self.lost(e))
+    }
+
+    /// Reads what has come, or waits for it until then.
+    fn receive(&mut self, until: Clock) -> Result<()> {
+        let mut bytes = [0; 64 << 10];
+        let n = match read_until(&mut self.stream, &mut bytes, until) {
+            Ok(0) => return Err(self.lost("the program has closed the connection")),
+            Ok(n) => n,
+            Err(e) if is_late(&e) => return Ok(()),
+            Err(e) => return Err(self.lost(e)),
+        };
+        let (seal, answers, address, mut broken) = (&mut self.seal, &mut self.answers, self.address, None);
+        let pushed = self.reader.push(&mut bytes[..n], |record| {
+            let Some((_, frames)) = seal.open(address, record) else { return false };
+            for frame in Frames::parse(frames).into_iter().flatten() {
+                let Frame::Tool { body } = frame else { continue };
+                if let Ok(Tool::Part { id, at, is_last, bytes }) = Tool::read(body)
+                    && let Some(answer) = answers.get_mut(&id)
+                {
+                    broken = broken.take().or(answer.add(at, is_last, bytes).err());
+                }
+            }
+            true
+        });
+        pushed.map_err(|e| self.lost(e))?;
+        if let Some(why) = broken {
+            return Err(self.lost(why));
+        }
+        if self.seal.owed.matters() {
+            let mut out = Vec::new();
+            self.seal.record(Some(self.run), vec![0; HEADER], &mut out);
+            self.stream.write_all(&out).map_err(|e| self.lost(e))?;
+        }
+        let unread = self.answers.iter_mut().filter(|(_, answer)| answer.come - answer.told >= READ && !answer.is_over);
+        let unread: Vec<(u64, u64)> = unread.map(|(&id, answer)| (id, answer.tell())).collect();
+        unread.into_iter().try_for_each(|(id, upto)| self.send(&Tool::Read { id, upto }))
+    }
+}
+
+impl Answer {
+    fn add(&mut self, at: u64, is_last: bool, bytes: &[u8]) -> std::result::Result<(), &'static str> {
+        self.has_begun = true;
+        if at != self.come {
+            return Err("a part of the answer was lost");
+        }
+        self.come += bytes.len() as u64;
+        self.is_over |= is_last;
+        self.bytes.extend_from_slice(bytes);
+        let mut read = 0;
+        while let Some((Item { text, data }, len)) =
+            Item::read(&self.bytes[read..]).map_err(|_| "the answer cannot be read")?
+        {
+            let value = serde_json::from_str(text).map_err(|_| "the answer cannot be read")?;
+            self.pieces.push_back(Piece { value, data: data.to_vec() });
+            read += len;
+        }
+        self.bytes.drain(..read);
+        Ok(())
+    }
+
+    fn tell(&mut self) -> u64 {
+        self.told = self.come;
+        self.come
+    }
+}
+
+/// Waits until something can be read, or until then.
+fn read_until(stream: &mut TcpStream, bytes: &mut [u8], until: Clock) -> std::io::Result<usize> {
+    let left = until.saturating_duration_since(Clock::now()).max(Duration::from_micros(1));
+    stream.set_read_timeout(Some(left))?;
+    loop {
+        match stream.read(bytes) {
+            Err(e) if e.kind() == ErrorKind::Interrupted => {}
+            read => return read,
+        }
+    }
+}
+
+fn no_answer(settings: &Settings) -> String {
+    let with = match settings.keys.len() {
+        0 => "without a key (--key-file, BRUIT_KEY_FILE)".into(),
+        1 => "with this key".into(),
+        n => format!("with any of {n} keys"),
+    };
+    let label = &settings.cluster;
+    format!("something listens there, and does not answer {with} and the label {label:?} (--cluster)")
+}
+
+fn is_late(e: &std::io::Error) -> bool {
+    matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
+}
+
+fn refused(error: &Value) -> Failure {
+    let text = |name: &str| error.get(name).and_then(Value::as_str).map(str::to_owned);
+    Failure { exit: NO, code: text("code"), text: text("text").unwrap_or_else(|| "the program refuses".into()) }
+}
+
+/// What the answer to HELLO says: our address as the program sees it, or why it refuses.
+fn greeting(frames: &[u8]) -> Option<std::result::Result<SocketAddr, String>> {
+    Frames::parse(frames).ok()?.find_map(|frame| match frame {
+        Frame::Cookie { observed, .. } => Some(Ok(observed)),
+        Frame::Refused { text, .. } => Some(Err(text.into())),
+        _ => None,
+    })
+}
+
+/// How long a datagram of `size` bytes takes to the program and its answer back. `None`: no answer within `wait`.
+pub fn ping_by_datagram(settings: &Settings, to: SocketAddr, size: usize, wait: Duration) -> Result<Option<Duration>> {
+    let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    let any = if to.ip().is_loopback() { if to.is_ipv4() { "127.0.0.1:0" } else { "[::1]:0" } } else { any };
+    let socket = UdpSocket::bind(any)?;
+    socket.connect(to)?;
+    let (mut seals, begun) = (seals(settings)?, Clock::now());
+    for seal in &mut seals {
+        let mut packet = seal.hello();
+        // Whatever follows the name in a HELLO counts as padding.
+        let room = size.saturating_sub(packet.len() + 64);
+        pad(&mut packet, room);
+        let hello = seal.envelope.hello(seal.now());
+        seal.envelope.seal_with(hello, None, &mut packet);
+        if socket.send(&packet).is_err() {
+            return Ok(None);
+        }
+    }
+    let mut bytes = [0; 2048];
+    loop {
+        let left = (begun + wait).saturating_duration_since(Clock::now());
+        if left.is_zero() {
+            return Ok(None);
+        }
+        socket.set_read_timeout(Some(left))?;
+        let Ok(n) = socket.recv(&mut bytes) else { return Ok(None) };
+        for seal in &mut seals {
+            let (now, mut copy) = (seal.now(), bytes[..n].to_vec());
+            if seal.envelope.open(&mut seal.sessions, now, to, &mut copy).is_ok() {
+                return Ok(Some(begun.elapsed()));
+            }
+        }
+    }
+}
+
+/// Makes the HELLO in the packet longer by that many zeros.
+fn pad(packet: &mut Vec<u8>, more: usize) {
+    let Some(Frame::Hello { .. }) = Frames::parse(&packet[HEADER..]).ok().and_then(|mut frames| frames.next()) else {
+        return;
+    };
+    // The kind has one byte, and so has the length of a short HELLO.
+    let mut body = packet.split_off(HEADER + 2);
+    body.resize(body.len() + more, 0);
+    packet.truncate(HEADER + 1);
+    Writer(packet).bytes(&body);
+}
+
+/// The largest datagram that members send by default.
+pub fn usual_datagram() -> usize {
+    Config::new().max_datagram
+}

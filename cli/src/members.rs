@@ -1,0 +1,304 @@
+//! `members`, `info`, `rtt`, `monitor`, `forget`: what a program knows of the cluster.
+
+use std::time::{Duration, Instant};
+
+use bruit_core::runtime::tools::Request;
+use regex_lite::Regex;
+use serde_json::{Map, Value, json};
+
+use crate::args::Args;
+use crate::connection::{Next, Program};
+use crate::settings::Settings;
+use crate::{Failure, NO, Result, UNREACHABLE, WELL, WRONG, output};
+
+/// How often `--wait` asks again.
+const AGAIN: Duration = Duration::from_millis(100);
+
+/// The words of Serf, which scripts look for. A suspected member is alive as far as anybody knows.
+pub fn status(member: &Value) -> &str {
+    match member["state"].as_str() {
+        Some("dead") => "failed",
+        Some(state) => state,
+        None => "unknown",
+    }
+}
+
+pub fn members(args: &Args) -> Result<u8> {
+    args.expect([])?;
+    let (settings, filter) = (Settings::new(args)?, Filter::new(args)?);
+    let expected: Option<usize> = args.number("expect-alive")?;
+    let until = Instant::now() + args.time("wait")?.unwrap_or_default();
+    let (found, alive) = loop {
+        let found = match ask(&settings, &filter) {
+            // The program may be about to start.
+            Err(e) if e.exit == UNREACHABLE && Instant::now() < until => None,
+            found => Some(found?),
+        };
+        let alive = found.iter().flatten().filter(|member| is_live(member)).count();
+        let is_enough = found.is_some() && expected.is_none_or(|expected| alive >= expected);
+        if let Some(found) = found
+            && (is_enough || Instant::now() >= until)
+        {
+            break (found, alive);
+        }
+        std::thread::sleep(AGAIN);
+    };
+    if args.is_json()? {
+        output::json(&json!({ "members": found }))?;
+    } else if !found.is_empty() {
+        output::line(&output::columns(
+            &found.iter().map(|member| row(member, args.has("detailed"))).collect::<Vec<_>>(),
+        ))?;
+    }
+    match expected {
+        Some(expected) if alive < expected => {
+            Err(Failure::new(NO, format!("{alive} members are alive, expected {expected}")))
+        }
+        _ => Ok(WELL),
+    }
+}
+
+fn ask(settings: &Settings, filter: &Filter) -> Result<Vec<Value>> {
+    let pieces = Program::reach(settings)?.ask(&Request::Members { about: false })?;
+    Ok(pieces.into_iter().map(|piece| piece.value).filter(|member| filter.matches(member)).map(as_serf).collect())
+}
+
+pub fn is_live(member: &Value) -> bool {
+    matches!(member["state"].as_str(), Some("alive" | "suspect"))
+}
+
+/// With the fields that `serf members -format=json` has.
+fn as_serf(mut member: Value) -> Value {
+    let (address, protocol) = (member["address"].clone(), member["protocol"].clone());
+    let port =
+        address.as_str().and_then(|address| address.rsplit_once(':')).and_then(|(_, port)| port.parse::<u16>().ok());
+    let status = status(&member).to_owned();
+    if let Some(fields) = member.as_object_mut() {
+        fields.remove("address");
+        fields.insert("addr".into(), address);
+        fields.insert("port".into(), port.into());
+        fields.insert("status".into(), status.into());
+        fields.insert("protocol".into(), json!({ "min": protocol, "max": protocol, "version": protocol }));
+    }
+    member
+}
+
+fn row(member: &Value, is_detailed: bool) -> Vec<String> {
+    let mut row = vec![
+        output::text(member, "name"),
+        output::text(member, "addr"),
+        output::text(member, "status"),
+        joined(&member["tags"]),
+    ];
+    if is_detailed {
+        let rtt = member["rtt"].as_f64().map_or("-".into(), output::time);
+        let age = member["state_age"].as_f64().map_or("-".into(), output::time);
+        row.push(format!("Protocol Version: {}", member["protocol"]["version"]));
+        row.push(format!("rtt {rtt}"));
+        row.push(format!("for {age}"));
+    }
+    row
+}
+
+/// `a=1,b=2`
+pub fn joined(tags: &Value) -> String {
+    let one = |(key, value): (&String, &Value)| {
+        format!("{}={}", output::plain(key), output::plain(value.as_str().unwrap_or_default()))
+    };
+    tags.as_object().into_iter().flatten().map(one).collect::<Vec<String>>().join(",")
+}
+
+/// Regular expressions that have to match as a whole, as in Serf.
+struct Filter {
+    name: Option<Regex>,
+    status: Option<Regex>,
+    tags: Vec<(String, Regex)>,
+}
+
+impl Filter {
+    fn new(args: &Args) -> Result<Filter> {
+        let whole = |text: &str| {
+            let wrong = |e| Failure::new(WRONG, format!("{text:?}: {e}"));
+            Regex::new(&format!("^(?:{text})$")).map_err(wrong)
+        };
+        let tag = |tag: &str| match tag.split_once('=') {
+            Some((key, value)) => Ok((key.to_owned(), whole(value)?)),
+            None => Ok((tag.to_owned(), whole(".*")?)),
+        };
+        let mut tags = args.all("tag").map(tag).collect::<Result<Vec<_>>>()?;
+        tags.extend(args.get("role").map(whole).transpose()?.map(|role| ("role".into(), role)));
+        Ok(Filter {
+            name: args.get("name").map(whole).transpose()?,
+            status: args.get("status").map(whole).transpose()?,
+            tags,
+        })
+    }
+
+    fn matches(&self, member: &Value) -> bool {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        // Members that are suspected are among those that are alive.
+        let states = match member["state"].as_str() {
+            Some("alive") => &["alive"][..],
+            Some("suspect") => &["alive", "suspect"],
+            Some("dead") => &["failed", "dead"],
+            _ => &["left"],
+        };
+        self.name.as_ref().is_none_or(|name| name.is_match(&text(&member["name"])))
+            && self.status.as_ref().is_none_or(|status| states.iter().any(|state| status.is_match(state)))
+            && self
+                .tags
+                .iter()
+                .all(|(key, value)| member["tags"].get(key).is_some_and(|tag| value.is_match(&text(tag))))
+    }
+}
+
+pub fn info(args: &Args) -> Result<u8> {
+    let [member] = args.expect(["[MEMBER]"])?;
+    let mut program = Program::reach(&Settings::new(args)?)?;
+    let request = about(member, if args.has("stats") { Request::Stats {} } else { Request::Info {} });
+    let info = program.ask_one(&request)?;
+    if args.is_json()? {
+        output::json(&info)?;
+    } else {
+        let fields: &Map<String, Value> =
+            info.as_object().ok_or_else(|| Failure::new(NO, "the answer cannot be read"))?;
+        let rows: Vec<Vec<String>> = fields.keys().map(|key| vec![key.clone(), shown(&info, key)]).collect();
+        output::line(&output::columns(&rows))?;
+    }
+    Ok(WELL)
+}
+
+fn shown(info: &Value, key: &str) -> String {
+    match &info[key] {
+        Value::Object(fields) if key == "members" => {
+            let count = |(state, count): (&String, &Value)| format!("{count} {state}");
+            fields.iter().map(count).collect::<Vec<_>>().join(", ")
+        }
+        Value::Object(_) => joined(&info[key]),
+        Value::Array(all) => all.iter().filter_map(Value::as_str).map(output::plain).collect::<Vec<_>>().join(", "),
+        Value::Number(number) if key == "running" => output::time(number.as_f64().unwrap_or_default()),
+        Value::Number(number) if key == "wall" => output::date(number.as_u64().unwrap_or_default()),
+        _ => output::text(info, key),
+    }
+}
+
+/// The question for that member, through the program that this tool reaches.
+pub fn about(member: Option<&str>, request: Request) -> Request {
+    match member {
+        Some(member) => Request::Relay { member: member.into(), request: Box::new(request) },
+        None => request,
+    }
+}
+
+/// `rtt B` pings B from the program, `rtt A B` from A.
+pub fn rtt(args: &Args) -> Result<u8> {
+    let [first, second] = args.expect(["MEMBER", "[MEMBER]"])?;
+    let (from, to) = if second.is_some() { (first, second) } else { (None, first) };
+    let timeout_ms = args.time("timeout")?.unwrap_or(Duration::from_secs(2)).as_millis() as u64;
+    let mut program = Program::reach(&Settings::new(args)?)?;
+    let name = match from {
+        Some(_) => None,
+        None => Some(program.ask_one(&Request::Info {})?["name"].clone()),
+    };
+    // A program does not ask itself.
+    let from = from.filter(|from| name.as_ref().is_none_or(|name| name != from));
+    let to = to.expect("one is expected").to_owned();
+    let measured = program.ask_one(&about(from, Request::Ping { member: to, timeout_ms }))?;
+    if args.is_json()? {
+        output::json(&measured)?;
+    } else {
+        let (from, to) = (output::text(&measured, "from"), output::text(&measured, "to"));
+        let rtt = measured["rtt"].as_f64().unwrap_or_default() * 1e3;
+        output::line(&format!("{from} <-> {to} rtt: {rtt:.3} ms"))?;
+    }
+    Ok(WELL)
+}
+
+pub fn monitor(args: &Args) -> Result<u8> {
+    args.expect([])?;
+    let (is_json, count) = (args.is_json()?, args.number::<usize>("count")?.unwrap_or(usize::MAX));
+    let kinds = args.all("event").map(str::to_owned).collect();
+    let topics = args.all("topic").map(str::to_owned).collect();
+    let mut program = Program::reach(&Settings::new(args)?)?;
+    let question = program.begin(&Request::Events { kinds, topics }, &[])?;
+    let mut seen = 0;
+    while seen < count {
+        match program.next(question, None)? {
+            Next::Piece(piece) => {
+                seen += 1;
+                let data = String::from_utf8_lossy(&piece.data);
+                if is_json {
+                    let mut event = piece.value;
+                    if event["kind"] == "MESSAGE" {
+                        event["data"] = data.into();
+                    }
+                    output::json_line(&event)?;
+                } else {
+                    output::line(&event_line(&piece.value, &data))?;
+                }
+            }
+            Next::End => return Err(Failure::new(UNREACHABLE, "the program has ended")),
+            Next::Nothing => {}
+        }
+    }
+    program.end(question)?;
+    Ok(WELL)
+}
+
+fn event_line(event: &Value, data: &str) -> String {
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let (at, kind) = (output::date(now.as_millis() as u64), output::text(event, "kind"));
+    let rest = match &event["member"] {
+        Value::Object(_) => {
+            let member = &event["member"];
+            format!("{} {}", output::text(member, "name"), output::text(member, "address"))
+        }
+        Value::String(member) => {
+            format!("{} {} {}", output::plain(member), output::text(event, "topic"), output::plain(data))
+        }
+        _ => output::text(event, "text"),
+    };
+    format!("{at} {kind} {rest}").trim_end().to_owned()
+}
+
+pub fn forget(args: &Args) -> Result<u8> {
+    let [member] = args.expect(["MEMBER"])?;
+    let member = member.expect("one is expected").to_owned();
+    Program::reach(&Settings::new(args)?)?.ask(&Request::Forget { member })?;
+    Ok(WELL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::command;
+
+    fn matches(line: &str, state: &str) -> bool {
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        let args = Args::parse(command("members").unwrap(), &words).unwrap();
+        let member = json!({ "name": "web-1", "state": state, "tags": { "role": "web" } });
+        Filter::new(&args).unwrap().matches(&member)
+    }
+
+    #[test]
+    fn filters_match_as_a_whole_and_know_the_words_of_serf() {
+        assert!(matches("-name=web-.* -role=web -tag role=w.b", "alive"));
+        assert!(!matches("-name=web", "alive"));
+        assert!(!matches("-tag zone=a", "alive"));
+        assert!(matches("-status=failed", "dead") && matches("-status=dead", "dead"));
+        assert!(matches("-status=alive", "suspect") && !matches("-status=alive", "left"));
+        assert!(matches("-status=failed|left", "left"));
+    }
+
+    #[test]
+    fn members_have_the_fields_of_serf() {
+        let member =
+            json!({ "name": "a", "state": "dead", "address": "[::1]:7946", "protocol": 2, "tags": { "role": "db" } });
+        let member = as_serf(member);
+        assert_eq!(
+            (&member["addr"], &member["port"], &member["status"]),
+            (&json!("[::1]:7946"), &json!(7946), &json!("failed"))
+        );
+        assert_eq!(row(&member, false), ["a", "[::1]:7946", "failed", "role=db"]);
+    }
+}

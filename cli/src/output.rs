@@ -1,0 +1,119 @@
+//! Text for people and scripts: columns, JSON, times.
+
+use std::io::{self, Write};
+
+use serde_json::Value;
+
+use crate::Result;
+
+/// Writes a line to standard output. A closed pipe ends the process (see `terminal`).
+pub fn line(text: &str) -> Result<()> {
+    let mut out = io::stdout().lock();
+    out.write_all(text.as_bytes())?;
+    Ok(out.write_all(b"\n")?)
+}
+
+pub fn json(value: &Value) -> Result<()> {
+    line(&serde_json::to_string_pretty(value).expect("a value has a JSON form"))
+}
+
+/// One of several values that come one after the other: a line for each.
+pub fn json_line(value: &Value) -> Result<()> {
+    line(&value.to_string())?;
+    Ok(io::stdout().flush()?)
+}
+
+/// Columns with two blanks between them. No line ends with blanks.
+pub fn columns(rows: &[Vec<String>]) -> String {
+    let count = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| wide(cell)).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..count).map(width).collect();
+    let mut text = String::new();
+    for row in rows {
+        let mut line = String::new();
+        for (cell, width) in row.iter().zip(&widths) {
+            line.push_str(cell);
+            line.extend(std::iter::repeat_n(' ', width - wide(cell) + 2));
+        }
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text.pop();
+    text
+}
+
+fn wide(text: &str) -> usize {
+    text.chars().count()
+}
+
+/// Text of other members, without control characters: they could change the terminal.
+pub fn plain(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+}
+
+/// A field of a JSON object as text for people.
+pub fn text(value: &Value, field: &str) -> String {
+    match &value[field] {
+        Value::Null => String::new(),
+        Value::String(text) => plain(text),
+        other => other.to_string(),
+    }
+}
+
+/// `350us`, `1.2ms`, `3.4s`, `12m`, `3h`, `5d`
+pub fn time(seconds: f64) -> String {
+    match seconds {
+        s if s < 0.001 => format!("{:.0}us", s * 1e6),
+        s if s < 1.0 => format!("{:.1}ms", s * 1e3),
+        s if s < 120.0 => format!("{s:.1}s"),
+        s if s < 7200.0 => format!("{:.0}m", s / 60.0),
+        s if s < 172_800.0 => format!("{:.0}h", s / 3600.0),
+        s => format!("{:.0}d", s / 86_400.0),
+    }
+}
+
+/// A moment by the clock of the program, as `2026-03-01 12:00:00.250` in UTC.
+pub fn date(milliseconds: u64) -> String {
+    let (days, left) = ((milliseconds / 86_400_000) as i64, milliseconds % 86_400_000);
+    // Howard Hinnant's algorithm for the Gregorian calendar, whose years begin in March.
+    let shifted = days + 719_468;
+    let (era, day) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
+    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
+    let day = day - (365 * year + year / 4 - year / 100);
+    let month = (5 * day + 2) / 153;
+    let (day, month) = (day - (153 * month + 2) / 5 + 1, if month < 10 { month + 3 } else { month - 9 });
+    let year = year + era * 400 + i64::from(month <= 2);
+    let (seconds, millis) = (left / 1000, left % 1000);
+    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}.{millis:03}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_as_wide_as_their_widest_cell() {
+        let rows = [["a", "1", ""], ["größer", "22", "x"]].map(|row| row.map(str::to_owned).to_vec());
+        assert_eq!(columns(&rows), "a       1\ngrößer  22  x");
+        assert_eq!(columns(&[]), "");
+    }
+
+    #[test]
+    fn dates_are_those_of_the_calendar() {
+        assert_eq!(date(0), "1970-01-01 00:00:00.000");
+        assert_eq!(date(951_782_400_000), "2000-02-29 00:00:00.000");
+        assert_eq!(date(1_772_366_399_999), "2026-03-01 11:59:59.999");
+    }
+
+    #[test]
+    fn times_have_the_unit_that_fits() {
+        let all = [0.00035, 0.0012, 3.4, 720.0, 10_800.0, 432_000.0].map(time);
+        assert_eq!(all, ["350us", "1.2ms", "3.4s", "12m", "3h", "5d"]);
+    }
+
+    #[test]
+    fn text_of_others_cannot_change_the_terminal() {
+        assert_eq!(plain("a\u{1b}[2Jb\n"), "a\u{fffd}[2Jb\u{fffd}");
+    }
+}

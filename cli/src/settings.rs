@@ -1,0 +1,141 @@
+//! Which program to ask, and with which key: from options, from the environment, or from the program's own configuration.
+
+use std::env;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+
+use bruit_core::Config;
+use bruit_core::config::{self, DEFAULT_PORT};
+
+use crate::args::Args;
+use crate::{Failure, Result, UNREACHABLE, WRONG};
+
+/// What is needed to talk to a program.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// As it was given, for messages.
+    pub place: String,
+    pub addresses: Vec<SocketAddr>,
+    pub keys: Vec<[u8; 32]>,
+    pub cluster: String,
+}
+
+impl Settings {
+    pub fn new(args: &Args) -> Result<Settings> {
+        let from = |option: &str, variable: &str| {
+            let given = args.get(option).map(str::to_owned);
+            given.or_else(|| env::var(variable).ok().filter(|value| !value.is_empty()))
+        };
+        let mut config = Config::new();
+        let file = args.get("config");
+        file.map(|file| config.load_file(file)).transpose()?;
+        if let Some(file) = from("key-file", "BRUIT_KEY_FILE") {
+            config.keys.clear();
+            read_keys(&file, &mut config)?;
+        }
+        let place = match from("address", "BRUIT_ADDRESS") {
+            Some(place) => place,
+            None => own_address(&config, file)?,
+        };
+        let cluster = from("cluster", "BRUIT_CLUSTER").unwrap_or(config.cluster);
+        Ok(Settings { addresses: resolve(&place)?, place, keys: config.keys, cluster })
+    }
+
+    /// The same for another member of the cluster.
+    pub fn at(&self, address: SocketAddr) -> Settings {
+        Settings { place: address.to_string(), addresses: vec![address], ..self.clone() }
+    }
+}
+
+/// One key in each line, as base64 or hex, alone or behind `key =` as in a configuration.
+pub fn read_keys(file: &str, config: &mut Config) -> Result<()> {
+    let text = config::read(file)?;
+    for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let key = match line.split_once([' ', '=']) {
+            Some(("key", value)) => value.trim_start_matches([' ', '=']),
+            _ => line,
+        };
+        config.add_key_text(key.trim().trim_matches('"')).map_err(|e| config::in_file(file, e))?;
+    }
+    if config.keys.is_empty() {
+        return Err(Failure::new(WRONG, format!("{file}: expected a key in it")));
+    }
+    Ok(())
+}
+
+/// Where a program with this configuration can be reached on this machine.
+fn own_address(config: &Config, file: Option<&str>) -> Result<String> {
+    let (host, port) = split(&config.bind);
+    if port == Some(0) {
+        let text =
+            format!("{}: bind has port 0, so only --address can say where the program is", file.unwrap_or("bind"));
+        return Err(Failure::new(WRONG, text));
+    }
+    let host = match host.parse::<IpAddr>() {
+        Ok(IpAddr::V4(ip)) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.to_string(),
+        Ok(IpAddr::V6(ip)) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.to_string(),
+        _ if host.is_empty() => Ipv4Addr::LOCALHOST.to_string(),
+        _ => host.to_owned(),
+    };
+    let host = if host.contains(':') { format!("[{host}]") } else { host };
+    Ok(format!("{host}:{}", port.unwrap_or(DEFAULT_PORT)))
+}
+
+/// Host and port of `host:port`, `:port`, `port`, `host` and `[v6]:port`.
+fn split(place: &str) -> (&str, Option<u16>) {
+    if let Some((host, port)) = place.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        return (host, port.strip_prefix(':').and_then(|port| port.parse().ok()));
+    }
+    if let Ok(port) = place.parse() {
+        return ("", Some(port));
+    }
+    match place.rsplit_once(':') {
+        // An IPv6 address without a port.
+        Some((host, _)) if host.contains(':') => (place, None),
+        Some((host, port)) => (host, port.parse().ok()),
+        None => (place, None),
+    }
+}
+
+fn resolve(place: &str) -> Result<Vec<SocketAddr>> {
+    let (host, port) = split(place);
+    let host = if host.is_empty() { "127.0.0.1" } else { host };
+    let unknown = |why: String| Failure::new(UNREACHABLE, format!("{place}: {why}"));
+    let found = (host, port.unwrap_or(DEFAULT_PORT)).to_socket_addrs();
+    let addresses: Vec<SocketAddr> = found.map_err(|e| unknown(e.to_string()))?.collect();
+    if addresses.is_empty() { Err(unknown("the name has no address".into())) } else { Ok(addresses) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_read_as_people_write_them() {
+        let port = Some(7);
+        for (place, expected) in [
+            ("a.example:7", ("a.example", port)),
+            (":7", ("", port)),
+            ("7", ("", port)),
+            ("[::1]:7", ("::1", port)),
+            ("[::1]", ("::1", None)),
+            ("::1", ("::1", None)),
+            ("10.0.0.7", ("10.0.0.7", None)),
+        ] {
+            assert_eq!(split(place), expected, "{place}");
+        }
+        assert_eq!(resolve("9").unwrap(), ["127.0.0.1:9".parse().unwrap()]);
+    }
+
+    #[test]
+    fn a_configuration_says_where_its_program_is() {
+        let place = |bind: &str| {
+            let mut config = Config::new();
+            config.set("bind", bind).unwrap();
+            own_address(&config, None)
+        };
+        assert_eq!(place("0.0.0.0:9000").unwrap(), "127.0.0.1:9000");
+        assert_eq!(place("[::]:9000").unwrap(), "[::1]:9000");
+        assert_eq!(place("127.0.0.5").unwrap(), "127.0.0.5:18946");
+        assert!(place("127.0.0.1:0").is_err());
+    }
+}

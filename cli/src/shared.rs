@@ -1,0 +1,212 @@
+//! `kv`, `log`, `leader`, `lock`: the maps, logs, elections and locks that members share.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bruit_core::runtime::tools::Request;
+use serde_json::{Value, json};
+
+use crate::args::Args;
+use crate::connection::{Next, Piece, Program};
+use crate::messages::{payload, raw};
+use crate::settings::Settings;
+use crate::{Failure, NO, Result, UNREACHABLE, WELL, WRONG, output, terminal};
+
+pub fn kv(args: &Args) -> Result<u8> {
+    let act = args.words.first().map_or("", |act| &**act);
+    let own = |word: Option<&str>| word.unwrap_or_default().to_owned();
+    let is_json = args.is_json()?;
+    let mut program = None;
+    let mut ask =
+        |request: &Request, data: &[u8]| program.insert(Program::reach(&Settings::new(args)?)?).ask_with(request, data);
+    match act {
+        "get" => {
+            let [_, map, key] = args.expect(["get", "MAP", "KEY"])?;
+            let found = ask(&Request::MapGet { map: own(map), key: own(key) }, &[])?;
+            let Some(found) = found.into_iter().next() else { return Err(Failure::new(NO, "the answer is empty")) };
+            if is_json { output::json(&with_value(found))? } else { raw(&found.data)? }
+        }
+        "put" => {
+            let [_, map, key, value] = args.expect(["put", "MAP", "KEY", "VALUE"])?;
+            let life_ms = args.time("life")?.map(|life| life.as_millis() as u64);
+            ask(&Request::MapPut { map: own(map), key: own(key), life_ms }, &payload(value)?)?;
+        }
+        "delete" => {
+            let [_, map, key] = args.expect(["delete", "MAP", "KEY"])?;
+            ask(&Request::MapDelete { map: own(map), key: own(key) }, &[])?;
+        }
+        "list" => {
+            let [_, map, prefix] = args.expect(["list", "MAP", "[PREFIX]"])?;
+            let found = ask(&Request::MapList { map: own(map), prefix: own(prefix), follow: false }, &[])?;
+            if is_json {
+                output::json(&Value::Array(found.into_iter().map(with_value).collect()))?;
+            } else {
+                let rows: Vec<Vec<String>> =
+                    found.iter().map(|piece| vec![output::text(&piece.value, "key"), shown(piece)]).collect();
+                if !rows.is_empty() {
+                    output::line(&output::columns(&rows))?;
+                }
+            }
+        }
+        "watch" => {
+            let [_, map, prefix] = args.expect(["watch", "MAP", "[PREFIX]"])?;
+            follow(args, &Request::MapList { map: own(map), prefix: own(prefix), follow: true }, |piece| {
+                let key = output::text(&piece.value, "key");
+                if piece.value["gone"] == true { format!("{key} is gone") } else { format!("{key} = {}", shown(piece)) }
+            })?;
+        }
+        _ => return Err(Failure::new(WRONG, "expected get, put, delete, list or watch")),
+    }
+    Ok(WELL)
+}
+
+pub fn log(args: &Args) -> Result<u8> {
+    let act = args.words.first().map_or("", |act| &**act);
+    let own = |word: Option<&str>| word.unwrap_or_default().to_owned();
+    let line = |piece: &Piece| {
+        if piece.value.get("gap").is_some() {
+            return "events are missing here: no member keeps them any more".into();
+        }
+        let at = output::date(piece.value["created"].as_u64().unwrap_or_default());
+        let (member, topic) = (output::text(&piece.value, "member"), output::text(&piece.value, "topic"));
+        format!("{at}  {member}  {}  {}", if topic.is_empty() { "-" } else { &topic }, shown(piece))
+    };
+    match act {
+        "append" => {
+            let [_, log, data] = args.expect(["append", "LOG", "DATA"])?;
+            let topic = args.get("topic").unwrap_or_default().to_owned();
+            let request = Request::LogAppend { log: own(log), topic };
+            let number = Program::reach(&Settings::new(args)?)?.ask_with(&request, &payload(data)?)?;
+            if args.is_json()? {
+                output::json(&number.into_iter().next().map(|piece| piece.value).unwrap_or_default())?;
+            }
+        }
+        "list" => {
+            let [_, log] = args.expect(["list", "LOG"])?;
+            let prefix = args.get("topic").unwrap_or_default().to_owned();
+            follow(args, &Request::LogRead { log: own(log), prefix, follow: false, new: false }, line)?;
+        }
+        "follow" => {
+            let [_, log] = args.expect(["follow", "LOG"])?;
+            let prefix = args.get("topic").unwrap_or_default().to_owned();
+            follow(args, &Request::LogRead { log: own(log), prefix, follow: true, new: args.has("new") }, line)?;
+        }
+        _ => return Err(Failure::new(WRONG, "expected append, list or follow")),
+    }
+    Ok(WELL)
+}
+
+/// Prints pieces as they come: all, or as many as `--count` says.
+fn follow(args: &Args, request: &Request, text: impl Fn(&Piece) -> String) -> Result<()> {
+    let (is_json, count) = (args.is_json()?, args.number::<usize>("count")?.unwrap_or(usize::MAX));
+    let mut program = Program::reach(&Settings::new(args)?)?;
+    let (question, mut seen) = (program.begin(request, &[])?, 0);
+    while seen < count {
+        match program.next(question, None)? {
+            // Everything that was there has come.
+            Next::Piece(piece) if piece.value["ready"] == true => {}
+            Next::Piece(piece) => {
+                seen += 1;
+                if is_json { output::json_line(&with_value(piece))? } else { output::line(&text(&piece))? }
+            }
+            Next::End => return Ok(()),
+            Next::Nothing => {}
+        }
+    }
+    program.end(question)
+}
+
+fn shown(piece: &Piece) -> String {
+    output::plain(&String::from_utf8_lossy(&piece.data))
+}
+
+fn with_value(piece: Piece) -> Value {
+    let mut value = piece.value;
+    if value["gone"] != true && value.get("gap").is_none() {
+        value["value"] = String::from_utf8_lossy(&piece.data).into();
+    }
+    value
+}
+
+pub fn leader(args: &Args) -> Result<u8> {
+    let [name] = args.expect(["ELECTION"])?;
+    let name = name.unwrap_or_default().to_owned();
+    let agreed = Program::reach(&Settings::new(args)?)?.ask(&Request::Agreed { name: name.clone() })?;
+    // An election and a lock are claims of the empty key under their name.
+    let entry = agreed.iter().find(|piece| piece.value["key"] == "");
+    let holder = entry.and_then(|piece| piece.value["holders"].as_object()?.iter().next());
+    if args.is_json()? {
+        output::json(&json!({
+            "name": name,
+            "leader": holder.map(|(member, _)| member),
+            "fence": holder.map(|(_, fence)| fence),
+        }))?;
+    } else if let Some((member, _)) = holder {
+        output::line(&output::plain(member))?;
+    }
+    match holder {
+        Some(_) => Ok(WELL),
+        None => Err(Failure::new(NO, format!("nobody holds {name:?}"))),
+    }
+}
+
+/// Runs a command while the program's node holds a lock. If the lock is lost, the command is asked to end.
+pub fn lock(args: &Args) -> Result<u8> {
+    let [name] = args.expect(["LOCK"])?;
+    let name = name.unwrap_or_default().to_owned();
+    let Some((command, words)) = args.rest.split_first() else {
+        return Err(Failure::new(WRONG, "expected a command behind --, such as: bruit lock nightly -- backup.sh"));
+    };
+    let wait_ms = args.time("timeout")?.map(|wait| wait.as_millis() as u64);
+    let mut program = Program::reach(&Settings::new(args)?)?;
+    let question = program.begin(&Request::Lock { name: name.clone(), wait_ms }, &[])?;
+    let fence = loop {
+        match program.next(question, None)? {
+            Next::Piece(piece) => break piece.value["fence"].as_u64().unwrap_or_default(),
+            Next::End => return Err(Failure::new(UNREACHABLE, "the program has ended")),
+            Next::Nothing => {}
+        }
+    };
+    let mut child = Command::new(command)
+        .args(words)
+        .env("BRUIT_LOCK", &name)
+        .env("BRUIT_FENCE", fence.to_string())
+        .spawn()
+        .map_err(|e| Failure::new(127, format!("{command}: {e}")))?;
+    let (process, is_over) = (child.id(), AtomicBool::new(false));
+    let (status, lost) = std::thread::scope(|scope| {
+        let holder = scope.spawn(|| {
+            while !is_over.load(Ordering::Acquire) {
+                match program.next(question, Some(LOOK)) {
+                    Ok(Next::Nothing) => {}
+                    Ok(_) => return Some(Failure::new(UNREACHABLE, "the program has ended")),
+                    Err(e) => return Some(e),
+                }
+            }
+            // Others can have the lock when this tool ends.
+            let _ = program.end(question);
+            None
+        });
+        // The child stays a zombie until it is waited for, so its number stays its own.
+        let status = loop {
+            if let Ok(Some(status)) = child.try_wait() {
+                break Ok(status);
+            }
+            if holder.is_finished() {
+                terminal::terminate(process);
+                break child.wait();
+            }
+            std::thread::sleep(LOOK / 10);
+        };
+        is_over.store(true, Ordering::Release);
+        (status, holder.join().expect("it does not panic"))
+    });
+    if let Some(lost) = lost {
+        return Err(Failure::new(lost.exit, format!("the lock {name:?} is lost, and the command was ended: {lost}")));
+    }
+    Ok(crate::exit_code(status?))
+}
+
+/// How soon the end of the command, or of the lock, is noticed.
+const LOOK: Duration = Duration::from_millis(50);

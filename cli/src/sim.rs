@@ -1,0 +1,11 @@
+//! `sim`: simulated clusters, as `make sim` runs them.
+
+use bruit_core::sim::command;
+
+use crate::args::Args;
+use crate::{Failure, NO, Result, WELL, WRONG};
+
+pub fn sim(args: &Args) -> Result<u8> {
+    let has_succeeded = command::run(&args.words, &mut std::io::stdout()).map_err(|text| Failure::new(WRONG, text))?;
+    Ok(if has_succeeded { WELL } else { NO })
+}

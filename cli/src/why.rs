@@ -1,0 +1,184 @@
+//! `why`: who declared a member dead, when, and on what evidence.
+//!
+//! Each program remembers the suspicions that it has seen. All live members are asked, through the one that this tool
+//! reaches, because an accuser knows best what it found.
+
+use std::time::Duration;
+
+use bruit_core::runtime::tools::Request;
+use serde_json::{Value, json};
+
+use crate::args::Args;
+use crate::connection::{Next, Piece, Program};
+use crate::members::{about, is_live, status};
+use crate::settings::Settings;
+use crate::{Failure, NO, Result, WELL, output};
+
+/// How many questions are under way at a time. A program answers at most 32.
+const AT_ONCE: usize = 16;
+
+/// How many members are asked in a large cluster.
+const ASKED_MAX: usize = 256;
+
+/// How long one of them may take.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Asks these members through the program, and returns what each has answered.
+pub fn ask_each(
+    program: &mut Program,
+    members: &[String],
+    request: &Request,
+) -> Result<Vec<(String, Result<Vec<Piece>>)>> {
+    let mut answers = Vec::new();
+    for some in members.chunks(AT_ONCE) {
+        let mut begun = Vec::new();
+        for member in some {
+            begun.push((member.clone(), program.begin(&about(Some(member), request.clone()), &[])?));
+        }
+        for (member, question) in begun {
+            let (mut pieces, until) = (Vec::new(), std::time::Instant::now() + PATIENCE);
+            let answer = loop {
+                let left = until.saturating_duration_since(std::time::Instant::now());
+                match program.next(question, Some(left)) {
+                    Ok(Next::Piece(piece)) => pieces.push(piece),
+                    Ok(Next::End) => break Ok(pieces),
+                    Ok(Next::Nothing) => break Err(Failure::new(NO, "no answer in time")),
+                    Err(e) => break Err(e),
+                }
+            };
+            answers.push((member, answer));
+        }
+    }
+    Ok(answers)
+}
+
+pub fn why(args: &Args) -> Result<u8> {
+    let [name] = args.expect(["MEMBER"])?;
+    let name = name.unwrap_or_default();
+    let mut program = Program::reach(&Settings::new(args)?)?;
+    let members = program.ask(&Request::Members { about: false })?;
+    let member = members.iter().map(|piece| &piece.value).find(|member| member["name"] == name);
+    let request = Request::Suspicions { member: Some(name.into()) };
+    let mut records: Vec<Value> = program.ask(&request)?.into_iter().map(|piece| piece.value).collect();
+    if member.is_none() && records.is_empty() {
+        return Err(Failure::new(
+            NO,
+            format!("no member is called {name:?}, and no suspicion against it is remembered"),
+        ));
+    }
+    // Those that have accused it come first.
+    let accusers: Vec<&Value> = records.iter().flat_map(accusers_of).map(|accuser| &accuser["name"]).collect();
+    let others = members.iter().map(|piece| &piece.value).filter(|other| is_live(other) && other["is_local"] != true);
+    let mut others: Vec<&Value> = others.map(|other| &other["name"]).filter(|other| **other != name).collect();
+    others.sort_by_key(|other| !accusers.contains(other));
+    let others: Vec<String> =
+        others.iter().take(ASKED_MAX).filter_map(|other| Some(other.as_str()?.to_owned())).collect();
+    let mut silent = Vec::new();
+    for (other, answer) in ask_each(&mut program, &others, &request)? {
+        match answer {
+            Ok(pieces) => records.extend(pieces.into_iter().map(|piece| piece.value)),
+            Err(_) => silent.push(other),
+        }
+    }
+    if args.is_json()? {
+        output::json(&json!({ "member": member, "remembered": records, "silent": silent }))?;
+        return Ok(WELL);
+    }
+    tell(name, member, &records)?;
+    if !silent.is_empty() {
+        output::line(&format!("no answer from {}", silent.join(", ")))?;
+    }
+    Ok(WELL)
+}
+
+fn accusers_of(record: &Value) -> impl Iterator<Item = &Value> {
+    record["accusers"].as_array().into_iter().flatten()
+}
+
+fn tell(name: &str, member: Option<&Value>, records: &[Value]) -> Result<()> {
+    let now = match member {
+        Some(member) => {
+            let age = member["state_age"].as_f64().map_or(String::new(), |age| format!(", for {}", output::time(age)));
+            format!("{} is {}{age}", output::plain(name), status(member))
+        }
+        None => format!("{} is not listed any more", output::plain(name)),
+    };
+    output::line(&now)?;
+    if records.is_empty() {
+        return output::line("no member remembers a suspicion against it");
+    }
+    // A suspicion is named by the run and its incarnation. Members learn of it at slightly different times.
+    let mut cases: Vec<(&Value, &Value)> =
+        records.iter().map(|record| (&record["run"], &record["incarnation"])).collect();
+    let began = |case: &(&Value, &Value)| of_case(records, case).filter_map(|record| record["begun"].as_u64()).min();
+    cases.sort_by_key(|case| (began(case), case.1.as_u64()));
+    cases.dedup();
+    cases.iter().try_for_each(|case| tell_case(&of_case(records, case).collect::<Vec<_>>()))
+}
+
+fn of_case<'a>(records: &'a [Value], case: &(&'a Value, &'a Value)) -> impl Iterator<Item = &'a Value> {
+    let (run, incarnation) = *case;
+    records.iter().filter(move |record| record["run"] == *run && record["incarnation"] == *incarnation)
+}
+
+/// One suspicion, with what all members remember of it, in the order of time.
+fn tell_case(records: &[&Value]) -> Result<()> {
+    let mut lines: Vec<(u64, String)> = Vec::new();
+    let mut told: Vec<&Value> = Vec::new();
+    let mut accusers: Vec<&Value> = records.iter().flat_map(|record| accusers_of(record)).collect();
+    accusers.sort_by_key(|accuser| accuser["at"].as_u64());
+    for accuser in accusers {
+        let name = &accuser["name"];
+        if told.contains(&name) {
+            continue;
+        }
+        told.push(name);
+        let finding = records.iter().find(|record| record["by"] == *name).map(|record| &record["finding"]);
+        let what = if told.len() == 1 { "suspected it" } else { "suspected it as well" };
+        lines.push((
+            accuser["at"].as_u64().unwrap_or_default(),
+            format!("{} {what}{}", output::text(accuser, "name"), finding.map_or(String::new(), evidence)),
+        ));
+    }
+    let end =
+        records.iter().filter(|record| !record["end"].is_null()).min_by_key(|record| record["end"]["at"].as_u64());
+    if let Some(record) = end {
+        let (by, declared) = (output::text(record, "by"), output::text(record, "declared_by"));
+        let text = match record["end"]["state"].as_str() {
+            Some("dead") if declared.is_empty() => {
+                let since = record["end"]["at"].as_u64().zip(record["begun"].as_u64());
+                let waited = since.map_or(0, |(end, begun)| end.saturating_sub(begun)) as f64 / 1e3;
+                format!("{by} declared it dead, because no refutation came within {}", output::time(waited))
+            }
+            Some("dead") => format!("{declared} declared it dead, and {by} took that over"),
+            Some("left") => "it left the cluster".into(),
+            _ => format!("{by} learned that it is alive: it refuted the suspicion"),
+        };
+        lines.push((record["end"]["at"].as_u64().unwrap_or_default(), text));
+    }
+    lines.iter().try_for_each(|(at, text)| output::line(&format!("  {}  {text}", output::date(*at))))
+}
+
+fn evidence(finding: &Value) -> String {
+    let Some(asked) = finding["asked"].as_u64() else { return String::new() };
+    let nacks = finding["nacks"].as_u64().unwrap_or_default();
+    let others = if asked == 1 { "another member".to_owned() } else { format!("{asked} other members") };
+    match (asked, nacks) {
+        (0, _) => ": it did not answer, and there was nobody else to ask".into(),
+        (_, 0) => format!(": it answered neither directly nor through {others}, and no report came back"),
+        (1, _) => format!(": it answered neither directly nor through {others}"),
+        _ => format!(": it answered neither directly nor through {others}, {nacks} of which found it silent as well"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn evidence_names_those_that_were_asked() {
+        assert_eq!(evidence(&Value::Null), "");
+        assert!(evidence(&json!({ "asked": 0, "nacks": 0 })).contains("nobody else"));
+        assert!(evidence(&json!({ "asked": 3, "nacks": 2 })).contains("through 3 other members, 2 of which"));
+    }
+}

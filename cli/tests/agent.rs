@@ -1,0 +1,89 @@
+//! The agent: a member without a program of its own.
+
+mod support;
+
+use std::io::{BufRead, BufReader};
+use std::os::unix::net::UnixDatagram;
+use std::process::Command;
+use std::time::Duration;
+
+use bruit_core::MemberState;
+use support::{Cluster, PATIENCE, Running, bruit, ended};
+
+fn signal(process: &Running, name: &str) {
+    let sent = Command::new("kill").arg(format!("-{name}")).arg(process.0.id().to_string()).status().unwrap();
+    assert!(sent.success());
+}
+
+#[test]
+fn an_agent_joins_runs_commands_and_leaves() {
+    let cluster = Cluster::new(1, &[]);
+    let seed = cluster.nodes[0].address().unwrap();
+    let manager = UnixDatagram::bind(cluster.folder.0.join("notify")).unwrap();
+    manager.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let output = cluster.folder.0.join("events");
+    let line = format!(
+        "agent --node web --bind 127.0.0.1:0 --profile local --join {seed} --tag role=web --map prices --log-level warn"
+    );
+    let mut agent = cluster.command(&line);
+    let script =
+        format!("user:deploy=echo \"$SERF_EVENT $SERF_USER_EVENT $SERF_SELF_ROLE $(cat)\" >>{}", output.display());
+    agent.arg("--event-handler").arg(script);
+    agent.arg("--event-handler").arg("query:uptime=echo up $BRUIT_SELF_NAME");
+    agent.env("NOTIFY_SOCKET", cluster.folder.0.join("notify"));
+    let mut agent = Running(agent.spawn().unwrap());
+
+    let mut said = [0; 256];
+    let len = manager.recv(&mut said).unwrap();
+    assert!(String::from_utf8_lossy(&said[..len]).starts_with("READY=1\nSTATUS=web at 127.0.0.1:"));
+    let is_there = |view: &bruit_core::View| view.find("web").is_some_and(|web| web.has("role=web"));
+    cluster.nodes[0].wait_for(PATIENCE, is_there).unwrap();
+
+    assert_eq!(cluster.json("query uptime")["Responses"]["web"], "up web\n");
+    cluster.run("event deploy v2");
+    cluster.run("kv put prices apple 3");
+    assert_eq!(cluster.run("kv get prices apple"), "3");
+    // The command has run when its output is there.
+    let events = loop {
+        let events = std::fs::read_to_string(&output).unwrap_or_default();
+        if events.ends_with('\n') {
+            break events;
+        }
+        assert!(agent.0.try_wait().unwrap().is_none());
+        std::thread::sleep(Duration::from_millis(10));
+    };
+    assert_eq!(events, "user deploy web v2\n");
+
+    signal(&agent, "TERM");
+    assert!(agent.0.wait().unwrap().success());
+    let has_left = |view: &bruit_core::View| view.find("web").is_some_and(|web| web.state == MemberState::Left);
+    cluster.nodes[0].wait_for(PATIENCE, has_left).unwrap();
+}
+
+#[test]
+fn a_configuration_is_read_again() {
+    let folder = support::Folder::new();
+    let config = folder.file("agent.conf", "bind = 127.0.0.1:0\nname = web\nmeta.version = 1\n");
+    let mut agent = Running(bruit(&format!("agent --config {config}")).spawn().unwrap());
+    let mut lines = BufReader::new(agent.0.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let started = lines.find(|line| line.contains("web started at ")).unwrap();
+    let address = started.rsplit(' ').next().unwrap();
+    let tags = || String::from_utf8(bruit(&format!("members --address {address}")).output().unwrap().stdout).unwrap();
+    assert!(tags().ends_with("version=1\n"), "{}", tags());
+    folder.file("agent.conf", "bind = 127.0.0.1:0\nname = web\nmeta.version = 2\n");
+    signal(&agent, "HUP");
+    assert!(lines.any(|line| line.contains("read again")));
+    assert!(tags().ends_with("version=2\n"), "{}", tags());
+}
+
+#[test]
+fn wrong_words_start_no_agent() {
+    for (line, expected) in [
+        ("agent --event-handler member-dance=x", "member-dance"),
+        ("agent --bind 127.0.0.1:0 --tag role", "expected key=value"),
+        ("agent --set probe_interval=soon", "probe_interval"),
+    ] {
+        let (code, text) = ended(&bruit(line).output().unwrap());
+        assert!(code != 0 && text.contains(expected), "{line}: {text}");
+    }
+}

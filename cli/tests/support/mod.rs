@@ -1,0 +1,119 @@
+//! Real nodes in this process, and the real tool in processes of its own.
+#![allow(dead_code, reason = "each test uses a part")]
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use bruit_core::Config;
+use bruit_core::runtime::{Node, Wait};
+use serde_json::Value;
+
+pub const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
+pub const PATIENCE: Wait = Wait::For(Duration::from_secs(20));
+
+/// A folder that goes with the test.
+pub struct Folder(pub PathBuf);
+
+impl Folder {
+    pub fn new() -> Folder {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let name = format!("bruit-cli-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let path = std::env::temp_dir().join(name);
+        fs::create_dir_all(&path).unwrap();
+        Folder(path)
+    }
+
+    pub fn file(&self, name: &str, text: &str) -> String {
+        let path = self.0.join(name);
+        fs::write(&path, text).unwrap();
+        path.to_str().unwrap().into()
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Members of one cluster, called a, b, c, …
+pub struct Cluster {
+    pub nodes: Vec<Node>,
+    pub folder: Folder,
+    key_file: String,
+}
+
+impl Cluster {
+    pub fn new(size: usize, options: &[(&str, &str)]) -> Cluster {
+        let folder = Folder::new();
+        let key_file = folder.file("key", KEY);
+        let mut nodes: Vec<Node> = Vec::new();
+        for name in ["a", "b", "c", "d"].into_iter().take(size) {
+            let mut config = Config::new();
+            let own = [("name", name), ("bind", "127.0.0.1:0"), ("profile", "local")];
+            own.iter().chain(options).for_each(|(key, value)| config.set(key, value).unwrap());
+            config.add_key_text(KEY).unwrap();
+            config.seeds.extend(nodes.first().map(|first| first.address().unwrap().to_string()));
+            let node = Node::new(&config, None).unwrap();
+            node.start().unwrap();
+            nodes.push(node);
+        }
+        nodes.iter().for_each(|node| drop(node.wait_for(PATIENCE, |view| view.live().count() == size).unwrap()));
+        Cluster { nodes, folder, key_file }
+    }
+
+    /// A command that asks the first member.
+    pub fn command(&self, line: &str) -> Command {
+        let mut command = bruit(line);
+        command
+            .env("BRUIT_ADDRESS", self.nodes[0].address().unwrap().to_string())
+            .env("BRUIT_KEY_FILE", &self.key_file);
+        command
+    }
+
+    /// Its output. It must succeed.
+    #[track_caller]
+    pub fn run(&self, line: &str) -> String {
+        let output = self.command(line).output().unwrap();
+        assert!(output.status.success(), "bruit {line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[track_caller]
+    pub fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} --format json"))).unwrap()
+    }
+
+    /// Its exit code, and what it says about that.
+    pub fn fails(&self, line: &str) -> (i32, String) {
+        ended(&self.command(line).output().unwrap())
+    }
+}
+
+pub fn ended(output: &Output) -> (i32, String) {
+    (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).trim().to_owned())
+}
+
+/// Words are separated by blanks.
+pub fn bruit(line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_bruit"));
+    command.args(line.split(' ').filter(|word| !word.is_empty()));
+    for variable in ["BRUIT_ADDRESS", "BRUIT_KEY_FILE", "BRUIT_CLUSTER", "NOTIFY_SOCKET"] {
+        command.env_remove(variable);
+    }
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
+/// A process that ends with the test.
+pub struct Running(pub Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,232 @@
+"""Workers of web servers, and periodic jobs. The servers run the programs of docs/FRAMEWORKS.md."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import http.client
+import json
+import os
+import pathlib
+import queue
+import re
+import signal
+import socket
+import subprocess
+import sys
+import time
+from typing import Any
+
+import bruit
+import bruit.aio
+import pytest
+from bruit.jobs import every
+from conftest import alone, until
+
+PAGE = (pathlib.Path(__file__).parents[2] / "docs" / "FRAMEWORKS.md").read_text(encoding="utf-8")
+
+
+def from_page(name: str, folder: pathlib.Path) -> None:
+    """Write a program of the page into a file: the first one after the file's name."""
+    text = re.search(rf"`{re.escape(name)}`.*?```python\n(.*?)```", PAGE, re.DOTALL)
+    assert text, f"docs/FRAMEWORKS.md has no {name}"
+    (folder / name).write_text(text[1].replace("/run/shop", str(folder / "workers")))
+
+
+class Server(http.client.HTTPConnection):
+    """A web server that listens at the Unix socket `web` in its folder, with several workers."""
+
+    def __init__(self, folder: pathlib.Path, *command: str, **environment: str) -> None:
+        super().__init__("localhost", timeout=20)
+        self._folder = folder
+        self._process = subprocess.Popen(
+            [sys.executable, "-m", *command],
+            cwd=folder,
+            env={**os.environ, **environment},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    def connect(self) -> None:
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.connect(str(self._folder / "web"))
+
+    def ask(self, path: str, method: str = "GET") -> Any:
+        """The answer of any worker: None as long as none listens."""
+        try:
+            # Each request has a connection of its own, so the workers take turns.
+            self.request(method, path, headers={"Connection": "close"})
+            answer = self.getresponse()
+            text = answer.read().decode()
+            return json.loads(text) if answer.status == 200 and text[0] in "{[n" else text
+        except (FileNotFoundError, ConnectionError):
+            return None
+        finally:
+            self.close()
+
+    def __enter__(self) -> Server:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._process.send_signal(signal.SIGTERM)
+        try:
+            said, _ = self._process.communicate(timeout=30)
+        finally:
+            self._process.kill()
+        assert "Traceback" not in said, said
+
+
+def alive(members: dict[str, Any]) -> int:
+    return sum(member["state"] == "alive" for member in members["members"])
+
+
+@pytest.mark.timeout(120)
+def test_fastapi_workers_find_each_other_and_share_flags(tmp_path):
+    pytest.importorskip("fastapi")
+    from_page("app.py", tmp_path)
+    with Server(tmp_path, "uvicorn", "app:app", "--workers", "2", "--uds", "web") as web:
+        until(lambda: (seen := web.ask("/cluster/members")) and alive(seen) == 2, 90)
+        assert web.ask("/flags/sale?value=on", "PUT") is None
+        # Whichever worker answers.
+        assert [web.ask("/flags") for _ in range(10)] == [{"sale": "on"}] * 10
+        assert until(lambda: web.ask("/cluster/healthz") == "ok\n")
+        assert "\nbruit_healthy 1\n" in web.ask("/cluster/metrics")
+
+
+@pytest.mark.timeout(120)
+def test_django_workers_find_each_other_and_share_flags(tmp_path):
+    pytest.importorskip("django")
+    for name in ("cluster.py", "wsgi.py", "views.py", "gunicorn.conf.py"):
+        from_page(name, tmp_path)
+    (tmp_path / "settings.py").write_text("SECRET_KEY = 'test'\nROOT_URLCONF = 'urls'\nALLOWED_HOSTS = ['*']\n")
+    (tmp_path / "urls.py").write_text(
+        "import views\nfrom django.urls import path\nurlpatterns = [path('flags', views.flags)]\n"
+    )
+    with alone("watcher", seeds=bruit.SameMachine(tmp_path / "workers")) as watcher:
+        command = ("gunicorn", "--workers", "2", "--bind", "unix:web", "wsgi:application")
+        with Server(tmp_path, *command, DJANGO_SETTINGS_MODULE="settings") as web:
+            watcher.wait_for(3, timeout=90)
+            assert web.ask("/flags?name=sale&value=on", "PUT") == {"sale": "on"}
+            assert [web.ask("/flags") for _ in range(10)] == [{"sale": "on"}] * 10
+        # They have left, and did not just end.
+        watcher.wait_for(lambda members: len(members.alive) == 1, timeout=20)
+        assert {member.state for member in watcher.members() if member != watcher.local} == {bruit.MemberState.LEFT}
+
+
+def test_the_node_of_an_application_is_there_while_it_runs():
+    starlette = pytest.importorskip("starlette.applications")
+    import bruit.fastapi
+    from starlette.requests import Request
+
+    app = starlette.Starlette(lifespan=bruit.fastapi.lifespan(bind="127.0.0.1:0", name="a"))
+    request = Request({"type": "http", "app": app})
+    with pytest.raises(bruit.StateError, match="lifespan"):
+        bruit.fastapi.node(request)
+
+    async def run():
+        async with app.router.lifespan_context(app):
+            node = bruit.fastapi.node(request)
+            assert (node.name, node.state) == ("a", "running")
+        assert node.state == "stopped"
+
+    asyncio.run(run())
+
+
+def test_an_entry_of_a_process_that_was_killed_is_deleted(tmp_path, script):
+    code = """
+    import signal, sys, bruit
+    with bruit.Node(bind="127.0.0.1:0", seeds=bruit.SameMachine(sys.argv[1])) as node:
+        print("at", node.address)
+        signal.pause()
+    """
+    workers = bruit.SameMachine(tmp_path / "new" / "folder", "127.0.0.1:1")
+    assert workers() == ["127.0.0.1:1"]
+    (tmp_path / "new" / "folder" / "notes").touch()
+    child = script(code, str(tmp_path / "new" / "folder"))
+    address = child.expect("at ")
+    assert workers() == [address, "127.0.0.1:1"]
+    child.process.kill()
+    child.process.wait()
+    assert workers() == ["127.0.0.1:1"]
+    assert os.listdir(tmp_path / "new" / "folder") == ["notes"], "files of others stay"
+
+
+def test_a_folder_that_cannot_be_used_is_an_error_at_once(tmp_path):
+    (tmp_path / "file").touch()
+    with pytest.raises(OSError):
+        bruit.SameMachine(tmp_path / "file")
+
+
+def test_a_stopped_node_has_no_entry(tmp_path):
+    workers = bruit.SameMachine(tmp_path)
+    with alone("a") as a:
+        a.configure(seeds=workers)
+        assert workers() == [a.address]
+    assert os.listdir(tmp_path) == []
+
+
+# Jobs.
+
+
+def test_one_of_all_members_runs_a_job_in_each_interval():
+    runs: queue.SimpleQueue[str] = queue.SimpleQueue()
+    with contextlib.ExitStack() as stack:
+        nodes: dict[str, bruit.Node] = {}
+        for name in "abc":
+            seeds = [nodes["a"].address] if nodes else []
+            nodes[name] = stack.enter_context(alone(name, seeds=seeds, quorum="a,b,c", quorum_lease="500ms"))
+        began = time.time()
+        for name, node in nodes.items():
+            every(node, "500ms", name="tidy")(lambda name=name: runs.put(name))
+        first = [runs.get(timeout=30) for _ in range(3)]
+        # Whoever ran it last is gone, and the others go on.
+        nodes[first[-1]].stop()
+        later = [runs.get(timeout=30) for _ in range(3)]
+        intervals = time.time() // 0.5 - began // 0.5
+    assert first[-1] not in later[1:]
+    # The one that is gone may have ended before it had noted its last run, and then another one repeats it.
+    assert 6 + runs.qsize() <= intervals + 1
+
+
+def test_without_voters_the_owner_in_the_ring_runs_a_job():
+    runs = queue.SimpleQueue()
+    with alone("a", meta={"role": "web"}) as a, alone("b", seeds=a.address) as b:
+        for node in (a, b):
+            node.wait_for(2, timeout=20)
+            every(node, "200ms", name="tidy", tags="role=web")(lambda name=node.name: runs.put(name))
+        assert [runs.get(timeout=20) for _ in range(3)] == ["a"] * 3
+
+
+def test_a_job_of_an_asyncio_node_may_be_a_coroutine_and_fail(caplog):
+    async def run():
+        has_failed, has_run = asyncio.Event(), asyncio.Event()
+        async with bruit.aio.Node("a", bind="127.0.0.1:0", profile="local") as node:
+
+            @every(node, "100ms")
+            async def tidy():
+                if not has_failed.is_set():
+                    has_failed.set()
+                    raise ValueError("the first time")
+                has_run.set()
+
+            await asyncio.wait_for(has_run.wait(), 20)
+
+    asyncio.run(run())
+    assert "tidy failed" in caplog.text
+
+
+def test_a_job_needs_a_running_node_and_an_interval():
+    node = alone("a")
+    with pytest.raises(bruit.StateError):
+        every(node, "1s")
+    with node:
+        for interval, at in ((0, 0), (None, 0), ("1s", "1s")):
+            with pytest.raises(bruit.InvalidError):
+                every(node, interval, at=at)
+
+        async def job():
+            pass
+
+        with pytest.raises(TypeError, match="coroutine"):
+            every(node, "1s")(job)
