@@ -21,7 +21,9 @@ FIRST ?= 0
 VERSION := $(shell sed -n '/^\[workspace.package\]/,/^\[[^w]/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 SONAME  := libbruit.so.0
 
-RELEASED := build/release/libbruit.so.$(VERSION)
+# `make test-install` sets PROFILE=plain. Its library has the same functions, and is built in a fraction of the time.
+PROFILE  ?= release
+RELEASED := build/$(PROFILE)/libbruit.so.$(VERSION)
 
 VENV := .venv
 BIN  := $(VENV)/bin
@@ -29,12 +31,12 @@ SAY  := @printf '== %s\n'
 
 # The sources of the library and of the wheel. If one of them is newer, they are built again.
 RUST_FILES := Cargo.toml $(wildcard Cargo.lock build.rs) \
-              $(shell find core/src core/Cargo.toml ffi -type f 2>/dev/null)
+              $(shell find core/src core/Cargo.toml ffi cli/src cli/Cargo.toml -type f 2>/dev/null)
 PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -path '*/tests/*' -not -name '*.so' \
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test test-wheel test-released test-rust test-core test-c test-counts test-python test-compat test-docs test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm release install uninstall clean
+.PHONY: help tools demo sim quick quick-python fmt doc test test-wheel test-released test-rust test-core test-c test-counts test-python test-compat test-docs test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo       five processes in C and Python find each other, lose one and get it back; under a minute'
@@ -50,24 +52,28 @@ help:
 	@echo 'make soak       false deaths on a busy machine, MINUTES=$(MINUTES)'
 	@echo "make sim        simulated clusters: ARGS='nodes=100 loss=0.1 kill=3 trials=20', or files such as examples/sim/crash.scn"
 	@echo 'make swarm      random clusters with random faults, and the rules that must hold: SEEDS=$(SEEDS) FIRST=$(FIRST); docs/SWARM.md'
+	@echo "make fuzz       libFuzzer searches for bytes and calls that do harm: 90 minutes, or ARGS='--minutes 1 decoders'; docs/TESTING.md"
+	@echo 'make sanitizers the C tests with ASan and TSan in the library; make miri: the wire format under Miri'
 	@echo 'make install    library, headers, pkg-config and CMake files to DESTDIR=$(DESTDIR) PREFIX=$(PREFIX)'
-	@echo 'make uninstall  removes the files of make install'
+	@echo 'make cli        the command-line tool, build/release/bruit; make install-cli installs it with its manual and completions'
+	@echo 'make uninstall  removes the files of make install and make install-cli'
+	@echo 'make packages   Debian packages, a wheel, one static file and the sources, in build/packages; docs/INSTALLING.md'
+	@echo 'make site       docs/ and the references of all languages as a website, build/site/'
 	@echo 'make clean      removes build/, target/ and .venv'
 
 # Before anything is built, this names missing tools and how to install them.
 tools:
 	@PYTHON='$(PYTHON)' CARGO='$(CARGO)' CC='$(CC)' VENV='$(VENV)' sh tests/tools.sh
 
-## The library for C, unoptimised, for the demo and the examples of the documentation. It has the same core as the wheel, which is
-## then compiled once for both.
+## The library for C, for the demo and the examples of the documentation.
 
 LIB := build/debug/libbruit.so
 
 $(LIB): $(RUST_FILES) | tools
 	$(SAY) 'building libbruit (a minute or two the first time)'
-	@$(CARGO) build --package bruit-c --features bruit-core/sim
+	@$(CARGO) build --profile plain --package bruit-c --features bruit-core/sim
 	@mkdir -p $(@D)
-	@cp -f target/debug/libbruit.so $(@D)/$(SONAME)
+	@cp -f target/plain/libbruit.so $(@D)/$(SONAME)
 	@ln -sf $(SONAME) $@
 	@touch -h $@
 
@@ -93,7 +99,7 @@ $(VENV)/maturin: $(VENV)/made
 $(VENV)/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES)
 	$(SAY) 'building the wheel (a minute or two the first time)'
 	@rm -rf build/wheels
-	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --profile dev --interpreter $(BIN)/python --out build/wheels
+	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --profile plain --interpreter $(BIN)/python --out build/wheels
 	@$(BIN)/pip install --quiet --disable-pip-version-check --force-reinstall --no-deps build/wheels/*.whl
 	@touch $@
 
@@ -118,15 +124,16 @@ test-wheel: tools
 	@$(MAKE) --no-print-directory test-compat
 	@$(MAKE) --no-print-directory test-docs
 	@$(MAKE) --no-print-directory demo
+	@nice $(MAKE) --no-print-directory test-install
 
 test-released: tools
 	@nice $(MAKE) --no-print-directory papers
 	@nice $(MAKE) --no-print-directory test-counts
-	@nice $(MAKE) --no-print-directory test-install
 
 # The tests that fail first after a wrong change in the engine or the runtime. They take less than a minute after the first build.
 quick: tools
-	@$(CARGO) test --quiet --package bruit-core --lib --test floors --test transcripts --test vectors --test membership --test pressure
+	@$(CARGO) test --quiet --package bruit-core --lib
+	@$(CARGO) test --quiet --package bruit-core --test engine -- floors:: transcripts:: vectors:: membership:: pressure::
 
 # The same for Python.
 quick-python: $(VENV)/wheel $(VENV)/tested-with
@@ -134,14 +141,17 @@ quick-python: $(VENV)/wheel $(VENV)/tested-with
 
 fmt: tools $(VENV)/tested-with
 	@$(CARGO) fmt --all
-	@$(BIN)/ruff check --fix --quiet demo bench tests python examples
+	@$(BIN)/ruff check --fix --quiet demo bench fuzz packaging tests python examples
 
 doc: tools
 	@$(CARGO) doc --no-deps --document-private-items --package bruit-core
 	@echo 'target/doc/bruit_core/index.html'
 
-# One selection of packages, so that cargo builds the core once for all of them.
+# Always all packages, and the tests by name. With another selection of packages cargo builds the core and its tests once more,
+# because some crate then has other features.
 TEST_RUST = $(CARGO) test --features bruit-core/sim
+RUST_TESTS := $(basename $(notdir $(wildcard $(addsuffix /tests/*.rs,core rust cli examples/rust fuzz)))) \
+              $(notdir $(patsubst %/main.rs,%,$(wildcard core/tests/*/main.rs)))
 
 test-rust: tools
 	$(SAY) 'building the tests in Rust'
@@ -150,8 +160,10 @@ test-rust: tools
 
 test-core: tools
 	$(SAY) 'Rust tests'
-	$(TEST_RUST) --package bruit-core --package bruit --package bruit-examples --test '*' $(TEST_FLAGS)
-	$(TEST_RUST) --package bruit-core --package bruit --doc
+	$(TEST_RUST) $(addprefix --test ,$(filter-out sockets,$(RUST_TESTS))) $(TEST_FLAGS)
+	@# Tests with real nodes wait most of the time.
+	RUST_TEST_THREADS=4 $(TEST_RUST) --test sockets $(TEST_FLAGS)
+	$(TEST_RUST) --doc
 	$(SAY) 'the engine alone: no_std'
 	$(CARGO) check --package bruit-core --no-default-features
 
@@ -175,18 +187,30 @@ test-docs: $(LIB) $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'examples in README.md and docs/'
 	$(BIN)/python tests/docs.py
 
-test-install: release | tools
+test-install: tools
+	@$(MAKE) --no-print-directory release PROFILE=plain
 	$(SAY) 'the installed library: pkg-config, static, shared, CMake'
-	$(PYTHON) tests/install.py
+	PROFILE=plain $(PYTHON) tests/install.py
 
 lint: tools $(VENV)/tested-with $(VENV)/wheel
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --features bruit-core/sim --quiet -- -D warnings
 	$(CARGO) check --quiet --package bruit-core --no-default-features
-	$(BIN)/ruff check demo bench tests python examples
+	$(BIN)/ruff check demo bench fuzz packaging tests python examples
+	@$(MAKE) --no-print-directory lint-crates
 	cd python && ../$(BIN)/mypy src
+	$(BIN)/mypy --strict --cache-dir build/mypy fuzz/guided.py tests/sanitizers.py
 	cd bench/side_by_side && ../../$(BIN)/mypy --strict . ../peers/python/work.py
 	cd bench/servers && MYPYPATH=../side_by_side ../../$(BIN)/mypy --strict .
+
+# Licences, sources and unwanted crates: deny.toml. The database of known vulnerabilities is at GitHub, and is used if it was fetched.
+DENY = $(BIN)/cargo-deny
+lint-crates:
+	@if [ ! -x $(BIN)/cargo-deny ]; then \
+	  echo 'note: there is no cargo-deny for this machine: licences and sources of crates are not checked'; exit 0; fi; \
+	echo '$(DENY) check bans licenses sources'; $(DENY) check --hide-inclusion-graph bans licenses sources || exit 1; \
+	if [ -d "$${CARGO_HOME:-$$HOME/.cargo}/advisory-dbs" ]; then $(DENY) --offline check advisories; \
+	else echo 'note: `$(BIN)/cargo-deny fetch` was never run: crates are not compared with the known vulnerabilities'; fi
 
 # The optimised build runs ten times as fast.
 sim: tools
@@ -267,6 +291,18 @@ swarm: tools
 	  if [ "$$debug" = "$$release" ]; then echo "debug and release agree on 40 seeds: $$debug"; \
 	  else echo "debug and release differ on 40 seeds: $$debug, $$release"; exit 1; fi
 
+fuzz: tools
+	$(PYTHON) fuzz/guided.py $(ARGS)
+
+sanitizers: tools
+	$(PYTHON) tests/sanitizers.py address
+	$(PYTHON) tests/sanitizers.py thread
+
+# Miri runs no C and no assembly, so the files that use ring are left out.
+miri: tools
+	MIRIFLAGS=-Zmiri-disable-isolation PROPTEST_CASES=4 PROPTEST_DISABLE_FAILURE_PERSISTENCE=true \
+	  $(CARGO) +nightly miri test --package bruit-core --lib -- wire:: --skip wire::envelope
+
 ## Installation. Run `make release` first, so that `sudo make install` compiles nothing.
 
 release: $(RELEASED)
@@ -274,15 +310,16 @@ release: $(RELEASED)
 # rustc cannot give versions to symbols, and a program cannot link two static libraries made by Rust. So all of bruit becomes one
 # object, which shows only bruit's functions to the outside, and the linker makes the shared library from this object.
 $(RELEASED): $(RUST_FILES) | tools
-	$(SAY) 'building libbruit for release'
+	$(SAY) 'building the library that is installed: $(PROFILE)'
 	@mkdir -p $(@D)
 	@# The C compiler links the unwinder itself: libgcc_s, or libgcc_eh with -static, where libgcc_s does not exist.
-	@$(CARGO) rustc --release --package bruit-c --lib --crate-type staticlib -- --print native-static-libs 2>$(@D)/rustc.log \
+	@$(CARGO) rustc --profile $(PROFILE) --package bruit-c --lib --crate-type staticlib \
+	  $(if $(filter plain,$(PROFILE)),--features bruit-core/sim) -- --print native-static-libs 2>$(@D)/rustc.log \
 	  || { cat $(@D)/rustc.log; exit 1; }
 	@sed -n 's/^note: native-static-libs: //p' $(@D)/rustc.log | tail -n 1 | sed 's/-lgcc_s *//' >$(@D)/native-static-libs
 	@test -s $(@D)/native-static-libs || { echo 'rustc named no native libraries'; cat $(@D)/rustc.log; exit 1; }
 	@sed -n 's/^ *\(bruit_.*\);$$/-Wl,--undefined=\1/p' ffi/bruit.map >$(@D)/roots
-	@$(CC) -r -nostdlib -o $(@D)/bruit.o @$(@D)/roots target/release/libbruit.a
+	@$(CC) -r -nostdlib -o $(@D)/bruit.o @$(@D)/roots target/$(PROFILE:dev=debug)/libbruit.a
 	@$(OBJCOPY) --strip-debug --remove-section=.llvmbc --remove-section=.llvmcmd $(@D)/bruit.o
 	@# --keep-global-symbol would be shorter, but then the library would require functions that only newer C libraries have.
 	@$(NM) --extern-only --defined-only $(@D)/bruit.o | sed 's/.* //; /^bruit_/d' >$(@D)/inside
@@ -294,7 +331,7 @@ $(RELEASED): $(RUST_FILES) | tools
 
 define fill
 sed -e 's|@PREFIX@|$(PREFIX)|g' -e 's|@LIBDIR@|$(LIBDIR)|g' -e 's|@INCLUDEDIR@|$(INCLUDEDIR)|g' \
-    -e 's|@VERSION@|$(VERSION)|g' -e "s|@LIBS_PRIVATE@|$$(cat build/release/native-static-libs)|g"
+    -e 's|@VERSION@|$(VERSION)|g' -e "s|@LIBS_PRIVATE@|$$(cat $(dir $(RELEASED))native-static-libs)|g"
 endef
 
 install: $(RELEASED)
@@ -302,7 +339,7 @@ install: $(RELEASED)
 	install -m 755 $(RELEASED) '$(DESTDIR)$(LIBDIR)/libbruit.so.$(VERSION)'
 	ln -sf libbruit.so.$(VERSION) '$(DESTDIR)$(LIBDIR)/$(SONAME)'
 	ln -sf $(SONAME) '$(DESTDIR)$(LIBDIR)/libbruit.so'
-	install -m 644 build/release/libbruit.a '$(DESTDIR)$(LIBDIR)/libbruit.a'
+	install -m 644 $(dir $(RELEASED))libbruit.a '$(DESTDIR)$(LIBDIR)/libbruit.a'
 	install -m 644 include/bruit.h include/bruit.hpp include/bruit.cdef '$(DESTDIR)$(INCLUDEDIR)'
 	@# Paths below PREFIX are written as $${prefix}/…, so pkg-config --define-prefix works for a tree that was moved.
 	@$(fill) ffi/bruit.pc.in | sed 's|^\([a-z]*dir\)=$(PREFIX)/|\1=$${prefix}/|' >'$(DESTDIR)$(LIBDIR)/pkgconfig/bruit.pc'
@@ -315,6 +352,37 @@ uninstall:
 	      '$(DESTDIR)$(LIBDIR)/libbruit.a' '$(DESTDIR)$(LIBDIR)/pkgconfig/bruit.pc' \
 	      '$(DESTDIR)$(INCLUDEDIR)/bruit.h' '$(DESTDIR)$(INCLUDEDIR)/bruit.hpp' '$(DESTDIR)$(INCLUDEDIR)/bruit.cdef'
 	rm -rf '$(DESTDIR)$(LIBDIR)/cmake/bruit'
+	rm -f '$(DESTDIR)$(PREFIX)/bin/bruit' '$(DESTDIR)$(SHARE)/man/man1/bruit.1' \
+	      '$(DESTDIR)$(SHARE)/bash-completion/completions/bruit' '$(DESTDIR)$(SHARE)/zsh/site-functions/_bruit' \
+	      '$(DESTDIR)$(SHARE)/fish/vendor_completions.d/bruit.fish'
+
+## The command-line tool.
+
+SHARE := $(PREFIX)/share
+TOOL  := build/release/bruit
+
+cli: $(TOOL)
+
+$(TOOL): $(RUST_FILES) | tools
+	$(SAY) 'building the command-line tool'
+	@mkdir -p $(@D)
+	@$(CARGO) build --release --package bruit-cli
+	@cp -f target/release/bruit $@
+
+install-cli: $(TOOL)
+	install -d '$(DESTDIR)$(PREFIX)/bin' '$(DESTDIR)$(SHARE)/man/man1' '$(DESTDIR)$(SHARE)/bash-completion/completions' \
+	  '$(DESTDIR)$(SHARE)/zsh/site-functions' '$(DESTDIR)$(SHARE)/fish/vendor_completions.d'
+	install -m 755 $(TOOL) '$(DESTDIR)$(PREFIX)/bin/bruit'
+	$(TOOL) manual >'$(DESTDIR)$(SHARE)/man/man1/bruit.1'
+	$(TOOL) completion bash >'$(DESTDIR)$(SHARE)/bash-completion/completions/bruit'
+	$(TOOL) completion zsh >'$(DESTDIR)$(SHARE)/zsh/site-functions/_bruit'
+	$(TOOL) completion fish >'$(DESTDIR)$(SHARE)/fish/vendor_completions.d/bruit.fish'
+
+include packaging/packages.mk
+
+# The generator has requirements of its own.
+site: tools
+	@$(MAKE) --no-print-directory -C packaging/site
 
 clean:
 	rm -rf build target $(VENV)

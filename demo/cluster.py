@@ -37,16 +37,25 @@ class Child:
         self.name = name
         self.address = None
         self.table = {}  # member name -> Seen
+        self.said = []  # the lines that are about something else than members
         self.said_bye = False
         if nice:
             command = ["nice", "-n", str(nice), *command]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL, text=True)
+        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stdin=subprocess.PIPE, text=True)
         self.reader = threading.Thread(target=self._read, args=(cluster.lines,), daemon=True)
         self.reader.start()
 
     def _read(self, lines):
         for line in self.process.stdout:
             lines.put((time.monotonic(), self, line.split()))
+
+    def tell(self, line):
+        """Writes a line to the input of the program."""
+        print(line, file=self.process.stdin, flush=True)
+
+    def leader(self):
+        """The leader that the program has named last."""
+        return next((line.split()[1] for line in reversed(self.said) if line.startswith("leader ")), None)
 
     def lists(self, state="alive"):
         """How many members this node lists in that state, with itself."""
@@ -66,7 +75,6 @@ class Cluster:
         self.children = {}  # name -> the Child that runs now
         self.all = []  # every Child that was started
         self.events = []  # (time, the Child that reported it, kind, member, epoch)
-        self.on_event = None
 
     def __enter__(self):
         for number in (signal.SIGTERM, signal.SIGHUP):
@@ -79,6 +87,7 @@ class Cluster:
                 child.process.kill()
         for child in self.all:
             child.process.wait()
+            child.process.stdin.close()
 
     def start(self, name, command, nice=0):
         child = Child(self, name, command, nice)
@@ -127,8 +136,8 @@ class Cluster:
             state = STATES.get(kind)
             if state:
                 child.table[member] = Seen(state, epoch, at)
-            if self.on_event:
-                self.on_event(at, child, kind, member, epoch)
+        elif word != "event":
+            child.said.append(" ".join(words))
 
     def told(self, kind, member, since=0.0):
         """When each running node first reported this about the member: {node: time}."""

@@ -1,12 +1,11 @@
-"""The main demo: five programs, three in C and two in Python, watch one another.
+"""The main demo: five programs, three in C and two in Python, are a cluster without a server.
 
     run.py NODE-PROGRAM        the compiled demo/node.c; node.py runs in the Python that runs this file
 
-They form a cluster. One node is killed with SIGKILL and returns with the same name, and one leaves. Every node must see
-every step. Only then the exit code is 0. Standard library only.
+Each step waits until all nodes have seen it, and prints one line. The exit code is 0 if every step has succeeded. Standard
+library only.
 """
 
-import os
 import pathlib
 import secrets
 import signal
@@ -18,180 +17,142 @@ from cluster import Cluster, Failure
 HERE = pathlib.Path(__file__).resolve().parent
 NAMES = "abcde"
 PYTHON_NODES = "bd"
-VICTIM, LEAVER = "c", "d"
-PATIENCE = 20  # seconds for one step; all steps together take about eight
-LIMIT = 60  # seconds for all steps together
-
-COLOURS = {"alive": "32", "suspect": "33", "dead": "31", "left": "36"}
-
-
-class Screen:
-    """Prints a timeline, and tables of the members that each node lists."""
-
-    def __init__(self):
-        self.zero = time.monotonic()
-        self.colour = sys.stdout.isatty() and "NO_COLOR" not in os.environ
-
-    def paint(self, text, state, width=0):
-        padded = f"{text:<{width}}"
-        code = COLOURS.get(state)
-        return f"\033[{code}m{padded}\033[0m" if code and self.colour else padded
-
-    def say(self, text, at=None):
-        print(f"{(at or time.monotonic()) - self.zero:9.3f} s  {text}", flush=True)
-
-    def title(self, text):
-        print(f"\n{text}", flush=True)
-
-    def row(self, cluster, at=None):
-        """Prints in one line how many members each node lists, with itself."""
-        counts = [cluster.children[name].lists() if name in cluster.children else 0 for name in NAMES]
-        self.say("    ".join(f"{name} {count or '-'}" for name, count in zip(NAMES, counts)), at)
-
-    def table(self, cluster):
-        print(f"\n    {'lists':<13}" + "".join(f"{name:<10}" for name in NAMES))
-        for name in NAMES:
-            child = cluster.children.get(name)
-            if child is None:
-                continue
-            cells = []
-            for other in NAMES:
-                seen = child.table.get(other)
-                state = "alive" if other == name else seen.state if seen else "-"
-                cells.append(self.paint("(self)" if other == name else state, state, 10))
-            print(f"    {name} {'Python' if name in PYTHON_NODES else 'C':<11}" + "".join(cells).rstrip())
-        sys.stdout.flush()
+# These three vote about the lock and the leader. Voters that have just begun grant nothing for one lease, so the lease is short.
+OPTIONS = ["quorum=a,b,c", "quorum_lease=1s"]
+PATIENCE = 40  # seconds for one step; all steps together take about ten
+WIDTH = 72  # columns before the time of a step, so that all fits into 80
 
 
-def milliseconds(times, since):
-    """The first and the last node that saw a step, for people."""
-    first, last = (1000 * (pick(times.values()) - since) for pick in (min, max))
-    return first, last
+class Demo:
+    """The steps of the story. Each one returns when all nodes that run have seen it."""
+
+    def __init__(self, program, cluster):
+        self.program, self.cluster, self.key = program, cluster, secrets.token_hex(32)
+        self.nodes = cluster.children  # those that run now, by name
+        self.since = time.monotonic()  # from when the time of the step counts
+
+    def start(self, name, *seeds):
+        command = [sys.executable, str(HERE / "node.py")] if name in PYTHON_NODES else [self.program]
+        return self.cluster.start(name, [*command, name, self.key, *seeds, *OPTIONS])
+
+    def until(self, what, done):
+        self.cluster.pump(done, what, PATIENCE)
+
+    def until_all_say(self, line):
+        self.until(f"every node says {line!r}", lambda: all(line in node.said for node in self.nodes.values()))
+
+    def until_locked(self, name):
+        self.until(f"{name} has the lock", lambda: any(line.startswith("locked") for line in self.nodes[name].said))
+
+    def until_others_report(self, kind, member):
+        others = self.nodes.keys() - {member}
+        told = self.cluster.told
+        self.until(f"{kind} {member}, {len(others)} times", lambda: others <= told(kind, member, self.since).keys())
+
+    def members(self):
+        first = self.start("a")
+        self.until("a is ready", lambda: first.address)
+        for name in NAMES[1:]:
+            self.start(name, first.address)
+        self.until("each node lists five", lambda: all(node.lists() == len(NAMES) for node in self.nodes.values()))
+
+    def prepare(self):
+        """Open what all share. Then a has the lock, d waits for it, and b leads."""
+        for node in self.nodes.values():
+            node.tell("share")
+        self.nodes["a"].tell("lock")
+        self.nodes["b"].tell("stand")
+        self.until_locked("a")
+        self.until("b leads", lambda: self.nodes["b"].leader() == "b")
+        self.nodes["d"].tell("lock")
+        for name in "acde":
+            self.nodes[name].tell("stand")
+
+    def flag(self):
+        self.nodes["c"].tell("flag sale on")
+        self.until_all_say("flag sale on")
+
+    def lock(self):
+        self.nodes["a"].tell("unlock")
+        self.until_locked("d")
+
+    def log(self):
+        self.nodes["b"].tell("order tea")
+        self.until_all_say("order b tea")
+
+    def leader(self):
+        self.until("all follow b", lambda: all(node.leader() == "b" for node in self.nodes.values()))
+        self.since = self.killed = time.monotonic()
+        self.cluster.forget("b").process.kill()
+        leaders = {"b"}
+
+        def all_follow_another():
+            leaders.clear()
+            leaders.update(node.leader() for node in self.nodes.values())
+            return len(leaders) == 1 and "b" not in leaders
+
+        self.until("all follow another leader", all_follow_another)
+        return leaders.pop()
+
+    def death(self):
+        self.since = self.killed
+        self.until_others_report("DEAD", "b")
+
+    def comeback(self):
+        self.start("b", self.nodes["a"].address).tell("share")
+        self.until_all_say("flag sale on")
+        self.until_all_say("order b tea")
+        self.until_others_report("ALIVE", "b")
+        self.returned = time.monotonic()
+
+    def end(self):
+        # The voters leave last, because the others need a majority of them to give back what they hold.
+        for name in "deacb":
+            leaver = self.cluster.forget(name)
+            leaver.process.send_signal(signal.SIGTERM)
+            if code := leaver.process.wait(PATIENCE):
+                raise Failure(f"{name} ended with exit code {code}")
+            self.until_others_report("LEFT", name)
+        # A SUSPECT is not a failure. On a busy machine running nodes are suspected, and refute it.
+        wrong = [f"{member} by {child.name}" for at, child, kind, member, _ in self.cluster.events
+                 if kind == "DEAD" and not (member == "b" and self.killed <= at <= self.returned)]
+        if wrong:
+            raise Failure(f"reported as dead although they ran: {', '.join(wrong)}")
 
 
-def demo(program, cluster, screen):
-    key = secrets.token_hex(32)
-    results = []
-    shown = 0.0
-
-    def report(at, child, kind, member, _epoch):
-        nonlocal shown
-        if cluster.children.get(child.name) is not child:
-            return
-        if kind in ("SUSPECT", "DEAD", "LEFT", "ALIVE"):
-            screen.say(f"{child.name} sees {member} {screen.paint(kind, kind.lower())}", at)
-        elif kind == "JOIN" and not results and at - shown > 0.01:
-            shown = at
-            screen.row(cluster, at)
-
-    cluster.on_event = report
-
-    def start(name, seed=None):
-        command = [sys.executable, str(HERE / "node.py")] if name in PYTHON_NODES else [program]
-        child = cluster.start(name, [*command, name, key, *([seed] if seed else [])])
-        return child
-
-    def others(name):
-        return [child for child in cluster.children.values() if child.name != name]
-
-    def all_told(kind, member, since, what):
-        expected = {child.name for child in others(member)}
-        cluster.pump(lambda: expected <= cluster.told(kind, member, since).keys(), what, PATIENCE)
-        return cluster.told(kind, member, since)
-
-    screen.title("1. Five processes start; four know only the address of a. How many members does each node list?")
-    first = start("a")
-    cluster.pump(lambda: first.address, "a is ready", PATIENCE)
-    screen.say(f"a is at {first.address}")
-    began = time.monotonic()
-    for name in NAMES[1:]:
-        start(name, first.address)
-    running = cluster.children.values()
-    cluster.pump(lambda: all(child.lists() == 5 for child in running), "each of the five lists five", PATIENCE)
-    took = 1000 * (time.monotonic() - began)
-    screen.row(cluster)
-    screen.table(cluster)
-    results.append(("formed: each lists five (start of four processes included)", None, took))
-
-    screen.title(f"2. {VICTIM} is killed with SIGKILL. The other nodes detect the failure.")
-    victim = cluster.forget(VICTIM)
-    old_epoch = first.table[VICTIM].epoch
-    killed = time.monotonic()
-    victim.process.kill()
-    screen.say(f"kill -9 {VICTIM}")
-    dead = all_told("DEAD", VICTIM, killed, f"DEAD {VICTIM} at four nodes")
-    suspect = cluster.told("SUSPECT", VICTIM, killed)
-    ever = cluster.told("SUSPECT", VICTIM)
-    late = [name for name in dead if not ever.get(name, dead[name] + 1) <= dead[name]]
-    if late:
-        raise Failure(f"DEAD without SUSPECT before it at {late}")
-    screen.table(cluster)
-    if suspect:
-        results.append(("SUSPECT after the kill", *milliseconds(suspect, killed)))
-    results.append(("DEAD after the kill", *milliseconds(dead, killed)))
-
-    screen.title(f"3. {VICTIM} starts again: the same name, another process, another port.")
-    back = time.monotonic()
-    reborn = start(VICTIM, first.address)
-    alive = all_told("ALIVE", VICTIM, back, f"{VICTIM} is back at four nodes")
-    cluster.pump(lambda: reborn.lists() == 5, f"the new {VICTIM} lists five", PATIENCE)
-    epochs = {child.table[VICTIM].epoch for child in others(VICTIM)}
-    if len(epochs) != 1 or not min(epochs) > old_epoch:
-        raise Failure(f"epochs of {VICTIM}: {old_epoch} before, {sorted(epochs)} after; expected one, higher")
-    screen.say(f"epoch {old_epoch} became {epochs.pop()}")
-    screen.table(cluster)
-    results.append(("back, with a higher epoch (start of the process included)", *milliseconds(alive, back)))
-
-    screen.title(f"4. {LEAVER} leaves (SIGTERM). No node needs to suspect it.")
-    leaver = cluster.forget(LEAVER)
-    asked = time.monotonic()
-    leaver.process.terminate()
-    left = all_told("LEFT", LEAVER, asked, f"LEFT {LEAVER} at four nodes")
-    if leaver.process.wait(PATIENCE) != 0:
-        raise Failure(f"{LEAVER} ended with exit code {leaver.process.returncode}")
-    screen.table(cluster)
-    results.append(("LEFT after the request", *milliseconds(left, asked)))
-
-    # A SUSPECT is not a failure. On a busy machine running nodes are suspected, and refute it.
-    wrong = [
-        f"{child.name} was told DEAD about {member}"
-        for at, child, kind, member, _ in cluster.events
-        if kind == "DEAD" and (member != VICTIM or not killed <= at <= back)
-    ]
-    if wrong:
-        raise Failure("about a node that ran: " + "; ".join(wrong))
-
-    screen.title("5. The other nodes leave, too.")
-    cluster.on_event = None
-    for child in list(cluster.children.values()):
-        child.process.send_signal(signal.SIGTERM)
-        code = child.process.wait(PATIENCE)
-        screen.say(f"{child.name} left, exit code {code}")
-        cluster.forget(child.name)
-        if code != 0:
-            raise Failure(f"{child.name} ended with exit code {code}")
-    return results
+STORY = [
+    (Demo.members, "b, c, d and e know only the address of a:", "all list all five"),
+    (Demo.flag, "c sets sale = on in a map that all share:", "all see it"),
+    (Demo.lock, "a releases the lock of the till:", "d, which waited, has it"),
+    (Demo.log, "b adds an order of tea to the log:", "all have it"),
+    (Demo.leader, "b leads, and is killed with kill -9:", "the others follow {} now"),
+    (Demo.death, "b does not answer any more:", "the others list it as dead"),
+    (Demo.comeback, "b starts anew:", "the others give it the flag and its own order"),
+    (Demo.end, "all leave:", "nobody takes them for dead"),
+]
 
 
 def main():
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    screen = Screen()
-    print("bruit: five processes on 127.0.0.1, three in C, two in Python, one key")
+    began = time.monotonic()
+    print("Five programs on this machine, without a server: a, c and e in C, b and d in")
+    print("Python. What happens, what all see then, and how long it took:\n")
     with Cluster() as cluster:
-        try:
-            results = demo(sys.argv[1], cluster, screen)
-            took = time.monotonic() - screen.zero
-            if took > LIMIT:
-                raise Failure(f"{took:.1f} s in all; it is to be seen in {LIMIT}")
-        except Failure as failure:
-            screen.table(cluster)
-            print(f"FAILED: {failure}", file=sys.stderr)
-            sys.exit(1)
-    print(f"\n{'Summary':<62}{'first, ms':>10}{'all, ms':>10}")
-    for what, first, last in results:
-        print(f"  {what:<60}{'' if first is None else format(first, '.0f'):>10}{last:>10.0f}")
-    print(f"\nEvery step was seen by every node; {took:.1f} s in all.")
+        demo = Demo(sys.argv[1], cluster)
+        for step, happens, seen in STORY:
+            line = f"{step.__name__:<10}{happens} "
+            print(line, end="", flush=True)
+            demo.since = time.monotonic()
+            try:
+                seen = seen.format(step(demo))
+                took = time.monotonic() - demo.since
+                if step is Demo.members:
+                    demo.prepare()
+            except Failure as failure:
+                sys.exit(f"\nFAILED: {failure}")
+            print(f"{seen:<{WIDTH - len(line)}}{took:6.3f} s", flush=True)
+    print(f"\nEvery step was seen by every node, in {time.monotonic() - began:.1f} s.")
 
 
 if __name__ == "__main__":

@@ -79,7 +79,11 @@ int main(void)
 class Block:
     def __init__(self, path, line, language, text, reason):
         self.where = f"{path.relative_to(ROOT)}:{line}"
-        self.language, self.text, self.reason = language, text, reason
+        self.path, self.language, self.text, self.reason = path, language, text, reason
+
+    def is_doc_test(self):
+        """`cargo test` runs the Rust examples of the pages that this file includes."""
+        return f'/{self.path.relative_to(ROOT)}")]' in (ROOT / "rust" / "src" / "lib.rs").read_text(encoding="utf-8")
 
 
 def blocks(path):
@@ -181,6 +185,8 @@ def check(block, examples):
     test = getattr(examples, block.language, None) if block.language in ("c", "cpp", "python", "lua", "sh", "console") else None
     if block.reason:
         return "skipped", block.reason
+    if block.language == "rust" and not block.is_doc_test():
+        return "failed", "rust/src/lib.rs does not include this page, so no test runs it"
     if test is None:
         return None, None
     try:
@@ -194,7 +200,7 @@ def dependencies_named():
     """Crates in the manifests that are missing in docs/DEPENDENCIES.md."""
     text = (ROOT / "docs" / "DEPENDENCIES.md").read_text(encoding="utf-8")
     missing = []
-    for manifest in (ROOT / "Cargo.toml", ROOT / "core" / "Cargo.toml", ROOT / "python" / "Cargo.toml"):
+    for manifest in (ROOT / folder / "Cargo.toml" for folder in (".", "core", "cli", "python")):
         section = ""
         for line in manifest.read_text(encoding="utf-8").splitlines():
             if line.startswith("["):
@@ -230,7 +236,8 @@ def files_named(path):
 
 def main():
     files = [pathlib.Path(name).resolve() for name in sys.argv[1:]]
-    top = [ROOT / name for name in ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "examples/README.md")]
+    names = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "examples/README.md", "python/README.md")
+    top = [ROOT / name for name in names]
     files = files or [*top, *sorted((ROOT / "docs").rglob("*.md"))]
     counts = {"passed": 0, "failed": 0, "skipped": 0}
     companion = subprocess.Popen([sys.executable, "-c", SEED], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)

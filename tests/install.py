@@ -270,6 +270,16 @@ def test_cmake_finds_a_tree_that_was_moved_with_any_libdir(installed):
         build_with_cmake(installed, tree, tree / libdir)
 
 
+def test_the_starter_project_builds_and_passes_its_test(installed):
+    need("cmake")
+    compiler("CXX", "c++")
+    project = installed.folder / "starter"
+    shutil.copytree(ROOT / "examples" / "starter", project)
+    output("cmake", "-S", project, "-B", project / "build", f"-DCMAKE_PREFIX_PATH={installed.prefix}")
+    output("cmake", "--build", project / "build")
+    assert "100% tests passed" in output("ctest", "--test-dir", project / "build", "--output-on-failure")
+
+
 def test_destdir_is_not_written_into_any_file(installed):
     stage = installed.folder / "stage"
     make("install", f"DESTDIR={stage}", "PREFIX=/usr")

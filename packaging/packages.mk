@@ -1,0 +1,65 @@
+# Packages for other machines, in build/packages. docs/INSTALLING.md says what each is for. The Makefile includes this file.
+
+PACKAGES := build/packages
+
+# The address in the Debian packages.
+MAINTAINER ?= $(or $(shell git config user.name),bruit packagers) <$(or $(shell git config user.email),root@$(shell hostname))>
+
+# Names of trials, instead of all of them.
+TRIALS ?=
+
+MACHINE := $(shell uname -m)
+MUSL    := $(MACHINE)-unknown-linux-musl
+
+.PHONY: packages deb wheel wheel-musl static source test-packages
+
+packages: source deb wheel wheel-musl static
+	@ls -l $(PACKAGES)
+
+# The commit, not the changes since then.
+source:
+	$(SAY) 'packing the sources'
+	@mkdir -p $(PACKAGES)
+	@git archive --prefix=bruit-$(VERSION)/ HEAD | gzip -9n >$(PACKAGES)/bruit-$(VERSION).tar.gz
+	@git diff --quiet HEAD || echo 'note: changes that are not committed are not in the archive'
+
+deb: $(RELEASED) $(TOOL)
+	$(SAY) 'making the Debian packages'
+	@rm -rf $(PACKAGES)/stage $(PACKAGES)/*.deb
+	@$(MAKE) --no-print-directory install install-cli DESTDIR=$(PACKAGES)/stage PREFIX=/usr \
+	  LIBDIR=/usr/lib/$$(dpkg-architecture -qDEB_HOST_MULTIARCH) >/dev/null
+	@sh packaging/debian/build.sh $(PACKAGES) $(VERSION) '$(MAINTAINER)'
+	@rm -rf $(PACKAGES)/stage
+
+$(VENV)/zig: $(VENV)/maturin
+	$(SAY) 'installing zig into .venv: it links for musl, and for old versions of glibc'
+	@$(BIN)/pip install --quiet --disable-pip-version-check ziglang cargo-zigbuild
+	@touch $@
+
+WHEEL = maturin build --manifest-path python/Cargo.toml --release --zig --out $(PACKAGES)
+
+# Rust's own library needs glibc 2.17, and so does the wheel.
+wheel: $(VENV)/zig
+	$(SAY) 'building the wheel for glibc'
+	@. $(BIN)/activate && $(WHEEL) --compatibility manylinux2014
+
+wheel-musl: $(VENV)/zig
+	$(SAY) 'building the wheel for musl'
+	@. $(BIN)/activate && sh packaging/for_target.sh $(MUSL) $(WHEEL) --compatibility musllinux_1_2
+
+# One file that runs on every Linux.
+static: $(VENV)/zig
+	$(SAY) 'building the tool without shared libraries'
+	@mkdir -p $(PACKAGES)
+	@. $(BIN)/activate && RUSTFLAGS='-C link-self-contained=no -C strip=symbols' \
+	  sh packaging/for_target.sh $(MUSL) $(CARGO) zigbuild --release --package bruit-cli --bin bruit
+	@cp -f target/$(MUSL)/release/bruit $(PACKAGES)/bruit-$(VERSION)-linux-$(MACHINE)
+
+$(VENV)/tries-packages: $(VENV)/made
+	@$(BIN)/pip install --quiet --disable-pip-version-check pyyaml kubernetes-validate compose-spec
+	@touch $@
+
+# Installs each package on a system that has nothing else, and uses it there. Needs root, Debian, and `make packages`.
+test-packages: $(VENV)/tries-packages
+	$(SAY) 'trying the packages'
+	@$(BIN)/python packaging/trials/try.py $(TRIALS)

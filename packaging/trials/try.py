@@ -1,0 +1,554 @@
+"""Installs each package on a system that has nothing else, and uses it there: `make test-packages`.
+
+The systems are folders with a few packages of this machine, in build/packages/systems. Each trial gets its own layer above
+one. After the trials that fetch crates, this process moves into a network of its own, so that all members of the trials see
+only each other. The commands for containers come from the files in packaging/docker and packaging/kubernetes, with dnsmasq
+in the place of the cluster's name server.
+
+    try.py [TRIAL…]      as root, on Debian or Ubuntu, after `make packages`
+"""
+
+import base64
+import ctypes
+import os
+import pathlib
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+
+import compose_spec
+import kubernetes_validate
+import system
+import yaml
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+PACKAGES = ROOT / "build/packages"
+WORK = PACKAGES / "trials"
+VERSION = next(line.split('"')[1] for line in (ROOT / "Cargo.toml").read_text().splitlines() if line.startswith("version"))
+TOOL = next(iter(PACKAGES.glob(f"bruit-{VERSION}-linux-*")), PACKAGES / "no static tool")
+PATH = "/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+SYSTEMS = {
+    "base": ["adduser", "apt", "python3-venv"],
+    "service": ["adduser", "apt", "systemd-sysv"],
+    "build": ["apt", "cmake", "gcc", "libc6-dev", "make", "pkg-config", "python3-venv"],
+}
+
+# The sources are compiled to see that they compile, so quickly.
+QUICK = {"CARGO_PROFILE_RELEASE_OPT_LEVEL": "0", "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "16", "CARGO_INCREMENTAL": "0"}
+
+C_PROGRAM = """
+#include <bruit.h>
+#include <stdio.h>
+int main(void)
+{
+    bruit_config *config;
+    bruit_node *node;
+    if (bruit_config_new(&config) < 0 || bruit_config_set(config, "bind", "127.0.0.1:0") < 0
+        || bruit_node_new(config, &node) < 0 || bruit_node_start(node) < 0 || bruit_node_free(node) < 0)
+        return 1;
+    bruit_config_free(config);
+    return puts(bruit_version()) < 0;
+}
+"""
+
+CMAKE_LISTS = """
+cmake_minimum_required(VERSION 3.16)
+project(user C)
+find_package(bruit REQUIRED)
+add_executable(user user.c)
+target_link_libraries(user PRIVATE bruit::bruit)
+"""
+
+PYTHON_PROGRAM = """
+import bruit
+with bruit.Node("a", bind="127.0.0.1:0") as a, bruit.Node("b", bind="127.0.0.1:0", seeds=[a.address]) as b:
+    print(len(b.settled(timeout=10)))
+"""
+
+# Runs under systemd, as a service of its own.
+SERVICE_TRIAL = """
+set -ex
+exec >/trial.log 2>&1
+wait_for_it() { bruit members --config /etc/bruit/agent.conf --expect-alive 1 --wait 30s; }
+systemctl start bruit
+wait_for_it
+bruit kv --config /etc/bruit/agent.conf put prices apple 3
+systemctl reload bruit
+sleep 5  # longer than WatchdogSec
+test "$(systemctl show --property NRestarts --value bruit)" = 0
+systemctl kill --signal KILL bruit
+wait_for_it
+test "$(systemctl show --property NRestarts --value bruit)" = 1
+test "$(bruit kv --config /etc/bruit/agent.conf get prices apple)" = 3
+systemctl stop bruit
+test "$(systemctl show --property Result --value bruit)" = success
+echo all is well
+"""
+
+SERVICE_UNITS = {
+    "trial.service": """
+[Unit]
+DefaultDependencies=no
+[Service]
+Type=oneshot
+ExecStart=/bin/sh /trial.sh
+""",
+    "bruit.service.d/trial.conf": """
+[Service]
+WatchdogSec=2s
+ExecStart=
+ExecStart=/usr/bin/bruit agent --config /etc/bruit/agent.conf --map prices
+""",
+}
+
+# Starts systemd in a folder, in namespaces of its own.
+BOOT = """
+set -e
+mount -t proc proc "$1/proc"
+mount -t sysfs -o ro sysfs "$1/sys"
+mount -t tmpfs tmpfs "$1/run"
+mount -t cgroup2 none "$1/sys/fs/cgroup"
+ip link set lo up
+exec env -i container=lxc PATH=/usr/sbin:/usr/bin chroot "$1" /sbin/init --unit=trial.service
+"""
+
+RUST_PROGRAM = """
+use bruit::{Config, Node, Profile, Result, Wait};
+
+fn main() -> Result<()> {
+    let node = Node::new(&Config::builder(Profile::Lan).bind("127.0.0.1:0").build()?, None)?;
+    node.start()?;
+    println!("{}", node.members()?.live().count());
+    node.leave(Wait::Forever)
+}
+"""
+
+
+class Skip(Exception):
+    """This machine lacks something that a trial needs."""
+
+
+def output(*command, **options):
+    options = {"timeout": 1800, **options}
+    done = subprocess.run([str(word) for word in command], check=False, capture_output=True, text=True, **options)
+    assert done.returncode == 0, f"{shlex.join(map(str, command))}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
+    return done.stdout.strip()
+
+
+def succeeds(*command):
+    return subprocess.run(command, check=False, capture_output=True).returncode == 0
+
+
+def until(condition, seconds=30):
+    end = time.monotonic() + seconds
+    while not condition():
+        assert time.monotonic() < end, f"waited {seconds} s for {condition}"
+        time.sleep(0.1)
+
+
+class System:
+    """A Debian system in a folder: a layer above one of SYSTEMS."""
+
+    def __init__(self, kind, name):
+        self.path = WORK / name / "root"
+        layers = [WORK / name / part for part in ("root", "upper", "work")]
+        for layer in layers:
+            layer.mkdir(parents=True)
+        lower = made(kind)
+        output("mount", "-t", "overlay", "overlay", "-o", f"lowerdir={lower},upperdir={layers[1]},workdir={layers[2]}", self.path)
+        output("mount", "-t", "proc", "proc", self.path / "proc")
+
+    def run(self, *command, **environment):
+        """A command that is one word with blanks is for the shell."""
+        words = ["sh", "-c", command[0]] if len(command) == 1 and " " in str(command[0]) else command
+        settings = [
+            f"{key}={value}" for key, value in {"PATH": PATH, "HOME": "/root", "LC_ALL": "C.UTF-8", **environment}.items()
+        ]
+        return output("chroot", self.path, "env", "-i", *settings, *words)
+
+    def give(self, *files):
+        """Copies files into /opt/given, and returns their paths there."""
+        given = self.path / "opt/given"
+        given.mkdir(parents=True, exist_ok=True)
+        return [f"/opt/given/{pathlib.Path(shutil.copy(file, given)).name}" for file in files]
+
+    def mount(self, source, target):
+        (self.path / target).mkdir(parents=True, exist_ok=True)
+        output("mount", "--bind", source, self.path / target)
+        output("mount", "-o", "remount,ro,bind", self.path / target)
+
+
+def made(kind):
+    folder = PACKAGES / "systems" / kind
+    if not folder.exists():
+        part = folder.with_name(f"{kind}.part")
+        output("rm", "-rf", "--one-file-system", part)
+        system.make(part, SYSTEMS[kind])
+        part.rename(folder)
+    return folder
+
+
+def package(pattern):
+    found = sorted(PACKAGES.glob(pattern))
+    assert found, f"build/packages has no {pattern}: run `make packages`"
+    return found[-1]
+
+
+## With the network, because cargo and pip fetch what they need.
+
+
+def online_pip_installs_from_the_archive_and_from_git():
+    for number, source in enumerate(
+        (f"bruit @ file://{package('bruit-*.tar.gz')}#subdirectory=python", f"git+file://{ROOT}#subdirectory=python")
+    ):
+        venv = WORK / f"venv{number}"
+        output(sys.executable, "-m", "venv", venv)
+        # Shared, so that the second build finds the crates of the first.
+        environment = {**os.environ, **QUICK, "CARGO_TARGET_DIR": str(WORK / "pip-target")}
+        output(venv / "bin/pip", "install", source, env=environment)
+        assert output(venv / "bin/python", "-c", PYTHON_PROGRAM, cwd=WORK) == "2"
+        assert "members" in output(venv / "bin/bruit", "--help")
+
+
+def online_cargo_adds_it_from_git_and_from_a_path():
+    # Elsewhere, because cargo would add a crate below this folder to its workspace.
+    with tempfile.TemporaryDirectory() as folder:
+        environment = {**os.environ, **QUICK, "CARGO_TARGET_DIR": f"{folder}/target"}
+        for number, source in enumerate((["--git", f"file://{ROOT}", "bruit"], ["--path", ROOT / "rust"])):
+            crate = pathlib.Path(folder, f"crate{number}")
+            output("cargo", "new", "--quiet", "--name", "user", crate)
+            output("cargo", "add", "--quiet", *source, cwd=crate)
+            (crate / "src/main.rs").write_text(RUST_PROGRAM)
+            assert output("cargo", "run", "--quiet", cwd=crate, env=environment) == "1"
+
+
+## In a network of their own.
+
+
+def the_archive_builds_where_only_a_compiler_is():
+    debian = System("build", "source")
+    sysroot = output("rustc", "--print", "sysroot")
+    debian.mount(sysroot, "opt/rust")
+    # The crates that this machine has already fetched.
+    cargo = pathlib.Path(os.environ.get("CARGO_HOME", pathlib.Path.home() / ".cargo"))
+    debian.mount(cargo / "registry", "root/.cargo/registry")
+    (archive,) = debian.give(package("bruit-*.tar.gz"))
+    debian.run(f"cd ~ && tar xzf {archive}")
+    debian.run(f"make -C ~/bruit-{VERSION} install install-cli", CARGO_NET_OFFLINE="true", **QUICK)
+    debian.run("ldconfig")
+    (debian.path / "root/user.c").write_text(C_PROGRAM)
+    debian.run("cc ~/user.c $(pkg-config --cflags --libs bruit) -o ~/user")
+    assert debian.run("exec ~/user") == VERSION
+    assert VERSION in debian.run("bruit", "--version")
+
+
+def the_debian_packages_install_run_and_go():
+    debian = System("base", "deb")
+    packages = debian.give(package("bruit_*.deb"), package("libbruit0_*.deb"))
+    debian.run("apt-get", "install", "--yes", *packages, DEBIAN_FRONTEND="noninteractive")
+    assert "libbruit.so.0" in debian.run("ldconfig -p")
+    configuration = debian.path / "etc/bruit/agent.conf"
+    assert (configuration.stat().st_mode & 0o777) == 0o640
+    with configuration.open("a") as file:
+        file.write(f"bind = 127.0.0.1:18946\nkey = {key()}\n")
+    (debian.path / "var/lib/bruit").mkdir()
+    debian.run("chown bruit: /var/lib/bruit")
+    agent = subprocess.Popen(
+        ["chroot", "--userspec=bruit:bruit", debian.path, "/usr/bin/bruit", "agent", "--config", "/etc/bruit/agent.conf"]
+    )
+    try:
+        debian.run("bruit members --config /etc/bruit/agent.conf --expect-alive 1 --wait 30s")
+    finally:
+        agent.terminate()
+        assert agent.wait(30) == 0
+    debian.run("apt-get", "purge", "--yes", "bruit", "libbruit0", DEBIAN_FRONTEND="noninteractive")
+    left = [
+        path
+        for folder in ("usr", "etc", "lib", "var/lib")
+        for path in (debian.path / folder).rglob("*bruit*")
+        if "/dpkg/" not in str(path)
+    ]
+    assert not left, left
+
+
+def the_agent_is_a_service_of_systemd():
+    debian = System("service", "service")
+    debian.run("apt-get", "install", "--yes", *debian.give(package("bruit_*.deb")), DEBIAN_FRONTEND="noninteractive")
+    with (debian.path / "etc/bruit/agent.conf").open("a") as file:
+        file.write(f"bind = 127.0.0.1:18946\nkey = {key()}\n")
+    (debian.path / "trial.sh").write_text(SERVICE_TRIAL)
+    for name, text in SERVICE_UNITS.items():
+        file = debian.path / "etc/systemd/system" / name
+        file.parent.mkdir(exist_ok=True)
+        file.write_text(text)
+    # Without it, this would be the first boot, with questions at the console.
+    (debian.path / "etc/machine-id").write_text(os.urandom(16).hex() + "\n")
+    output("umount", debian.path / "proc")
+    spaces = [f"--{name}" for name in ("mount", "pid", "fork", "uts", "ipc", "net", "cgroup", "kill-child")]
+    booted = subprocess.Popen(["unshare", *spaces, "sh", "-c", BOOT, "boot", debian.path], stdin=subprocess.DEVNULL)
+    log = debian.path / "trial.log"
+    try:
+        until(lambda: log.exists() and "all is well" in log.read_text(), 90)
+    except AssertionError:
+        raise AssertionError(log.read_text() if log.exists() else "systemd did not start the trial") from None
+    finally:
+        booted.kill()
+        booted.wait()
+
+
+def programs_link_with_the_debian_packages():
+    debian = System("build", "dev")
+    packages = debian.give(package("libbruit0_*.deb"), package("libbruit-dev_*.deb"))
+    debian.run("apt-get", "install", "--yes", *packages, DEBIAN_FRONTEND="noninteractive")
+    folder = debian.path / "root"
+    (folder / "user.c").write_text(C_PROGRAM)
+    (folder / "CMakeLists.txt").write_text(CMAKE_LISTS)
+    debian.run("cc ~/user.c $(pkg-config --cflags --libs bruit) -o ~/shared")
+    debian.run("cc -static ~/user.c $(pkg-config --static --cflags --libs bruit) -o ~/static")
+    debian.run("cmake -S ~ -B ~/made && cmake --build ~/made")
+    for program in ("shared", "static", "made/user"):
+        assert debian.run(f"exec ~/{program}") == VERSION
+
+
+def the_wheel_installs_without_a_compiler():
+    debian = System("base", "wheel")
+    (wheel,) = debian.give(package("*manylinux*.whl"))
+    debian.run(f"python3 -m venv /opt/venv && /opt/venv/bin/pip install --no-index {wheel}")
+    assert debian.run("/opt/venv/bin/python", "-c", PYTHON_PROGRAM) == "2"
+    helps = [debian.run(f"/opt/venv/bin/{tool} members --help") for tool in ("bruit", "python -m bruit")]
+    assert "--expect-alive" in helps[0] and helps[0] == helps[1]
+
+
+def the_wheel_for_musl_runs_without_glibc():
+    """Debian has no such Python. MUSL_PYTHON names the folder of one that was built with `CC=musl-gcc`."""
+    if not os.environ.get("MUSL_PYTHON"):
+        raise Skip("MUSL_PYTHON names no Python for musl")
+    root, machine = WORK / "musl", os.uname().machine
+    shutil.copytree(os.environ["MUSL_PYTHON"], root / "usr", symlinks=True)
+    (root / "lib").mkdir()
+    shutil.copy(f"/lib/ld-musl-{machine}.so.1", root / "lib")
+    system.make_devices(root)
+    (site,) = root.glob("usr/lib/python3*/site-packages")
+    options = ["--no-index", "--no-deps", f"--platform=musllinux_1_2_{machine}", f"--target={site}"]
+    output(sys.executable, "-m", "pip", "install", *options, package("*musllinux*.whl"))
+    python = ["chroot", root, "/usr/bin/python3"]
+    assert output(*python, "-c", PYTHON_PROGRAM) == "2"
+    assert "--expect-alive" in output(*python, f"/{site.relative_to(root)}/bin/bruit", "members", "--help")
+
+
+class Network:
+    """Three hosts, and a name server that knows them all as `bruit`."""
+
+    def __init__(self):
+        self.containers = []
+        self.addresses = [f"10.89.0.{number}" for number in (2, 3, 4)]
+        output("ip", "link", "add", "hosts", "type", "bridge")
+        output("ip", "address", "add", "10.89.0.1/24", "dev", "hosts")
+        output("ip", "link", "set", "hosts", "up")
+        for number, address in enumerate(self.addresses):
+            host = f"host{number}"
+            output("ip", "netns", "add", host)
+            output("ip", "link", "add", host, "type", "veth", "peer", "name", "eth0", "netns", host)
+            output("ip", "link", "set", host, "master", "hosts", "up")
+            for words in (
+                f"address add {address}/24 dev eth0",
+                "link set eth0 up",
+                "link set lo up",
+                "route add default via 10.89.0.1",
+            ):
+                output("ip", "-n", host, *words.split())
+        names = [f"--host-record=bruit,{address}" for address in self.addresses]
+        self.server = subprocess.Popen(
+            [
+                "dnsmasq",
+                "--keep-in-foreground",
+                "--conf-file=/dev/null",
+                "--no-resolv",
+                "--no-hosts",
+                "--pid-file=",
+                "--listen-address=10.89.0.1",
+                "--bind-interfaces",
+                *names,
+            ]
+        )
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        for process in [self.server, *(container.process for container in self.containers if container.process)]:
+            process.kill()
+            process.wait()
+        for number in range(len(self.addresses)):
+            output("ip", "netns", "delete", f"host{number}")
+        output("ip", "link", "delete", "hosts")
+
+
+class Image:
+    """What the last stage of the Dockerfile says about a container."""
+
+    def __init__(self):
+        lines = (ROOT / "packaging/docker/Dockerfile").read_text().replace("\\\n", "").splitlines()
+        stage = lines[max(at for at, line in enumerate(lines) if line.startswith("FROM ")) :]
+        words = {line.split(" ", 1)[0]: line.split(" ", 1)[1] for line in stage if " " in line and not line.startswith("#")}
+        self.user = words["USER"]
+        self.entry = yaml.safe_load(words["ENTRYPOINT"])
+        self.check = yaml.safe_load(words["HEALTHCHECK"].split("CMD ", 1)[1])
+
+
+class Container:
+    """A process on one of the hosts, with a read-only folder that has busybox and the static tool."""
+
+    def __init__(self, network, name, host, secret, environment):
+        self.image, self.host, self.environment, self.process = Image(), f"host{host}", environment, None
+        network.containers.append(self)
+        self.path = WORK / name
+        for folder in ("bin", "etc", "proc"):
+            (self.path / folder).mkdir(parents=True)
+        system.make_devices(self.path)
+        shutil.copy(TOOL, self.path / "bin/bruit")
+        shutil.copy(shutil.which("busybox"), self.path / "bin/sh")
+        (self.path / "etc/resolv.conf").write_text("nameserver 10.89.0.1\n")
+        file = self.path / environment["BRUIT_KEY_FILE"].lstrip("/")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(secret)
+        output("mount", "--bind", self.path, self.path)
+        output("mount", "-o", "remount,ro,bind", self.path)
+        output("mount", "-t", "proc", "proc", self.path / "proc")
+
+    def command(self, *words):
+        settings = [f"{key}={value}" for key, value in self.environment.items()]
+        return [
+            "ip",
+            "netns",
+            "exec",
+            self.host,
+            "env",
+            "-i",
+            "PATH=/bin",
+            *settings,
+            shutil.which("chroot"),
+            f"--userspec={self.image.user}",
+            "--groups=",
+            str(self.path),
+            *words,
+        ]
+
+    def start(self, arguments):
+        self.process = subprocess.Popen(self.command(*self.image.entry, *arguments))
+
+    def is_healthy(self):
+        return succeeds(*self.command(*self.image.check))
+
+    def sees(self, members):
+        output(*self.command(*self.image.check, "--expect-alive", members, "--wait", "30s"))
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(30) == 0
+
+
+def the_services_of_compose_find_each_other():
+    text = (ROOT / "packaging/docker/compose.yaml").read_text()
+    compose_spec.ComposeSpecification.model_validate(yaml.safe_load(text))
+    service = yaml.safe_load(text)["services"]["bruit"]
+    assert f"/run/secrets/{service['secrets'][0]}" == service["environment"]["BRUIT_KEY_FILE"]
+    secret, replicas = key(), range(service["deploy"]["replicas"])
+    with Network() as network:
+        members = [Container(network, f"compose{number}", number, secret, service["environment"]) for number in replicas]
+        for member in members:
+            member.start(service["command"])
+        for member in members:
+            member.sees(3)
+            until(member.is_healthy)
+        for member in members:
+            member.stop()
+
+
+def the_pods_of_kubernetes_find_each_other_and_come_back():
+    text = (ROOT / "packaging/kubernetes/bruit.yaml").read_text()
+    documents = {document["kind"]: document for document in yaml.safe_load_all(text)}
+    for document in documents.values():
+        kubernetes_validate.validate(document, "1.30", strict=True)
+    pods = documents["StatefulSet"]["spec"]
+    container = pods["template"]["spec"]["containers"][0]
+    assert pods["serviceName"] == documents["Service"]["metadata"]["name"] in container["args"]
+    environment = {item["name"]: item["value"] for item in container["env"] if "value" in item}
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+    probe = container["readinessProbe"]["httpGet"]
+    secret = key()
+
+    def arguments(pod):
+        return [word.replace("$(POD_NAME)", f"bruit-{pod}") for word in container["args"]]
+
+    with Network() as network:
+        members = [Container(network, f"pod{number}", number, secret, environment) for number in range(pods["replicas"])]
+        for pod, member in enumerate(members):
+            member.start(arguments(pod))
+        for pod, member in enumerate(members):
+            address = f"http://{network.addresses[pod]}:{ports[probe['port']]}{probe['path']}"
+            member.sees(3)
+            until(lambda address=address: succeeds("busybox", "wget", "-q", "-O", "/dev/null", address))
+        # A pod that was killed comes back with the same name, and is no fourth member.
+        members[2].process.kill()
+        members[2].process.wait()
+        members[2].start(arguments(2))
+        members[2].sees(3)
+        lines = output(*members[0].command("bruit", "members")).splitlines()
+        assert [line.split()[0] for line in lines] == ["bruit-0", "bruit-1", "bruit-2"], lines
+        for member in members:
+            member.stop()
+
+
+def key():
+    return base64.b64encode(os.urandom(32)).decode()
+
+
+def enter(flags):
+    if ctypes.CDLL(None, use_errno=True).unshare(flags) != 0:
+        raise OSError(ctypes.get_errno(), "unshare")
+
+
+def clean():
+    """Removes the folders of earlier trials, and nothing that is mounted in them."""
+    output("rm", "-rf", "--one-file-system", WORK)
+
+
+def main():
+    if os.geteuid() != 0:
+        sys.exit("only root can make the systems in which the packages are tried")
+    enter(0x00020000)  # CLONE_NEWNS: the mounts end with this process.
+    output("mount", "--make-rprivate", "/")
+    clean()
+    WORK.mkdir(parents=True)
+    trials = {name: trial for name, trial in globals().items() if name.startswith(("online_", "the_", "programs_"))}
+    chosen = sys.argv[1:] or list(trials)
+    failed, skipped, is_online = 0, 0, True
+    for name in chosen:
+        if is_online and not name.startswith("online_"):
+            enter(0x40000000)  # CLONE_NEWNET
+            output("ip", "link", "set", "lo", "up")
+            os.makedirs("/run/netns", exist_ok=True)
+            output("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
+            is_online = False
+        begin = time.monotonic()
+        try:
+            trials[name]()
+            word = "passed"
+        except Skip as why:
+            skipped += 1
+            word = f"skipped: {why}"
+        except (AssertionError, subprocess.SubprocessError, OSError) as error:
+            failed += 1
+            word = f"failed: {error}"
+        print(f"{name} {word} ({time.monotonic() - begin:.0f} s)", flush=True)
+    print(f"{len(chosen) - failed - skipped} passed, {failed} failed, {skipped} skipped")
+    sys.exit(failed > 0)
+
+
+if __name__ == "__main__":
+    main()
