@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import pathlib
 import socket
 import subprocess
@@ -20,7 +21,9 @@ class Example(Script):
 
     def __init__(self, name: str, *args: str) -> None:
         self.process = subprocess.Popen(
-            [sys.executable, "-u", *WARNINGS, str(EXAMPLES / name), *args],
+            [sys.executable, *WARNINGS, str(EXAMPLES / name), *args],
+            # Without a buffer `print` writes a line in pieces, and lines of two threads get mixed.
+            env={**os.environ, "PYTHONUNBUFFERED": ""},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
