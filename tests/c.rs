@@ -264,16 +264,26 @@ fn the_cxx_wrapper_has_every_function() {
     }
 }
 
-/// Checks for definite leaks and invalid accesses, in the C tests and in the library.
 #[test]
-fn valgrind_finds_nothing() {
+fn valgrind_finds_nothing_in_one_half() {
+    under_valgrind(0);
+}
+
+#[test]
+fn valgrind_finds_nothing_in_the_other_half() {
+    under_valgrind(1);
+}
+
+/// Checks for definite leaks and invalid accesses, in the C tests and in the library. Valgrind uses one processor, and its
+/// tests come last, so two halves run at once.
+fn under_valgrind(half: usize) {
     if lacks("valgrind", "the C tests are not run under it") {
         return;
     }
     // Valgrind writes to a file, because the test itself must print nothing.
-    let log = c::out().join("valgrind.log");
+    let log = c::out().join(format!("valgrind-{half}.log"));
     let suite = c::suite();
-    for name in SUITE {
+    for name in SUITE.iter().skip(half).step_by(2) {
         // These tests check the memory, descriptors or limits of the process, which are those of valgrind here.
         let about_the_process = [
             "forked_child",
