@@ -18,7 +18,7 @@ pub(crate) mod websocket;
 pub use builder::ConfigBuilder;
 pub use file::decode;
 #[cfg(feature = "std")]
-pub use file::{in_file, read};
+pub use file::{exposure, in_file, read};
 pub use options::Config;
 pub use seed::Seed;
 

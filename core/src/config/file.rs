@@ -64,6 +64,7 @@ fn refused(before: &str, why: &str) -> Error {
 mod disk {
     use std::fs::File;
     use std::io::Read;
+    use std::os::unix::fs::MetadataExt;
     use std::path::Path;
 
     use super::{Code, Config, Error, Result, String, decode, format};
@@ -96,12 +97,46 @@ mod disk {
         pub fn load_file(&mut self, path: impl AsRef<Path>) -> Result<()> {
             let path = path.as_ref();
             let text = read(path).map_err(super::super::unchanged)?;
-            self.load(&text).map_err(|e| in_file(path, e))
+            let keys = self.keys.len();
+            self.load(&text).map_err(|e| in_file(path, e))?;
+            if self.keys.len() > keys {
+                self.note_key_file(path);
+            }
+            Ok(())
         }
+
+        /// Says that a key comes from this file. If all users of the machine may read or change the file, a node with this
+        /// configuration logs a warning when it starts. [`Config::load_file`] calls it.
+        pub fn note_key_file(&mut self, path: impl AsRef<Path>) {
+            self.exposure.0 = self.exposure.0.take().or_else(|| exposure(path));
+        }
+
+        pub(crate) fn exposed_key(&self) -> Option<&str> {
+            self.exposure.0.as_deref()
+        }
+    }
+
+    /// A warning if all users of the machine may read or change a file that has a key.
+    pub fn exposure(path: impl AsRef<Path>) -> Option<String> {
+        let path = path.as_ref();
+        let mode = path.metadata().ok().filter(|about| about.is_file())?.mode() & 0o777;
+        let text = || format!("{} has a key, and is open to all users (mode {mode:o}): chmod o-rw", path.display());
+        (mode & 0o006 != 0).then(text)
+    }
+}
+
+/// The warning about a file that a configuration's key has come from. It is no setting, so it makes no two
+/// configurations differ.
+#[derive(Clone, Default)]
+pub(super) struct Exposure(#[cfg(feature = "std")] Option<String>);
+
+impl PartialEq for Exposure {
+    fn eq(&self, _: &Exposure) -> bool {
+        true
     }
 }
 
 #[cfg(feature = "std")]
 use super::Config;
 #[cfg(feature = "std")]
-pub use disk::{in_file, read};
+pub use disk::{exposure, in_file, read};

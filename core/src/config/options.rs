@@ -9,6 +9,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::file::Exposure;
 use super::proxy::ProxyUrl;
 use super::text::{
     Advertised, Bool, Codec, Count, HttpAddress, Listen, Name, NameServer, Names, Number, Path, Ratio, Size, Time,
@@ -52,6 +53,7 @@ macro_rules! options {
             pub meta: Vec<(String, Vec<u8>)>,
             /// The rows that `set` wrote, with one bit for each.
             pub(super) explicit: u128,
+            pub(super) exposure: Exposure,
         }
 
         impl Config {
@@ -63,6 +65,7 @@ macro_rules! options {
                     keys: Vec::new(),
                     meta: Vec::new(),
                     explicit: 0,
+                    exposure: Exposure::default(),
                 }
             }
         }

@@ -11,6 +11,7 @@ use super::agreed::Agreements;
 use super::open::{self, Opened};
 use super::runtime::Threads;
 use super::{Control, Last, Live, Phase, Shared, Started};
+use crate::config::exposure;
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::runtime::app::log::level;
@@ -52,6 +53,10 @@ impl Shared {
             let text =
                 format!("{why}: anybody who can reach this node can join the cluster, read messages and forge them");
             self.tell(&Event::new(EventKind::Warning, 0).text(text.as_str()));
+            self.log(level::WARNING, "bruit::node", || text);
+        }
+        let tls_key = Some(&config.websocket_key).filter(|path| !path.is_empty()).and_then(exposure);
+        for text in config.exposed_key().map(String::from).into_iter().chain(tls_key) {
             self.log(level::WARNING, "bruit::node", || text);
         }
         self.remember_members();
