@@ -61,7 +61,10 @@ impl EntryFrames {
         match entry.status {
             MemberState::Alive => Frame::Alive { run, incarnation },
             MemberState::Dead => Frame::Dead { run, incarnation, age },
-            MemberState::Left => Frame::Left { run, incarnation, age },
+            MemberState::Left => {
+                self.scratch().extend_from_slice(entry.metadata.farewell());
+                Frame::Left { run, incarnation, age, signature: &self.scratch }
+            }
             MemberState::Suspect => {
                 self.scratch.clear();
                 accusers.for_each(|accuser| Runs::push(&mut self.scratch, accuser));

@@ -305,7 +305,7 @@ impl World {
             2 => Frame::Alive { run, incarnation },
             3 => Frame::Suspect { run, incarnation, accusers: Runs(&runs) },
             4 => Frame::Dead { run, incarnation, age: b },
-            5 => Frame::Left { run, incarnation, age: b },
+            5 => Frame::Left { run, incarnation, age: b, signature: &[] },
             6 => Frame::Ping { seq: a, beat: b >> 2, fingerprint: a },
             7 => Frame::Ack { seq: a, beat: b >> 2, fingerprint: a },
             8 => Frame::PingReq { seq: a, target: run, addr: address(i) },

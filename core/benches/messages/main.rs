@@ -106,6 +106,11 @@ fn main() {
         );
         Row { what, value: ours, unit: "ns", reach: Some(0.2 * kernels), detail, others: "" }.print();
     }
+    for what in ["identities: a signature"].iter().filter(|row| wanted(row)) {
+        let [value, check, pair] = sealing::identities().map(|ns| ns / 1e3);
+        let detail = format!("its check {} us; the key of a pair {} us", number(check), number(pair));
+        Row { what, value, unit: "us", reach: None, detail, others: "" }.print();
+    }
     for what in ["request and reply, 64 at once"].iter().filter(|row| wanted(row)) {
         let value = middle(|| one::questions(64));
         let (reach, detail) = (Some(200_000.0), String::new());

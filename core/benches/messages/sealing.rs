@@ -1,11 +1,14 @@
-//! What sealing and opening a packet takes, beside what the kernel takes to send and receive it.
+//! What sealing and opening a packet takes, beside what the kernel takes to send and receive it; and what identities take.
 
+use std::hint::black_box;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Instant as Clock;
 
 use bruit_core::id::RunId;
 use bruit_core::time::Instant;
-use bruit_core::wire::envelope::{Envelope, HEADER, Limits, OVERHEAD};
+use bruit_core::wire::envelope::{Envelope, HEADER, Limits, OVERHEAD, run_key};
+use bruit_core::wire::identity::{Claim, Identity};
+use ring::signature::{ED25519, UnparsedPublicKey};
 
 const SIZE: usize = 256;
 const AT_ONCE: usize = 64;
@@ -54,6 +57,22 @@ pub fn kernels() -> f64 {
             there.recv(&mut data).expect("it was sent");
         }
     })
+}
+
+/// Nanoseconds for a signature, for checking one, and for the key of a pair.
+pub fn identities() -> [f64; 3] {
+    let [(own, _), (other, public)] = [1, 2].map(|secret| run_key(&[secret; 32]));
+    let mut envelope = Envelope::new("", &[[9; 32]], own, [1; 32], Limits { max_sessions: 8, derive_rate: 8 });
+    envelope.begin_pairs([1; 32]);
+    let identity = Identity::new(&[3; 32], None);
+    let sign = || identity.sign_claim("", "a", own, Claim::Left);
+    let (key, signature) = (UnparsedPublicKey::new(&ED25519, identity.public()), sign());
+    // A wrong signature takes as long as a right one.
+    let works: [&dyn Fn(); 3] =
+        [&|| _ = black_box(sign()), &|| _ = black_box(key.verify(b"another message", &signature)), &|| {
+            _ = black_box(envelope.agree(other, &public))
+        }];
+    works.map(|work| fastest(work) * AT_ONCE as f64)
 }
 
 /// Of many short rounds the fastest one was not interrupted.

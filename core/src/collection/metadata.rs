@@ -24,6 +24,7 @@ use crate::time::Instant;
 use crate::view::Meta;
 use crate::view::about::BothWays;
 use crate::wire::frame::{Entries, META_KEYS_MAX, StateEntry, Traits};
+use crate::wire::identity::Signature;
 
 /// How many bytes the keys and values of one member may take. More is refused from any peer, whatever our own
 /// `meta_max` says: if members differed in what they accept, their tables would never agree.
@@ -37,7 +38,10 @@ pub const COLLECTIONS_KEY: &str = "bruit/collections";
 /// only if the option `quorum` does not say it. Applications do not see the key either.
 pub const VOTERS_KEY: &str = "bruit/voters";
 
-const HIDDEN: [&str; 2] = [COLLECTIONS_KEY, VOTERS_KEY];
+/// Under this key a member with an [identity](crate::wire::identity) signs all other keys. It is hidden too, and counts for no limit.
+const SIGNATURE_KEY: &str = "bruit/signature";
+
+const HIDDEN: [&str; 3] = [COLLECTIONS_KEY, VOTERS_KEY, SIGNATURE_KEY];
 
 /// How many collections a member can have open.
 pub const COLLECTIONS_MAX: usize = 1024;
@@ -49,7 +53,7 @@ const KEY_WEIGHT: usize = 64;
 /// metadata.
 const TOMBSTONES_MAX: usize = 64;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Metadata {
     slots: BTreeMap<Arc<str>, Slot>,
     version: Version,
@@ -62,7 +66,7 @@ pub struct Metadata {
     is_declined: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Slot {
     version: Version,
     value: Option<Arc<[u8]>>,
@@ -83,6 +87,7 @@ struct Content {
     max_message: u64,
     extension: Vec<u8>,
     proof: Vec<u8>,
+    farewell: Option<Box<Signature>>,
     by_datagram: BothWays,
 }
 
@@ -110,11 +115,20 @@ impl SparseMetadata {
             let content = self.0.get_or_insert_default();
             (content.protocol_min, content.flags) = (traits.protocol_min, traits.flags);
             // Members of an earlier version leave the proof out.
-            if !traits.proof.is_empty() || traits.extension != content.extension {
+            if !traits.proof.is_empty() {
                 content.proof = traits.proof.into();
             }
             (content.max_message, content.extension) = (traits.max_message, traits.extension.into());
         }
+    }
+
+    /// The signature with which the member has left. Empty if there is none.
+    pub fn farewell(&self) -> &[u8] {
+        self.0.as_deref().and_then(|content| content.farewell.as_deref()).map_or(&[], |signature| signature)
+    }
+
+    pub fn set_farewell(&mut self, signature: Signature) {
+        self.0.get_or_insert_default().farewell = Some(Box::new(signature));
     }
 }
 
@@ -151,6 +165,8 @@ pub enum ApplyResult {
     Gap,
     /// The metadata would exceed `METADATA_MAX` or `META_KEYS_MAX`.
     TooBig,
+    /// The owner has an identity, and has not signed the result.
+    Forged,
 }
 
 impl Metadata {
@@ -194,7 +210,7 @@ impl Metadata {
         let after =
             |key: &'static str| changes.get(key).copied().unwrap_or_else(|| self.get(key).map(|value| &**value));
         let hidden = |key: &'static str| after(key).map_or(0, |value| key.len() + value.len());
-        let size = size - HIDDEN.into_iter().map(hidden).sum::<usize>();
+        let size = size - hidden(COLLECTIONS_KEY) - hidden(VOTERS_KEY);
         if size > max || keys > META_KEYS_MAX {
             let text = alloc::format!(
                 "metadata would take {size} bytes in {keys} keys, the limits are {max} and {META_KEYS_MAX}; nothing changed"
@@ -260,6 +276,32 @@ impl Metadata {
         self.base = self.version;
         self.version = version.next();
         self.floor = self.version;
+    }
+
+    /// The owner signs its metadata, if it has changed. The signature becomes a part of that change.
+    pub fn sign(&mut self, sign: impl FnOnce(&[u8]) -> Signature) {
+        let signed = self.slots.get(SIGNATURE_KEY).filter(|_| self.signature().len() == size_of::<Signature>());
+        if self.version == signed.map_or(Version(0), |slot| slot.version) {
+            return;
+        }
+        self.version.0 += 1;
+        let value = Some(sign(&self.signed_content()).into());
+        self.slots.insert(SIGNATURE_KEY.into(), Slot { version: self.version, value, since: Instant::ZERO });
+        self.bury();
+    }
+
+    /// Empty if there is none.
+    pub fn signature(&self) -> &[u8] {
+        self.get(SIGNATURE_KEY).map_or(&[], |signature| signature)
+    }
+
+    /// The bytes that the signature covers. Tombstones are not among them, because replicas keep different ones.
+    pub fn signed_content(&self) -> Vec<u8> {
+        let mut content = self.version.0.to_le_bytes().to_vec();
+        for (key, slot) in self.slots.iter().filter(|(key, slot)| slot.value.is_some() && ***key != *SIGNATURE_KEY) {
+            Entries::push(&mut content, &StateEntry { key, version: slot.version, value: slot.value.as_deref() });
+        }
+        content
     }
 
     /// A replica's write.
@@ -337,20 +379,23 @@ impl Metadata {
 
     /// How many bytes all keys and values have.
     pub fn size(&self) -> usize {
-        self.slots.iter().filter_map(|(k, s)| Some(k.len() + s.value.as_ref()?.len())).sum()
+        self.sizes().sum()
+    }
+
+    fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.slots.iter().filter_map(|(key, slot)| counted_size(key, slot.value.as_deref()))
     }
 
     /// How many bytes and keys there would be after these changes.
     fn size_with<'a>(&self, changes: impl Iterator<Item = (&'a str, Option<&'a [u8]>)>) -> (usize, usize) {
-        let mut size = self.size();
-        let mut keys = self.slots.values().filter(|s| s.value.is_some()).count();
+        let (mut size, mut keys) = (self.size(), self.sizes().count());
         for (key, value) in changes {
-            if let Some(old) = self.get(key) {
-                size -= key.len() + old.len();
+            if let Some(old) = counted_size(key, self.get(key).map(|old| &**old)) {
+                size -= old;
                 keys -= 1;
             }
-            if let Some(new) = value {
-                size += key.len() + new.len();
+            if let Some(new) = counted_size(key, value) {
+                size += new;
                 keys += 1;
             }
         }
@@ -377,6 +422,12 @@ impl Metadata {
         self.slots.retain(|_, s| s.value.is_some() || s.version > last);
         self.floor = self.floor.max(last);
     }
+}
+
+/// How many bytes a key counts for the limits. `None` for a tombstone and for the signature.
+fn counted_size(key: &str, value: Option<&[u8]>) -> Option<usize> {
+    let value = value.filter(|value| value.len() != size_of::<Signature>() || key != SIGNATURE_KEY)?;
+    Some(key.len() + value.len())
 }
 
 #[cfg(test)]
@@ -467,6 +518,22 @@ mod tests {
         owner.set(Instant::ZERO, &[("role", Some(b"web"))], 100).unwrap();
         assert_eq!(pull(&owner, &mut replica), ApplyResult::Changed);
         assert_eq!(replica.meta(), owner.meta());
+    }
+
+    #[test]
+    fn a_signature_is_a_part_of_the_change_and_fits_beside_the_largest_metadata() {
+        let (mut owner, mut replica) = (Metadata::default(), Metadata::default());
+        owner.sign(|_| panic!("there is nothing to sign"));
+        let keys: Vec<_> = (0..META_KEYS_MAX).map(|i| alloc::format!("{i:04}")).collect();
+        let all: Vec<_> = keys.iter().map(|key| (key.as_str(), Some(&[7; 60][..]))).collect();
+        owner.set(Instant::ZERO, &all, METADATA_MAX).unwrap();
+        owner.sign(|_| [1; 64]);
+        owner.sign(|_| panic!("nothing has changed"));
+        assert_eq!((owner.size(), owner.base()), (METADATA_MAX, Version(0)));
+
+        assert_eq!(pull(&owner, &mut replica), ApplyResult::Changed);
+        assert_eq!((replica.signature(), replica.signed_content()), (&[1; 64][..], owner.signed_content()));
+        assert_eq!(replica.meta().len(), META_KEYS_MAX);
     }
 
     #[test]

@@ -168,7 +168,11 @@ impl Engine {
     /// Changes an entry in a field that its snapshot shows.
     pub(super) fn change<T>(&mut self, peer: Peer, change: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         self.snapshots.forget(peer);
-        self.members.update(peer, change)
+        let result = self.members.update(peer, change);
+        if self.identities.is_on() && peer == self.members.me() {
+            self.sign_own_entry();
+        }
+        result
     }
 
     /// The table has changed in a way that the application sees.

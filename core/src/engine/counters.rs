@@ -36,7 +36,7 @@ counters! {
     state_declined: "times that a member's metadata was not kept, because the metadata of all members takes too much memory: see docs/LIMITS.md",
     joins_accepted: "joiners that this node accepted",
     joins_refused: "joiners that this node refused: version, name in use, another `membership`, or the application's decision",
-    identities_refused: "records refused because their name belongs to another identity, or because they prove nothing (option `identity`)",
+    identities_refused: "claims about a member that lack its signature, and records whose name belongs to another identity (option `identity`)",
     joins_judged: "joiners that the application was asked about (on_join)",
     joins_unjudged: "times that a joiner got no answer, because 256 others were waiting for the application's verdict",
     cookies_bad: "JOIN frames with a wrong or expired cookie",

@@ -69,7 +69,7 @@ impl Allowance {
 impl Engine {
     pub(super) fn packet(&mut self, now: Now, packet: Inbound<'_>, out: &mut Outbox) {
         self.counters.packets_in += 1;
-        if self.identities.is_on
+        if self.identities.is_on()
             && let Some(frames) = self.without_refused(&packet, out)
         {
             return self.trusted(now, Inbound { frames: &frames, ..packet }, out);
@@ -260,8 +260,10 @@ impl Engine {
             Frame::Dead { run, incarnation, age } => {
                 self.check_status(now, by, (run, MemberState::Dead, incarnation, age), core::iter::empty(), out);
             }
-            Frame::Left { run, incarnation, age } => {
-                self.check_status(now, by, (run, MemberState::Left, incarnation, age), core::iter::empty(), out);
+            Frame::Left { run, incarnation, age, signature } => {
+                if self.accept_farewell(run, signature) {
+                    self.check_status(now, by, (run, MemberState::Left, incarnation, age), core::iter::empty(), out);
+                }
             }
             Frame::Stalled { run, left } => self.on_stall_news(now, run, Duration::from_secs(left)),
             Frame::Forget { run, incarnation, left } => {

@@ -1,35 +1,140 @@
-//! Which identity may have which name. The first one that a member has seen with a name keeps it, as long as the member is
-//! listed: also while it is dead. So nobody else can take the name, and nobody can declare a member's run over by inventing
-//! another one. [`wire::identity`](crate::wire::identity) has the signatures, which are checked before a packet gets here.
+//! A member with an identity signs what it says about itself: its record, its metadata, and that it leaves. Members with
+//! identities believe these only with the signature, whoever passes them on. [`wire::identity`](crate::wire::identity) has the
+//! bytes.
+//!
+//! The first identity that a member has seen with a name keeps it, as long as the member is listed: also while it is dead. So
+//! nobody else can take the name, and nobody can declare a member's run over by inventing another one.
+//!
+//! The driver checks the signatures of records, without the engine's lock. Signing, and checking the other two, happen under
+//! the lock, because only the table knows whether they are news and what they cover. That is once for each change.
 
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 
 use super::frames::REFUSED_IDENTITY;
 use super::{Engine, Inbound, Input};
-use crate::id::RunId;
+use crate::collection::metadata::{ApplyResult, Metadata};
+use crate::entry_frames;
+use crate::id::{Peer, RunId};
+use crate::key_memory::{KeyBox, KeyMemory};
+use crate::members::Entry;
 use crate::outbox::{Destination, Outbox};
 use crate::time::Now;
 use crate::wire::frame::{Frame, Frames, Record, Traits};
-use crate::wire::identity::{Statement, run_key};
+use crate::wire::identity::{Claim, Identity, Statement, run_key, signed_fields};
 
 /// What a node with the option `identity` knows.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Identities {
-    /// The node has an identity, and so checks those of others.
-    pub is_on: bool,
+    own: Option<KeyBox<OwnIdentity>>,
     /// Runs whose records in the present packet prove nothing.
     unproven: Vec<RunId>,
+    /// The present packet had a wrong signature. Its further ones are not checked, because it may have thousands.
+    has_forgery: bool,
+}
+
+struct OwnIdentity {
+    identity: Identity,
+    start: u64,
+    serial: u32,
+    /// What the last statement covers.
+    fields: Vec<u8>,
+}
+
+impl Identities {
+    /// The node has an identity, and so checks those of others.
+    pub fn is_on(&self) -> bool {
+        self.own.is_some()
+    }
+
+    /// Whether this node believes a claim in the name of that member.
+    fn believes(&mut self, label: &str, entry: &Entry, claim: Claim<'_>, signature: &[u8]) -> bool {
+        let Some(statement) = Statement::of(&entry.metadata.traits()).filter(|_| self.is_on()) else { return true };
+        if signature.is_empty() || self.has_forgery {
+            return false;
+        }
+        self.has_forgery = !statement.has_signed(label, &entry.name, entry.run, claim, signature);
+        !self.has_forgery
+    }
 }
 
 impl Engine {
-    /// This node's own statement and proof, for its record. Call this before the start.
-    pub fn prove_identity(&mut self, statement: &[u8], proof: &[u8]) {
-        self.identities.is_on = true;
-        let me = self.members.me();
-        self.change(me, |e| {
+    /// Gives this node its identity, before the start. `start` and `proof`: see [`wire::identity`](crate::wire::identity).
+    pub fn prove_identity(&mut self, identity: Identity, start: u64, proof: &[u8]) {
+        self.identities.own = Some(KeyMemory::boxed(OwnIdentity { identity, start, serial: 0, fields: Vec::new() }));
+        self.change(self.members.me(), |e| {
             let Traits { protocol_min, flags, max_message, .. } = e.metadata.traits();
-            e.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: statement, proof });
+            e.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof });
         });
+    }
+
+    /// Signs whatever has changed in this node's own entry.
+    #[cold]
+    pub(super) fn sign_own_entry(&mut self) {
+        let (Some(own), label) = (&mut self.identities.own, &self.config.cluster) else { return };
+        let (config, scratch) = (&self.config, self.entry_frames.scratch());
+        self.members.update(self.members.me(), |me| {
+            let record = entry_frames::record(scratch, config, me, 0);
+            let fields = signed_fields(&record);
+            if fields != own.fields {
+                (own.fields, own.serial) = (fields, own.serial.saturating_add(1));
+                let extension = own.identity.state(label, &record, own.start, own.serial);
+                let Traits { protocol_min, flags, max_message, .. } = record.traits;
+                me.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &extension, proof: &[] });
+            }
+            let (name, run) = (&me.name, me.run);
+            me.metadata.sign(|content| own.identity.sign_claim(label, name, run, Claim::Metadata(content)));
+            if me.has_left() && me.metadata.farewell().is_empty() {
+                me.metadata.set_farewell(own.identity.sign_claim(label, name, run, Claim::Left));
+            }
+        });
+    }
+
+    /// Changes the metadata of another member, unless the result lacks the signature of its identity.
+    pub(super) fn apply_signed(
+        &mut self,
+        peer: Peer,
+        apply: impl FnOnce(&mut Metadata) -> ApplyResult,
+    ) -> Option<ApplyResult> {
+        if !self.identities.is_on() {
+            return self.members.update(peer, |e| apply(&mut e.metadata));
+        }
+        let entry = self.members.get(peer)?;
+        let mut changed = Metadata::clone(&entry.metadata);
+        let result = apply(&mut changed);
+        if result != ApplyResult::Changed {
+            return Some(result);
+        }
+        let claim = Claim::Metadata(&changed.signed_content());
+        if !self.identities.believes(&self.config.cluster, entry, claim, changed.signature()) {
+            self.counters.identities_refused += 1;
+            return Some(ApplyResult::Forged);
+        }
+        self.members.update(peer, |e| *e.metadata = changed);
+        Some(result)
+    }
+
+    /// Whether a LEFT about that run counts. Its signature is kept, to be passed on.
+    pub(super) fn accept_farewell(&mut self, run: RunId, signature: &[u8]) -> bool {
+        let Some(peer) = self.members.find(run).filter(|&peer| peer != self.members.me()) else { return true };
+        let Some(entry) = self.members.get(peer).filter(|e| !e.has_left()) else { return true };
+        if !self.identities.believes(&self.config.cluster, entry, Claim::Left, signature) {
+            self.counters.identities_refused += 1;
+            return false;
+        }
+        if let Ok(signature) = signature.try_into() {
+            self.members.update(peer, |e| e.metadata.set_farewell(signature));
+        }
+        true
+    }
+
+    /// Whether the owner has signed a record before or after the listed one. `Equal` also without identities.
+    pub(super) fn order_of_statements(&self, record: &Record<'_>, listed: &Entry) -> Ordering {
+        if !self.identities.is_on() {
+            return Ordering::Equal;
+        }
+        let serial = |traits: &Traits<'_>| Statement::of(traits).map(|statement| statement.serial);
+        serial(&record.traits).cmp(&serial(&listed.metadata.traits()))
     }
 
     /// [`Engine::handle`] for one packet. Records of the `unproven` runs in it prove nothing.
@@ -58,6 +163,7 @@ impl Engine {
     /// The frames of a packet without records that must not have their names. `None`: there are no such records.
     #[cold]
     pub(super) fn without_refused(&mut self, packet: &Inbound<'_>, out: &mut Outbox) -> Option<Vec<u8>> {
+        self.identities.has_forgery = false;
         let frames = Frames::parse(packet.frames).ok()?;
         let back = Destination { addr: packet.from, run: Some(packet.run), via: packet.via };
         let (mut trusted, mut all) = (Vec::new(), true);

@@ -10,6 +10,8 @@
 //! | `tick` | what is done when time passes |
 //! | `gossip` | how news leaves, in packets of its own and in others |
 //! | `news`, `credibility` | what news does to the member table, and which of it is believed |
+//! | `identity` | what a member signs, and which identity may have which name |
+//! | `relay` | members that nobody can connect to |
 //! | `membership` | which members the table lists: all, or neighbours only |
 //! | `metadata_lifetimes` | keys of the own metadata that expire |
 //! | `application_calls`, `application_view` | what an application can call, and what it sees: members, views, events |

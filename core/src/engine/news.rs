@@ -112,15 +112,20 @@ impl Engine {
     /// that.
     fn update_member(&mut self, now: Now, peer: Peer, by: &Sender, record: Record<'_>, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer) else { return };
-        let moved = !entry.is_at(record.addr);
-        let (changed, older) = (moved || !entry.metadata.traits().says(&record.traits), entry.epoch < record.epoch);
+        // No signature covers the incarnation, so another member can give a new one to an old record.
+        let signed = self.order_of_statements(&record, entry);
+        let moved = signed.is_ge() && !entry.is_at(record.addr);
+        let changed = moved || signed.is_ge() && !entry.metadata.traits().says(&record.traits);
+        let older = entry.epoch < record.epoch;
         match self.rule((entry.status, entry.incarnation), (MemberState::Alive, record.incarnation)) {
             Ruling::News => {
                 let refuted = record.incarnation.0.saturating_sub(entry.incarnation.0);
                 let before = self.snapshot(peer);
                 self.damping.on_others(now.mono, &self.config, refuted);
                 self.change(peer, |e| {
-                    e.adopt(&record);
+                    if signed.is_ge() {
+                        e.adopt(&record);
+                    }
                     e.epoch = e.epoch.max(record.epoch);
                     e.incarnation = record.incarnation;
                     e.note_alive(now.mono);
@@ -155,7 +160,7 @@ impl Engine {
                     self.view_changed();
                     self.spread(now, peer, Aspect::Record);
                 }
-                if changed && by.run == record.run {
+                if changed && (by.run == record.run || signed.is_gt()) {
                     // The incarnation arrived here by other news, and the rest of the record did not. The member itself
                     // knows it best.
                     let before = self.snapshot(peer);
@@ -564,9 +569,9 @@ impl Engine {
         if record.state.0.is_empty() {
             return self.take_metadata(now, by, record, out);
         }
-        let mut applied = ApplyResult::Known;
-        self.change(peer, |e| applied = e.metadata.apply(now.mono, Version(0), record.version, true, record.state));
-        self.counters.state_refused += u64::from(applied == ApplyResult::TooBig);
+        self.snapshots.forget(peer);
+        let applied = self.apply_signed(peer, |s| s.apply(now.mono, Version(0), record.version, true, record.state));
+        self.counters.state_refused += u64::from(applied == Some(ApplyResult::TooBig));
     }
 
     /// Takes the metadata in the record of a listed member.
@@ -598,7 +603,7 @@ impl Engine {
             return;
         }
         let before = self.snapshot(peer);
-        match self.members.update(peer, |e| apply(&mut e.metadata)) {
+        match self.apply_signed(peer, apply) {
             Some(ApplyResult::Changed) => {
                 self.snapshots.forget(peer);
                 self.pulls.remove(&peer);
@@ -613,7 +618,7 @@ impl Engine {
                 self.pull_metadata(now, by, peer, out);
             }
             Some(ApplyResult::TooBig) => self.counters.state_refused += 1,
-            Some(ApplyResult::Known) | None => {}
+            Some(ApplyResult::Known | ApplyResult::Forged) | None => {}
         }
     }
 

@@ -36,7 +36,7 @@ use super::faulty_network::{Loss, Network, Paths};
 use super::queue::Queue;
 use super::scenario::Topology;
 use crate::config::Config;
-use crate::engine::{Engine, Inbound, Input, Mutant};
+use crate::engine::{Engine, Inbound, Mutant};
 use crate::error::Result;
 use crate::id::{RunId, Version};
 use crate::message::{Body, Delivery, ToAll, Verdict};
@@ -459,7 +459,7 @@ impl World {
             via: Via::Datagram,
             frames,
         };
-        self.turn(to, |engine, now, out| engine.handle(now, Input::Packet(packet), out));
+        self.give_to_engine(to, packet);
     }
 
     fn post(&mut self, at: Instant, entry: Entry) {

@@ -22,7 +22,7 @@
 //! | 17 | ALIVE | the member refuted a suspicion | run (8 B) · incarnation |
 //! | 18 | SUSPECT | the member did not answer a probe | run (8 B) · incarnation · accusers (8 B each) |
 //! | 19 | DEAD | the suspicion was not refuted in time | run (8 B) · incarnation · age |
-//! | 20 | LEFT | the member left | run (8 B) · incarnation · age |
+//! | 20 | LEFT | the member left | run (8 B) · incarnation · age · signature of the member's [identity](super::identity), or missing |
 //! | 21 | STALLED | the member got no CPU for a while: give it more time | run (8 B) · for how many seconds |
 //! | 22 | FORGET | an application removes a dead member from the list | run (8 B) · incarnation in which it died · for how many seconds no member may list it again |
 //! | 24 | STATE | changes of a member's metadata | run (8 B) · version before · version after · 1 if the entries replace all earlier ones · state entries |
@@ -137,8 +137,8 @@ pub const BEATS_MAX: usize = 1024;
 /// allows by default.
 pub const SUMMARY_MAX: usize = 2048;
 
-/// How many entries a member's metadata has at most: its keys, and the tombstones that it keeps.
-pub const STATE_ENTRIES_MAX: usize = META_KEYS_MAX + 64;
+/// How many entries a member's metadata has at most: its keys, the tombstones that it keeps, and its signature.
+pub const STATE_ENTRIES_MAX: usize = META_KEYS_MAX + 64 + 1;
 
 pub use crate::config::META_KEYS_MAX;
 
@@ -231,10 +231,12 @@ pub enum Frame<'a> {
         incarnation: Incarnation,
         age: u64,
     },
+    /// `signature`: empty unless the member has an [identity](super::identity).
     Left {
         run: RunId,
         incarnation: Incarnation,
         age: u64,
+        signature: &'a [u8],
     },
     Stalled {
         run: RunId,

@@ -1,4 +1,4 @@
-//! Identities: how a member proves that its name is its own.
+//! Identities: how a member signs what it says about itself.
 //!
 //! With the option `identity` a node has an Ed25519 key pair (RFC 8032), which outlives its runs. The record of the member
 //! has a *statement* as an extension, which all members pass on:
@@ -6,8 +6,17 @@
 //! ```text
 //! size  content (integers are little-endian)
 //!    8  start: in ms since 1970, and higher than that of any earlier run of this identity
+//!    4  serial: one higher with each change of what the signature covers
 //!   32  public key of the identity
-//!   64  signature over "bruit run" ‖ label ‖ name ‖ run id ‖ start
+//!   64  signature over "bruit run" ‖ label ‖ name ‖ run id ‖ start ‖ serial ‖ address ‖ protocol ‖ application version ‖
+//!       traits, without this extension
+//! ```
+//!
+//! Two more signatures travel with what they cover:
+//!
+//! ```text
+//! in LEFT                          over "bruit left" ‖ label ‖ name ‖ run id
+//! in the metadata, as a key        over "bruit state" ‖ label ‖ name ‖ run id ‖ state version (8 bytes) ‖ all other state entries
 //! ```
 //!
 //! The end of the record has the *proof*, which members of the first version with protocol 2 do not pass on:
@@ -18,10 +27,10 @@
 //!   64  certificate: signature of the authority over "bruit name" ‖ label ‖ name ‖ public key of the identity ‖ until
 //! ```
 //!
-//! Texts are signed with their length in front, in 2 bytes.
+//! Texts are signed with their length in front, in 2 bytes. The fields of a record are signed as frames write them.
 //!
-//! A [`Verifier`] checks these signatures before the engine gets a packet. The engine decides which identity may have
-//! which name: `engine/identity.rs`.
+//! A [`Verifier`] checks the signatures in records before the engine gets a packet. The engine checks the other two, and
+//! decides which identity may have which name: `engine/identity.rs`.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -30,6 +39,7 @@ use alloc::vec::Vec;
 use ring::digest;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
+use super::cursor::Writer;
 use super::envelope::run_of;
 use super::extensions;
 use super::frame::{Frame, Frames, Record, Traits};
@@ -42,6 +52,26 @@ pub const PROOF_MAX: usize = 32 + 8 + 64;
 /// How many runs are remembered whose signatures were checked. Then the list begins anew.
 const CHECKED_MAX: usize = 16 << 10;
 
+pub type Signature = [u8; 64];
+
+/// What a run signs besides its record.
+#[derive(Clone, Copy, Debug)]
+pub enum Claim<'a> {
+    Left,
+    /// The version of the metadata, and its entries.
+    Metadata(&'a [u8]),
+}
+
+impl Claim<'_> {
+    fn message(self, label: &str, name: &str, run: RunId) -> Vec<u8> {
+        let (kind, content) = match self {
+            Claim::Left => ("bruit left", &[][..]),
+            Claim::Metadata(content) => ("bruit state", content),
+        };
+        message(kind, label, name, &[&run.get().to_le_bytes(), content].concat())
+    }
+}
+
 /// An identity with its secret.
 pub struct Identity {
     pair: Ed25519KeyPair,
@@ -53,7 +83,7 @@ pub struct Identity {
 pub struct Certificate {
     /// In seconds since 1970; 0: for ever.
     pub until: u64,
-    pub signature: [u8; 64],
+    pub signature: Signature,
 }
 
 impl Identity {
@@ -65,14 +95,18 @@ impl Identity {
         self.pair.public_key().as_ref().try_into().expect("a public key has 32 bytes")
     }
 
-    /// The extension for the record of a run.
-    pub fn statement(&self, label: &str, name: &str, run: RunId, start: u64) -> Vec<u8> {
-        let signature = self.sign("bruit run", label, name, &run_and_start(run, start));
-        let mut extension = Vec::new();
-        extensions::push(&mut extension, extensions::IDENTITY, |w| {
-            [&start.to_le_bytes()[..], &self.public(), &signature].iter().for_each(|part| w.0.extend_from_slice(part));
+    /// The extensions of a record, with a new statement about that record.
+    pub fn state(&self, label: &str, record: &Record<'_>, start: u64, serial: u32) -> Vec<u8> {
+        let signature = self.sign(&record_message(label, record, start, serial));
+        let mut all = extensions::without(record.traits.extension, extensions::IDENTITY);
+        extensions::push(&mut all, extensions::IDENTITY, |w| {
+            w.0.extend([&start.to_le_bytes()[..], &serial.to_le_bytes(), &self.public(), &signature].concat());
         });
-        extension
+        all
+    }
+
+    pub fn sign_claim(&self, label: &str, name: &str, run: RunId, claim: Claim<'_>) -> Signature {
+        self.sign(&claim.message(label, name, run))
     }
 
     /// The proof for the record of a run with that public key.
@@ -87,27 +121,38 @@ impl Identity {
 
     /// As an authority: the name belongs to the identity with that public key.
     pub fn certify(&self, label: &str, name: &str, public: &[u8; 32], until: u64) -> Certificate {
-        Certificate { until, signature: self.sign("bruit name", label, name, &key_and_until(public, until)) }
+        Certificate { until, signature: self.sign(&certificate_message(label, name, public, until)) }
     }
 
-    fn sign(&self, kind: &str, label: &str, name: &str, rest: &[u8]) -> [u8; 64] {
-        let signature = self.pair.sign(&message(kind, label, name, rest));
-        signature.as_ref().try_into().expect("an Ed25519 signature has 64 bytes")
+    fn sign(&self, message: &[u8]) -> Signature {
+        self.pair.sign(message).as_ref().try_into().expect("an Ed25519 signature has 64 bytes")
     }
 }
 
-fn run_and_start(run: RunId, start: u64) -> [u8; 16] {
-    let mut bytes = [0; 16];
-    bytes[..8].copy_from_slice(&run.get().to_le_bytes());
-    bytes[8..].copy_from_slice(&start.to_le_bytes());
+fn is_signed(public: &[u8; 32], message: &[u8], signature: &[u8]) -> bool {
+    UnparsedPublicKey::new(&ED25519, public).verify(message, signature).is_ok()
+}
+
+/// The fields of a record that only its owner decides, and that a statement covers.
+pub fn signed_fields(record: &Record<'_>) -> Vec<u8> {
+    let Traits { protocol_min, flags, max_message, extension, .. } = record.traits;
+    let mut bytes = Vec::new();
+    let mut w = Writer(&mut bytes);
+    w.addr(record.addr);
+    let numbers = [record.protocol.into(), record.app_version.into(), protocol_min.into(), flags, max_message];
+    numbers.into_iter().for_each(|number| w.varint(number));
+    w.bytes(&extensions::without(extension, extensions::IDENTITY));
     bytes
 }
 
-fn key_and_until(public: &[u8; 32], until: u64) -> [u8; 40] {
-    let mut bytes = [0; 40];
-    bytes[..32].copy_from_slice(public);
-    bytes[32..].copy_from_slice(&until.to_le_bytes());
-    bytes
+fn record_message(label: &str, record: &Record<'_>, start: u64, serial: u32) -> Vec<u8> {
+    let run = record.run.get().to_le_bytes();
+    let rest = [&run[..], &start.to_le_bytes(), &serial.to_le_bytes(), &signed_fields(record)].concat();
+    message("bruit run", label, record.name, &rest)
+}
+
+fn certificate_message(label: &str, name: &str, public: &[u8; 32], until: u64) -> Vec<u8> {
+    message("bruit name", label, name, &[&public[..], &until.to_le_bytes()].concat())
 }
 
 fn message(kind: &str, label: &str, name: &str, rest: &[u8]) -> Vec<u8> {
@@ -124,15 +169,23 @@ fn message(kind: &str, label: &str, name: &str, rest: &[u8]) -> Vec<u8> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Statement<'a> {
     pub start: u64,
+    pub serial: u32,
     pub public: &'a [u8; 32],
-    signature: &'a [u8; 64],
+    signature: &'a Signature,
 }
 
 impl<'a> Statement<'a> {
     pub fn of(traits: &Traits<'a>) -> Option<Statement<'a>> {
         let (start, rest) = extensions::find(traits.extension, extensions::IDENTITY)?.split_first_chunk()?;
+        let (serial, rest) = rest.split_first_chunk()?;
         let (public, rest) = rest.split_first_chunk()?;
-        Some(Statement { start: u64::from_le_bytes(*start), public, signature: rest.first_chunk()? })
+        let (start, serial) = (u64::from_le_bytes(*start), u32::from_le_bytes(*serial));
+        Some(Statement { start, serial, public, signature: rest.first_chunk()? })
+    }
+
+    /// Whether the identity of this statement has signed the claim.
+    pub fn has_signed(&self, label: &str, name: &str, run: RunId, claim: Claim<'_>, signature: &[u8]) -> bool {
+        is_signed(self.public, &claim.message(label, name, run), signature)
     }
 }
 
@@ -175,24 +228,19 @@ impl Verifier {
 
     fn is_proven(&mut self, record: &Record<'_>) -> bool {
         let Some(statement) = Statement::of(&record.traits) else { return !self.is_required };
+        let message = record_message(&self.label, record, statement.start, statement.serial);
         let mut hash = digest::Context::new(&digest::SHA256);
-        [record.name.as_bytes(), &[0], record.traits.extension, record.traits.proof]
-            .iter()
-            .for_each(|p| hash.update(p));
+        [statement.public, &statement.signature[..], &message, record.traits.proof].iter().for_each(|p| hash.update(p));
         let hash = hash.finish().as_ref().try_into().expect("SHA-256 has 32 bytes");
         if self.checked.get(&record.run) == Some(&hash) {
             return true;
         }
-        let signed = |key: &[u8; 32], kind: &str, rest: &[u8], signature: &[u8]| {
-            let message = message(kind, &self.label, record.name, rest);
-            UnparsedPublicKey::new(&ED25519, key).verify(&message, signature).is_ok()
-        };
-        let run = run_and_start(record.run, statement.start);
-        let is_proven = signed(statement.public, "bruit run", &run, statement.signature)
+        let is_proven = is_signed(statement.public, &message, statement.signature)
             && run_key(&record.traits).is_none_or(|key| run_of(key) == record.run)
             && self.authority.is_none_or(|authority| {
                 certificate(&record.traits).is_some_and(|Certificate { until, signature }| {
-                    signed(&authority, "bruit name", &key_and_until(statement.public, until), &signature)
+                    let message = certificate_message(&self.label, record.name, statement.public, until);
+                    is_signed(&authority, &message, &signature)
                 })
             });
         if is_proven {

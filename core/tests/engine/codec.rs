@@ -204,7 +204,7 @@ impl Parts {
             10 => Frame::Alive { run, incarnation },
             11 => Frame::Suspect { run, incarnation, accusers: runs },
             12 => Frame::Dead { run, incarnation, age: b },
-            13 => Frame::Left { run, incarnation, age: b },
+            13 => Frame::Left { run, incarnation, age: b, signature: self.text.as_bytes() },
             14 => Frame::State { run, base: Version(a), to: Version(b), reset: self.yes, entries },
             15 => Frame::StateNews { run, version: Version(a) },
             16 => Frame::StatePull { run, have: Version(a) },
@@ -347,6 +347,7 @@ proptest! {
         let frame = parts.frame();
         // A last field of 0 is left out if nothing follows it.
         prop_assume!(!matches!(frame, Frame::Ping { fingerprint: 0, .. } | Frame::Ack { fingerprint: 0, .. }));
+        prop_assume!(!matches!(frame, Frame::Left { signature: [], .. }));
         let bytes = encoded(&frame);
         let longer = with_body(&bytes, &[body(&bytes), &more].concat());
         prop_assert!(Frames::parse(&longer).unwrap().eq([frame]));

@@ -65,9 +65,9 @@ fn lies(victim: &Member, liar: &Member) -> Vec<(&'static str, Vec<u8>)> {
         ("its metadata in the last version", Frame::State { run, base, to, reset: true, entries: state }),
         ("its metadata, with its record", Frame::Record(Record { version: to, state, ..true_record })),
         ("that there is news of its metadata", Frame::StateNews { run, version: to }),
-        ("LEFT", Frame::Left { run, incarnation: now, age: 0 }),
-        ("LEFT long ago", Frame::Left { run, incarnation: now, age: 3_599 }),
-        ("LEFT in the last incarnation", Frame::Left { run, incarnation: last, age: 0 }),
+        ("LEFT", Frame::Left { run, incarnation: now, age: 0, signature: &[] }),
+        ("LEFT long ago", Frame::Left { run, incarnation: now, age: 3_599, signature: &[] }),
+        ("LEFT in the last incarnation", Frame::Left { run, incarnation: last, age: 0, signature: &[] }),
         ("DEAD", Frame::Dead { run, incarnation: now, age: 0 }),
         ("DEAD in the last incarnation", Frame::Dead { run, incarnation: last, age: 0 }),
         ("DEAD for ever", Frame::Dead { run, incarnation: last, age: COUNTER_MAX }),
@@ -213,7 +213,10 @@ fn the_metadata_of_all_members_together_is_bounded() {
     // When other members are gone there is room again, and the next change brings the metadata.
     for run in (100..200).map(crate::stage::run) {
         let incarnation = Incarnation(0);
-        stage.hear(1, &[Frame::Left { run, incarnation, age: 0 }, Frame::Forget { run, incarnation, left: 60 }]);
+        stage.hear(
+            1,
+            &[Frame::Left { run, incarnation, age: 0, signature: &[] }, Frame::Forget { run, incarnation, left: 60 }],
+        );
     }
     stage.hear(1, &[Frame::State { run: last, base: Version(1), to: Version(2), reset: false, entries: Entries(&[]) }]);
     assert!(stage.said(|_, f| matches!(f, Frame::StatePull { run, have: Version(0) } if *run == last)) > 0);

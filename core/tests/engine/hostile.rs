@@ -31,7 +31,7 @@ fn plausible(rng: &mut Rng, bytes: &mut Vec<u8>) {
         4 | 5 => Frame::Alive { run, incarnation },
         6 => Frame::Suspect { run, incarnation, accusers: Runs(&runs) },
         7 => Frame::Dead { run, incarnation, age: small },
-        8 if small == 0 => Frame::Left { run, incarnation, age: 0 },
+        8 if small == 0 => Frame::Left { run, incarnation, age: 0, signature: &[] },
         8 | 9 => Frame::Ping { seq: small, beat: rng.below(1 << 40), fingerprint: rng.next_u64() },
         10 => Frame::PingReq { seq: small, target: run, addr: addr(i) },
         11 => Frame::State { run, base: Version(small), to: version, reset: rng.chance(1, 2), entries: Entries(&[]) },

@@ -31,6 +31,7 @@ mod forget;
 mod gossip_choices;
 mod gossiper;
 mod hostile;
+mod identities;
 mod joining;
 mod large_broadcasts;
 mod late_listeners;

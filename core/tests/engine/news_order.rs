@@ -17,7 +17,7 @@ fn tell(pair: &mut Pair, i: u64, state: MemberState, incarnation: u64) {
         Alive => Frame::Alive { run, incarnation },
         Suspect => Frame::Suspect { run, incarnation, accusers: Runs(&accuser) },
         Dead => Frame::Dead { run, incarnation, age: 0 },
-        Left => Frame::Left { run, incarnation, age: 0 },
+        Left => Frame::Left { run, incarnation, age: 0, signature: &[] },
     };
     let mut packet = Vec::new();
     frame.write(&mut packet);

@@ -211,7 +211,7 @@ fn a_node_knows_which_members_ended_during_a_suspicion() {
         &[Frame::Suspect { run: crate::stage::run(2), incarnation: Incarnation(0), accusers: Runs(&accuser) }],
     );
     stage.now = stage.now + Duration::from_millis(10);
-    stage.hear(5, &[Frame::Left { run: crate::stage::run(5), incarnation: Incarnation(0), age: 0 }]);
+    stage.hear(5, &[Frame::Left { run: crate::stage::run(5), incarnation: Incarnation(0), age: 0, signature: &[] }]);
     let after = ring_of(&mut stage);
     assert_eq!(after.members().iter().filter(|member| member.state == MemberState::Suspect).count(), 1);
     let (mut moved, mut passed_over) = (0, 0);

@@ -200,7 +200,7 @@ impl Stock {
             ("SUSPECT", Frame::Suspect { run: id, incarnation: Incarnation(1), accusers: runs }),
             ("SUSPECT by nobody", Frame::Suspect { run: id, incarnation: Incarnation(1), accusers: Runs(&[]) }),
             ("DEAD", Frame::Dead { run: id, incarnation: Incarnation(1), age: 3 }),
-            ("LEFT", Frame::Left { run: id, incarnation: Incarnation(most), age: most }),
+            ("LEFT", Frame::Left { run: id, incarnation: Incarnation(most), age: most, signature: &[] }),
             ("STALLED", Frame::Stalled { run: id, left: 180 }),
             ("FORGET", Frame::Forget { run: id, incarnation: Incarnation(2), left: 3600 }),
             ("STATE", Frame::State { run: id, base: Version(1), to: Version(301), reset: false, entries }),

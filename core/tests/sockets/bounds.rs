@@ -244,7 +244,7 @@ fn a_member_that_gets_the_slot_of_a_forgotten_one_has_its_own_data() {
     config.max_members = 4;
     let mut stage = Stage::among(3, config);
     assert_eq!(stage.state(2), Some(MemberState::Alive));
-    stage.hear(2, &[Frame::Left { run: crate::stage::run(2), incarnation: Incarnation(0), age: 0 }]);
+    stage.hear(2, &[Frame::Left { run: crate::stage::run(2), incarnation: Incarnation(0), age: 0, signature: &[] }]);
     assert_eq!(stage.state(2), Some(MemberState::Left));
 
     stage.hear(9, &[Frame::Record(crate::stage::record(9, "p9"))]);

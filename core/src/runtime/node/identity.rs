@@ -7,11 +7,12 @@
 //! certificate = until when (seconds since 1970, or 0), a blank, 128 hexadecimal digits
 //! ```
 //!
-//! A node makes the file if there is none. Each start writes it anew, as a whole. Any identity can be the authority that
-//! certifies others.
+//! A node makes the file if there is none. Each start writes it anew, as a whole, unless it is read-only. Any identity can be the
+//! authority that certifies others.
 
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
+use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -119,6 +120,14 @@ impl IdentityFile {
 
     /// A new file replaces the old one.
     fn write(&self) -> Result<()> {
+        self.replace().map_err(|e| self.unwritten(&e))
+    }
+
+    fn unwritten(&self, e: &io::Error) -> Error {
+        Error::io(format!("cannot write identity {}", self.path.display()), e)
+    }
+
+    fn replace(&self) -> io::Result<()> {
         let mut text = Zeroizing::new(String::from(
             "# The identity of a member of a bruit cluster. Who has this file can speak as that member.\n",
         ));
@@ -127,17 +136,15 @@ impl IdentityFile {
         if let Some(Certificate { until, signature }) = &self.certificate {
             let _ = writeln!(text, "certificate = {until} {}", hex(signature));
         }
-        let new = self.path.with_extension(format!("new-{}", std::process::id()));
+        let mut new = self.path.clone().into_os_string();
+        new.push(format!(".new-{}", std::process::id()));
         let written = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new);
         let written = written.and_then(|mut file| {
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
             fs::rename(&new, &self.path)
         });
-        written.map_err(|e| {
-            let _ = fs::remove_file(&new);
-            Error::io(format!("cannot write identity {}", self.path.display()), &e)
-        })
+        written.inspect_err(|_| _ = fs::remove_file(&new))
     }
 
     pub(super) fn identity(&self) -> Identity {
@@ -145,10 +152,14 @@ impl IdentityFile {
     }
 
     /// A run begins. Returns its number, which is higher than that of all earlier runs, also if the clock has gone back.
-    /// The second value is an error if the file cannot be changed: then the clock alone decides.
-    pub(super) fn begin_run(&mut self) -> (u64, Result<()>) {
+    /// If the file cannot be changed, as the secrets of a container cannot, the clock alone decides.
+    pub(super) fn begin_run(&mut self) -> Result<u64> {
         self.start = clock::wall().0.max(self.start.saturating_add(1));
-        (self.start, self.write())
+        let is_fixed = |kind| matches!(kind, PermissionDenied | ReadOnlyFilesystem | ResourceBusy);
+        match self.replace() {
+            Err(e) if !is_fixed(e.kind()) => Err(self.unwritten(&e)),
+            _ => Ok(self.start),
+        }
     }
 }
 
@@ -177,6 +188,18 @@ mod tests {
 
     use super::*;
 
+    /// The keys are those of RFC 8032 §7.1.
+    #[test]
+    fn a_file_of_format_1_is_read_whole() {
+        let secret = "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60";
+        let text =
+            format!("# A comment.\nsecret = {secret}\nstart = 1798000000000\ncertificate = 7 {}\n", "ab".repeat(64));
+        let file = IdentityFile::read(Path::new("a"), &text).unwrap();
+        assert_eq!(hex(&file.identity().public()), "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a");
+        assert_eq!(file.start, 1_798_000_000_000);
+        assert_eq!(file.certificate, Some(Certificate { until: 7, signature: [0xab; 64] }));
+    }
+
     #[test]
     fn a_file_keeps_its_identity_and_counts_its_runs() {
         let folder = std::env::temp_dir().join(format!("bruit-identity-{}", std::process::id()));
@@ -189,7 +212,7 @@ mod tests {
         assert!(file.certificate.is_some() && hex(&file.identity().public()) == public);
         // The clock goes back.
         file.start = u64::MAX / 2;
-        assert_eq!(file.begin_run().0, u64::MAX / 2 + 1);
+        assert_eq!(file.begin_run().unwrap(), u64::MAX / 2 + 1);
         assert_eq!(IdentityFile::open(&a).unwrap().start, u64::MAX / 2 + 1);
 
         // As an editor on Windows saves it.

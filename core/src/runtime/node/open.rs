@@ -107,8 +107,7 @@ pub(crate) fn open(
     let secret = Zeroizing::new(random()?);
     let (run, run_key) = run_key(&secret);
     let limits = Limits { max_sessions: config.max_sessions, derive_rate: config.derive_rate };
-    let (start, is_kept) = identity.as_mut().map_or((clock::wall().0, Ok(())), IdentityFile::begin_run);
-    is_kept?;
+    let start = identity.as_mut().map_or(Ok(clock::wall().0), IdentityFile::begin_run)?;
     let me = Identity { name: name.clone(), epoch: Epoch::at(start), run, address };
     let mut envelope = Envelope::new(&config.cluster, &[], run, random()?, limits);
     if has_aes() {
@@ -138,7 +137,8 @@ pub(crate) fn open(
     };
     let mut engine = Engine::new(config.clone(), me, now, random()?);
     if let Some(identity) = identity.map(|file| file.identity()) {
-        engine.prove_identity(&identity.statement(&config.cluster, name, run, start), &identity.proof(&run_key));
+        let proof = identity.proof(&run_key);
+        engine.prove_identity(identity, start, &proof);
     }
     Ok(Opened { sockets, engine, address, open_to_all: openness })
 }

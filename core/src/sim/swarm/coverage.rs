@@ -82,7 +82,7 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("frame TOOL", "only command-line tools send it; cli/tests has its tests"),
     ("counter packets_relayed", "as RELAY"),
     ("counter packets_unrelayed", "as RELAY"),
-    ("counter identities_refused", "simulated nodes have no files; core/tests/sockets/identity.rs tests it"),
+    ("counter identities_refused", "no member of a swarm lies; core/tests/engine/identities.rs tests it"),
     (
         "frame PACKED",
         "the runtime compresses packets, and the simulator has none; core/tests/sockets/packing.rs tests it",

@@ -146,7 +146,19 @@ impl Plan {
         if for_rumors.chance(1, 4) {
             plan.broadcast_by_rumor(&mut for_rumors);
         }
+        if Rng::new(seed ^ 0x7369_676e).chance(1, 4) && plan.suits_identities() {
+            plan.options.push(("identity", "identity".into()));
+        }
         plan
+    }
+
+    /// Identities need a key, and room for signatures in a datagram. Checking those takes long, so the cluster is small.
+    fn suits_identities(&self) -> bool {
+        let options = self.options.iter().map(|(key, value)| (key, value));
+        let mut all = options.chain(self.exceptions.iter().map(|(_, key, value)| (key, value)));
+        self.sealing == Sealing::Key
+            && self.n <= 12
+            && !all.any(|(key, value)| *key == "max_datagram" && value == "576B")
     }
 
     /// `broadcast = rumor`, for all members or for some.

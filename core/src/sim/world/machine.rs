@@ -7,6 +7,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use ring::digest::{SHA256, digest};
+
 use super::super::faulty_network::chance;
 use super::collections::Collections;
 use super::packets::Unsent;
@@ -20,6 +22,7 @@ use crate::rng::mix;
 use crate::time::{Duration, Instant, Now, Wall, nanos};
 use crate::view::Event;
 use crate::wire::envelope::{Envelope, Limits, Replies, Sessions};
+use crate::wire::identity::{self, Verifier};
 
 /// How one machine's clocks differ from the world's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,6 +92,8 @@ pub(super) struct Node {
     pub later: bool,
     pub envelope: Option<Box<Envelope>>,
     pub sessions: Option<Box<Sessions>>,
+    /// Exists with the option `identity`.
+    pub verifier: Option<Box<Verifier>>,
     /// Handshakes that its envelope has to send, by datagram and by stream.
     pub replies: [Replies; 2],
     pub sent: (u64, u64),
@@ -259,6 +264,13 @@ impl World {
         let sessions = envelope.as_ref().map(|envelope| Box::new(envelope.sessions()));
         let mut engine = Engine::new(config.clone(), me, now, seed);
         engine.mutate(self.mutant);
+        let verifier = (!config.identity.is_empty()).then(|| {
+            // There are no files here, so the names of file and node decide the secret.
+            let secret = digest(&SHA256, [&config.identity, "/", &name].concat().as_bytes());
+            let secret = secret.as_ref().try_into().expect("SHA-256 has 32 bytes");
+            engine.prove_identity(identity::Identity::new(secret, None), self.runs, &[]);
+            Box::new(Verifier::new(&config.cluster, None, config.identity_required))
+        });
         Node {
             engine,
             name,
@@ -286,6 +298,7 @@ impl World {
             later: self.later,
             envelope,
             sessions,
+            verifier,
             replies: Default::default(),
             sent: (0, 0),
         }

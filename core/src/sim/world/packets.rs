@@ -353,7 +353,7 @@ impl World {
         } else if mine && node.label == self.nodes[by].label {
             let frames = &bytes[envelope::HEADER..];
             let packet = Inbound { from, run: sender, stranger: run.is_none(), via, frames };
-            self.turn(i, |engine, now, out| engine.handle(now, Input::Packet(packet), out));
+            self.give_to_engine(i, packet);
         } else {
             self.refused += 1;
         }
@@ -385,17 +385,26 @@ impl World {
         node.replies[via as usize].note(run, from, reply, stranger);
         while let Some(held) = self.nodes[i].sessions.as_mut().and_then(|sessions| sessions.next_held()) {
             let packet = Inbound { from: held.from, run: held.run, stranger: false, via, frames: &held.frames };
-            self.turn(i, |engine, now, out| engine.handle(now, Input::Packet(packet), out));
+            self.give_to_engine(i, packet);
         }
         if !frames.is_empty() {
             let packet = Inbound { from, run, stranger, via, frames };
-            self.turn(i, |engine, now, out| engine.handle(now, Input::Packet(packet), out));
+            self.give_to_engine(i, packet);
         }
         let alone: Vec<_> = self.nodes[i].replies[via as usize].rest().collect();
         for (run, addr, handshake) in alone {
             self.nodes[i].replies[via as usize].note(run, addr, handshake, true);
             self.send(i, Destination { addr, run: Some(run), via }, &[0; envelope::HEADER]);
         }
+    }
+
+    /// As a driver does it: a node with an identity first checks the signatures of records.
+    pub(super) fn give_to_engine(&mut self, i: NodeIndex, packet: Inbound<'_>) {
+        let (node, mut unproven) = (&mut self.nodes[i], Vec::new());
+        if let Some(verifier) = &mut node.verifier {
+            verifier.find_unproven(node.clock.now(self.now).wall, packet.frames, &mut unproven);
+        }
+        self.turn(i, |engine, now, out| engine.handle_checked(now, packet, &unproven, out));
     }
 
     fn keep(&mut self, parcel: Parcel) -> u32 {

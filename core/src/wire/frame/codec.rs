@@ -82,12 +82,19 @@ impl<'a> Frame<'a> {
                 w.varint(incarnation.0);
                 w.bytes(accusers.0);
             }
-            Frame::Dead { run, incarnation, age: secs }
-            | Frame::Left { run, incarnation, age: secs }
-            | Frame::Forget { run, incarnation, left: secs } => {
+            Frame::Dead { run, incarnation, age: secs } | Frame::Forget { run, incarnation, left: secs } => {
                 w.run(run);
                 w.varint(incarnation.0);
                 w.varint(secs);
+            }
+            Frame::Left { run, incarnation, age, signature } => {
+                w.run(run);
+                w.varint(incarnation.0);
+                w.varint(age);
+                // As with the fingerprint of PING.
+                if !signature.is_empty() {
+                    w.bytes(signature);
+                }
             }
             Frame::Stalled { run, left } => {
                 w.run(run);
@@ -225,7 +232,12 @@ impl<'a> Frame<'a> {
                 accusers: Runs::read(r, ACCUSERS_MAX)?,
             },
             DEAD => Frame::Dead { run: r.run()?, incarnation: Incarnation(r.counter()?), age: r.counter()? },
-            LEFT => Frame::Left { run: r.run()?, incarnation: Incarnation(r.counter()?), age: r.counter()? },
+            LEFT => Frame::Left {
+                run: r.run()?,
+                incarnation: Incarnation(r.counter()?),
+                age: r.counter()?,
+                signature: r.bytes()?,
+            },
             STALLED => Frame::Stalled { run: r.run()?, left: r.counter()? },
             FORGET => Frame::Forget { run: r.run()?, incarnation: Incarnation(r.counter()?), left: r.counter()? },
             STATE => Frame::State {

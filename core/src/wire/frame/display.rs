@@ -32,7 +32,14 @@ impl fmt::Display for Frame<'_> {
                 write!(f, "SUSPECT {run:?} {} by {}", incarnation.0, accusers.iter().count())
             }
             Frame::Dead { run, incarnation, age } => write!(f, "DEAD {run:?} {} age {age}s", incarnation.0),
-            Frame::Left { run, incarnation, age } => write!(f, "LEFT {run:?} {} age {age}s", incarnation.0),
+            Frame::Left { run, incarnation, age, signature } => {
+                write!(
+                    f,
+                    "LEFT {run:?} {} age {age}s{}",
+                    incarnation.0,
+                    if signature.is_empty() { "" } else { " signed" }
+                )
+            }
             Frame::Stalled { run, left } => write!(f, "STALLED {run:?} for {left}s"),
             Frame::Forget { run, incarnation, left } => write!(f, "FORGET {run:?} {} for {left}s", incarnation.0),
             Frame::State { run, base, to, reset, entries } => {

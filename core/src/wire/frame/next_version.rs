@@ -36,7 +36,8 @@ pub fn in_later_words(run: RunId, packet: &[u8], buf: &mut Vec<u8>) {
             Frame::Cookie { .. }
             | Frame::Refused { .. }
             | Frame::Ping { fingerprint: 0, .. }
-            | Frame::Ack { fingerprint: 0, .. } => {
+            | Frame::Ack { fingerprint: 0, .. }
+            | Frame::Left { signature: [], .. } => {
                 frame.write(buf);
                 continue;
             }
