@@ -11,16 +11,20 @@
 //! The packet is sealed for its receiver, so a relay can drop it, and neither read nor change it. The driver seals it,
 //! wraps it up ([`Engine::relay_to`] names the relay), and opens what it gets ([`Outbox::relayed`]). To all protocols this
 //! looks like a link.
+//!
+//! Such a member keeps the links to its relays open. If it has fewer than two relays, it calls its seeds for more.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use super::frames::Sender;
-use super::{Engine, Life};
+use super::{Engine, Life, cx};
 use crate::id::RunId;
 use crate::outbox::{Destination, Outbox, Via};
+use crate::protocol::Cx;
 use crate::protocol::rumor::{Aspect, Rumor};
-use crate::time::Now;
+use crate::time::{Duration, Instant, Now};
+use crate::view::MemberState;
 use crate::wire::extensions;
 use crate::wire::frame::{Frame, Record, Traits};
 
@@ -28,21 +32,70 @@ use crate::wire::frame::{Frame, Record, Traits};
 /// one is there when the first ends.
 pub const RELAYS_MAX: usize = 2;
 
+/// The longest pause between two pings to a relay. Chosen: the relay may have a shorter `link_idle` than this node.
+const KEEP_OPEN: Duration = Duration::from_secs(20);
+
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     /// Some member has relays.
     is_any: bool,
-    /// This node's own, with the addresses at which it reaches them.
+    /// The runs that this node has links with, and where it reaches them. The oldest link comes first.
+    linked: Vec<(RunId, SocketAddr)>,
+    /// This node's relays. Without any link the last ones stay, and it connects to them again.
     own: Vec<(RunId, SocketAddr)>,
+    /// When the relays were pinged last, and whether one was lost since.
+    tended: Instant,
+    has_lost_one: bool,
 }
 
 impl Engine {
-    /// These members have links with this node, and nobody can connect to it.
-    pub fn set_relays(&mut self, now: Now, relays: &[(RunId, SocketAddr)]) {
-        let relays = &relays[..relays.len().min(RELAYS_MAX)];
-        if relays.is_empty() || relays == self.relays.own {
+    /// Nobody can connect to this node, and it has links with these runs now. The oldest link comes first.
+    pub fn set_links(&mut self, now: Now, linked: Vec<(RunId, SocketAddr)>, out: &mut Outbox) {
+        self.relays.has_lost_one |= self.relays.own.iter().any(|relay| !linked.contains(relay));
+        self.relays.linked = linked;
+        self.tend_relays(now, out);
+    }
+
+    pub(super) fn relay_tick(&mut self, now: Now, out: &mut Outbox) {
+        if !self.config.reachable {
+            self.tend_relays(now, out);
+        }
+    }
+
+    /// Chooses the relays, keeps their links open, and looks for further ones.
+    #[cold]
+    fn tend_relays(&mut self, now: Now, out: &mut Outbox) {
+        // Tools have links too, and so may dead members. A seed is not listed before it has accepted this node.
+        let is_member =
+            |run: RunId| self.home(run, Via::Stream).is_some() || self.contacts.joining().any(|to| to.run == Some(run));
+        let members = self.relays.linked.iter().filter(|(run, _)| is_member(*run));
+        let relays: Vec<_> = members.copied().take(RELAYS_MAX).collect();
+        if !relays.is_empty() && relays != self.relays.own {
+            self.name_relays(now, &relays);
+        }
+        let pause = match self.relays.has_lost_one {
+            true => self.config.seed_retry_min,
+            false => KEEP_OPEN.min(self.config.link_idle / 3),
+        };
+        let has_joined = matches!(self.life, Life::Member) && self.members.live_len() > 1;
+        if !has_joined || self.is_paused() || now.mono < self.relays.tended + pause {
             return;
         }
+        (self.relays.tended, self.relays.has_lost_one) = (now.mono, false);
+        for &(run, addr) in &relays {
+            self.probe.send_ping(
+                cx!(self, now, out),
+                &self.members,
+                Destination { addr, run: Some(run), via: Via::Stream },
+            );
+        }
+        if relays.len() < RELAYS_MAX {
+            self.contacts.call_seeds(cx!(self, now, out));
+        }
+    }
+
+    /// Puts the relays into this node's record.
+    fn name_relays(&mut self, now: Now, relays: &[(RunId, SocketAddr)]) {
         self.relays.own = relays.into();
         let me = self.members.me();
         self.change(me, |e| {
@@ -52,8 +105,7 @@ impl Engine {
                 relays.iter().for_each(|(run, _)| w.0.extend_from_slice(&run.get().to_le_bytes()));
             });
             let (protocol_min, flags, max_message) = (traits.protocol_min, traits.flags, traits.max_message);
-            let proof = traits.proof.to_vec();
-            e.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &extension, proof: &proof });
+            e.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &extension, proof: &[] });
             e.incarnation = e.incarnation.next();
         });
         if matches!(self.life, Life::Member) {
@@ -79,15 +131,21 @@ impl Engine {
 
     /// The member that passes on packets to that run. `None`: they go there directly.
     pub fn relay_to(&self, run: RunId) -> Option<Destination> {
-        let me = self.members.local().run;
-        if let Some(&(first, addr)) = self.relays.own.first() {
-            let is_near = self.relays.own.iter().any(|(relay, _)| *relay == run);
-            return (!is_near).then_some(Destination { addr, run: Some(first), via: Via::Stream });
+        let (me, own) = (self.members.local().run, &self.relays.own);
+        if let Some(&(relay, addr)) = own.iter().min_by_key(|(relay, _)| self.status_of(*relay)) {
+            let is_near = own.iter().any(|(relay, _)| *relay == run);
+            return (!is_near).then_some(Destination { addr, run: Some(relay), via: Via::Stream });
         }
         if self.relays_of(run).any(|relay| relay == me) {
             return None;
         }
-        self.relays_of(run).find_map(|relay| self.home(relay, Via::Stream))
+        let live = self.relays_of(run).filter_map(|relay| Some((relay, self.home(relay, Via::Stream)?)));
+        live.min_by_key(|(relay, _)| self.status_of(*relay)).map(|(_, home)| home)
+    }
+
+    /// Of two relays the first one is used, unless it is suspected.
+    fn status_of(&self, run: RunId) -> MemberState {
+        self.members.find(run).and_then(|peer| self.members.get(peer)).map_or(MemberState::Suspect, |e| e.status)
     }
 
     fn relays_of(&self, run: RunId) -> impl Iterator<Item = RunId> {

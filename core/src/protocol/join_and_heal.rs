@@ -241,7 +241,9 @@ impl Contacts {
         }
         let mut called = None;
         for &addr in addrs {
-            if !self.needs_no_call(members, addr) && self.call(cx, addr, None) {
+            // A node that nobody can connect to gets its relays by these calls.
+            let seeks_link = !cx.config.reachable && !members.local().is_at(addr);
+            if (seeks_link || !self.needs_no_call(members, addr)) && self.call(cx, addr, None) {
                 called = called.or(Some(addr));
             }
         }

@@ -1,11 +1,11 @@
 //! A member that can connect to one other member, and nobody to it. It does all that others do.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::net::{TcpStream, UdpSocket};
 use std::sync::mpsc::channel;
 use std::time::Instant;
 
-use crate::support::{KEY, LIMIT, Witness, calm, config, eventually, set};
+use crate::support::{KEY, LIMIT, Witness, calm, config, eventually, free_address, set};
 use bruit_core::config::Config;
 use bruit_core::engine::Sending;
 use bruit_core::message::ToAll;
@@ -32,12 +32,12 @@ fn hidden(seed: &str) -> Config {
     config
 }
 
-/// It reaches only this address.
-fn confined(to: SocketAddr) -> Node {
-    let node = Node::new(&hidden(&to.to_string()), None).unwrap();
-    node.on_dial(Some(Box::new(move |at| match at.parse::<SocketAddr>() {
-        Ok(at) if at == to => Ok(TcpStream::connect(to)?.into()),
-        _ => Err(io::ErrorKind::HostUnreachable.into()),
+/// It reaches only its seeds.
+fn confined(config: &Config) -> Node {
+    let (node, seeds) = (Node::new(config, None).unwrap(), config.seeds.clone());
+    node.on_dial(Some(Box::new(move |at| match seeds.iter().any(|seed| seed == at) {
+        true => Ok(TcpStream::connect(at)?.into()),
+        false => Err(io::ErrorKind::HostUnreachable.into()),
     })))
     .unwrap();
     node
@@ -46,13 +46,13 @@ fn confined(to: SocketAddr) -> Node {
 #[test]
 fn a_member_with_one_outgoing_connection_is_a_full_member() {
     let s = Witness::start(&member("s", &[]));
-    does_everything(&confined(s.address().parse().unwrap()), &s);
+    does_everything(&confined(&hidden(&s.address())), &s);
 }
 
 #[cfg(feature = "websocket")]
 #[test]
 fn a_member_that_only_reaches_a_web_server_is_a_full_member() {
-    let (mut config, at) = (member("s", &[]), crate::support::free_address());
+    let (mut config, at) = (member("s", &[]), free_address());
     set(&mut config, "websocket", &at.to_string());
     let s = Witness::start(&config);
     does_everything(&Node::new(&hidden(&format!("ws://{at}")), None).unwrap(), &s);
@@ -107,7 +107,9 @@ fn does_everything(x: &Node, s: &Witness) {
     let [ours, theirs] = [x, &y.node].map(|node| node.collection(CollectionKind::Map, "m").unwrap());
     ours.put(b"k", b"v", None).unwrap();
     eventually("y has the value", || theirs.get(b"k").unwrap().is_some(), state);
-    x.log("l").unwrap().append("t", b"event").unwrap();
+    // A log ends with its last handle, and y may open it only after the event has passed.
+    let log = x.log("l").unwrap();
+    log.append("t", b"event").unwrap();
     let reader = y.node.log("l").unwrap().read("t", None).unwrap();
     let event = loop {
         match reader.next(LONG).unwrap() {
@@ -126,6 +128,38 @@ fn does_everything(x: &Node, s: &Witness) {
     assert!(s.stat("packets_relayed") > 0);
     x.leave(LONG).unwrap();
     y.until("it has left", |w| w.alive() == 2);
+}
+
+/// The member went on sending through its first relay after that had ended, and never made a second link again.
+#[test]
+fn the_relays_of_a_member_can_restart_one_after_another() {
+    let y = Witness::start(&member("y", &[]));
+    y.node.on_message("t", Box::new(|message| _ = message.reply(b"yes"))).unwrap();
+    let relay = |name: &str, at: &str| {
+        let mut config = member(name, &[&y.address()]);
+        config.bind = at.into();
+        Witness::start(&config)
+    };
+    let seeds = [free_address(), free_address()].map(|at| at.to_string());
+    let mut relays = vec![relay("r0", &seeds[0]), relay("r1", &seeds[1])];
+    y.until("the relays are in", |y| y.alive() == 3);
+    let mut config = hidden(&seeds[0]);
+    config.seeds = seeds.to_vec();
+    set(&mut config, "link_idle", "3s");
+    // A call that a crash has interrupted keeps others to that address waiting.
+    set(&mut config, "join_timeout", "2s");
+    let x = confined(&config);
+    x.start().unwrap();
+    let state = || format!("{}\n{:?}", y.describe(), x.stats());
+    for (i, at) in seeds.iter().enumerate() {
+        let is_in = || y.alive() == 4 && x.members().unwrap().live().count() == 4;
+        let has_joined = |relay: &Witness| relay.stat("joins_accepted") > 0;
+        eventually("x has links with both", || is_in() && relays.iter().all(has_joined), state);
+        relays.remove(0).crash();
+        assert_eq!(x.request("y", "t", b"?", LONG).unwrap().data(), b"yes");
+        relays.push(relay(&format!("r{i}"), at));
+    }
+    assert!(!y.told(EventKind::Dead, "x"), "{}", state());
 }
 
 /// Each packet lies in another one, and opening it takes room on the stack.

@@ -82,7 +82,10 @@ impl<N: Driven> Driver<N> {
 
     fn enqueue(&mut self, slot: usize, relays: &[(RunId, Destination)], packets: impl Iterator<Item = Packet>) {
         for mut packet in packets {
-            if let (false, Some(io)) = (relays.is_empty(), self.nodes[slot].as_mut()) {
+            if !relays.is_empty()
+                && !self.is_new_connection(slot, packet.to.addr)
+                && let Some(io) = self.nodes[slot].as_mut()
+            {
                 packet = io.wrap_for_relay(relays, packet);
             }
             let Some(id) = self.link_for(slot, &packet) else {
@@ -304,6 +307,7 @@ impl<N: Driven> Driver<N> {
         // engines' deadlines.
         for (slot, run, last) in std::mem::take(&mut self.severed) {
             let now = clock::now();
+            self.report_links(slot, now);
             self.turn(slot, now, |engine, out| engine.handle(now, Input::Severed { run, last }, out));
         }
     }
@@ -579,7 +583,7 @@ impl<N: Driven> Driver<N> {
         if has_changed {
             self.open(id, now.mono, owner, proves);
             self.touched.push(id);
-            self.choose_relays(slot, now);
+            self.report_links(slot, now);
         }
         if let Err(e) = pushed {
             self.broken(id, &e);

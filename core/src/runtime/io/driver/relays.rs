@@ -1,12 +1,13 @@
 //! Packets that other members pass on: see `engine/relay.rs`. Here they are sealed for their receivers, wrapped up for the
 //! relay, and opened.
 
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Driven, Driver, Io, Timers};
 use crate::engine::Inbound;
 use crate::id::RunId;
-use crate::link::stand_in;
+use crate::link::{Stage, stand_in};
 use crate::outbox::{Destination, Outbox, Packet, Via};
 use crate::runtime::os::clock;
 use crate::time::Now;
@@ -78,16 +79,21 @@ impl<N: Driven> Io<N> {
 }
 
 impl<N: Driven> Driver<N> {
-    /// Nobody can connect to this node, so the members that it has links with become its relays. Those that are relays
-    /// already stay.
-    pub(super) fn choose_relays(&mut self, slot: usize, now: Now) {
+    /// Whether a new connection comes from that address. Its answers take no relay, because only they can make it a link.
+    pub(super) fn is_new_connection(&self, slot: usize, addr: SocketAddr) -> bool {
+        let link = self.nodes[slot].as_ref().and_then(|io| self.links.peek(*io.peers.by_addr.get(&addr)?));
+        link.is_some_and(|link| matches!(link.stage, Stage::Stranger { .. } | Stage::Claimed { .. }))
+    }
+
+    /// A link has begun or ended. If nobody can connect to this node, its engine chooses relays among the links.
+    pub(super) fn report_links(&mut self, slot: usize, now: Now) {
         let Some(io) = self.nodes.get(slot).and_then(Option::as_ref).filter(|io| !io.sockets.is_reachable) else {
             return;
         };
         let links = io.peers.by_run.iter().filter_map(|(&run, &id)| Some((run, self.links.peek(id)?)));
         let mut links: Vec<_> = links.map(|(run, link)| (link.opened, run, link.peer)).collect();
         links.sort_unstable_by_key(|&(opened, run, _)| (opened, run));
-        let relays: Vec<_> = links.into_iter().map(|(_, run, peer)| (run, peer)).collect();
-        self.turn(slot, now, |engine, _| engine.set_relays(now, &relays));
+        let linked = links.into_iter().map(|(_, run, peer)| (run, peer)).collect();
+        self.turn(slot, now, |engine, out| engine.set_links(now, linked, out));
     }
 }
