@@ -5,10 +5,9 @@ mod support;
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
-use std::time::Duration;
 
 use bruit_core::MemberState;
-use support::{Cluster, PATIENCE, Running, bruit, ended};
+use support::{CALM, Cluster, LIMIT, PATIENCE, Running, bruit, ended, eventually};
 
 fn signal(process: &Running, name: &str) {
     let sent = Command::new("kill").arg(format!("-{name}")).arg(process.0.id().to_string()).status().unwrap();
@@ -20,12 +19,13 @@ fn an_agent_joins_runs_commands_and_leaves() {
     let cluster = Cluster::new(1, &[]);
     let seed = cluster.nodes[0].address().unwrap();
     let manager = UnixDatagram::bind(cluster.folder.0.join("notify")).unwrap();
-    manager.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    manager.set_read_timeout(Some(LIMIT)).unwrap();
     let output = cluster.folder.0.join("events");
     let line = format!(
         "agent --node web --bind 127.0.0.1:0 --profile local --join {seed} --tag role=web --map prices --log-level warn"
     );
     let mut agent = cluster.command(&line);
+    agent.args(CALM.map(|(option, value)| format!("--set={option}={value}")));
     let script =
         format!("user:deploy=echo \"$SERF_EVENT $SERF_USER_EVENT $SERF_SELF_ROLE $(cat)\" >>{}", output.display());
     agent.arg("--event-handler").arg(script);
@@ -39,20 +39,14 @@ fn an_agent_joins_runs_commands_and_leaves() {
     let is_there = |view: &bruit_core::View| view.find("web").is_some_and(|web| web.has("role=web"));
     cluster.nodes[0].wait_for(PATIENCE, is_there).unwrap();
 
-    assert_eq!(cluster.json("query uptime")["Responses"]["web"], "up web\n");
+    assert_eq!(cluster.json("query -timeout=1m -node web uptime")["Responses"]["web"], "up web\n");
     cluster.run("event deploy v2");
-    cluster.run("kv put prices apple 3");
+    eventually("a knows where the map is open", || cluster.fails("kv put prices apple 3").0 == 0);
     assert_eq!(cluster.run("kv get prices apple"), "3");
     // The command has run when its output is there.
-    let events = loop {
-        let events = std::fs::read_to_string(&output).unwrap_or_default();
-        if events.ends_with('\n') {
-            break events;
-        }
-        assert!(agent.0.try_wait().unwrap().is_none());
-        std::thread::sleep(Duration::from_millis(10));
-    };
-    assert_eq!(events, "user deploy web v2\n");
+    let events = || std::fs::read_to_string(&output).unwrap_or_default();
+    eventually("the command has run", || events().ends_with('\n'));
+    assert_eq!(events(), "user deploy web v2\n");
 
     signal(&agent, "TERM");
     assert!(agent.0.wait().unwrap().success());

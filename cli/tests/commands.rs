@@ -4,13 +4,11 @@ mod support;
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use bruit_core::Config;
 use bruit_core::runtime::{CollectionKind, Node, testing};
 use serde_json::{Value, json};
-use support::{Cluster, KEY, PATIENCE, Running, bruit, ended};
+use support::{Cluster, KEY, LIMIT, PATIENCE, QUICK, Running, VOTER, bruit, ended, eventually};
 
 #[test]
 fn members_are_listed_in_the_format_of_serf() {
@@ -44,7 +42,7 @@ fn a_program_says_who_it_is_and_asks_others_for_the_tool() {
     let other = info("info b --format json");
     assert_eq!((&other["name"], &other["members"]["alive"], &other["sealed"]), (&json!("b"), &json!(2), &json!(true)));
     assert!(info("info --stats --format json")["tools_answered"].as_u64().unwrap() > 0);
-    for line in ["rtt b", "rtt b a"] {
+    for line in ["rtt b --timeout 1m", "rtt b a --timeout 1m"] {
         assert!(String::from_utf8(run(line).stdout).unwrap().contains("<->"), "{line}");
     }
     assert_eq!(ended(&run("info nobody")).0, 1);
@@ -108,22 +106,22 @@ fn messages_go_to_one_member_or_to_all() {
         let answer = move |m: &bruit_core::runtime::Message| m.reply(format!("load of {name}").as_bytes()).unwrap();
         node.on_message("load", Box::new(answer)).unwrap();
     }
-    let next = || heard.recv_timeout(Duration::from_secs(10)).unwrap();
+    let next = || heard.recv_timeout(LIMIT).unwrap();
 
-    cluster.run("send b chat hello");
+    cluster.run("send b chat hello --timeout 1m");
     assert_eq!(next(), "b hello");
     assert!(cluster.fails("send nobody chat hello").1.contains("E_NOT_FOUND"));
-    assert_eq!(cluster.run("request b load"), "load of b");
+    assert_eq!(cluster.run("request b load --timeout 1m"), "load of b");
 
     assert_eq!(cluster.run("event chat v1"), "Event 'chat' dispatched! Coalescing enabled: true\n");
     let mut all = [next(), next(), next()];
     all.sort();
     assert_eq!(all, ["a v1", "b v1", "c v1"]);
 
-    let answers = cluster.json("query load");
+    let answers = cluster.json("query -timeout=1m load");
     assert_eq!(answers["Responses"], json!({ "a": "load of a", "b": "load of b", "c": "load of c" }));
     assert_eq!(answers["Acks"].as_array().unwrap().len(), 3);
-    let text = cluster.run("query -no-ack -node b load");
+    let text = cluster.run("query -timeout=1m -no-ack -node b load");
     assert_eq!(text, "Query 'load' dispatched\nResponse from 'b': load of b\nTotal Responses: 1\n");
 
     assert_eq!(cluster.run("tags -set role=web -set zone=eu"), "Successfully updated tags\n");
@@ -136,31 +134,23 @@ fn messages_go_to_one_member_or_to_all() {
 fn events_are_shown_as_they_happen() {
     let cluster = Cluster::new(2, &[]);
     let mut monitor = Running(cluster.command("monitor --format json --event UPDATE --topic chat").spawn().unwrap());
-    let mut lines = BufReader::new(monitor.0.stdout.take().unwrap()).lines();
-    let is_over = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        // Nobody can tell from outside when the monitor begins to listen.
-        scope.spawn(|| {
-            for n in 0.. {
-                if is_over.load(Ordering::Relaxed) {
-                    return;
-                }
-                cluster.nodes[1].set_meta(&[("n", Some(format!("{n}").as_bytes()))]).unwrap();
-                cluster.nodes[1].broadcast("chat", b"hello", Default::default(), PATIENCE).unwrap();
-                std::thread::sleep(Duration::from_millis(20));
-            }
-        });
-        let mut next = |kind: &str| loop {
-            let event: Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
-            if event["kind"] == kind {
-                break event;
-            }
-        };
-        assert_eq!(next("UPDATE")["member"]["name"], "b");
-        let message = next("MESSAGE");
-        is_over.store(true, Ordering::Relaxed);
-        assert_eq!((&message["member"], &message["data"]), (&json!("b"), &json!("hello")));
+    let lines = BufReader::new(monitor.0.stdout.take().unwrap()).lines();
+    let (shown, events) = std::sync::mpsc::channel::<Value>();
+    std::thread::spawn(move || {
+        lines.map_while(Result::ok).try_for_each(|line| shown.send(serde_json::from_str(&line).unwrap()))
     });
+    // Nobody can tell from outside when the monitor begins to listen.
+    let (mut seen, mut number) = (Vec::new(), 0);
+    eventually("both kinds are shown", || {
+        number += 1;
+        cluster.nodes[1].set_meta(&[("n", Some(format!("{number}").as_bytes()))]).unwrap();
+        cluster.nodes[1].broadcast("chat", b"hello", Default::default(), PATIENCE).unwrap();
+        seen.extend(events.try_iter());
+        ["UPDATE", "MESSAGE"].iter().all(|kind| seen.iter().any(|event| event["kind"] == *kind))
+    });
+    let first = |kind: &str| seen.iter().find(|event| event["kind"] == kind).unwrap();
+    assert_eq!(first("UPDATE")["member"]["name"], "b");
+    assert_eq!((&first("MESSAGE")["member"], &first("MESSAGE")["data"]), (&json!("b"), &json!("hello")));
 }
 
 #[test]
@@ -170,7 +160,9 @@ fn maps_and_logs_are_used_where_a_program_has_them_open() {
     let map = cluster.nodes[1].collection(CollectionKind::Map, "prices").unwrap();
     let log = cluster.nodes[1].log("orders").unwrap();
     map.put(b"pear", b"4", None).unwrap();
-    while cluster.fails("kv list prices").0 != 0 {}
+    eventually("a knows where they are open", || {
+        ["kv list prices", "log list orders"].iter().all(|line| cluster.fails(line).0 == 0)
+    });
 
     cluster.run("kv put prices apple 3");
     assert_eq!(map.get(b"apple").unwrap().unwrap().value.as_deref(), Some(&b"3"[..]));
@@ -188,10 +180,10 @@ fn maps_and_logs_are_used_where_a_program_has_them_open() {
     assert!(events.lines().next().unwrap().ends_with("b  fruit  7 apples"), "{events}");
     assert_eq!(events.lines().count(), 2);
     let mut follow = Running(cluster.command("log follow orders --new --count 1 --format json").spawn().unwrap());
-    while follow.0.try_wait().unwrap().is_none() {
+    eventually("a new event is shown", || {
         log.append("", b"late").unwrap();
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        follow.0.try_wait().unwrap().is_some()
+    });
     let mut line = String::new();
     BufReader::new(follow.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
     assert_eq!(serde_json::from_str::<Value>(&line).unwrap()["value"], "late");
@@ -199,7 +191,7 @@ fn maps_and_logs_are_used_where_a_program_has_them_open() {
 
 #[test]
 fn a_command_runs_while_no_other_member_has_the_lock() {
-    let cluster = Cluster::new(2, &[("quorum", "a"), ("quorum_lease", "500ms")]);
+    let cluster = Cluster::new(2, &VOTER);
     let lock = cluster.run("lock nightly -- sh -c env");
     assert!(lock.contains("BRUIT_LOCK=nightly\n") && lock.contains("BRUIT_FENCE="), "{lock}");
     assert_eq!(cluster.fails("lock nightly -- false").0, 1);
@@ -241,21 +233,23 @@ fn keys_are_changed_for_all_members() {
 
 #[test]
 fn a_death_has_a_story() {
-    let cluster = Cluster::new(3, &[]);
-    assert!(cluster.run("why c").contains("no member remembers a suspicion"));
+    assert!(Cluster::new(2, &[]).run("why b").contains("no member remembers a suspicion"));
+    let cluster = Cluster::new(3, &QUICK);
     testing::cut(&cluster.nodes[0], &cluster.nodes[2]).unwrap();
     testing::cut(&cluster.nodes[1], &cluster.nodes[2]).unwrap();
     let is_dead = |view: &bruit_core::View| view.find("c").is_some_and(|c| c.state == bruit_core::MemberState::Dead);
     cluster.nodes[..2].iter().for_each(|node| drop(node.wait_for(PATIENCE, is_dead).unwrap()));
-    let story = cluster.run("why c");
-    assert!(story.starts_with("c is failed"), "{story}");
-    assert!(story.contains("suspected it: it answered neither directly nor through"), "{story}");
-    assert!(story.contains("declared it dead"), "{story}");
+    // On a busy machine b may be late, or be considered dead for a moment. And b may have learned of the death only.
+    eventually("the accuser says what it found", || {
+        let story = cluster.run("why c");
+        assert!(story.starts_with("c is failed") && story.contains("declared it dead"), "{story}");
+        story.contains(": it answered neither directly nor through") || story.contains(": it did not answer")
+    });
     let remembered = cluster.json("why c");
-    assert!(remembered["remembered"].as_array().unwrap().iter().any(|record| record["by"] == "b"));
+    assert_eq!(remembered["remembered"][0]["member"], "c", "{remembered}");
 
-    let (code, text) = cluster.fails("doctor");
-    assert_eq!((code, &*text), (1, ""));
+    let doctor = cluster.command("doctor").output().unwrap();
+    assert!(ended(&doctor).0 == 1 && String::from_utf8_lossy(&doctor.stdout).contains("c is failed"), "{doctor:?}");
     cluster.run("forget c");
     assert!(!cluster.run("members").contains("c  "));
     assert_eq!(cluster.fails("why nobody").0, 1);

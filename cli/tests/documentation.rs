@@ -6,7 +6,7 @@ use std::process::Command;
 
 use bruit_core::MemberState;
 use bruit_core::runtime::{CollectionKind, Message};
-use support::{Cluster, PATIENCE, bruit};
+use support::{Cluster, PATIENCE, VOTER, bruit};
 
 const PAGE: &str = include_str!("../../docs/CLI.md");
 
@@ -31,7 +31,7 @@ fn the_page_lists_the_commands_of_the_tool() {
 
 #[test]
 fn the_examples_work() {
-    let cluster = Cluster::new(3, &[("quorum", "a"), ("quorum_lease", "500ms")]);
+    let cluster = Cluster::new(3, &VOTER);
     for node in &cluster.nodes {
         node.on_message("chat", Box::new(|_| {})).unwrap();
         node.on_message("load", Box::new(|question: &Message| question.reply(b"0.1").unwrap())).unwrap();
@@ -41,14 +41,17 @@ fn the_examples_work() {
     let _scheduler = cluster.nodes[1].agreed("scheduler").unwrap().lock(b"", PATIENCE).unwrap();
     let folder = std::path::Path::new(env!("CARGO_BIN_EXE_bruit")).parent().unwrap();
     let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
-    for (name, example) in rows() {
+    let mut rows = rows();
+    // The other examples need c.
+    rows.sort_by_key(|(name, _)| *name == "forget");
+    for (name, example) in rows {
         match name {
             // They go on until they are stopped, and have tests of their own.
             "monitor" | "agent" => continue,
             "forget" => {
-                cluster.nodes[2].stop(PATIENCE).unwrap();
-                let is_dead = |view: &bruit_core::View| view.find("c").is_some_and(|c| c.state == MemberState::Dead);
-                cluster.nodes[0].wait_for(PATIENCE, is_dead).unwrap();
+                cluster.nodes[2].leave(PATIENCE).unwrap();
+                let has_left = |view: &bruit_core::View| view.find("c").is_some_and(|c| c.state == MemberState::Left);
+                cluster.nodes[0].wait_for(PATIENCE, has_left).unwrap();
             }
             _ => {}
         }

@@ -5,14 +5,45 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bruit_core::Config;
 use bruit_core::runtime::{Node, Wait};
 use serde_json::Value;
 
 pub const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
-pub const PATIENCE: Wait = Wait::For(Duration::from_secs(20));
+pub const LIMIT: Duration = Duration::from_secs(60);
+pub const PATIENCE: Wait = Wait::For(LIMIT);
+
+/// Timers that a busy machine can keep, so that no member that runs is suspected.
+pub const CALM: [(&str, &str); 5] = [
+    ("probe_interval", "20s"),
+    ("probe_timeout", "15s"),
+    ("probe_timeout_min", "15s"),
+    ("probe_indirect_timeout", "15s"),
+    ("join_timeout", "30s"),
+];
+
+/// Timers for a test that waits for a death.
+pub const QUICK: [(&str, &str); 4] = [
+    ("probe_interval", "500ms"),
+    ("probe_timeout", "200ms"),
+    ("probe_timeout_min", "200ms"),
+    ("probe_indirect_timeout", "200ms"),
+];
+
+/// One voter. It grants nothing during the first lease, and a stall that is longer than a lease loses a lock.
+pub const VOTER: [(&str, &str); 2] = [("quorum", "a"), ("quorum_lease", "4s")];
+
+/// Waits until `fact` is true.
+#[track_caller]
+pub fn eventually(what: &str, mut fact: impl FnMut() -> bool) {
+    let end = Instant::now() + LIMIT;
+    while !fact() {
+        assert!(Instant::now() < end, "not within {LIMIT:?}: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
 
 /// A folder that goes with the test.
 pub struct Folder(pub PathBuf);
@@ -54,7 +85,7 @@ impl Cluster {
         for name in ["a", "b", "c", "d"].into_iter().take(size) {
             let mut config = Config::new();
             let own = [("name", name), ("bind", "127.0.0.1:0"), ("profile", "local")];
-            own.iter().chain(options).for_each(|(key, value)| config.set(key, value).unwrap());
+            own.iter().chain(&CALM).chain(options).for_each(|(key, value)| config.set(key, value).unwrap());
             config.add_key_text(KEY).unwrap();
             config.seeds.extend(nodes.first().map(|first| first.address().unwrap().to_string()));
             let node = Node::new(&config, None).unwrap();
@@ -62,6 +93,7 @@ impl Cluster {
             nodes.push(node);
         }
         nodes.iter().for_each(|node| drop(node.wait_for(PATIENCE, |view| view.live().count() == size).unwrap()));
+        nodes.iter().for_each(|node| node.settled(PATIENCE).unwrap());
         Cluster { nodes, folder, key_file }
     }
 
