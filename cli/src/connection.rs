@@ -34,8 +34,8 @@ use crate::{Failure, NO, Result, UNREACHABLE};
 /// How long connecting may take, and the answer to HELLO.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A program begins to answer a question at once, unless its version has no tools.
-const FIRST: Duration = Duration::from_secs(3);
+/// A program begins to answer a question at once, unless it is stalled or its version has no tools.
+const FIRST: Duration = Duration::from_secs(10);
 
 /// How often to tell the program that somebody still reads.
 const SIGN: Duration = Duration::from_secs(2);
@@ -270,7 +270,10 @@ impl Program {
 
     /// The next piece of an answer. `wait`: for how long to wait for it at most.
     pub fn next(&mut self, question: u64, wait: Option<Duration>) -> Result<Next> {
-        let until = wait.map(|wait| Clock::now() + wait);
+        let until = wait.and_then(|wait| Clock::now().checked_add(wait));
+        // When the last read began. A time is over only after one more read, because this process may have been stalled.
+        let mut read_at = None;
+        let is_over = |end: Option<Clock>, read_at: Option<Clock>| end.zip(read_at).is_some_and(|(end, at)| end <= at);
         loop {
             let answer = self.answers.get_mut(&question).expect("the caller began it");
             if let Some(piece) = answer.pieces.pop_front() {
@@ -284,19 +287,19 @@ impl Program {
                 return Ok(Next::End);
             }
             let first = answer.since.map(|since| since + FIRST).filter(|_| !answer.has_begun);
-            let now = Clock::now();
-            if first.is_some_and(|first| first <= now) {
-                let text = format!("{}: that program's version has no tools", self.place);
-                return Err(Failure::new(UNREACHABLE, text));
+            if is_over(first, read_at) {
+                return Err(self.lost("the program does not answer: it is stalled, or its version has no tools"));
             }
-            if until.is_some_and(|until| until <= now) {
+            if is_over(until, read_at) {
                 return Ok(Next::Nothing);
             }
+            let now = Clock::now();
             let sign = self.signed + SIGN;
             if sign <= now {
                 self.sign()?;
                 continue;
             }
+            read_at = Some(now);
             self.receive([Some(sign), until, first].into_iter().flatten().min().expect("there is one"))?;
         }
     }

@@ -22,10 +22,11 @@ const LOOK: Duration = Duration::from_millis(100);
 
 pub(super) fn answer(node: &Node, job: &mut Job, request: Request, data: &[u8]) -> Result<()> {
     let wait = |timeout_ms| Wait::For(Duration::from_millis(timeout_ms));
+    // Most of these may wait, for room or for other members.
+    job.begin()?;
     match request {
         Request::Send { to, topic, receipt, timeout_ms } => send(node, job, (&to, &topic, data), receipt, timeout_ms),
         Request::Ask { to, topic, timeout_ms } => {
-            job.begin()?;
             let reply = node.request(&to, &topic, data, wait(timeout_ms))?;
             job.item_with(&json!({ "member": to, "topic": reply.topic() }), reply.data())
         }
@@ -48,7 +49,6 @@ pub(super) fn answer(node: &Node, job: &mut Job, request: Request, data: &[u8]) 
             node.set_meta(&changes)
         }
         Request::ChangeKeys { change } => {
-            job.begin()?;
             let scope = KeyScope::Everywhere(Wait::For(ASKING));
             let report = match change {
                 KeyChange::Install => node.install_key(data, scope),
@@ -70,7 +70,6 @@ fn send(node: &Node, job: &mut Job, message: (&str, &str, &[u8]), receipt: bool,
     receipts.on_ready(job.bell());
     let how = if receipt { Sending::Receipt } else { Sending::Reliable };
     let Some(wanted) = node.send(to, topic, data, how, Wait::For(timeout))? else { return Ok(()) };
-    job.begin()?;
     loop {
         while let Some(event) = receipts.try_next() {
             match event.id == wanted && event.kind == EventKind::Receipt {
@@ -92,7 +91,6 @@ fn send(node: &Node, job: &mut Job, message: (&str, &str, &[u8]), receipt: bool,
 
 fn query(node: &Node, job: &mut Job, question: &Question<'_>) -> Result<()> {
     let query = node.query(question, Wait::For(ASKING))?;
-    job.begin()?;
     while !query.is_over() {
         match query.progress(Wait::For(LOOK)) {
             Some(Progress::Answer(reply)) => {

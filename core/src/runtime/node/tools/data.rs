@@ -18,7 +18,7 @@ use crate::runtime::types::Wait;
 use crate::time::Duration;
 
 /// How long the voters may take before this node's copy of agreed keys is read as it is.
-const REFRESH: Duration = Duration::from_secs(2);
+const REFRESH: Duration = Duration::from_secs(5);
 
 /// How often a wait looks whether the tool is still there, and a lock whether it is still held.
 const LOOK: Duration = Duration::from_millis(100);
@@ -136,6 +136,7 @@ fn read_log(node: &Node, job: &mut Job, (log, prefix): (&str, &str), follow: boo
 
 fn agreed(node: &Node, job: &mut Job, name: &str) -> Result<()> {
     let keys = node.agreed(name)?;
+    job.begin()?;
     // The copy has nothing before the first answer of the voters.
     let fresh = keys.refresh(Wait::For(REFRESH));
     for entry in keys.list(b"")? {

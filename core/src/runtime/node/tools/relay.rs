@@ -16,8 +16,8 @@ use crate::time::Duration;
 use crate::view::MemberState;
 use crate::wire::tools::{ASK_MAX, Tool};
 
-/// A member begins to answer at once. One that does not is of a version without tools, or cannot be reached.
-const FIRST: Duration = Duration::from_secs(3);
+/// A member begins to answer at once. One that does not is of a version without tools, is stalled, or cannot be reached.
+const FIRST: Duration = Duration::from_secs(10);
 
 /// How often to tell the other member that somebody still reads, and to look whether it lives.
 const SIGN: Duration = Duration::from_secs(2);
@@ -122,7 +122,7 @@ impl Shared {
                 self.reach(member)?;
             }
             if !has_begun && begun.elapsed() >= FIRST {
-                let text = format!("{member} does not answer tools: its version may have none");
+                let text = format!("{member} does not answer: it is stalled, or its version has no tools");
                 return Err(Error::new(Code::Unsupported, text));
             }
             job.rest(Some(if has_begun { SIGN } else { FIRST.saturating_sub(begun.elapsed()) }))?;
