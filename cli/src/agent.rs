@@ -30,7 +30,7 @@ pub fn agent(args: &Args) -> Result<u8> {
     // Before the first thread begins, so that only `wait_for_end` gets them.
     terminal::take_end_signals();
     terminal::survive_closed_pipes();
-    let config = configuration(args)?;
+    let config = configuration(args).map_err(|e| Failure { exit: WRONG, ..e })?;
     let scripts = args.all("event-handler").map(Script::parse).collect::<Result<Vec<Vec<Script>>>>()?.concat();
     let level = match args.get("log-level") {
         None => 6,
@@ -91,9 +91,19 @@ pub fn agent(args: &Args) -> Result<u8> {
 }
 
 fn configuration(args: &Args) -> Result<Config> {
+    if args.get("address").is_some() {
+        return Err(Failure::new(
+            WRONG,
+            "--address is for commands that ask a program; an agent takes --bind and --join",
+        ));
+    }
     let mut config = Config::new();
     if let Some(file) = args.get("config") {
         config.load_file(file)?;
+    }
+    // The other commands read it too, and would not reach an agent without the label.
+    if let Some(label) = std::env::var("BRUIT_CLUSTER").ok().filter(|label| !label.is_empty()) {
+        config.set("cluster", &label)?;
     }
     for setting in args.all("set") {
         let Some((key, value)) = setting.split_once('=') else {

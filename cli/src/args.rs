@@ -1,7 +1,8 @@
 //! Reads the words of the command line.
 //!
 //! `--name value`, `--name=value` and, as Serf's scripts write it, `-name=value`. Options may stand anywhere before `--`.
-//! After the first plain word, an unknown word that begins with `-` is a plain word as well: it may be a payload.
+//! After the first plain word, an unknown word with one dash is a plain word as well: it may be a payload, such as `-3`. With two
+//! dashes it is a mistyped option, except in Serf's commands. All words after `--` are plain.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,11 +10,14 @@ use std::time::Duration;
 use crate::commands::{COMMON, Command, Opt};
 use crate::{Failure, Result, WRONG};
 
+/// A hundred years. A longer time may not fit when it is added to a clock.
+const TIME_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+
 #[derive(Debug, Default)]
 pub struct Args {
     options: Vec<(&'static str, String)>,
     pub words: Vec<String>,
-    /// The words after `--`.
+    /// The words after `--`, if they are a command to run.
     pub rest: Vec<String>,
 }
 
@@ -27,7 +31,8 @@ impl Args {
         let mut words = words.iter();
         while let Some(word) = words.next() {
             if word == "--" {
-                args.rest = words.cloned().collect();
+                let into = if command.words.contains("-- COMMAND") { &mut args.rest } else { &mut args.words };
+                into.extend(words.cloned());
                 break;
             }
             let Some(option) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')).filter(|o| !o.is_empty())
@@ -37,7 +42,8 @@ impl Args {
             };
             let (name, given) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
             let Some(opt) = find(command, name) else {
-                if args.words.is_empty() {
+                let is_payload = !word.starts_with("--") || matches!(command.name, "event" | "query");
+                if args.words.is_empty() || !is_payload {
                     return Err(wrong(format!("{word}: no such option; see bruit {} --help", command.name)));
                 }
                 args.words.push(word.clone());
@@ -106,8 +112,22 @@ impl Args {
     }
 }
 
+/// The place of the command among the words. The options of all commands may stand before it.
+pub fn place_of_command(words: &[String]) -> usize {
+    let mut at = 0;
+    while let Some(option) = words.get(at).filter(|word| word.starts_with('-')).map(|word| word.trim_start_matches('-'))
+    {
+        let (name, count) = option.split_once('=').map_or((option, 2), |(name, _)| (name, 1));
+        if !COMMON.iter().any(|opt| opt.is_called(name) && !opt.value.is_empty()) {
+            break;
+        }
+        at += count;
+    }
+    at.min(words.len())
+}
+
 fn find(command: &Command, name: &str) -> Option<&'static Opt> {
-    command.options.iter().chain(COMMON).find(|opt| opt.name == name || opt.also == name)
+    command.options.iter().chain(COMMON).find(|opt| opt.is_called(name))
 }
 
 fn time(text: &str) -> Option<Duration> {
@@ -120,7 +140,7 @@ fn time(text: &str) -> Option<Duration> {
         "h" => 3600.0,
         _ => return None,
     };
-    Duration::try_from_secs_f64(number * unit).ok()
+    Duration::try_from_secs_f64(number * unit).ok().filter(|time| *time <= TIME_MAX)
 }
 
 #[cfg(test)]
@@ -153,6 +173,14 @@ mod tests {
     }
 
     #[test]
+    fn a_mistyped_option_is_no_payload() {
+        assert!(parse("broadcast", "chat --timout=2s").is_err());
+        assert_eq!(parse("broadcast", "chat -- --timeout=2s").unwrap().words, ["chat", "--timeout=2s"]);
+        assert_eq!(parse("kv", "put prices apple -3").unwrap().words[3], "-3");
+        assert_eq!(parse("event", "deploy --force").unwrap().words, ["deploy", "--force"]);
+    }
+
+    #[test]
     fn words_behind_two_dashes_belong_to_another_command() {
         let args = parse("lock", "nightly --timeout 2s -- backup --format tar").unwrap();
         assert_eq!((args.words.len(), args.rest.len()), (1, 3));
@@ -163,6 +191,6 @@ mod tests {
     fn times_have_units() {
         let times = ["500ms", "2s", "1.5", "1m", "2h"].map(|text| time(text).map(|time| time.as_millis()));
         assert_eq!(times, [500, 2_000, 1_500, 60_000, 7_200_000].map(Some));
-        assert_eq!([time(""), time("2d"), time("-1s"), time("s")], [None; 4]);
+        assert_eq!([time(""), time("2d"), time("-1s"), time("s"), time("9999999999999999999")], [None; 5]);
     }
 }

@@ -1,6 +1,6 @@
 //! All commands in one table. Help, completion, the manual and the tests of docs/CLI.md are made from it.
 
-use crate::args::Args;
+use crate::args::{Args, place_of_command};
 use crate::output::{columns, line};
 use crate::{Failure, Result, WELL, WRONG};
 use crate::{agent, completion, doctor, keys, manual, members, messages, report, shared, sim, top, why};
@@ -23,6 +23,12 @@ pub struct Opt {
     /// What its value is. Empty: it has none.
     pub value: &'static str,
     pub about: &'static str,
+}
+
+impl Opt {
+    pub fn is_called(&self, name: &str) -> bool {
+        self.name == name || !name.is_empty() && self.also == name
+    }
 }
 
 const fn opt(name: &'static str, value: &'static str, about: &'static str) -> Opt {
@@ -317,7 +323,12 @@ pub fn command(name: &str) -> Option<&'static Command> {
 }
 
 pub fn run(words: &[String]) -> Result<u8> {
-    let (name, rest) = words.split_first().map_or(("help", &[][..]), |(name, rest)| (&**name, rest));
+    let (before, words) = words.split_at(place_of_command(words));
+    let (name, rest) = match words.split_first() {
+        Some((name, rest)) => (&**name, rest),
+        None if before.is_empty() => return help(None),
+        None => return Err(Failure::new(WRONG, "expected a command; `bruit help` lists all")),
+    };
     match name {
         "help" | "--help" | "-h" | "-help" => return help(rest.first().map(|name| &**name)),
         "version" | "--version" | "-V" | "-v" => {
@@ -329,12 +340,12 @@ pub fn run(words: &[String]) -> Result<u8> {
     let Some(command) = command(name) else {
         return Err(Failure::new(WRONG, format!("{name}: no such command; `bruit help` lists all")));
     };
-    let args = Args::parse(command, rest)?;
+    let args = Args::parse(command, &[before, rest].concat())?;
     if args.has("help") {
         return help(Some(name));
     }
     // What is wrong with the words is said before anything is done.
-    (command.run)(&args).map_err(|mut e| {
+    args.is_json().and_then(|_| (command.run)(&args)).map_err(|mut e| {
         if e.exit == WRONG && e.code.is_none() {
             e.text = format!("{}: {}; see bruit {} --help", command.name, e.text, command.name);
         }

@@ -20,6 +20,9 @@ pub fn keys(args: &Args) -> Result<u8> {
         (None, Some(act)) if act == name => Some((change, args.words.get(1).cloned())),
         _ => None,
     });
+    if args.words.len() > if matches!(act, Some("list")) { 1 } else { 2 } {
+        return Err(Failure::new(WRONG, "too many words: a change takes one key"));
+    }
     let (request, data) = match (change, act) {
         (Some((change, Some(key))), _) => (Request::ChangeKeys { change }, read(&key)?),
         (Some((_, None)), _) => return Err(Failure::new(WRONG, "expected a key behind it, or - for standard input")),
@@ -36,7 +39,7 @@ pub fn keys(args: &Args) -> Result<u8> {
 fn read(word: &str) -> Result<Vec<u8>> {
     let text = String::from_utf8(crate::messages::payload(Some(word))?);
     let mut config = Config::new();
-    config.add_key_text(text.map_err(|_| Failure::new(WRONG, "the key is no text"))?.trim())?;
+    config.add_key_text(text.map_err(|_| Failure::new(WRONG, "the key is no text"))?.trim()).map_err(Failure::wrong)?;
     Ok(config.keys[0].to_vec())
 }
 

@@ -32,6 +32,7 @@ mod terminal;
 mod top;
 mod why;
 
+use std::ffi::OsString;
 use std::fmt;
 
 use bruit_core::Error;
@@ -57,6 +58,11 @@ struct Failure {
 impl Failure {
     fn new(exit: u8, text: impl Into<String>) -> Failure {
         Failure { exit, code: None, text: text.into() }
+    }
+
+    /// For an error of the library about something that the user has typed, or has written into a file.
+    fn wrong(e: Error) -> Failure {
+        Failure { exit: WRONG, ..e.into() }
     }
 }
 
@@ -84,11 +90,12 @@ impl From<std::io::Error> for Failure {
 type Result<T> = std::result::Result<T, Failure>;
 
 /// Runs the command in these words, without the name of the program. Returns the exit code.
-pub fn run(words: impl IntoIterator<Item = String>) -> u8 {
+pub fn run(words: impl IntoIterator<Item = impl Into<OsString>>) -> u8 {
     // `bruit members | head -1` ends quietly.
     terminal::die_of_closed_pipes();
-    let words: Vec<String> = words.into_iter().collect();
-    match commands::run(&words) {
+    let no_text = |_| Failure::new(WRONG, "a word is not UTF-8; a payload of - takes any bytes from standard input");
+    let words: Result<Vec<String>> = words.into_iter().map(|word| word.into().into_string().map_err(no_text)).collect();
+    match words.and_then(|words| commands::run(&words)) {
         Ok(exit) => exit,
         Err(failure) => {
             eprintln!("bruit: {failure}");

@@ -1,5 +1,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    ExitCode::from(bruit_cli::run(std::env::args().skip(1)))
+    ExitCode::from(bruit_cli::run(std::env::args_os().skip(1)))
 }

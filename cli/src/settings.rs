@@ -3,8 +3,7 @@
 use std::env;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
-use bruit_core::Config;
-use bruit_core::config::{self, DEFAULT_PORT};
+use bruit_core::{Config, config};
 
 use crate::args::Args;
 use crate::{Failure, Result, UNREACHABLE, WRONG};
@@ -27,7 +26,7 @@ impl Settings {
         };
         let mut config = Config::new();
         let file = args.get("config");
-        file.map(|file| config.load_file(file)).transpose()?;
+        file.map(|file| config.load_file(file)).transpose().map_err(Failure::wrong)?;
         if let Some(file) = from("key-file", "BRUIT_KEY_FILE") {
             config.keys.clear();
             read_keys(&file, &mut config)?;
@@ -48,13 +47,13 @@ impl Settings {
 
 /// One key in each line, as base64 or hex, alone or behind `key =` as in a configuration.
 pub fn read_keys(file: &str, config: &mut Config) -> Result<()> {
-    let text = config::read(file)?;
+    let text = config::read(file).map_err(Failure::wrong)?;
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let key = match line.split_once([' ', '=']) {
             Some(("key", value)) => value.trim_start_matches([' ', '=']),
             _ => line,
         };
-        config.add_key_text(key.trim().trim_matches('"')).map_err(|e| config::in_file(file, e))?;
+        config.add_key_text(key.trim().trim_matches('"')).map_err(|e| Failure::wrong(config::in_file(file, e)))?;
     }
     if config.keys.is_empty() {
         return Err(Failure::new(WRONG, format!("{file}: expected a key in it")));
@@ -64,8 +63,8 @@ pub fn read_keys(file: &str, config: &mut Config) -> Result<()> {
 
 /// Where a program with this configuration can be reached on this machine.
 fn own_address(config: &Config, file: Option<&str>) -> Result<String> {
-    let (host, port) = split(&config.bind);
-    if port == Some(0) {
+    let (host, port) = config::host_port(&config.bind).map_err(Failure::wrong)?;
+    if port == 0 {
         let text =
             format!("{}: bind has port 0, so only --address can say where the program is", file.unwrap_or("bind"));
         return Err(Failure::new(WRONG, text));
@@ -73,34 +72,18 @@ fn own_address(config: &Config, file: Option<&str>) -> Result<String> {
     let host = match host.parse::<IpAddr>() {
         Ok(IpAddr::V4(ip)) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.to_string(),
         Ok(IpAddr::V6(ip)) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.to_string(),
-        _ if host.is_empty() => Ipv4Addr::LOCALHOST.to_string(),
         _ => host.to_owned(),
     };
     let host = if host.contains(':') { format!("[{host}]") } else { host };
-    Ok(format!("{host}:{}", port.unwrap_or(DEFAULT_PORT)))
-}
-
-/// Host and port of `host:port`, `:port`, `port`, `host` and `[v6]:port`.
-fn split(place: &str) -> (&str, Option<u16>) {
-    if let Some((host, port)) = place.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        return (host, port.strip_prefix(':').and_then(|port| port.parse().ok()));
-    }
-    if let Ok(port) = place.parse() {
-        return ("", Some(port));
-    }
-    match place.rsplit_once(':') {
-        // An IPv6 address without a port.
-        Some((host, _)) if host.contains(':') => (place, None),
-        Some((host, port)) => (host, port.parse().ok()),
-        None => (place, None),
-    }
+    Ok(format!("{host}:{port}"))
 }
 
 fn resolve(place: &str) -> Result<Vec<SocketAddr>> {
-    let (host, port) = split(place);
-    let host = if host.is_empty() { "127.0.0.1" } else { host };
+    let wrong =
+        |_| Failure::new(WRONG, format!("address {place:?}: expected HOST:PORT, [IPV6]:PORT, a host or a port"));
+    let (host, port) = config::contact(place.trim()).map_err(wrong)?;
     let unknown = |why: String| Failure::new(UNREACHABLE, format!("{place}: {why}"));
-    let found = (host, port.unwrap_or(DEFAULT_PORT)).to_socket_addrs();
+    let found = (host, port).to_socket_addrs();
     let addresses: Vec<SocketAddr> = found.map_err(|e| unknown(e.to_string()))?.collect();
     if addresses.is_empty() { Err(unknown("the name has no address".into())) } else { Ok(addresses) }
 }
@@ -111,19 +94,22 @@ mod tests {
 
     #[test]
     fn addresses_are_read_as_people_write_them() {
-        let port = Some(7);
         for (place, expected) in [
-            ("a.example:7", ("a.example", port)),
-            (":7", ("", port)),
-            ("7", ("", port)),
-            ("[::1]:7", ("::1", port)),
-            ("[::1]", ("::1", None)),
-            ("::1", ("::1", None)),
-            ("10.0.0.7", ("10.0.0.7", None)),
+            (":7", "127.0.0.1:7"),
+            ("7", "127.0.0.1:7"),
+            ("[::1]:7", "[::1]:7"),
+            ("::1", "[::1]:18946"),
+            ("127.0.0.7 ", "127.0.0.7:18946"),
         ] {
-            assert_eq!(split(place), expected, "{place}");
+            assert_eq!(resolve(place).unwrap(), [expected.parse().unwrap()], "{place}");
         }
-        assert_eq!(resolve("9").unwrap(), ["127.0.0.1:9".parse().unwrap()]);
+    }
+
+    #[test]
+    fn a_wrong_port_is_not_replaced_by_the_default() {
+        for place in ["127.0.0.1:70000", "127.0.0.1:8o", "127.0.0.1:", "[::1]:x", "70000", "http://127.0.0.1:7", ""] {
+            assert_eq!(resolve(place).unwrap_err().exit, WRONG, "{place}");
+        }
     }
 
     #[test]

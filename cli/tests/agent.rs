@@ -58,11 +58,14 @@ fn an_agent_joins_runs_commands_and_leaves() {
 fn a_configuration_is_read_again() {
     let folder = support::Folder::new();
     let config = folder.file("agent.conf", "bind = 127.0.0.1:0\nname = web\nmeta.version = 1\n");
-    let mut agent = Running(bruit(&format!("agent --config {config}")).spawn().unwrap());
+    let mut agent = Running(bruit(&format!("agent --config {config}")).env("BRUIT_CLUSTER", "shop").spawn().unwrap());
     let mut lines = BufReader::new(agent.0.stderr.take().unwrap()).lines().map(Result::unwrap);
     let started = lines.find(|line| line.contains("web started at ")).unwrap();
     let address = started.rsplit(' ').next().unwrap();
-    let tags = || String::from_utf8(bruit(&format!("members --address {address}")).output().unwrap().stdout).unwrap();
+    let tags = || {
+        String::from_utf8(bruit(&format!("members --cluster shop --address {address}")).output().unwrap().stdout)
+            .unwrap()
+    };
     assert!(tags().ends_with("version=1\n"), "{}", tags());
     folder.file("agent.conf", "bind = 127.0.0.1:0\nname = web\nmeta.version = 2\n");
     signal(&agent, "HUP");
@@ -76,8 +79,9 @@ fn wrong_words_start_no_agent() {
         ("agent --event-handler member-dance=x", "member-dance"),
         ("agent --bind 127.0.0.1:0 --tag role", "expected key=value"),
         ("agent --set probe_interval=soon", "probe_interval"),
+        ("agent --bind 127.0.0.1:0 --address 127.0.0.1:1", "--bind"),
     ] {
         let (code, text) = ended(&bruit(line).output().unwrap());
-        assert!(code != 0 && text.contains(expected), "{line}: {text}");
+        assert!(code == 2 && text.contains(expected), "{line}: {text}");
     }
 }

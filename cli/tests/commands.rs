@@ -228,7 +228,7 @@ fn keys_are_changed_for_all_members() {
     cluster.run(&format!("keys -use={new}"));
     // The tool still has the old key only, and is given the new one.
     assert_eq!(cluster.run("members").lines().count(), 2);
-    assert_eq!(cluster.fails("keys install short").0, 1);
+    assert_eq!(cluster.fails("keys install short").0, 2);
 }
 
 #[test]
@@ -305,4 +305,20 @@ fn the_words_are_explained() {
     assert!(bruit("manual").output().unwrap().stdout.starts_with(b".TH BRUIT 1"));
     let simulated = bruit("sim nodes=5 kill=1 for=20s trials=1").output().unwrap();
     assert!(String::from_utf8_lossy(&simulated.stdout).contains("1 trials"), "{simulated:?}");
+}
+
+#[test]
+fn wrong_words_change_nothing_and_have_their_exit_code() {
+    use std::os::unix::ffi::OsStrExt;
+
+    let cluster = Cluster::new(1, &[]);
+    assert_eq!(cluster.fails("tags --set role=db --format yaml").0, 2);
+    assert!(!cluster.nodes[0].members().unwrap().local().has("role=db"));
+    for line in ["members --key-file /no/such/file", "members --config /no/such/file", "keys list all", "--format json"]
+    {
+        assert_eq!(cluster.fails(line).0, 2, "{line}");
+    }
+    let latin = cluster.command("broadcast chat").arg(std::ffi::OsStr::from_bytes(b"caf\xe9")).output().unwrap();
+    assert_eq!(ended(&latin).0, 2);
+    assert!(cluster.run("--format json -cluster= info").starts_with('{'), "options may stand before the command");
 }
