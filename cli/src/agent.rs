@@ -118,7 +118,6 @@ fn configuration(args: &Args) -> Result<Config> {
     }
     let key_file = args.get("key-file").map(str::to_owned).or_else(|| std::env::var("BRUIT_KEY_FILE").ok());
     if let Some(file) = key_file.filter(|file| !file.is_empty()) {
-        config.keys.clear();
         settings::read_keys(&file, &mut config)?;
     }
     args.all("join").try_for_each(|seed| config.add_seed(seed))?;

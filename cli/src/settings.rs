@@ -28,7 +28,6 @@ impl Settings {
         let file = args.get("config");
         file.map(|file| config.load_file(file)).transpose().map_err(Failure::wrong)?;
         if let Some(file) = from("key-file", "BRUIT_KEY_FILE") {
-            config.keys.clear();
             read_keys(&file, &mut config)?;
         }
         let place = match from("address", "BRUIT_ADDRESS") {
@@ -45,20 +44,28 @@ impl Settings {
     }
 }
 
-/// One key in each line, as base64 or hex, alone or behind `key =` as in a configuration.
+/// One key in each line, as base64 or hex, alone or behind `key =`. All notations of a configuration are accepted.
 pub fn read_keys(file: &str, config: &mut Config) -> Result<()> {
     let text = config::read(file).map_err(Failure::wrong)?;
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let key = match line.split_once([' ', '=']) {
-            Some(("key", value)) => value.trim_start_matches([' ', '=']),
-            _ => line,
-        };
-        config.add_key_text(key.trim().trim_matches('"')).map_err(|e| Failure::wrong(config::in_file(file, e)))?;
-    }
+    let mut read = Config::new();
+    let lines: Vec<String> = text.lines().map(|line| as_setting(line.trim())).collect();
+    read.load(&lines.join("\n")).map_err(|e| Failure::wrong(config::in_file(file, e)))?;
+    config.keys = read.keys;
     if config.keys.is_empty() {
         return Err(Failure::new(WRONG, format!("{file}: expected a key in it")));
     }
     Ok(())
+}
+
+/// A line of a key file as a line of a configuration, which sets nothing but a key.
+fn as_setting(line: &str) -> String {
+    let name = line.split(['=', ':']).next().unwrap_or_default().trim().to_ascii_lowercase();
+    let is_empty = line.starts_with('#') || !line.contains(char::is_alphanumeric);
+    match &*name {
+        _ if is_empty => String::new(),
+        "key" | "keys" => line.into(),
+        _ => format!("key = {line}"),
+    }
 }
 
 /// Where a program with this configuration can be reached on this machine.

@@ -322,3 +322,16 @@ fn wrong_words_change_nothing_and_have_their_exit_code() {
     assert_eq!(ended(&latin).0, 2);
     assert!(cluster.run("--format json -cluster= info").starts_with('{'), "options may stand before the command");
 }
+
+#[test]
+fn a_key_file_is_read_as_people_write_it() {
+    let cluster = Cluster::new(1, &[]);
+    let members = |text: &str| cluster.fails(&format!("members --key-file {}", cluster.folder.file("typed", text)));
+    for form in
+        ["KEY # since March", "'KEY'", "\u{201c}KEY\u{201d}", "KEY,\r\n,\r\n", "Key:\tKEY", "\u{feff}keys = KEY"]
+    {
+        assert_eq!(members(&form.replace("KEY", KEY)), (0, String::new()), "{form}");
+    }
+    let (code, text) = members(&format!("{KEY}\n{}\n", &KEY[1..]));
+    assert!(code == 2 && text.contains("line 2") && !text.contains(&KEY[1..9]), "{text}");
+}
