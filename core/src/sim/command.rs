@@ -1,8 +1,8 @@
 //! Runs scenarios as a command line names them, and prints the results: `make sim`, and `bruit sim`.
 //!
 //! `key=value` has the effect of such a line above the phases of every file. `jobs=2` sets the number of threads, which is that
-//! of the cores by default. `json=FILE` writes all results to a file. Without a scenario file, the keys of a phase are those of
-//! the phase `run`.
+//! of the cores by default. `json=FILE` writes all results to a file, and `json=-` prints them instead of the reports.
+//! Without a scenario file, the keys of a phase are those of the phase `run`.
 
 use std::io::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +21,9 @@ struct Wanted {
 /// Runs all scenarios, and writes the reports to `out`. Returns whether all their trials succeeded.
 pub fn run(words: &[String], out: &mut impl Write) -> Result<bool, String> {
     let wanted = wanted(words)?;
-    let mut print = |text: String| out.write_all(text.as_bytes()).map_err(|e| format!("the output: {e}"));
+    let prints_json = wanted.json.as_deref() == Some("-");
+    let mut write = |text: String| out.write_all(text.as_bytes()).map_err(|e| format!("the output: {e}"));
+    let mut print = |text: String| if prints_json { Ok(()) } else { write(text) };
     let mut reports = Vec::new();
     for (name, scenario) in scenarios(&wanted)? {
         let (began, done) = (Instant::now(), AtomicUsize::new(0));
@@ -42,7 +44,11 @@ pub fn run(words: &[String], out: &mut impl Write) -> Result<bool, String> {
             None => named[0].1.to_json(),
             Some(c) => format!("{{\"comparison\":{},\"reports\":{{{}}}}}", c.to_json(), all.join(",")),
         };
-        std::fs::write(file, text + "\n").map_err(|e| format!("{file}: {e}"))?;
+        if prints_json {
+            write(text + "\n")?;
+        } else {
+            std::fs::write(file, text + "\n").map_err(|e| format!("{file}: {e}"))?;
+        }
     }
     Ok(named.iter().all(|(_, report)| report.success_rate() == 1.0))
 }
