@@ -263,9 +263,9 @@ fn event_line(event: &Value, data: &str) -> String {
 
 pub fn forget(args: &Args) -> Result<u8> {
     let [member] = args.expect(["MEMBER"])?;
-    let member = member.expect("one is expected").to_owned();
-    Program::reach(&Settings::new(args)?)?.ask(&Request::Forget { member })?;
-    Ok(WELL)
+    let member = member.expect("one is expected");
+    Program::reach(&Settings::new(args)?)?.ask(&Request::Forget { member: member.into() })?;
+    output::done(args, &json!({ "forgotten": member }), "")
 }
 
 #[cfg(test)]

@@ -40,10 +40,10 @@ pub fn raw(data: &[u8]) -> Result<()> {
 
 pub fn send(args: &Args) -> Result<u8> {
     let [to, topic, data] = args.expect(["MEMBER", "TOPIC", "[PAYLOAD]"])?;
-    let (to, topic) = (to.unwrap_or_default().into(), topic.unwrap_or_default().into());
-    let request = Request::Send { to, topic, receipt: !args.has("no-receipt"), timeout_ms: timeout(args)? };
+    let (to, topic, receipt) = (to.unwrap_or_default(), topic.unwrap_or_default().into(), !args.has("no-receipt"));
+    let request = Request::Send { to: to.into(), topic, receipt, timeout_ms: timeout(args)? };
     Program::reach(&Settings::new(args)?)?.ask_with(&request, &payload(data)?)?;
-    Ok(WELL)
+    output::done(args, &json!({ "member": to, "confirmed": receipt }), "")
 }
 
 pub fn request(args: &Args) -> Result<u8> {
@@ -71,18 +71,14 @@ fn to_all(args: &Args) -> Result<(String, Value)> {
 
 pub fn broadcast(args: &Args) -> Result<u8> {
     let (_, sent) = to_all(args)?;
-    if args.is_json()? {
-        output::json(&sent)?;
-    }
-    Ok(WELL)
+    output::done(args, &sent, "")
 }
 
 /// The same, and says so in Serf's words.
 pub fn event(args: &Args) -> Result<u8> {
     let coalesces = args.get("coalesce") != Some("false");
-    let (name, _) = to_all(args)?;
-    output::line(&format!("Event '{}' dispatched! Coalescing enabled: {coalesces}", output::plain(&name)))?;
-    Ok(WELL)
+    let (name, sent) = to_all(args)?;
+    output::done(args, &sent, &format!("Event '{}' dispatched! Coalescing enabled: {coalesces}", output::plain(&name)))
 }
 
 /// What members have answered so far.
@@ -163,7 +159,7 @@ pub fn tags(args: &Args) -> Result<u8> {
     if request == (Request::Tags { set: Default::default(), delete: Vec::new() }) {
         return Err(Failure::new(WRONG, "expected --set key=value or --delete key"));
     }
-    Program::reach(&Settings::new(args)?)?.ask(&request)?;
-    output::line("Successfully updated tags")?;
-    Ok(WELL)
+    let mut program = Program::reach(&Settings::new(args)?)?;
+    program.ask(&request)?;
+    output::done(args, &json!({ "tags": program.ask_one(&Request::Info {})?["tags"] }), "Successfully updated tags")
 }

@@ -4,7 +4,8 @@ use std::io::{self, Write};
 
 use serde_json::Value;
 
-use crate::Result;
+use crate::args::Args;
+use crate::{Result, WELL};
 
 /// Writes a line to standard output. A closed pipe ends the process (see `terminal`).
 pub fn line(text: &str) -> Result<()> {
@@ -15,6 +16,16 @@ pub fn line(text: &str) -> Result<()> {
 
 pub fn json(value: &Value) -> Result<()> {
     line(&serde_json::to_string_pretty(value).expect("a value has a JSON form"))
+}
+
+/// The end of a command that changes something: the value as JSON, or else the text, which may be empty.
+pub fn done(args: &Args, value: &Value, text: &str) -> Result<u8> {
+    if args.is_json()? {
+        json(value)?;
+    } else if !text.is_empty() {
+        line(text)?;
+    }
+    Ok(WELL)
 }
 
 /// One of several values that come one after the other: a line for each.

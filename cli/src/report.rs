@@ -54,7 +54,7 @@ pub fn report(args: &Args) -> Result<u8> {
         file if file == "-" => output::line(text.trim_end())?,
         file => {
             fs::write(&file, text).map_err(|e| Failure::from(std::io::Error::new(e.kind(), format!("{file}: {e}"))))?;
-            output::line(&file)?;
+            output::done(args, &json!({ "file": file }), &file)?;
         }
     }
     Ok(WELL)

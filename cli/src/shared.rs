@@ -31,14 +31,17 @@ pub fn kv(args: &Args) -> Result<u8> {
             let [_, map, key, value] = args.expect(["put", "MAP", "KEY", "VALUE"])?;
             let life_ms = args.time("life")?.map(|life| life.as_millis() as u64);
             ask(&Request::MapPut { map: own(map), key: own(key), life_ms }, &payload(value)?)?;
+            output::done(args, &json!({ "key": key }), "")?;
         }
         "delete" => {
             let [_, map, key] = args.expect(["delete", "MAP", "KEY"])?;
             ask(&Request::MapDelete { map: own(map), key: own(key) }, &[])?;
+            output::done(args, &json!({ "key": key, "gone": true }), "")?;
         }
         "list" => {
             let [_, map, prefix] = args.expect(["list", "MAP", "[PREFIX]"])?;
-            let found = ask(&Request::MapList { map: own(map), prefix: own(prefix), follow: false }, &[])?;
+            let mut found = ask(&Request::MapList { map: own(map), prefix: own(prefix), follow: false }, &[])?;
+            found.truncate(args.number("count")?.unwrap_or(usize::MAX));
             if is_json {
                 output::json(&Value::Array(found.into_iter().map(with_value).collect()))?;
             } else {

@@ -250,7 +250,7 @@ fn a_death_has_a_story() {
 
     let doctor = cluster.command("doctor").output().unwrap();
     assert!(ended(&doctor).0 == 1 && String::from_utf8_lossy(&doctor.stdout).contains("c is failed"), "{doctor:?}");
-    cluster.run("forget c");
+    assert_eq!(cluster.json("forget c")["forgotten"], "c");
     assert!(!cluster.run("members").contains("c  "));
     assert_eq!(cluster.fails("why nobody").0, 1);
 }
@@ -334,4 +334,22 @@ fn a_key_file_is_read_as_people_write_it() {
     }
     let (code, text) = members(&format!("{KEY}\n{}\n", &KEY[1..]));
     assert!(code == 2 && text.contains("line 2") && !text.contains(&KEY[1..9]), "{text}");
+}
+
+#[test]
+fn commands_that_change_something_answer_with_json() {
+    let cluster = Cluster::new(2, &[]);
+    cluster.nodes[1].on_message("chat", Box::new(|_| {})).unwrap();
+    let _prices = cluster.nodes[0].collection(CollectionKind::Map, "prices").unwrap();
+    assert_eq!(cluster.json("send b chat hello --timeout 1m"), json!({ "member": "b", "confirmed": true }));
+    assert!(cluster.json("event chat hello")["number"].is_number());
+    assert_eq!(cluster.json("tags --set role=db"), json!({ "tags": { "role": "db" } }));
+    for key in ["apple", "pear"] {
+        assert_eq!(cluster.json(&format!("kv put prices {key} 3"))["key"], key);
+    }
+    assert_eq!(cluster.json("kv list prices --count 1").as_array().unwrap().len(), 1);
+    assert_eq!(cluster.json("kv delete prices apple")["gone"], true);
+    let file = cluster.folder.file("report", "");
+    assert_eq!(cluster.json(&format!("report --output {file}"))["file"], *file);
+    assert!(cluster.json("sim nodes=3 for=1s trials=1").is_object());
 }
