@@ -401,6 +401,11 @@ impl Claimed {
         }
     }
 
+    /// When the lease ends unless it is renewed, in nanoseconds of the monotonic clock.
+    pub(super) fn lease_end(&self) -> u64 {
+        self.valid_until.load(Acquire)
+    }
+
     /// Returns the fence when the claim is granted. `E_TIMEOUT`: others hold the key, and the claim still waits; `E_NO_QUORUM`: the
     /// same, and too few voters can be reached; `E_BUSY`: it does not wait, and others hold the key; `E_LOST`: it is over.
     pub fn wait(&self, wait: Wait) -> Result<u64> {
