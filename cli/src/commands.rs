@@ -3,7 +3,7 @@
 use crate::args::{Args, place_of_command};
 use crate::output::{columns, line};
 use crate::{Failure, Result, WELL, WRONG};
-use crate::{agent, completion, doctor, keys, manual, members, messages, report, shared, sim, top, why};
+use crate::{agent, completion, doctor, keys, lock, manual, members, messages, report, shared, sim, top, why};
 
 pub struct Command {
     pub name: &'static str,
@@ -194,7 +194,7 @@ pub const COMMANDS: &[Command] = &[
         about: "runs a command while no other member has the lock",
         options: &[TIMEOUT],
         example: "bruit lock nightly -- echo 'nobody else does this now'",
-        run: shared::lock,
+        run: lock::lock,
     },
     Command {
         name: "leader",

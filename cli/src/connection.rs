@@ -304,10 +304,10 @@ impl Program {
         }
     }
 
-    /// The tool needs no more of an answer. Returns when the program has ended what it did for it.
+    /// The tool needs no more of an answer. Returns when the program has ended what it did for it, or is silent.
     pub fn end(&mut self, question: u64) -> Result<()> {
         self.send(&Tool::End { id: question })?;
-        while !matches!(self.next(question, None), Ok(Next::End) | Err(_)) {}
+        while matches!(self.next(question, Some(FIRST)), Ok(Next::Piece(_))) {}
         Ok(())
     }
 

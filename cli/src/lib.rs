@@ -9,6 +9,7 @@
 //! | `connection` | the way to the program: handshake, questions, answers |
 //! | `output` | columns, JSON, times |
 //! | `members`, `messages`, `shared`, `keys` | what one program answers |
+//! | `lock` | runs a command under a lock |
 //! | `why`, `doctor`, `report`, `top` | what needs several answers |
 //! | `agent` | a member of its own, for hosts without a program that embeds bruit |
 //! | `terminal` | the system calls: signals, and the size of the terminal |
@@ -20,6 +21,7 @@ mod completion;
 mod connection;
 mod doctor;
 mod keys;
+mod lock;
 mod manual;
 mod members;
 mod messages;

@@ -1,8 +1,4 @@
-//! `kv`, `log`, `leader`, `lock`: the maps, logs, elections and locks that members share.
-
-use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+//! `kv`, `log`, `leader`: the maps, logs and elections that members share.
 
 use bruit_core::runtime::tools::Request;
 use serde_json::{Value, json};
@@ -11,7 +7,7 @@ use crate::args::Args;
 use crate::connection::{Next, Piece, Program};
 use crate::messages::{payload, raw};
 use crate::settings::Settings;
-use crate::{Failure, NO, Result, UNREACHABLE, WELL, WRONG, output, terminal};
+use crate::{Failure, NO, Result, WELL, WRONG, output};
 
 pub fn kv(args: &Args) -> Result<u8> {
     let act = args.words.first().map_or("", |act| &**act);
@@ -153,63 +149,3 @@ pub fn leader(args: &Args) -> Result<u8> {
         None => Err(Failure::new(NO, format!("nobody holds {name:?}"))),
     }
 }
-
-/// Runs a command while the program's node holds a lock. If the lock is lost, the command is asked to end.
-pub fn lock(args: &Args) -> Result<u8> {
-    let [name] = args.expect(["LOCK"])?;
-    let name = name.unwrap_or_default().to_owned();
-    let Some((command, words)) = args.rest.split_first() else {
-        return Err(Failure::new(WRONG, "expected a command behind --, such as: bruit lock nightly -- backup.sh"));
-    };
-    let wait_ms = args.time("timeout")?.map(|wait| wait.as_millis() as u64);
-    let mut program = Program::reach(&Settings::new(args)?)?;
-    let question = program.begin(&Request::Lock { name: name.clone(), wait_ms }, &[])?;
-    let fence = loop {
-        match program.next(question, None)? {
-            Next::Piece(piece) => break piece.value["fence"].as_u64().unwrap_or_default(),
-            Next::End => return Err(Failure::new(UNREACHABLE, "the program has ended")),
-            Next::Nothing => {}
-        }
-    };
-    let mut child = Command::new(command)
-        .args(words)
-        .env("BRUIT_LOCK", &name)
-        .env("BRUIT_FENCE", fence.to_string())
-        .spawn()
-        .map_err(|e| Failure::new(127, format!("{command}: {e}")))?;
-    let (process, is_over) = (child.id(), AtomicBool::new(false));
-    let (status, lost) = std::thread::scope(|scope| {
-        let holder = scope.spawn(|| {
-            while !is_over.load(Ordering::Acquire) {
-                match program.next(question, Some(LOOK)) {
-                    Ok(Next::Nothing) => {}
-                    Ok(_) => return Some(Failure::new(UNREACHABLE, "the program has ended")),
-                    Err(e) => return Some(e),
-                }
-            }
-            // Others can have the lock when this tool ends.
-            let _ = program.end(question);
-            None
-        });
-        // The child stays a zombie until it is waited for, so its number stays its own.
-        let status = loop {
-            if let Ok(Some(status)) = child.try_wait() {
-                break Ok(status);
-            }
-            if holder.is_finished() {
-                terminal::terminate(process);
-                break child.wait();
-            }
-            std::thread::sleep(LOOK / 10);
-        };
-        is_over.store(true, Ordering::Release);
-        (status, holder.join().expect("it does not panic"))
-    });
-    if let Some(lost) = lost {
-        return Err(Failure::new(lost.exit, format!("the lock {name:?} is lost, and the command was ended: {lost}")));
-    }
-    Ok(crate::exit_code(status?))
-}
-
-/// How soon the end of the command, or of the lock, is noticed.
-const LOOK: Duration = Duration::from_millis(50);

@@ -1,5 +1,11 @@
 //! The few system calls that std does not have.
 
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+/// The signals that ask a process to end.
+const END_SIGNALS: [libc::c_int; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
+
 /// Writing to a closed pipe ends the process, as for other tools. Rust's runtime ignores that signal.
 pub fn die_of_closed_pipes() {
     // SAFETY: no handler is installed; the default action runs no code of this process.
@@ -59,11 +65,41 @@ impl Drop for Keys {
     }
 }
 
-/// Asks a child process to end.
-pub fn terminate(process: u32) {
+/// Sends a signal to a child process.
+pub fn signal(process: u32, signal: libc::c_int) {
     // SAFETY: the process is a child that was not waited for, so the number is still its own.
-    unsafe { libc::kill(process as libc::pid_t, libc::SIGTERM) };
+    unsafe { libc::kill(process as libc::pid_t, signal) };
 }
+
+/// A command inherits the signals that [`take_end_signals`] has blocked. Then only SIGKILL would end it.
+pub fn unblock_signals(command: &mut Command) {
+    let signals = end_signals();
+    // SAFETY: the call is allowed between fork and exec, and reads the set.
+    unsafe {
+        command.pre_exec(move || {
+            libc::sigprocmask(libc::SIG_UNBLOCK, &signals, std::ptr::null_mut());
+            Ok(())
+        })
+    };
+}
+
+/// The command gets SIGTERM when the thread that starts it ends.
+#[cfg(target_os = "linux")]
+pub fn end_with_this_process(command: &mut Command) {
+    let parent = std::process::id() as libc::pid_t;
+    // SAFETY: both calls are allowed between fork and exec, and take numbers only.
+    unsafe {
+        command.pre_exec(move || {
+            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM as libc::c_ulong);
+            // This process may have been killed before that call.
+            if libc::getppid() == parent { Ok(()) } else { Err(std::io::ErrorKind::Other.into()) }
+        })
+    };
+}
+
+/// Other systems have no such call.
+#[cfg(not(target_os = "linux"))]
+pub fn end_with_this_process(_: &mut Command) {}
 
 /// Blocks the signals that ask this process to end, for all threads that begin from now on. [`wait_for_end`] takes them.
 pub fn take_end_signals() {
@@ -79,10 +115,25 @@ pub enum EndSignal {
 }
 
 pub fn wait_for_end() -> EndSignal {
+    if next_end_signal() == libc::SIGHUP { EndSignal::Reload } else { EndSignal::End }
+}
+
+/// Takes one of the blocked signals, if one has come.
+pub fn pending_end_signal() -> Option<libc::c_int> {
+    let mut pending = end_signals();
+    // SAFETY: the first call writes a set, and the others read it.
+    let has_come = unsafe {
+        libc::sigpending(&mut pending);
+        END_SIGNALS.iter().any(|&signal| libc::sigismember(&pending, signal) == 1)
+    };
+    has_come.then(next_end_signal)
+}
+
+fn next_end_signal() -> libc::c_int {
     let mut signal = 0;
-    // SAFETY: as above; the call writes the number of the signal.
+    // SAFETY: the call reads the set, and writes the number of the signal.
     unsafe { libc::sigwait(&end_signals(), &mut signal) };
-    if signal == libc::SIGHUP { EndSignal::Reload } else { EndSignal::End }
+    signal
 }
 
 fn end_signals() -> libc::sigset_t {
@@ -90,9 +141,7 @@ fn end_signals() -> libc::sigset_t {
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&mut set);
-        [libc::SIGINT, libc::SIGTERM, libc::SIGHUP]
-            .into_iter()
-            .for_each(|signal| _ = libc::sigaddset(&mut set, signal));
+        END_SIGNALS.into_iter().for_each(|signal| _ = libc::sigaddset(&mut set, signal));
         set
     }
 }

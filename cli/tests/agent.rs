@@ -4,15 +4,9 @@ mod support;
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixDatagram;
-use std::process::Command;
 
 use bruit_core::MemberState;
 use support::{CALM, Cluster, LIMIT, PATIENCE, Running, bruit, ended, eventually};
-
-fn signal(process: &Running, name: &str) {
-    let sent = Command::new("kill").arg(format!("-{name}")).arg(process.0.id().to_string()).status().unwrap();
-    assert!(sent.success());
-}
 
 #[test]
 fn an_agent_joins_runs_commands_and_leaves() {
@@ -48,7 +42,7 @@ fn an_agent_joins_runs_commands_and_leaves() {
     eventually("the command has run", || events().ends_with('\n'));
     assert_eq!(events(), "user deploy web v2\n");
 
-    signal(&agent, "TERM");
+    agent.signal(libc::SIGTERM);
     assert!(agent.0.wait().unwrap().success());
     let has_left = |view: &bruit_core::View| view.find("web").is_some_and(|web| web.state == MemberState::Left);
     cluster.nodes[0].wait_for(PATIENCE, has_left).unwrap();
@@ -68,7 +62,7 @@ fn a_configuration_is_read_again() {
     };
     assert!(tags().ends_with("version=1\n"), "{}", tags());
     folder.file("agent.conf", "bind = 127.0.0.1:0\nname = web\nmeta.version = 2\n");
-    signal(&agent, "HUP");
+    agent.signal(libc::SIGHUP);
     assert!(lines.any(|line| line.contains("read again")));
     assert!(tags().ends_with("version=2\n"), "{}", tags());
 }

@@ -353,3 +353,45 @@ fn commands_that_change_something_answer_with_json() {
     assert_eq!(cluster.json(&format!("report --output {file}"))["file"], *file);
     assert!(cluster.json("sim nodes=3 for=1s trials=1").is_object());
 }
+
+/// Starts `bruit lock` with a command that reports SIGTERM, and ends with its input. Returns when the command runs.
+fn hold(mut lock: Command) -> (Running, impl Iterator<Item = String>) {
+    let script =
+        "exec 3<&0; trap 'echo term' TERM; cat <&3 & echo begun; while wait; [ $? -gt 128 ]; do :; done; exit 7";
+    let mut holder = Running(lock.arg(script).stdin(Stdio::piped()).spawn().unwrap());
+    let mut lines = BufReader::new(holder.0.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.next().as_deref(), Some("begun"));
+    (holder, lines)
+}
+
+#[test]
+fn a_command_does_not_outlive_its_lock() {
+    let cluster = Cluster::new(1, &VOTER);
+    let (mut holder, mut lines) = hold(cluster.command("lock nightly -- sh -c"));
+    holder.signal(libc::SIGTERM);
+    assert_eq!(lines.next().as_deref(), Some("term"));
+    assert_eq!(cluster.fails("lock nightly --timeout 200ms -- true").0, 1, "the command still runs");
+    // Waiting closes the input.
+    assert_eq!(holder.0.wait().unwrap().code(), Some(7));
+
+    if cfg!(target_os = "linux") {
+        let (holder, mut lines) = hold(cluster.command("lock nightly -- sh -c"));
+        holder.signal(libc::SIGKILL);
+        assert_eq!(lines.next().as_deref(), Some("term"));
+        cluster.run("lock nightly -- true");
+    }
+}
+
+#[test]
+fn a_command_is_ended_when_the_program_with_its_lock_is_stalled() {
+    let options = "--node a --bind 127.0.0.1:0 --set quorum=a --set quorum_lease=2s";
+    let mut agent = Running(bruit(&format!("agent {options}")).spawn().unwrap());
+    let mut log = BufReader::new(agent.0.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let started = log.find(|line| line.contains("a started at ")).unwrap();
+    let address = started.rsplit(' ').next().unwrap();
+    let (mut holder, mut lines) = hold(bruit(&format!("lock nightly --address {address} -- sh -c")));
+    agent.signal(libc::SIGSTOP);
+    assert_eq!(lines.next().as_deref(), Some("term"));
+    // 1: on a busy machine the program has lost the lock before it was stopped.
+    assert!(matches!(holder.0.wait().unwrap().code(), Some(1 | 3)));
+}

@@ -143,6 +143,13 @@ pub fn bruit(line: &str) -> Command {
 /// A process that ends with the test.
 pub struct Running(pub Child);
 
+impl Running {
+    pub fn signal(&self, signal: libc::c_int) {
+        // SAFETY: the process is a child that was not waited for.
+        assert_eq!(unsafe { libc::kill(self.0.id() as libc::pid_t, signal) }, 0);
+    }
+}
+
 impl Drop for Running {
     fn drop(&mut self) {
         let _ = self.0.kill();

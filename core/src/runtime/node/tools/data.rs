@@ -14,6 +14,7 @@ use crate::collection::messages::CollectionId;
 use crate::collection::replica::Kind;
 use crate::engine::Claim;
 use crate::error::{Code, Error, Result};
+use crate::runtime::os::clock;
 use crate::runtime::types::Wait;
 use crate::time::Duration;
 
@@ -166,11 +167,20 @@ fn lock(node: &Node, job: &mut Job, name: &str, wait_ms: Option<u64>) -> Result<
             Err(e) => return Err(e),
         }
     };
-    job.item(&json!({ "fence": fence }))?;
-    job.flush()?;
-    while job.rest(Some(LOOK)).is_ok() {
+    // The tool learns of each renewal. So it knows when the lock is lost, also if this program cannot tell it any more.
+    let mut told = 0;
+    loop {
         // An error says that the lock is lost.
         claimed.check()?;
+        let end = claimed.lease_end();
+        let left = Duration::from_nanos(end.saturating_sub(clock::mono().as_nanos()));
+        if std::mem::replace(&mut told, end) != end {
+            job.item(&json!({ "fence": fence, "lease_ms": left.as_millis() as u64 }))?;
+            job.flush()?;
+        }
+        if job.rest(Some(LOOK.min(left / 4))).is_err() {
+            break;
+        }
     }
     claimed.release(Wait::For(RELEASE))
 }

@@ -82,7 +82,8 @@ pub enum Request {
     Agreed {
         name: String,
     },
-    /// Holds a lock until the tool ends the question. `wait_ms`: how long to wait for it; without it, for ever.
+    /// Holds a lock until the tool ends the question. An item comes when the lock is granted, and with each renewal: the fence,
+    /// and how long the lease lasts. `wait_ms`: how long to wait for it; without it, for ever.
     Lock {
         name: String,
         wait_ms: Option<u64>,
