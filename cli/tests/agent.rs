@@ -24,6 +24,7 @@ fn an_agent_joins_runs_commands_and_leaves() {
         format!("user:deploy=echo \"$SERF_EVENT $SERF_USER_EVENT $SERF_SELF_ROLE $(cat)\" >>{}", output.display());
     agent.arg("--event-handler").arg(script);
     agent.arg("--event-handler").arg("query:uptime=echo up $BRUIT_SELF_NAME");
+    agent.arg("--event-handler").arg("query:blocked=exec grep SigBlk /proc/self/status");
     agent.env("NOTIFY_SOCKET", cluster.folder.0.join("notify"));
     let mut agent = Running(agent.spawn().unwrap());
 
@@ -34,6 +35,10 @@ fn an_agent_joins_runs_commands_and_leaves() {
     cluster.nodes[0].wait_for(PATIENCE, is_there).unwrap();
 
     assert_eq!(cluster.json("query -timeout=1m -node web uptime")["Responses"]["web"], "up web\n");
+    if cfg!(target_os = "linux") {
+        let blocked = cluster.json("query -timeout=1m -node web blocked");
+        assert_eq!(blocked["Responses"]["web"], "SigBlk:\t0000000000000000\n");
+    }
     cluster.run("event deploy v2");
     eventually("a knows where the map is open", || cluster.fails("kv put prices apple 3").0 == 0);
     assert_eq!(cluster.run("kv get prices apple"), "3");

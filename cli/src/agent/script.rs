@@ -95,6 +95,7 @@ impl Script {
     fn invoke(&self, node: &Node, kind: &str, variables: &[(String, String)], input: &[u8]) -> Result<Vec<u8>> {
         let mut command = Command::new("/bin/sh");
         command.arg("-c").arg(&self.command).stdin(Stdio::piped()).stdout(Stdio::piped());
+        crate::terminal::unblock_signals(&mut command);
         let mut set = |name: &str, value: &str| {
             command.env(format!("SERF_{name}"), value).env(format!("BRUIT_{name}"), value);
         };
