@@ -196,12 +196,6 @@ pub fn rtt(args: &Args) -> Result<u8> {
     let (from, to) = if second.is_some() { (first, second) } else { (None, first) };
     let timeout_ms = args.time("timeout")?.unwrap_or(Duration::from_secs(2)).as_millis() as u64;
     let mut program = Program::reach(&Settings::new(args)?)?;
-    let name = match from {
-        Some(_) => None,
-        None => Some(program.ask_one(&Request::Info {})?["name"].clone()),
-    };
-    // A program does not ask itself.
-    let from = from.filter(|from| name.as_ref().is_none_or(|name| name != from));
     let to = to.expect("one is expected").to_owned();
     let measured = program.ask_one(&about(from, Request::Ping { member: to, timeout_ms }))?;
     if args.is_json()? {

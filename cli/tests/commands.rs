@@ -39,10 +39,11 @@ fn a_program_says_who_it_is_and_asks_others_for_the_tool() {
     let run = |line: &str| cluster.command(line).env("BRUIT_CLUSTER", "orders").output().unwrap();
     let info = |line: &str| serde_json::from_slice::<Value>(&run(line).stdout).unwrap();
     assert_eq!(info("info --format json")["name"], "a");
+    assert_eq!(info("info a --format json")["name"], "a");
     let other = info("info b --format json");
     assert_eq!((&other["name"], &other["members"]["alive"], &other["sealed"]), (&json!("b"), &json!(2), &json!(true)));
     assert!(info("info --stats --format json")["tools_answered"].as_u64().unwrap() > 0);
-    for line in ["rtt b --timeout 1m", "rtt b a --timeout 1m"] {
+    for line in ["rtt b --timeout 1m", "rtt b a --timeout 1m", "rtt a b --timeout 1m"] {
         assert!(String::from_utf8(run(line).stdout).unwrap().contains("<->"), "{line}");
     }
     assert_eq!(ended(&run("info nobody")).0, 1);

@@ -167,6 +167,10 @@ impl Shared {
         self.may_ask(from, &request)?;
         self.tally.tools_answered.fetch_add(1, Relaxed);
         let node = Calls::new(self);
+        let request = match request {
+            Request::Relay { member, request } if *member == *self.name() => *request,
+            request => request,
+        };
         match request {
             Request::Relay { member, request } => self.relay(job, &member, &request, data),
             request if request.is_about_data() => data::answer(&node, job, request, data),
