@@ -311,6 +311,12 @@ impl Program {
         Ok(())
     }
 
+    /// The tool needs no more of an answer, and does not wait for its end.
+    pub fn abandon(&mut self, question: u64) -> Result<()> {
+        self.answers.remove(&question);
+        self.send(&Tool::End { id: question })
+    }
+
     fn sign(&mut self) -> Result<()> {
         self.signed = Clock::now();
         let open: Vec<(u64, u64)> = self.answers.iter().map(|(&id, answer)| (id, answer.come)).collect();

@@ -10,7 +10,7 @@ use crate::args::Args;
 use crate::connection::{Piece, Program};
 use crate::members::is_live;
 use crate::settings::Settings;
-use crate::why::ask_each;
+use crate::why::{PATIENCE, ask_each};
 use crate::{Failure, Result, WELL, output};
 
 /// How many other members are asked.
@@ -29,7 +29,7 @@ pub fn report(args: &Args) -> Result<u8> {
     for (what, request) in
         [("info", Request::Info {}), ("stats", Request::Stats {}), ("suspicions", Request::Suspicions { member: None })]
     {
-        let of_each = ask_each(&mut program, &others, &request)?;
+        let of_each = ask_each(&mut program, &others, &request, PATIENCE)?;
         let of_each = of_each.into_iter().map(|(member, answer)| (member, shown(answer)));
         told.insert(what.into(), Value::Object(of_each.collect()));
     }

@@ -3,7 +3,7 @@
 //! Each program remembers the suspicions that it has seen. All live members are asked, through the one that this tool
 //! reaches, because an accuser knows best what it found.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bruit_core::runtime::tools::Request;
 use serde_json::{Value, json};
@@ -20,14 +20,15 @@ const AT_ONCE: usize = 16;
 /// How many members are asked in a large cluster.
 const ASKED_MAX: usize = 256;
 
-/// How long one of them may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long they may take.
+pub const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Asks these members through the program, and returns what each has answered.
+/// Asks these members through the program, and returns what each has answered. Each has `patience` for that.
 pub fn ask_each(
     program: &mut Program,
     members: &[String],
     request: &Request,
+    patience: Duration,
 ) -> Result<Vec<(String, Result<Vec<Piece>>)>> {
     let mut answers = Vec::new();
     for some in members.chunks(AT_ONCE) {
@@ -35,17 +36,20 @@ pub fn ask_each(
         for member in some {
             begun.push((member.clone(), program.begin(&about(Some(member), request.clone()), &[])?));
         }
+        let until = Instant::now() + patience;
         for (member, question) in begun {
-            let (mut pieces, until) = (Vec::new(), std::time::Instant::now() + PATIENCE);
+            let mut pieces = Vec::new();
             let answer = loop {
-                let left = until.saturating_duration_since(std::time::Instant::now());
-                match program.next(question, Some(left)) {
+                match program.next(question, Some(until.saturating_duration_since(Instant::now()))) {
                     Ok(Next::Piece(piece)) => pieces.push(piece),
                     Ok(Next::End) => break Ok(pieces),
                     Ok(Next::Nothing) => break Err(Failure::new(NO, "no answer in time")),
                     Err(e) => break Err(e),
                 }
             };
+            if answer.is_err() {
+                program.abandon(question)?;
+            }
             answers.push((member, answer));
         }
     }
@@ -60,12 +64,6 @@ pub fn why(args: &Args) -> Result<u8> {
     let member = members.iter().map(|piece| &piece.value).find(|member| member["name"] == name);
     let request = Request::Suspicions { member: Some(name.into()) };
     let mut records: Vec<Value> = program.ask(&request)?.into_iter().map(|piece| piece.value).collect();
-    if member.is_none() && records.is_empty() {
-        return Err(Failure::new(
-            NO,
-            format!("no member is called {name:?}, and no suspicion against it is remembered"),
-        ));
-    }
     // Those that have accused it come first.
     let accusers: Vec<&Value> = records.iter().flat_map(accusers_of).map(|accuser| &accuser["name"]).collect();
     let others = members.iter().map(|piece| &piece.value).filter(|other| is_live(other) && other["is_local"] != true);
@@ -74,11 +72,17 @@ pub fn why(args: &Args) -> Result<u8> {
     let others: Vec<String> =
         others.iter().take(ASKED_MAX).filter_map(|other| Some(other.as_str()?.to_owned())).collect();
     let mut silent = Vec::new();
-    for (other, answer) in ask_each(&mut program, &others, &request)? {
+    for (other, answer) in ask_each(&mut program, &others, &request, PATIENCE)? {
         match answer {
             Ok(pieces) => records.extend(pieces.into_iter().map(|piece| piece.value)),
             Err(_) => silent.push(other),
         }
+    }
+    if member.is_none() && records.is_empty() {
+        return Err(Failure::new(
+            NO,
+            format!("no member is called {name:?}, and no suspicion against it is remembered"),
+        ));
     }
     if args.is_json()? {
         output::json(&json!({ "member": member, "remembered": records, "silent": silent }))?;

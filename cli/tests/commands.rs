@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use bruit_core::Config;
 use bruit_core::runtime::{CollectionKind, Node, testing};
 use serde_json::{Value, json};
-use support::{Cluster, KEY, LIMIT, PATIENCE, QUICK, Running, VOTER, bruit, ended, eventually};
+use support::{Cluster, KEY, LIMIT, PATIENCE, QUICK, Running, VOTER, bruit, ended, eventually, start};
 
 #[test]
 fn members_are_listed_in_the_format_of_serf() {
@@ -254,6 +254,11 @@ fn a_death_has_a_story() {
     assert_eq!(cluster.json("forget c")["forgotten"], "c");
     assert!(!cluster.run("members").contains("c  "));
     assert_eq!(cluster.fails("why nobody").0, 1);
+
+    // A member that has come later knows nothing of c, and asks the others.
+    let late = start("late", &[cluster.nodes[0].address().unwrap().to_string()], &[]);
+    let line = format!("why c --address {}", late.address().unwrap());
+    eventually("the story is found", || cluster.fails(&line).0 == 0);
 }
 
 #[test]

@@ -83,14 +83,8 @@ impl Cluster {
         let key_file = folder.file("key", KEY);
         let mut nodes: Vec<Node> = Vec::new();
         for name in ["a", "b", "c", "d"].into_iter().take(size) {
-            let mut config = Config::new();
-            let own = [("name", name), ("bind", "127.0.0.1:0"), ("profile", "local")];
-            own.iter().chain(&CALM).chain(options).for_each(|(key, value)| config.set(key, value).unwrap());
-            config.add_key_text(KEY).unwrap();
-            config.seeds.extend(nodes.first().map(|first| first.address().unwrap().to_string()));
-            let node = Node::new(&config, None).unwrap();
-            node.start().unwrap();
-            nodes.push(node);
+            let seeds = nodes.first().map(|first| first.address().unwrap().to_string());
+            nodes.push(start(name, seeds.as_slice(), options));
         }
         nodes.iter().for_each(|node| drop(node.wait_for(PATIENCE, |view| view.live().count() == size).unwrap()));
         nodes.iter().for_each(|node| node.settled(PATIENCE).unwrap());
@@ -123,6 +117,18 @@ impl Cluster {
     pub fn fails(&self, line: &str) -> (i32, String) {
         ended(&self.command(line).output().unwrap())
     }
+}
+
+/// A node with the key of all tests.
+pub fn start(name: &str, seeds: &[String], options: &[(&str, &str)]) -> Node {
+    let mut config = Config::new();
+    let own = [("name", name), ("bind", "127.0.0.1:0"), ("profile", "local")];
+    own.iter().chain(&CALM).chain(options).for_each(|(key, value)| config.set(key, value).unwrap());
+    config.add_key_text(KEY).unwrap();
+    config.seeds = seeds.to_vec();
+    let node = Node::new(&config, None).unwrap();
+    node.start().unwrap();
+    node
 }
 
 pub fn ended(output: &Output) -> (i32, String) {
