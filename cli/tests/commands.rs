@@ -282,6 +282,11 @@ fn a_report_has_no_secrets() {
     assert_eq!((&report["program"]["name"], &report["program"]["tags"]["token"]), (&json!("a"), &json!("(7 bytes)")));
     assert_eq!(report["others"]["info"]["b"][0]["name"], "b");
     assert!(report["options"]["probe_interval"].is_string());
+
+    let seeds = ["exec:true --token hunter2", "ws://127.0.0.1:1/gossip?token=hunter2"].map(String::from);
+    let other = start("z", &seeds, &[("websocket_token", "hunter2-hunter2-hunter2")]);
+    let text = cluster.run(&format!("report --output - --address {}", other.address().unwrap()));
+    assert!(!text.contains("hunter2") && text.contains("ws://127.0.0.1:1/gossip"), "{text}");
 }
 
 #[test]

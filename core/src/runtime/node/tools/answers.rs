@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use super::super::{Heard, Node, keys::KeyScope};
 use super::job::Job;
 use super::request::Request;
-use crate::config::Config;
+use crate::config::{Config, Seed};
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::message::Manner;
@@ -123,8 +123,18 @@ fn options(node: &Node) -> Value {
     };
     let all = Config::descs().iter().map(|desc| (desc.key.to_owned(), value(desc.key)));
     let mut all: Map<String, Value> = all.collect();
-    all.insert("seeds".into(), config.seeds.clone().into());
+    // A command that asks a cloud for addresses often has a token among its words.
+    let seed = |seed: &String| match Seed::parse(seed) {
+        Ok(Seed::Command(_)) => "exec:(hidden)".into(),
+        _ => without_query(seed),
+    };
+    all.insert("seeds".into(), config.seeds.iter().map(seed).collect());
     Value::Object(all)
+}
+
+/// The query of a URL may have a token.
+fn without_query(url: &str) -> String {
+    url.split_once('?').map_or_else(|| url.into(), |(start, _)| format!("{start}?(hidden)"))
 }
 
 fn events(node: &Node, job: &mut Job, kinds: &[String], topics: &[String]) -> Result<()> {
