@@ -132,6 +132,21 @@ impl Seal {
         packet
     }
 
+    /// A sealed HELLO of that size, which is at least 256 bytes.
+    fn datagram(&mut self, size: usize) -> Vec<u8> {
+        let padded = |more: usize| {
+            let mut packet = self.hello();
+            // Whatever follows the name in a HELLO counts as padding.
+            pad(&mut packet, more);
+            let hello = self.envelope.hello(self.now());
+            self.envelope.seal_with(hello, None, &mut packet);
+            packet
+        };
+        // A first one shows how much is added to the padding.
+        let added = padded(size).len() - size;
+        padded(size.saturating_sub(added))
+    }
+
     fn record(&mut self, to: Option<RunId>, mut packet: Vec<u8>, out: &mut Vec<u8>) {
         let owed = std::mem::take(&mut self.owed);
         let handshake = if to.is_none() { owed.with_challenge(self.challenge) } else { owed };
@@ -451,12 +466,7 @@ pub fn ping_by_datagram(settings: &Settings, to: SocketAddr, size: usize, wait: 
     socket.connect(to)?;
     let (mut seals, begun) = (seals(settings)?, Clock::now());
     for seal in &mut seals {
-        let mut packet = seal.hello();
-        // Whatever follows the name in a HELLO counts as padding.
-        let room = size.saturating_sub(packet.len() + 64);
-        pad(&mut packet, room);
-        let hello = seal.envelope.hello(seal.now());
-        seal.envelope.seal_with(hello, None, &mut packet);
+        let packet = seal.datagram(size);
         if socket.send(&packet).is_err() {
             return Ok(None);
         }
@@ -493,4 +503,18 @@ fn pad(packet: &mut Vec<u8>, more: usize) {
 /// The largest datagram that members send by default.
 pub fn usual_datagram() -> usize {
     Config::new().max_datagram
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_datagram_that_tries_the_way_has_the_size_in_question() {
+        for keys in [vec![], vec![[7; 32]]] {
+            let settings = Settings { place: String::new(), addresses: Vec::new(), keys, cluster: String::new() };
+            let mut seal = Seal::new(&settings, 0).unwrap();
+            assert_eq!([256, 1400, 8900].map(|size| seal.datagram(size).len()), [256, 1400, 8900]);
+        }
+    }
 }

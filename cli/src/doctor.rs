@@ -1,12 +1,15 @@
 //! `doctor`: what is wrong between this machine and every member, in plain words.
 //!
 //! The tool calls each live member itself, by TCP and by UDP, and compares what the members say of themselves.
+//! A *problem* is there now, and decides the exit code. A *note* is about counters, which tell what has happened since the
+//! program's start.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use bruit_core::config::{self, Seed};
 use bruit_core::runtime::tools::Request;
 use serde_json::{Value, json};
 
@@ -57,14 +60,14 @@ pub fn doctor(args: &Args) -> Result<u8> {
     compare(&findings, &mut problems);
     look_at_keys(&mut program, &mut problems)?;
     look_at_names(&program.ask_one(&Request::Options {})?, &mut problems);
-    look_at_counters(&program.ask_one(&Request::Stats {})?, &output::text(&info, "name"), &mut problems);
+    let notes = look_at_counters(&program.ask_one(&Request::Stats {})?, &output::text(&info, "name"));
     let is_well = problems.is_empty() && findings.iter().all(|finding| finding.problems.is_empty());
     if args.is_json()? {
         let members = findings.iter().map(|finding| {
             let Finding { name, address, rtt, problems, .. } = finding;
             json!({ "name": name, "address": address, "rtt": rtt.map(|rtt| rtt.as_secs_f64()), "problems": problems })
         });
-        output::json(&json!({ "members": members.collect::<Vec<_>>(), "problems": problems }))?;
+        output::json(&json!({ "members": members.collect::<Vec<_>>(), "problems": problems, "notes": notes }))?;
     } else {
         for Finding { name, address, rtt, problems, .. } in &findings {
             let rtt = rtt.map_or(String::new(), |rtt| format!(", {} away", output::time(rtt.as_secs_f64())));
@@ -73,8 +76,9 @@ pub fn doctor(args: &Args) -> Result<u8> {
             problems.iter().try_for_each(|problem| output::line(&format!("  - {problem}")))?;
         }
         problems.iter().try_for_each(|problem| output::line(&format!("- {problem}")))?;
+        notes.iter().try_for_each(|note| output::line(&format!("note: {note}")))?;
         if is_well {
-            output::line("nothing is wrong")?;
+            output::line("nothing is wrong with TCP, UDP, datagram sizes, clocks, DNS, NAT, keys or versions")?;
         }
     }
     Ok(if is_well { WELL } else { NO })
@@ -101,7 +105,7 @@ fn visit(settings: &Settings, member: &Value) -> Finding {
     let mut finding = Finding { name, address, info: None, rtt: None, problems: Vec::new() };
     let Ok(to) = finding.address.parse::<SocketAddr>() else { return finding };
     let settings = settings.at(to);
-    let begun = Instant::now();
+    let (begun, before) = (Instant::now(), wall());
     let info = Program::reach(&settings).and_then(|mut program| {
         finding.rtt = Some(begun.elapsed() / 2);
         program.ask_one(&Request::Info {})
@@ -113,20 +117,29 @@ fn visit(settings: &Settings, member: &Value) -> Finding {
             return finding;
         }
     };
+    let ahead = info["wall"].as_f64().map_or(0.0, |theirs| lead(theirs / 1e3, before, wall()));
     if info["name"] != *finding.name {
         finding.problems.push(format!("another program answers at that address: {}", output::text(&info, "name")));
     }
     if info["transport"] != "tcp" {
         look_at_datagrams(&settings, to, &info, &mut finding);
     }
-    let here = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
-    let ahead = info["wall"].as_f64().map_or(0.0, |wall| wall / 1e3 - here);
     if ahead.abs() > CLOCK {
         let side = if ahead > 0.0 { "ahead of" } else { "behind" };
         finding.problems.push(format!("its clock is {} {side} that of this machine", output::time(ahead.abs())));
     }
     finding.info = Some(info);
     finding
+}
+
+/// Seconds since 1970.
+fn wall() -> f64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+/// How far another clock is ahead at least. It was read between two readings of this machine's clock.
+fn lead(theirs: f64, before: f64, after: f64) -> f64 {
+    theirs - theirs.max(before).min(after)
 }
 
 fn look_at_datagrams(settings: &Settings, to: SocketAddr, info: &Value, finding: &mut Finding) {
@@ -225,19 +238,17 @@ fn look_at_keys(program: &mut Program, problems: &mut Vec<String>) -> Result<()>
 fn look_at_names(options: &Value, problems: &mut Vec<String>) {
     for seed in options["seeds"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         // Seeds of other kinds are resolved by the program alone.
-        let is_name = !seed.contains(['+', '/', '(', ' ', '[']) && seed.parse::<SocketAddr>().is_err();
-        let Some((host, port)) = seed.rsplit_once(':').filter(|(host, _)| is_name && !host.is_empty()) else {
-            continue;
-        };
-        if let (Ok(port), false) = (port.parse::<u16>(), host.contains(':'))
-            && let Err(e) = (host, port).to_socket_addrs()
+        let Ok(Seed::Address(address)) = Seed::parse(seed) else { continue };
+        if let Ok(place) = config::contact(address)
+            && let Err(e) = place.to_socket_addrs()
         {
             problems.push(format!("the seed {seed} has no address, seen from this machine: {e}"));
         }
     }
 }
 
-fn look_at_counters(stats: &Value, name: &str, problems: &mut Vec<String>) {
+fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
+    let mut notes = Vec::new();
     for (counter, what) in [
         ("acks_by_stream", "probes were answered by TCP only: datagrams are lost on some path"),
         ("receive_overflow", "datagrams were lost, because the program was too slow or recv_buffer is too small"),
@@ -248,7 +259,27 @@ fn look_at_counters(stats: &Value, name: &str, problems: &mut Vec<String>) {
         ("handler_panics", "handlers of the application have panicked"),
     ] {
         if let Some(count) = stats[counter].as_u64().filter(|&count| count > 0) {
-            problems.push(format!("{name}: {what} ({count} times, `{counter}`)"));
+            notes.push(format!("since {name} has started, {what} ({count} times, `{counter}`)"));
         }
+    }
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_answer_is_no_wrong_clock() {
+        assert_eq!([100.0, 104.0, 107.0, 98.0].map(|theirs| lead(theirs, 100.0, 104.0)), [0.0, 0.0, 3.0, -2.0]);
+    }
+
+    #[test]
+    fn a_seed_without_a_port_is_looked_up() {
+        // The DNS has no labels above 63 letters, so no name server is asked.
+        let seeds = ["127.0.0.1", "file:seeds", &"x".repeat(64)];
+        let mut problems = Vec::new();
+        look_at_names(&json!({ "seeds": seeds }), &mut problems);
+        assert!(problems.len() == 1 && problems[0].contains("xxx has no address"), "{problems:?}");
     }
 }

@@ -264,12 +264,17 @@ fn a_death_has_a_story() {
 #[test]
 fn a_doctor_visits_every_member() {
     let cluster = Cluster::new(2, &[]);
+    // The program refuses the greeting under the first key, and counts that.
+    let keys = cluster.folder.file("keys", &format!("{}\n{KEY}\n", KEY.replace("AAEC", "BBEC")));
+    cluster.run(&format!("members --key-file {keys}"));
     let output = cluster.command("doctor --format json").output().unwrap();
     let found: Value = serde_json::from_slice(&output.stdout).unwrap();
     let names: Vec<&Value> = found["members"].as_array().unwrap().iter().map(|member| &member["name"]).collect();
     assert_eq!(names, ["a", "b"]);
     // On a busy machine a datagram may be late, which is a finding.
     assert!(found["members"][1]["rtt"].is_number(), "{found}");
+    assert!(found["notes"].to_string().contains("rejected_key"), "{found}");
+    eventually("what has happened once is no problem now", || cluster.fails("doctor").0 == 0);
 }
 
 #[test]
