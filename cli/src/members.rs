@@ -162,7 +162,8 @@ pub fn info(args: &Args) -> Result<u8> {
     } else {
         let fields: &Map<String, Value> =
             info.as_object().ok_or_else(|| Failure::new(NO, "the answer cannot be read"))?;
-        let rows: Vec<Vec<String>> = fields.keys().map(|key| vec![key.clone(), shown(&info, key)]).collect();
+        let rows: Vec<Vec<String>> =
+            fields.keys().filter(|&key| !info[key].is_null()).map(|key| vec![key.clone(), shown(&info, key)]).collect();
         output::line(&output::columns(&rows))?;
     }
     Ok(WELL)
@@ -176,7 +177,9 @@ fn shown(info: &Value, key: &str) -> String {
         }
         Value::Object(_) => joined(&info[key]),
         Value::Array(all) => all.iter().filter_map(Value::as_str).map(output::plain).collect::<Vec<_>>().join(", "),
-        Value::Number(number) if key == "running" => output::time(number.as_f64().unwrap_or_default()),
+        Value::Number(number) if key == "running" || key == "leader_age" => {
+            output::time(number.as_f64().unwrap_or_default())
+        }
         Value::Number(number) if key == "wall" => output::date(number.as_u64().unwrap_or_default()),
         _ => output::text(info, key),
     }

@@ -2,6 +2,7 @@
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::sync::OnceLock;
 
 /// The signals that ask a process to end.
 const END_SIGNALS: [libc::c_int; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
@@ -26,8 +27,22 @@ pub fn size() -> Option<(usize, usize)> {
     (rc == 0 && size.ws_row > 0).then(|| (size.ws_row.into(), size.ws_col.into()))
 }
 
-/// Single keys are read without Enter and without echo, until this is dropped.
+/// Single keys are read without Enter and without echo, until this is dropped or a signal ends the process.
 pub struct Keys(libc::termios);
+
+/// The settings of the terminal, for the handler of signals.
+static SETTINGS: OnceLock<libc::termios> = OnceLock::new();
+
+extern "C" fn restore_and_end(signal: libc::c_int) {
+    // SAFETY: a handler may make these calls, and reading the cell takes no lock.
+    unsafe {
+        if let Some(settings) = SETTINGS.get() {
+            libc::tcsetattr(libc::STDIN_FILENO, libc::TCSANOW, settings);
+        }
+        libc::signal(signal, libc::SIG_DFL);
+        libc::raise(signal);
+    }
+}
 
 impl Keys {
     pub fn new() -> Option<Keys> {
@@ -36,6 +51,10 @@ impl Keys {
             let mut old: libc::termios = std::mem::zeroed();
             if libc::tcgetattr(libc::STDIN_FILENO, &mut old) != 0 {
                 return None;
+            }
+            SETTINGS.get_or_init(|| old);
+            for signal in END_SIGNALS {
+                libc::signal(signal, restore_and_end as extern "C" fn(libc::c_int) as libc::sighandler_t);
             }
             let mut raw = old;
             raw.c_lflag &= !(libc::ICANON | libc::ECHO);

@@ -1,4 +1,7 @@
 //! `top`: the members as a table that renews itself.
+//!
+//! Most columns are what the asked program knows. Each member knows only itself how far it is behind, and only voters know who
+//! leads them. So each look also asks the voters, and the members at the top of the table.
 
 use std::cmp::Ordering;
 use std::fmt::Write;
@@ -9,23 +12,31 @@ use serde_json::{Value, json};
 
 use crate::args::Args;
 use crate::connection::Program;
-use crate::members::status;
 use crate::settings::Settings;
 use crate::terminal::{self, Keys};
+use crate::why::{PATIENCE, ask_each};
 use crate::{Result, UNREACHABLE, WELL, output};
 
 const EVERY: Duration = Duration::from_secs(1);
 
+/// How many other members one look asks. Chosen: the lines of a large window.
+const ASKED_MAX: usize = 64;
+
+/// How long they may take while a person looks, because keys wait meanwhile.
+const GLANCE: Duration = Duration::from_millis(300);
+
 /// The columns, and the fields that they are sorted by. The key `s` goes from one to the next.
-const COLUMNS: [(&str, &str); 8] = [
+const COLUMNS: [(&str, &str); 10] = [
     ("NAME", "name"),
     ("STATUS", "state"),
     ("FOR", "state_age"),
-    ("RTT", "rtt"),
-    ("LAST HEARD", "heard"),
-    ("RELIABLE", "reliability"),
-    ("QUEUED", "queued_bytes"),
     ("ACCUSED BY", "accusers"),
+    ("RTT", "rtt"),
+    ("BEHIND", "behind"),
+    ("QUEUED", "queued_bytes"),
+    ("INBOX", "inbox"),
+    ("HEARD", "heard"),
+    ("RELIABLE", "reliability"),
 ];
 
 /// Which members are shown. The key `f` goes from one to the next.
@@ -33,7 +44,7 @@ const COLUMNS: [(&str, &str); 8] = [
 enum Shown {
     All,
     Live,
-    /// Those that are suspected or dead, that answer badly, or for which something waits.
+    /// Those that are suspected or dead, that answer badly, that are behind, or for which something waits.
     Troubled,
 }
 
@@ -61,7 +72,7 @@ impl Shown {
             Shown::Troubled => {
                 matches!(member["state"].as_str(), Some("suspect" | "dead"))
                     || member["reliability"].as_u64().is_some_and(|score| score < 90)
-                    || member["queued"].as_u64().is_some_and(|queued| queued > 0)
+                    || ["queued", "behind"].iter().any(|count| member[count].as_u64().is_some_and(|count| count > 0))
             }
         }
     }
@@ -86,7 +97,8 @@ pub fn top(args: &Args) -> Result<u8> {
         if seen > 0 && keys.is_none() {
             std::thread::sleep(every);
         }
-        let found = look(&mut program, &settings, args.get("leader"));
+        let patience = if keys.is_some() { GLANCE } else { PATIENCE };
+        let found = look(&mut program, &settings, args.get("leader"), (column, shown), patience);
         let found = match found {
             // It may be restarting. A person who looks wants to see it come back.
             Err(e) if e.exit == UNREACHABLE && keys.is_some() => Err(e),
@@ -104,16 +116,16 @@ pub fn top(args: &Args) -> Result<u8> {
         };
         let until = Instant::now() + every;
         loop {
-            let lines = terminal::size().map_or(24, |(lines, _)| lines);
+            let (lines, width) = terminal::size().unwrap_or((24, 80));
             let text = match &found {
                 Ok(look) => table(look, column, shown, lines.saturating_sub(2)),
                 Err(e) => e.to_string(),
             };
             // Home, the text with the rest of each line cleared, and the rest of the screen cleared.
-            let text = text.replace('\n', "\u{1b}[K\n");
+            let text = cut(&text, width).replace('\n', "\u{1b}[K\n");
             output::line(&format!("\u{1b}[H{text}\u{1b}[K\n\u{1b}[7ms: sort  f: filter  q: quit\u{1b}[0m\u{1b}[J"))?;
             match keys.next(until.saturating_duration_since(Instant::now())) {
-                Some(b'q' | 3 | 27) => return Ok(WELL),
+                Some(b'q') => return Ok(WELL),
                 Some(b's') => column = (column + 1) % COLUMNS.len(),
                 Some(b'f') => shown = shown.next(),
                 Some(_) => {}
@@ -124,13 +136,38 @@ pub fn top(args: &Args) -> Result<u8> {
     Ok(WELL)
 }
 
-fn look(program: &mut Option<Program>, settings: &Settings, election: Option<&str>) -> Result<Look> {
+/// A line that is too long would wrap, and push the head of the table off the screen.
+fn cut(text: &str, width: usize) -> String {
+    let lines = text.lines().map(|line| line.chars().take(width.saturating_sub(1)).collect::<String>());
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+fn look(
+    program: &mut Option<Program>,
+    settings: &Settings,
+    election: Option<&str>,
+    (column, shown): (usize, Shown),
+    patience: Duration,
+) -> Result<Look> {
     let mut reached = match program.take() {
         Some(reached) => reached,
         None => Program::reach(settings)?,
     };
-    let info = reached.ask_one(&Request::Info {})?;
-    let members = reached.ask(&Request::Members { about: true })?.into_iter().map(|piece| piece.value).collect();
+    let mut info = reached.ask_one(&Request::Info {})?;
+    let mut members: Vec<Value> =
+        reached.ask(&Request::Members { about: true })?.into_iter().map(|piece| piece.value).collect();
+    let answers = ask_each(&mut reached, &asked(&info, &members, column, shown), &Request::Info {}, patience)?;
+    let answers = answers.into_iter().filter_map(|(_, answer)| Some(answer.ok()?.into_iter().next()?.value));
+    let infos: Vec<Value> = answers.chain([info.clone()]).collect();
+    for told in &infos {
+        if let Some(member) = members.iter_mut().find(|member| member["name"] == told["name"]) {
+            ["behind", "inbox"].iter().for_each(|field| member[field] = told[field].clone());
+        }
+    }
+    // A voter that was cut off knows of fewer elections.
+    if let Some(voter) = infos.iter().max_by_key(|told| (told["leader"].is_string(), told["elections"].as_u64())) {
+        ["leader", "leader_age", "elections"].iter().for_each(|field| info[field] = voter[field].clone());
+    }
     let leader = election.map(|name| {
         let agreed = reached.ask(&Request::Agreed { name: name.into() }).unwrap_or_default();
         let entry = agreed.iter().find(|piece| piece.value["key"] == "");
@@ -142,12 +179,26 @@ fn look(program: &mut Option<Program>, settings: &Settings, election: Option<&st
     Ok(Look { info, members, leader })
 }
 
+/// The other members that a look asks: voters first, then those at the top of the table.
+fn asked(info: &Value, members: &[Value], column: usize, shown: Shown) -> Vec<String> {
+    let is_voter = |member: &Value| info["voters"].as_array().is_some_and(|voters| voters.contains(&member["name"]));
+    let mut others = sorted(members, column, Shown::Live);
+    others.retain(|member| member["state"] == "alive" && member["is_local"] != true);
+    others.sort_by_key(|member| (!is_voter(member), !shown.matches(member)));
+    others.iter().take(ASKED_MAX).filter_map(|member| Some(member["name"].as_str()?.to_owned())).collect()
+}
+
+fn sorted(members: &[Value], column: usize, shown: Shown) -> Vec<&Value> {
+    let mut rows: Vec<&Value> = members.iter().filter(|member| shown.matches(member)).collect();
+    rows.sort_by(|a, b| order(COLUMNS[column].1, a, b).then_with(|| order("name", a, b)));
+    rows
+}
+
 fn table(look: &Look, column: usize, shown: Shown, lines: usize) -> String {
     let Look { info, members, leader } = look;
-    let mut rows: Vec<&Value> = members.iter().filter(|member| shown.matches(member)).collect();
-    let field = COLUMNS[column].1;
-    rows.sort_by(|a, b| order(field, a, b).then_with(|| order("name", a, b)));
-    let (total, fit) = (rows.len(), lines.saturating_sub(3));
+    let mut rows = sorted(members, column, shown);
+    let leaders = leaders(info, leader.as_deref());
+    let (total, fit) = (rows.len(), lines.saturating_sub(3 + usize::from(leaders.is_some())));
     rows.truncate(fit);
     let count = |state: &str| info["members"][state].as_u64().unwrap_or_default();
     let mut text = format!(
@@ -159,11 +210,8 @@ fn table(look: &Look, column: usize, shown: Shown, lines: usize) -> String {
         count("dead"),
         count("left"),
     );
-    if let Some(leader) = leader {
-        let _ = write!(text, "; leader {}", output::plain(leader));
-    }
-    if let Some(elections) = info["elections"].as_u64().filter(|&elections| elections > 0) {
-        let _ = write!(text, "; {elections} elections of the voters");
+    if let Some(leaders) = leaders {
+        let _ = write!(text, "\n{leaders}");
     }
     let hidden = if total > fit { format!(", the first {fit} of {total}") } else { String::new() };
     let _ = writeln!(text, "\n{}{hidden}, by {}", shown.name(), COLUMNS[column].0.to_lowercase());
@@ -172,22 +220,42 @@ fn table(look: &Look, column: usize, shown: Shown, lines: usize) -> String {
     text + &output::columns(&cells)
 }
 
+/// The line about the voters. `elected`: the holder of the election that `--leader` names.
+fn leaders(info: &Value, elected: Option<&str>) -> Option<String> {
+    info["voters"].as_array().filter(|voters| !voters.is_empty())?;
+    let mut text = match (info["leader"].as_str(), info["elections"].as_u64()) {
+        (_, None) => "no voter answers".into(),
+        (leader, Some(elections)) => {
+            let age = output::time(info["leader_age"].as_f64().unwrap_or_default());
+            format!("{} leads the voters, for {age}; elections: {elections}", output::plain(leader.unwrap_or("nobody")))
+        }
+    };
+    if let Some(elected) = elected {
+        let _ = write!(text, "; leader {}", output::plain(elected));
+    }
+    Some(text)
+}
+
 fn row(member: &Value) -> Vec<String> {
     let time = |field: &str| member[field].as_f64().map_or("-".into(), output::time);
+    let count = |field: &str| member[field].as_u64().map_or("-".into(), |count| count.to_string());
     let accusers = member["accusers"].as_array().into_iter().flatten().filter_map(Value::as_str).map(output::plain);
+    let accusers: Vec<String> = accusers.collect();
     let queued = match (member["queued"].as_u64(), member["queued_bytes"].as_u64()) {
         (Some(messages @ 1..), Some(bytes)) => format!("{messages} ({bytes} B)"),
         _ => "-".into(),
     };
     vec![
         output::text(member, "name"),
-        status(member).into(),
+        if member["state"] == "dead" { "failed".into() } else { output::text(member, "state") },
         time("state_age"),
+        if accusers.is_empty() { "-".into() } else { accusers.join(", ") },
         time("rtt"),
+        count("behind"),
+        queued,
+        count("inbox"),
         time("heard"),
         output::text(member, "reliability"),
-        queued,
-        accusers.collect::<Vec<_>>().join(", "),
     ]
 }
 
@@ -220,6 +288,11 @@ mod tests {
         let look = Look { info: json!({ "name": "a" }), members, leader: None };
         let column = COLUMNS.iter().position(|(title, _)| *title == column).unwrap();
         table(&look, column, shown, 99).lines().skip(3).map(|line| line[..1].to_owned()).collect()
+    }
+
+    #[test]
+    fn long_lines_are_cut() {
+        assert_eq!(cut("größer als\nab", 7), "größer\nab");
     }
 
     #[test]

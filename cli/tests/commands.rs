@@ -295,11 +295,14 @@ fn a_report_has_no_secrets() {
 }
 
 #[test]
-fn a_table_shows_the_members() {
-    let cluster = Cluster::new(2, &[]);
+fn a_table_shows_the_members_and_who_leads_the_voters() {
+    // The asked program does not vote, so it does not know the leader itself.
+    let cluster = Cluster::new(2, &[("quorum", "b"), ("quorum_lease", "1s")]);
     let table = cluster.run("top --count 1");
     assert!(table.contains("2 alive, 0 suspected"), "{table}");
     assert!(table.lines().any(|line| line.starts_with("b ") && line.contains("alive")), "{table}");
+    eventually("b leads", || cluster.run("top --count 1").contains("\nb leads the voters, for "));
+    eventually("b says how far it is behind", || cluster.json("top --count 1")["members"][1]["behind"] == 0);
 }
 
 #[test]

@@ -1,8 +1,14 @@
 """The command-line tool in the package."""
 
+import fcntl
 import json
+import os
+import select
+import signal
+import struct
 import subprocess
 import sys
+import termios
 
 import bruit
 
@@ -22,3 +28,31 @@ def test_the_tool_asks_a_running_program():
 def test_wrong_words_have_their_exit_code():
     done = run("dance")
     assert (done.returncode, "no such command" in done.stderr) == (2, True)
+
+
+def test_top_follows_keys_and_leaves_the_terminal_as_it_was() -> None:
+    screen, terminal = os.openpty()
+    fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("4H", 24, 100, 0, 0))
+    before = termios.tcgetattr(terminal)
+
+    def read_until(text: bytes) -> None:
+        shown = b""
+        while text not in shown:
+            assert select.select([screen], [], [], 50)[0], shown
+            shown += os.read(screen, 4096)
+
+    with bruit.Node("a", bind="127.0.0.1:0") as node:
+        top = subprocess.Popen([sys.executable, "-m", "bruit", "top", "--address", node.address], stdin=terminal, stdout=terminal)
+        try:
+            read_until(b"all members, by name")
+            # An arrow key does nothing.
+            os.write(screen, b"\x1b[Asf")
+            read_until(b"live members, by status")
+            top.send_signal(signal.SIGINT)
+            assert top.wait(50) == -signal.SIGINT
+            assert termios.tcgetattr(terminal) == before
+        finally:
+            top.kill()
+            top.wait()
+            os.close(screen)
+            os.close(terminal)

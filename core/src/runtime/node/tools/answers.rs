@@ -53,6 +53,9 @@ fn info(node: &Node) -> Result<Value> {
     let count = |state| view.iter().filter(|member| member.state == state).count();
     let states = MemberState::ALL.iter().map(|&state| (state.name().into(), count(state).into()));
     let is_sealed = shared.peek(|live| live.sockets.envelope().keyring().seals());
+    let voting = shared.peek(|live| live.engine.overview(clock::now()).voting).flatten();
+    let stats = node.stats()?;
+    let sum = |names: &[&str]| names.iter().filter_map(|name| stats.get(name)).sum::<u64>();
     Ok(json!({
         "name": &*local.name,
         "address": local.address.to_string(),
@@ -66,14 +69,18 @@ fn info(node: &Node) -> Result<Value> {
         "running": view.taken.since(local.since).as_secs_f64(),
         "members": Value::Object(states.collect()),
         "view": view.version,
-        "health": node.stat("health")?,
+        "health": sum(&["health"]),
+        "behind": sum(&["broadcasts_missing", "collections_behind", "event_logs_behind"]),
+        "inbox": sum(&["inbox_waiting"]),
         "sealed": is_sealed.unwrap_or(false),
         "membership": config.get("membership")?,
         "transport": config.get("transport")?,
         "max_datagram": config.max_datagram,
         "tools": config.get("tools")?,
         "voters": names(&node.voters().unwrap_or_default()),
-        "elections": node.stat("quorum_term")?,
+        "leader": voting.as_ref().and_then(|voting| voting.leader.as_deref()),
+        "leader_age": voting.as_ref().map(|voting| voting.age.as_secs_f64()),
+        "elections": voting.as_ref().map(|voting| voting.elections),
         "tags": tags(local),
         "wall": clock::wall().0,
     }))
