@@ -23,21 +23,45 @@ fn options(command: &Command) -> String {
     names.collect::<Vec<_>>().join(" ")
 }
 
+/// The words of `a|b|c`, if the text is such a choice.
+fn choices(text: &str) -> Option<String> {
+    (text.contains('|') && !text.contains(char::is_uppercase)).then(|| text.replace('|', " "))
+}
+
+/// The first word behind some commands is one of a few.
+fn acts(command: &Command) -> Option<String> {
+    command.words.split(' ').next().and_then(choices)
+}
+
+/// Where no word fits, the shell offers files.
 fn bash() -> String {
     let names: Vec<&str> = COMMANDS.iter().map(|command| command.name).collect();
-    let mut cases = String::new();
+    let mut commands = String::new();
     for command in COMMANDS {
-        // The first word behind some commands is one of a few.
-        let acts =
-            command.words.split(' ').next().filter(|acts| acts.contains('|') && !acts.contains(char::is_uppercase));
-        let acts = acts.map_or(String::new(), |acts| acts.replace('|', " ") + " ");
-        let _ = writeln!(cases, "    {}) words=\"{acts}{}\" ;;", command.name, options(command));
+        let acts = acts(command).unwrap_or_default();
+        let _ = writeln!(commands, "    {}) acts=\"{acts}\" options=\"{}\" ;;", command.name, options(command));
     }
+    let mut values = String::new();
+    for opt in COMMANDS.iter().flat_map(|command| command.options).chain(COMMON) {
+        if let Some(words) = choices(opt.value) {
+            let _ = writeln!(values, "    *:--{}:*) words=\"{words}\" ;;", opt.name);
+        }
+    }
+    let names = names.join(" ");
     format!(
-        "_bruit() {{\n  local words current=\"${{COMP_WORDS[COMP_CWORD]}}\"\n  if [ \"$COMP_CWORD\" -eq 1 ]; then\n    words=\"{} help \
-         version\"\n  else\n    case \"${{COMP_WORDS[1]}}\" in\n{cases}    esac\n  fi\n  COMPREPLY=($(compgen -W \"$words\" -- \
-         \"$current\"))\n}}\ncomplete -o default -F _bruit bruit\n",
-        names.join(" ")
+        r#"_bruit() {{
+  local words acts options current="${{COMP_WORDS[COMP_CWORD]}}"
+  case "${{COMP_WORDS[1]}}" in
+{commands}  esac
+  case "$COMP_CWORD:${{COMP_WORDS[COMP_CWORD-1]}}:$current" in
+    1:* | 2:help:*) words="{names} help version" ;;
+{values}    *:*:-*) words="$options" ;;
+    2:*) words="$acts" ;;
+  esac
+  COMPREPLY=($(compgen -W "$words" -- "$current"))
+}}
+complete -o default -F _bruit bruit
+"#
     )
 }
 
@@ -47,8 +71,15 @@ fn fish() -> String {
     for command in COMMANDS {
         let (name, about) = (command.name, quoted(command.about));
         let _ = writeln!(text, "complete -c bruit -n __fish_use_subcommand -f -a {name} -d {about}");
+        if let Some(acts) = acts(command) {
+            let _ = writeln!(text, "complete -c bruit -n '__fish_seen_subcommand_from {name}' -f -a '{acts}'");
+        }
         for opt in command.options.iter().chain(COMMON) {
-            let value = if opt.value.is_empty() { "" } else { " -r" };
+            let value = match choices(opt.value) {
+                Some(words) => format!(" -x -a '{words}'"),
+                None if opt.value.is_empty() => String::new(),
+                None => " -r".into(),
+            };
             let (opt, about) = (opt.name, quoted(opt.about));
             let _ =
                 writeln!(text, "complete -c bruit -n '__fish_seen_subcommand_from {name}' -l {opt}{value} -d {about}");

@@ -315,11 +315,20 @@ fn the_words_are_explained() {
     for shell in ["bash", "zsh", "fish"] {
         assert!(bruit(&format!("completion {shell}")).output().unwrap().stdout.len() > 1000);
     }
-    let syntax = Command::new("bash").arg("-n").stdin(Stdio::piped()).spawn();
-    let script = bruit("completion bash").output().unwrap().stdout;
-    if let Ok(mut shell) = syntax {
-        shell.stdin.take().unwrap().write_all(&script).unwrap();
-        assert!(shell.wait().unwrap().success());
+    let script = String::from_utf8(bruit("completion bash").output().unwrap().stdout).unwrap();
+    for (typed, offered) in [
+        ("me", "members"),
+        ("kv ''", "get put delete list watch"),
+        ("members --exp", "--expect-alive"),
+        ("members --format ''", "text json"),
+        // Then bash offers files.
+        ("members --key-file ''", ""),
+    ] {
+        let tab = format!(
+            "COMP_WORDS=(bruit {typed}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); _bruit; echo ${{COMPREPLY[*]}}"
+        );
+        let Ok(bash) = Command::new("bash").arg("-c").arg(format!("{script}{tab}")).output() else { break };
+        assert_eq!(String::from_utf8_lossy(&bash.stdout).trim(), offered, "{typed}: {bash:?}");
     }
     assert!(bruit("manual").output().unwrap().stdout.starts_with(b".TH BRUIT 1"));
     let simulated = bruit("sim nodes=5 kill=1 for=20s trials=1").output().unwrap();
