@@ -5,6 +5,7 @@ Both are real, and started by the tests on 127.0.0.1. A test whose program is no
 
 from __future__ import annotations
 
+import itertools
 import json
 import pathlib
 import shutil
@@ -132,7 +133,16 @@ def test_the_page_shows_the_cluster_in_a_browser():
             assert tab.eval(names) == [b.name]
             tab.eval("filter.value = ''; filter.dispatchEvent(new Event('input'))")
 
-            # What happens appears by itself.
+            # What happens appears by itself. The page follows events as soon as it shows one.
+            def shows_a_change() -> bool:
+                b.meta["count"] = str(next(numbers))
+                return bool(tab.eval("document.querySelector('#events').textContent.includes('changed its tags')"))
+
+            numbers = itertools.count()
+            until(shows_a_change, 60)
+            # The table is renewed although events never pause.
+            b.meta["storm"] = "begun"
+            until(lambda: shows_a_change() and tab.eval(f"{rows}.some(row => row.textContent.includes('storm=begun'))"), 60)
             c.leave()
             tab.until(f"document.querySelector('#events').textContent.includes('{c.name} left')")
             tab.until("document.querySelectorAll('#rows tr.left').length == 1")
