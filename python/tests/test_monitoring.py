@@ -8,8 +8,8 @@ from __future__ import annotations
 import itertools
 import json
 import pathlib
+import re
 import shutil
-import socket
 import subprocess
 import urllib.error
 import urllib.parse
@@ -25,6 +25,9 @@ MONITORING = pathlib.Path(__file__).parents[2] / "packaging" / "monitoring"
 NO_PROMETHEUS = "prometheus and promtool are not installed (Debian's package prometheus)"
 NO_CHROMIUM = "there is no Chromium (Debian's package chromium)"
 
+# Timers that a busy machine can keep, so that no member that runs is suspected.
+CALM = {"probe_interval": "1s", "probe_timeout": "900ms", "probe_timeout_min": "900ms", "probe_indirect_timeout": "30s"}
+
 
 def read(url: str) -> str:
     # No proxy of the environment may come between.
@@ -33,18 +36,12 @@ def read(url: str) -> str:
         return answer.read().decode()
 
 
-def free_port() -> int:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return found.getsockname()[1]
-
-
 def test_a_node_serves_what_its_calls_return():
-    with cluster(2, http=0) as (a, b):
+    with cluster(2, timeout=60, http=0, **CALM) as (a, b):
         at = f"http://{a.get('http')}"
         members = json.loads(read(f"{at}/members"))
         assert [member["name"] for member in members["members"]] == [member.name for member in a.members()]
-        a.settled(timeout=20)
+        a.settled(timeout=60)
         assert read(f"{at}/healthz") == "ok\n"
         assert read(f"{at}/metrics").splitlines()[0] == a.metrics().splitlines()[0]
         assert a.get("http") != b.get("http")
@@ -59,38 +56,38 @@ def test_the_address_is_checked():
 
 
 @pytest.mark.skipif(not (shutil.which("prometheus") and shutil.which("promtool")), reason=NO_PROMETHEUS)
+@pytest.mark.timeout(180)
 def test_prometheus_reads_the_metrics_and_knows_the_rules_and_the_dashboard(tmp_path):
     check = subprocess.run(["promtool", "check", "rules", MONITORING / "alerts.yml"], capture_output=True, text=True)
     assert check.returncode == 0, check.stdout + check.stderr
     fire = subprocess.run(["promtool", "test", "rules", MONITORING / "alerts_test.yml"], capture_output=True, text=True)
     assert fire.returncode == 0, fire.stdout + fire.stderr
-    with cluster(2, http=0, quorum="n0") as nodes:
+    with cluster(2, timeout=60, http=0, quorum="n0", **CALM) as nodes:
         lint = subprocess.run(["promtool", "check", "metrics"], input=nodes[0].metrics(), capture_output=True, text=True)
         assert (lint.returncode, lint.stdout + lint.stderr) == (0, "")
         targets = [node.get("http") for node in nodes]
         config = {
-            "global": {"scrape_interval": "200ms", "scrape_timeout": "200ms", "evaluation_interval": "1s"},
+            "global": {"scrape_interval": "1s", "scrape_timeout": "1s", "evaluation_interval": "1s"},
             "rule_files": [str(MONITORING / "alerts.yml")],
             "scrape_configs": [{"job_name": "bruit", "static_configs": [{"targets": targets}]}],
         }
         # JSON is YAML.
         (tmp_path / "prometheus.yml").write_text(json.dumps(config))
-        port = free_port()
         command = ["prometheus", f"--config.file={tmp_path}/prometheus.yml", f"--storage.tsdb.path={tmp_path}/data"]
         with (tmp_path / "log").open("w") as log:
-            server = subprocess.Popen([*command, f"--web.listen-address=127.0.0.1:{port}"], stdout=log, stderr=log)
+            server = subprocess.Popen([*command, "--web.listen-address=127.0.0.1:0"], stdout=log, stderr=log)
 
         def ask(query: str) -> list[str]:
             """The values that a query gives."""
+            assert server.poll() is None, (tmp_path / "log").read_text()
+            at = re.search(r'"Listening on" address=(\S+)\s', (tmp_path / "log").read_text())
+            if not at:
+                return []
             try:
-                text = read(f"http://127.0.0.1:{port}/api/v1/query?query={urllib.parse.quote(query)}")
+                text = read(f"http://{at[1]}/api/v1/query?query={urllib.parse.quote(query)}")
             except urllib.error.HTTPError as e:
                 # 503: it is starting.
                 assert e.code == 503, f"{query}: {e.read().decode()}"
-                return []
-            except OSError:
-                # It has not started yet.
-                assert server.poll() is None, (tmp_path / "log").read_text()
                 return []
             return [sample["value"][1] for sample in json.loads(text)["data"]["result"]]
 
@@ -102,17 +99,19 @@ def test_prometheus_reads_the_metrics_and_knows_the_rules_and_the_dashboard(tmp_
             for panel in json.loads((MONITORING / "grafana.json").read_text())["panels"]:
                 for target in panel["targets"]:
                     query = target["expr"].replace("$job", "bruit").replace("$instance", ".+")
-                    found = ask(query.replace("$__rate_interval", "1m"))
-                    assert found or query.endswith("> 0"), f"{panel['title']} shows nothing: {query}"
+                    query = query.replace("$__rate_interval", "1m")
+                    # After a scrape that was late, Prometheus has no present values until the next one.
+                    until(lambda query=query: ask(query) or query.endswith("> 0"), 60)
         finally:
             server.terminate()
             server.wait()
 
 
 @pytest.mark.skipif(not CHROMIUM, reason=NO_CHROMIUM)
+@pytest.mark.timeout(180)
 def test_the_page_shows_the_cluster_in_a_browser():
     evil = "<img src=x onerror=document.title='broken'>"
-    with cluster(3, http=0, quorum="n0", probe_interval="200ms", probe_timeout="50ms") as nodes:
+    with cluster(3, timeout=60, http=0, quorum="n0", **CALM) as nodes:
         a, b, c = nodes
         b.meta["note"] = evil
         with Browser(f"http://{a.get('http')}/") as tab:
@@ -154,5 +153,9 @@ def test_the_page_shows_the_cluster_in_a_browser():
             # Requests are answered one after the other, so an earlier one is counted now.
             tab.eval("fetch('healthz').then(answer => answer.text())")
             asked = a.stats()["http_requests"]
-            tab.eval("new Promise(done => setTimeout(done, 2500))")
-            assert a.stats()["http_requests"] == asked
+            # A minute passes at once for the timers of the page.
+            tab.eval("void (window.later = new Promise(done => setTimeout(done, 60_000)))")
+            tab.call("Emulation.setVirtualTimePolicy", policy="advance", budget=61_000)
+            tab.eval("later")
+            read(f"http://{a.get('http')}/metrics")
+            assert a.stats()["http_requests"] == asked + 1

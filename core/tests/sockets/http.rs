@@ -1,10 +1,10 @@
 //! The server for monitoring (option `http`), on real nodes and sockets.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use crate::support::{LIMIT, Witness, config, eventually, set};
+use crate::support::{LIMIT, Witness, config, eventually, free_address, set};
 use bruit_core::runtime::{Node, Wait};
 use bruit_core::view::View;
 use bruit_core::{Code, Config};
@@ -13,8 +13,13 @@ const LONG: Wait = Wait::For(LIMIT);
 
 /// A member alone that serves at a free port.
 fn serving(name: &str) -> Witness {
+    serving_at(name, "0")
+}
+
+/// With a port of [`free_address`] no other test gets the port when the node has ended.
+fn serving_at(name: &str, http: &str) -> Witness {
     let mut config = config(name, &[]);
-    set(&mut config, "http", "0");
+    set(&mut config, "http", http);
     let node = Witness::start(&config);
     node.node.settled(LONG).unwrap();
     node
@@ -43,7 +48,7 @@ fn get(node: &Witness, path: &str) -> (u16, String) {
 
 #[test]
 fn a_node_serves_its_metrics_members_and_health() {
-    let node = serving("a");
+    let node = serving_at("a", &free_address().port().to_string());
     assert!(node.node.get("http").unwrap().starts_with("127.0.0.1:"), "a port alone is not reachable from outside");
     let (status, metrics) = get(&node, "/metrics");
     assert!(status == 200 && metrics.contains("\nbruit_members{state=\"alive\"} 1\n"), "{metrics}");
@@ -61,7 +66,8 @@ fn a_node_serves_its_metrics_members_and_health() {
     assert!(status == 503 && why.contains("left"), "{why}");
     let at = node.node.get("http").unwrap();
     node.node.stop(LONG).unwrap();
-    assert!(TcpStream::connect(at).is_err(), "the port is free again");
+    // A child process of another test has a copy of the socket until it runs its program.
+    eventually("the port is free again", || TcpStream::connect(&at).is_err(), String::new);
 }
 
 #[test]
@@ -95,9 +101,10 @@ fn events_arrive_as_they_happen() {
     until(r#"data: {"kind":"JOIN","member":{"name":"b""#);
     other.node.leave(LONG).unwrap();
     until(r#"data: {"kind":"LEFT","member":{"name":"b""#);
-    // The end of the node ends the stream.
+    // The end of the node ends the stream. Further events may come before that.
     node.node.stop(LONG).unwrap();
-    assert_eq!(stream.read_to_end(&mut Vec::new()).unwrap_or(0), 0);
+    let end = stream.read_to_end(&mut Vec::new()).map_err(|e| e.kind());
+    assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "{end:?}");
 }
 
 #[test]
@@ -152,14 +159,14 @@ fn a_client_that_stops_sending_still_gets_its_answer() {
 
 #[test]
 fn a_port_in_use_is_an_error_of_the_start_and_a_wrong_address_one_of_the_option() {
-    let first = serving("a");
+    let first = serving_at("a", &free_address().to_string());
     let mut second = config("b", &[]);
     set(&mut second, "http", &first.node.get("http").unwrap());
     let node = Node::new(&second, None).unwrap();
     let error = node.start().unwrap_err();
     assert!(error.text.contains("http: cannot listen at 127.0.0.1:"), "{}", error.text);
     first.node.stop(LONG).unwrap();
-    node.start().expect("the port is free now");
+    eventually("the port is free now", || node.start().is_ok(), String::new);
     node.stop(LONG).unwrap();
 
     for wrong in ["127.0.0.1", "localhost", "::1:9100x", "70000", "a b:1"] {

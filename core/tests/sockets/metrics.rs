@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::fs;
 
-use crate::support::{LIMIT, Witness, config, eventually, set};
+use crate::support::{LIMIT, Witness, calm, config, eventually, set};
 use bruit_core::MemberState;
 use bruit_core::runtime::{Stats, Wait};
 
@@ -65,9 +65,11 @@ fn parse(text: &str) -> Vec<Family> {
 fn pair() -> [Witness; 2] {
     let mut first = config("a", &[]);
     set(&mut first, "quorum", "a");
+    calm(&mut first);
     let a = Witness::start(&first);
-    let b = Witness::start(&config("b", &[&a.address()]));
-    let [a, b] = [a, b];
+    let mut second = config("b", &[&a.address()]);
+    calm(&mut second);
+    let b = Witness::start(&second);
     for node in [&a, &b] {
         eventually("they know each other", || node.alive() == 2, || node.describe());
     }
@@ -90,7 +92,14 @@ fn metrics_tell_of_members_round_trips_and_the_voters() {
     eventually("the only voter leads", || is_led(&families(&a)), || a.node.metrics().unwrap());
     let probes = |families: &[Family]| find(families, "bruit_probe_rtt_seconds").samples.last().unwrap().2;
     eventually("a probe was acknowledged", || probes(&families(&a)) > 0.0, || a.node.metrics().unwrap());
-    let found = families(&a);
+    // On a busy machine b may be suspected for a moment, or the two may have compared their lists too early.
+    let mut found = Vec::new();
+    let is_quiet = || {
+        found = families(&a);
+        let is_one = |name| find(&found, name).value("") == 1.0;
+        find(&found, "bruit_members").value("alive") == 2.0 && is_one("bruit_views") && is_one("bruit_healthy")
+    };
+    eventually("both are alive, and agree", is_quiet, || a.node.metrics().unwrap());
     for family in &found {
         assert_eq!(family.kind == "counter", family.name.ends_with("_total"), "{}", family.name);
         assert!(!family.samples.is_empty() && family.help.ends_with('.'), "{}", family.name);
@@ -99,10 +108,7 @@ fn metrics_tell_of_members_round_trips_and_the_voters() {
     assert_eq!(MemberState::ALL.map(|state| members.value(state.name())), [2.0, 0.0, 0.0, 0.0]);
     let buckets = &find(&found, "bruit_probe_rtt_seconds").samples;
     assert!(buckets[..buckets.len() - 2].windows(2).all(|pair| pair[0].2 <= pair[1].2), "buckets are cumulated");
-    assert_eq!(find(&found, "bruit_views").value(""), 1.0);
-    assert!(
-        find(&found, "bruit_healthy").value("") == 1.0 && find(&found, "bruit_received_bytes_total").value("udp") > 0.0
-    );
+    assert!(find(&found, "bruit_received_bytes_total").value("udp") > 0.0);
     assert!(families(&b).iter().all(|family| !family.name.starts_with("bruit_quorum_has")), "only voters know it");
 
     // A member that leaves is counted as one that has left. The node that left is not healthy any more.
