@@ -66,7 +66,7 @@ pub const COMMANDS: &[Command] = &[
             opt("name", "REGEX", "only members with such a name"),
             opt("tag", "KEY=REGEX", "only members with such a tag; may be repeated"),
             opt("role", "REGEX", "the same as --tag role=REGEX"),
-            opt("detailed", "", "with protocol, round trip and age"),
+            opt("detailed", "", "with protocol, round trip, age and suspicion"),
         ],
         example: "bruit members --status alive --tag role=db",
         run: members::members,
@@ -145,7 +145,7 @@ pub const COMMANDS: &[Command] = &[
         about: "asks all members, and prints their answers",
         options: &[
             opt("node", "NAME", "only this member; may be repeated"),
-            opt("tag", "KEY=VALUE", "only members with this tag; may be repeated"),
+            opt("tag", "KEY=REGEX", "only members with such a tag; may be repeated"),
             opt("no-ack", "", "no line for each member that has the query"),
             opt("relay-factor", "N", "how many others pass on a copy of each answer"),
             TIMEOUT,

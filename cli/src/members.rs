@@ -18,6 +18,7 @@ const AGAIN: Duration = Duration::from_millis(100);
 pub fn status(member: &Value) -> &str {
     match member["state"].as_str() {
         Some("dead") => "failed",
+        Some("suspect") => "alive",
         Some(state) => state,
         None => "unknown",
     }
@@ -95,7 +96,7 @@ fn row(member: &Value, is_detailed: bool) -> Vec<String> {
         let age = member["state_age"].as_f64().map_or("-".into(), output::time);
         row.push(format!("Protocol Version: {}", member["protocol"]["version"]));
         row.push(format!("rtt {rtt}"));
-        row.push(format!("for {age}"));
+        row.push(format!("{}for {age}", if member["state"] == "suspect" { "suspected " } else { "" }));
     }
     row
 }
@@ -297,5 +298,7 @@ mod tests {
             (&json!("[::1]:7946"), &json!(7946), &json!("failed"))
         );
         assert_eq!(row(&member, false), ["a", "[::1]:7946", "failed", "role=db"]);
+        let suspected = as_serf(json!({ "name": "a", "state": "suspect" }));
+        assert_eq!((&suspected["status"], &suspected["state"]), (&json!("alive"), &json!("suspect")));
     }
 }

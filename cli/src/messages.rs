@@ -4,10 +4,12 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use bruit_core::runtime::tools::Request;
+use regex_lite::Regex;
 use serde_json::{Map, Value, json};
 
 use crate::args::Args;
 use crate::connection::{Next, Program};
+use crate::members::is_live;
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, WELL, WRONG, output};
 
@@ -93,21 +95,18 @@ struct Answers {
 pub fn query(args: &Args) -> Result<u8> {
     let [topic, data] = args.expect(["TOPIC", "[PAYLOAD]"])?;
     let (topic, is_json) = (topic.unwrap_or_default().to_owned(), args.is_json()?);
-    let request = Request::Query {
-        topic: topic.clone(),
-        names: args.all("node").map(str::to_owned).collect(),
-        tags: args.all("tag").map(str::to_owned).collect(),
-        timeout_ms: args.time("timeout")?.map(|time| time.as_millis() as u64),
-        acks: !args.has("no-ack"),
-        relay: args.number("relay-factor")?.unwrap_or(0),
-    };
-    let mut program = Program::reach(&Settings::new(args)?)?;
-    let question = program.begin(&request, &payload(data)?)?;
+    let (timeout_ms, relay) = (args.time("timeout")?.map(|time| time.as_millis() as u64), args.number("relay-factor")?);
+    let (mut program, data) = (Program::reach(&Settings::new(args)?)?, payload(data)?);
+    let request = asked(args, &mut program)?.map(|(names, tags)| {
+        let (topic, acks) = (topic.clone(), !args.has("no-ack"));
+        Request::Query { topic, names, tags, timeout_ms, acks, relay: relay.unwrap_or(0) }
+    });
+    let question = request.map(|request| program.begin(&request, &data)).transpose()?;
     if !is_json {
         output::line(&format!("Query '{}' dispatched", output::plain(&topic)))?;
     }
     let mut answers = Answers::default();
-    loop {
+    while let Some(question) = question {
         let piece = match program.next(question, None)? {
             Next::Piece(piece) => piece,
             Next::End => break,
@@ -141,10 +140,41 @@ pub fn query(args: &Args) -> Result<u8> {
         }
         output::line(&format!("Total Responses: {}", responses.len()))?;
         if !failed.is_empty() {
-            output::line(&format!("Without an answer: {}", failed.keys().cloned().collect::<Vec<_>>().join(", ")))?;
+            // Serf's scripts expect the total in the last line.
+            eprintln!("Without an answer: {}", failed.keys().cloned().collect::<Vec<_>>().join(", "));
         }
     }
     Ok(WELL)
+}
+
+/// The names and the tags of the members that a query asks. `None`: there is no such member.
+///
+/// Members compare tags exactly. Serf's scripts may have regular expressions, so this tool finds the names for those.
+fn asked(args: &Args, program: &mut Program) -> Result<Option<(Vec<String>, Vec<String>)>> {
+    let names: Vec<String> = args.all("node").map(str::to_owned).collect();
+    let (mut tags, mut patterns) = (Vec::new(), Vec::new());
+    for tag in args.all("tag") {
+        match tag
+            .split_once('=')
+            .filter(|(_, value)| value.contains(['*', '+', '?', '|', '[', '(', '{', '^', '$', '\\']))
+        {
+            Some((key, value)) => {
+                patterns.push((key, Regex::new(value).map_err(|e| Failure::new(WRONG, format!("{value:?}: {e}")))?));
+            }
+            None => tags.push(tag.to_owned()),
+        }
+    }
+    if patterns.is_empty() {
+        return Ok(Some((names, tags)));
+    }
+    let has_tags = |member: &Value| {
+        patterns.iter().all(|(key, pattern)| member["tags"][key].as_str().is_some_and(|tag| pattern.is_match(tag)))
+    };
+    let members = program.ask(&Request::Members { about: false })?;
+    let found = members.iter().map(|piece| &piece.value).filter(|member| is_live(member) && has_tags(member));
+    let found = found.filter_map(|member| member["name"].as_str().map(str::to_owned));
+    let found: Vec<String> = found.filter(|name| names.is_empty() || names.contains(name)).collect();
+    Ok((!found.is_empty()).then_some((found, tags)))
 }
 
 pub fn tags(args: &Args) -> Result<u8> {
@@ -161,5 +191,9 @@ pub fn tags(args: &Args) -> Result<u8> {
     }
     let mut program = Program::reach(&Settings::new(args)?)?;
     program.ask(&request)?;
-    output::done(args, &json!({ "tags": program.ask_one(&Request::Info {})?["tags"] }), "Successfully updated tags")
+    output::done(
+        args,
+        &json!({ "tags": program.ask_one(&Request::Info {})?["tags"] }),
+        "Successfully updated agent tags",
+    )
 }

@@ -30,7 +30,9 @@ impl Settings {
         if let Some(file) = from("key-file", "BRUIT_KEY_FILE") {
             read_keys(&file, &mut config)?;
         }
-        let place = match from("address", "BRUIT_ADDRESS") {
+        let place = match from("address", "BRUIT_ADDRESS")
+            .or_else(|| from("address", "SERF_RPC_ADDR").filter(|_| file.is_none()))
+        {
             Some(place) => place,
             None => own_address(&config, file)?,
         };

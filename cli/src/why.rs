@@ -103,7 +103,8 @@ fn tell(name: &str, member: Option<&Value>, records: &[Value]) -> Result<()> {
     let now = match member {
         Some(member) => {
             let age = member["state_age"].as_f64().map_or(String::new(), |age| format!(", for {}", output::time(age)));
-            format!("{} is {}{age}", output::plain(name), status(member))
+            let status = if member["state"] == "suspect" { "suspected" } else { status(member) };
+            format!("{} is {status}{age}", output::plain(name))
         }
         None => format!("{} is not listed any more", output::plain(name)),
     };

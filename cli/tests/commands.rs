@@ -29,6 +29,9 @@ fn members_are_listed_in_the_format_of_serf() {
 
     assert_eq!(cluster.run("members --expect-alive 3 --wait 5s").lines().count(), 3);
     assert_eq!(cluster.fails("members --expect-alive 4").0, 1);
+    let mut of_serf = cluster.command("members");
+    of_serf.env_remove("BRUIT_ADDRESS").env("SERF_RPC_ADDR", address.to_string());
+    assert_eq!(ended(&of_serf.output().unwrap()).0, 0);
     // The tool is no member.
     assert_eq!(cluster.nodes[0].members().unwrap().iter().count(), 3);
 }
@@ -125,9 +128,13 @@ fn messages_go_to_one_member_or_to_all() {
     let text = cluster.run("query -timeout=1m -no-ack -node b load");
     assert_eq!(text, "Query 'load' dispatched\nResponse from 'b': load of b\nTotal Responses: 1\n");
 
-    assert_eq!(cluster.run("tags -set role=web -set zone=eu"), "Successfully updated tags\n");
+    assert!(cluster.run("query -timeout=1m unknown").ends_with("Total Responses: 0\n"));
+
+    assert_eq!(cluster.run("tags -set role=web -set zone=eu"), "Successfully updated agent tags\n");
     cluster.run("tags -delete zone");
     assert!(cluster.nodes[0].members().unwrap().local().has("role=web"));
+    assert_eq!(cluster.json("query -timeout=1m -tag role=w.*|db load")["Responses"], json!({ "a": "load of a" }));
+    assert_eq!(cluster.json("query -tag role=db.* load")["Responses"], json!({}));
     assert_eq!(cluster.run("members -name a").trim_end().rsplit(' ').next(), Some("role=web"));
 }
 

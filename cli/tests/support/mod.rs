@@ -139,7 +139,7 @@ pub fn ended(output: &Output) -> (i32, String) {
 pub fn bruit(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bruit"));
     command.args(line.split(' ').filter(|word| !word.is_empty()));
-    for variable in ["BRUIT_ADDRESS", "BRUIT_KEY_FILE", "BRUIT_CLUSTER", "NOTIFY_SOCKET"] {
+    for variable in ["BRUIT_ADDRESS", "SERF_RPC_ADDR", "BRUIT_KEY_FILE", "BRUIT_CLUSTER", "NOTIFY_SOCKET"] {
         command.env_remove(variable);
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
