@@ -10,7 +10,7 @@ pub fn completion(args: &Args) -> Result<u8> {
     let [shell] = args.expect(["SHELL"])?;
     let text = match shell {
         Some("bash") => bash(),
-        Some("zsh") => format!("#compdef bruit\nautoload -U +X bashcompinit && bashcompinit\n{}", bash()),
+        Some("zsh") => zsh(),
         Some("fish") => fish(),
         other => return Err(Failure::new(WRONG, format!("{}: expected bash, zsh or fish", other.unwrap_or_default()))),
     };
@@ -63,6 +63,12 @@ fn bash() -> String {
 complete -o default -F _bruit bruit
 "#
     )
+}
+
+/// zsh runs the file as the function `_bruit` at the first tab key, and that key needs its words too.
+fn zsh() -> String {
+    let first = "[[ $funcstack[1] != _bruit ]] || _bash_complete -o default -F _bruit";
+    format!("#compdef bruit\nautoload -U +X bashcompinit && bashcompinit\n{}{first}\n", bash())
 }
 
 fn fish() -> String {

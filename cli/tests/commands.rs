@@ -337,6 +337,9 @@ fn the_words_are_explained() {
         let Ok(bash) = Command::new("bash").arg("-c").arg(format!("{script}{tab}")).output() else { break };
         assert_eq!(String::from_utf8_lossy(&bash.stdout).trim(), offered, "{typed}: {bash:?}");
     }
+    // The shells are not always installed. This line makes zsh complete at the first tab key.
+    let zsh = String::from_utf8(bruit("completion zsh").output().unwrap().stdout).unwrap();
+    assert!(zsh.ends_with("_bash_complete -o default -F _bruit\n"), "{zsh}");
     assert!(bruit("manual").output().unwrap().stdout.starts_with(b".TH BRUIT 1"));
     let simulated = bruit("sim nodes=5 kill=1 for=20s trials=1").output().unwrap();
     assert!(String::from_utf8_lossy(&simulated.stdout).contains("1 trials"), "{simulated:?}");
