@@ -65,6 +65,9 @@ pub fn agent(args: &Args) -> Result<u8> {
 
     let (weak, handler) = (node.downgrade(), std::thread::Builder::new().name("handlers".into()));
     handler.spawn(move || {
+        if let Some(node) = weak.upgrade() {
+            scripts.iter().for_each(|script| script.run_at_start(&node));
+        }
         while !queue.is_closed() {
             queue.wait(Wait::Forever);
             while let Some(heard) = queue.try_next() {

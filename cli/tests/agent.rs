@@ -25,6 +25,8 @@ fn an_agent_joins_runs_commands_and_leaves() {
     agent.arg("--event-handler").arg(script);
     agent.arg("--event-handler").arg("query:uptime=echo up $BRUIT_SELF_NAME");
     agent.arg("--event-handler").arg("query:blocked=exec grep SigBlk /proc/self/status");
+    let joins = cluster.folder.0.join("joins");
+    agent.arg("--event-handler").arg(format!("member-join=cat >>{}", joins.display()));
     agent.env("NOTIFY_SOCKET", cluster.folder.0.join("notify"));
     let mut agent = Running(agent.spawn().unwrap());
 
@@ -46,6 +48,8 @@ fn an_agent_joins_runs_commands_and_leaves() {
     let events = || std::fs::read_to_string(&output).unwrap_or_default();
     eventually("the command has run", || events().ends_with('\n'));
     assert_eq!(events(), "user deploy web v2\n");
+    // Commands run in the order of their events.
+    assert_eq!(std::fs::read_to_string(joins).unwrap(), "web\t127.0.0.1\tweb\trole=web\na\t127.0.0.1\t\t\n");
 
     agent.signal(libc::SIGTERM);
     assert!(agent.0.wait().unwrap().success());

@@ -61,6 +61,17 @@ impl Script {
             }
             Heard::Stream(_) | Heard::Question(_) => return,
         };
+        self.log_failure(ran);
+    }
+
+    /// As in Serf, the agent's own start is the first member-join.
+    pub fn run_at_start(&self, node: &Node) {
+        if let (true, Ok(view)) = (self.is_for("member-join", ""), node.members()) {
+            self.log_failure(self.on_member(node, "member-join", view.local()));
+        }
+    }
+
+    fn log_failure(&self, ran: Result<()>) {
         if let Err(e) = ran {
             eprintln!("[err] handler {:?}: {e}", self.command);
         }
