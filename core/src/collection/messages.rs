@@ -133,6 +133,8 @@ pub struct Page<'a> {
     pub values: Vec<(&'a [u8], Dot, Stored<'a>)>,
     /// The names of the members that wrote them.
     pub names: Vec<(Writer, &'a str)>,
+    /// Its sender is not complete yet: see [`newcomers`](super::newcomers).
+    pub is_of_newcomer: bool,
 }
 
 impl Outline {
@@ -357,6 +359,7 @@ pub struct PageWriter {
     values: Vec<u8>,
     table: Table,
     pub same: Vec<u64>,
+    pub is_of_newcomer: bool,
 }
 
 impl PageWriter {
@@ -395,6 +398,9 @@ impl PageWriter {
             w.text(name(writer));
         }
         w.bytes(&self.values);
+        if self.is_of_newcomer {
+            w.byte(1);
+        }
         bytes
     }
 }
@@ -542,7 +548,8 @@ fn read_page<'a>(r: &mut Reader<'a>) -> Read<Page<'a>> {
     if !same.is_sorted_by(|a, b| a < b) {
         return Err(Malformed);
     }
-    Ok(Page { number, upto, known, same, values, names })
+    let is_of_newcomer = !r.is_empty() && r.byte()? & 1 != 0;
+    Ok(Page { number, upto, known, same, values, names, is_of_newcomer })
 }
 
 #[cfg(test)]
@@ -580,8 +587,15 @@ mod tests {
         values.iter().for_each(|(key, dot, stored)| page.write(key, *dot, stored));
         let names = Vec::from([(dot(6, 0).writer, ""), (dot(8, 0).writer, "a")]);
         let page = page.finish((ID, 4), Some(b"m"), &known, |writer| if writer.get() == 8 { "a" } else { "" });
-        let page_read =
-            Page { number: 4, upto: Some(b"m"), known: known.clone(), same: Vec::from([0, 2]), values, names };
+        let page_read = Page {
+            number: 4,
+            upto: Some(b"m"),
+            known: known.clone(),
+            same: Vec::from([0, 2]),
+            values,
+            names,
+            is_of_newcomer: false,
+        };
         let ranges = Vec::from([(Some(&b"b"[..]), 5), (None, 6)]);
         let pulled = Pull { number: 4, after: Some(b"a"), wants_whole: true, ranges };
         let compared = Compare { known, entries: 77, wants: Wants::Recent };

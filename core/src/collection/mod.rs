@@ -14,6 +14,7 @@
 //! | [`repair`] | finding out what a replica lacks, and taking it over |
 //! | [`circle`] | the other members that have the collection open, and waiting until they have a write |
 //! | [`partners`] | which of them is asked next |
+//! | [`newcomers`] | whom a new replica asks, if others are new as well |
 //! | [`exchange`] | comparing with one of them at once, and what came of it |
 //! | [`saved`] | a replica on disk |
 //! | [`messages`] | what replicas send each other |
@@ -32,6 +33,7 @@ pub mod knowledge;
 pub mod messages;
 pub mod metadata;
 pub mod nested;
+pub mod newcomers;
 pub mod partners;
 pub mod repair;
 pub mod replica;

@@ -20,6 +20,7 @@ use alloc::vec::Vec;
 use super::blob::Blob;
 use super::entries::{Range, Sibling};
 use super::messages::{self, Compare, Outline, Page, PageWriter, Pull, RECENT_MAX, Stored, Wants};
+use super::newcomers::{Newcomers, Next};
 use super::partners::Choice;
 use super::replica::{Letter, Outcome, Replica, sibling, stored};
 use super::vector::{Dot, VersionVector, Writer};
@@ -41,8 +42,9 @@ pub struct Repair {
     stage: Stage,
     /// What another member had when it last had more than this one.
     ahead: VersionVector,
-    /// Another replica's entries have come once, or there was no other replica.
+    /// The entries of a complete replica or of all others have come once, or there was no other replica.
     is_complete: bool,
+    newcomers: Newcomers,
     /// If no other replica is heard of until then, nobody has more than this one.
     alone_until: Option<Instant>,
     /// The writers that wrote last, the newest at the end.
@@ -75,6 +77,8 @@ struct Pulling {
     /// The other replica's vector with its last page.
     theirs: Option<VersionVector>,
     wants_whole: bool,
+    /// The other replica was not complete when it sent one of the pages.
+    is_from_newcomer: bool,
     until: Instant,
     tries: u32,
     /// Since when, and how many new entries have come.
@@ -148,7 +152,7 @@ impl Replica {
             }
             Stage::Pulling(pulling) if pulling.until <= now.mono => {
                 pulling.tries += 1;
-                if pulling.tries < TRIES_MAX {
+                if pulling.tries < TRIES_MAX && self.circle.is_live(pulling.from) {
                     self.pull(now, out);
                 } else {
                     let &mut Pulling { from, began, received, .. } = pulling;
@@ -170,7 +174,8 @@ impl Replica {
         let pause = every * 3 / 4 + Duration::from_nanos(self.rng.below(crate::time::nanos(every) / 2));
         self.repair.expect_news(now.mono + pause);
         if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) {
-            return self.start_pull(now, to, None, out);
+            let from = self.repair.newcomers.after_pause(&self.circle, &mut self.rng).unwrap_or(to);
+            return self.start_pull(now, from, None, out);
         }
         if self.has_unsent() {
             return;
@@ -248,7 +253,19 @@ impl Replica {
         let (number, wants_whole) = (self.repair.pulls, theirs.is_none());
         let (after, ranges, until) = (None, Vec::new(), now.mono);
         let (began, received) = (now.mono, 0);
-        let pulling = Pulling { from, number, after, ranges, theirs, wants_whole, until, tries: 0, began, received };
+        let pulling = Pulling {
+            from,
+            number,
+            after,
+            ranges,
+            theirs,
+            wants_whole,
+            is_from_newcomer: false,
+            until,
+            tries: 0,
+            began,
+            received,
+        };
         self.repair.stage = Stage::Pulling(pulling);
         self.describe(true);
         self.pull(now, out);
@@ -309,16 +326,17 @@ impl Replica {
         self.circle.has_received(now, from, count);
         let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
         pulling.received += count;
-        let pulled = (pulling.began, pulling.received);
+        pulling.is_from_newcomer |= page.is_of_newcomer;
+        let (pulled, is_from_newcomer) = ((pulling.began, pulling.received), pulling.is_from_newcomer);
         if end == End::Reached {
-            (self.repair.stage, self.repair.is_complete) = (Stage::Idle, true);
+            self.repair.stage = Stage::Idle;
             self.known.settle();
             self.after_repair(now, out);
             self.repair.expect_news(now.mono + self.settings.compare_soon);
             if self.circle.has_fetched(now, from, pulled, &theirs, &mut out.exchanged) {
                 self.send_compare(from, Outline::whole(self.known.common()), Wants::Nothing, out);
             }
-            return;
+            return self.end_pull(now, from, is_from_newcomer, out);
         }
         self.repair.pulls += 1;
         let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
@@ -326,6 +344,19 @@ impl Replica {
         // A range that has changed here is asked for whole, or it might change each time.
         self.describe(end != End::Changed);
         self.pull(now, out);
+    }
+
+    /// All entries of that replica have come.
+    fn end_pull(&mut self, now: Now, from: RunId, is_newcomer: bool, out: &mut Outcome) {
+        let next = match is_newcomer && !self.repair.is_complete {
+            true => self.repair.newcomers.after(from, &self.circle, &self.settings.name, &mut self.rng),
+            false => Next::Complete,
+        };
+        match next {
+            Next::Complete => (self.repair.is_complete, self.repair.newcomers) = (true, Newcomers::default()),
+            Next::Ask(next) => self.start_pull(now, next, None, out),
+            Next::Pause => self.repair.expect_news(now.mono + self.settings.patience),
+        }
     }
 
     pub(super) fn learn_names(&mut self, names: &[(Writer, &str)]) {
@@ -460,6 +491,7 @@ impl Replica {
             false => Outline::recent(known, self.repair.recent.iter().rev().copied()),
         };
         let name = |writer: Writer| self.names.get(&writer).map_or("", |name| &**name);
+        page.is_of_newcomer = !self.repair.is_complete;
         let bytes = page.finish((self.settings.id, pull.number), end, &known, name);
         let is_last = end.is_none();
         out.letters.push(Letter { to: from, bytes, may_be_lost: false });

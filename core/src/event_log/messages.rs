@@ -68,6 +68,8 @@ pub struct Page<'a> {
     pub records: &'a [u8],
     /// [`Access::fingerprint`](super::access::Access::fingerprint) of the sender; 0: it has no rules.
     pub rules: u64,
+    /// The sender is not complete yet: see [`newcomers`](crate::collection::newcomers).
+    pub is_of_newcomer: bool,
 }
 
 /// Starts an EVENTS. Records follow, each by [`add`].
@@ -107,8 +109,9 @@ pub fn page(id: CollectionId, page: &Page<'_>) -> Vec<u8> {
     w.bytes(&vector_bytes(&page.floor));
     w.bytes(&vector_bytes(&page.known));
     w.bytes(page.records);
-    if page.rules != 0 {
+    if page.rules != 0 || page.is_of_newcomer {
         w.varint(page.rules);
+        w.byte(page.is_of_newcomer.into());
     }
     bytes
 }
@@ -151,7 +154,8 @@ impl<'a> Message<'a> {
                 let (floor, known) = (vector(r)?, vector(r)?);
                 let records = r.bytes()?;
                 let rules = if r.is_empty() { 0 } else { r.varint()? };
-                Message::Page(Page { number, start, place, goes_on, floor, known, records, rules })
+                let is_of_newcomer = !r.is_empty() && r.byte()? & 1 != 0;
+                Message::Page(Page { number, start, place, goes_on, floor, known, records, rules, is_of_newcomer })
             }
             SEEK => Message::Seek(r.varint()?, list(r, read_dot)?),
             FOUND => Message::Found(r.varint()?, r.rest()),

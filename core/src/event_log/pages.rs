@@ -43,6 +43,8 @@ pub struct Wanted {
     pub place: Option<u64>,
     pub floor: VersionVector,
     pub known: VersionVector,
+    /// This member is not complete yet.
+    pub is_newcomer: bool,
     /// Damaged records that nobody has.
     pub lost: BTreeMap<u64, Vec<(Dot, u64)>>,
     /// If not all members may read everything.
@@ -149,7 +151,17 @@ impl Wanted {
         let rules = self.recipient.as_ref().map_or(0, |recipient| recipient.access.fingerprint());
         let (to, number, start) = (self.to.0, self.fetch.number, self.fetch.place);
         let goes_on = next != 0 && self.fetch.pages > 1;
-        let page = Page { number, start, place: next, goes_on, floor: self.floor, known, records: &records, rules };
+        let page = Page {
+            number,
+            start,
+            place: next,
+            goes_on,
+            floor: self.floor,
+            known,
+            records: &records,
+            rules,
+            is_of_newcomer: self.is_newcomer,
+        };
         let bytes = messages::page(id, &page);
         done.letter = Some(Letter { to, bytes, may_be_lost: false });
         done.served = Some(Served { to, count, is_last: next == 0 });

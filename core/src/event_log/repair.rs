@@ -16,6 +16,7 @@ use super::messages::{self, Fetch, Message, Page};
 use super::pages::{Job, Sought, Wanted};
 use super::record::Record;
 use crate::collection::messages::{self as common, Compare, Outline, RECENT_MAX, Wants};
+use crate::collection::newcomers::{Newcomers, Next};
 use crate::collection::replica::Letter;
 use crate::collection::vector::{Dot, VersionVector, Writer};
 use crate::id::{NodeName, RunId};
@@ -42,8 +43,9 @@ pub struct Repair {
     stage: Stage,
     /// What another member had when it last had more than this one.
     ahead: VersionVector,
-    /// The events of another member have come once, or there was no other member.
+    /// The events of a complete member or of all others have come once, or there was no other member.
     is_complete: bool,
+    newcomers: Newcomers,
     /// What this member had when it became so. Some of it may still wait for the store.
     fetched: VersionVector,
     /// If no other member is heard of until then, nobody has more than this one.
@@ -185,7 +187,8 @@ impl Log {
         let pause = every * 3 / 4 + Duration::from_nanos(self.rng.below(crate::time::nanos(every) / 2));
         self.repair.expect_news(now.mono + pause);
         if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) {
-            return self.start_fetch(now, to, Vec::new(), false, out);
+            let from = self.repair.newcomers.after_pause(&self.circle, &mut self.rng).unwrap_or(to);
+            return self.start_fetch(now, from, Vec::new(), false, out);
         }
         let known = Outline::short(&self.stored);
         self.send_compare(to, known, Wants::Recent, out);
@@ -364,13 +367,22 @@ impl Log {
             return self.seek_event(now, (from, UNKNOWN), dot, out);
         }
         (self.repair.stage, self.repair.sought, self.repair.rounds) = (Stage::Idle, None, 0);
-        if !core::mem::replace(&mut self.repair.is_complete, true) {
-            self.repair.fetched = self.taken.clone();
+        let next = match page.is_of_newcomer && !self.repair.is_complete {
+            true => self.repair.newcomers.after(from, &self.circle, &self.settings.name, &mut self.rng),
+            false => Next::Complete,
+        };
+        if next == Next::Complete && !core::mem::replace(&mut self.repair.is_complete, true) {
+            (self.repair.fetched, self.repair.newcomers) = (self.taken.clone(), Newcomers::default());
         }
         self.take_all_waiting(now);
         self.repair.expect_news(now.mono + self.settings.compare_soon);
         if self.circle.has_fetched(now, from, fetched, &page.known, &mut out.exchanged) {
             self.send_compare(from, Outline::whole(&self.stored), Wants::Nothing, out);
+        }
+        match next {
+            Next::Complete => {}
+            Next::Ask(next) => self.start_fetch(now, next, Vec::new(), false, out),
+            Next::Pause => self.repair.expect_news(now.mono + self.settings.patience),
         }
     }
 
@@ -514,7 +526,16 @@ impl Log {
         let (place, known) = if is_short { (None, VersionVector::default()) } else { (place, known) };
         let (lost, recipient) = (self.mending.lost().clone(), self.recipient(name));
         let (to, fetch) = ((from, name.clone()), Fetch { pages: fetch.pages.min(self.settings.pages), ..fetch });
-        out.jobs.push(Job::Page(Wanted { to, fetch, place, floor, known, lost, recipient }));
+        out.jobs.push(Job::Page(Wanted {
+            to,
+            fetch,
+            place,
+            floor,
+            known,
+            is_newcomer: !self.is_complete(),
+            lost,
+            recipient,
+        }));
     }
 
     pub(super) fn on_seek(&mut self, (from, name): (RunId, &NodeName), number: u64, dots: &[Dot], out: &mut Outcome) {

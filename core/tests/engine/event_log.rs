@@ -907,3 +907,22 @@ fn a_request_with_the_highest_number_gets_its_pages() {
         .collect();
     assert_eq!(numbers, [u64::MAX, 0, 1]);
 }
+
+/// Two members that opened a log together took each other's empty copy for the whole.
+#[test]
+fn members_that_open_a_log_together_are_complete_only_with_its_events() {
+    for seed in 0..20 {
+        let mut world = World::new(seed, 1, Keep::ALL);
+        world.run(Duration::from_secs(1));
+        world.append(0, "t");
+        // The others ask each other, because this one does not answer.
+        world.parts.insert(world.members[0].run, 1);
+        (1..4).for_each(|n| world.join(n, Arc::default()));
+        world.run(Duration::from_secs(10));
+        assert!(world.members[1..].iter().all(|member| !member.log.is_complete()), "seed {seed}");
+        world.parts.clear();
+        world.run(Duration::from_secs(10));
+        let has_it = |member: &Member| member.log.is_complete() && !member.store.positions().is_empty();
+        assert!(world.members.iter().all(has_it), "seed {seed}");
+    }
+}

@@ -103,3 +103,57 @@ fn replicas_that_agree_add_at_most_five_bytes_a_second_each() {
     let (with, without) = (bytes_a_second(true), bytes_a_second(false));
     assert!(with - without <= 5.0, "{with} with a map, {without} without");
 }
+
+fn open(world: &mut World, nodes: &[NodeIndex]) {
+    nodes.iter().for_each(|&i| world.open_collection(i, MAP, Kind::Map).unwrap());
+}
+
+/// How long these members take until all are complete. Each has that many keys when it is.
+fn until_complete(world: &mut World, nodes: &[NodeIndex], keys: usize) -> Duration {
+    let took = world.run_until(Duration::from_secs(10), |world| {
+        let replicas = nodes.iter().map(|&i| world.replica(i, MAP).expect("it is open"));
+        let complete = replicas.filter(|replica| replica.is_complete());
+        complete.inspect(|replica| assert_eq!(replica.len(), keys)).count() == nodes.len()
+    });
+    took.expect("all become complete")
+}
+
+fn pages(world: &World, nodes: &[NodeIndex]) -> u64 {
+    nodes.iter().map(|&i| world.replica(i, MAP).expect("it is open").counts().pages).sum()
+}
+
+/// A member that had just opened a map took the empty copy of another such member for the whole.
+#[test]
+fn members_that_open_a_map_together_are_complete_only_with_its_entries() {
+    let mut from_each_other = 0;
+    for (seed, n) in (0..12).zip([3, 3, 5, 40].into_iter().cycle()) {
+        let mut world = World::new(seed);
+        let mut others = world.cluster(n, &Config::new());
+        let holder = others.remove(n / 2);
+        open(&mut world, &[holder]);
+        put(&mut world, holder, "flag");
+        world.run_for(Duration::from_secs(5));
+        // It answers late, so the others ask each other.
+        world.pause(holder);
+        for some in [&others[..1], &others[1..]] {
+            open(&mut world, some);
+            world.run_for(Duration::from_millis(300));
+        }
+        from_each_other += pages(&world, &others);
+        assert!(others.iter().all(|&i| !world.replica(i, MAP).unwrap().is_complete()), "seed {seed}");
+        world.resume(holder);
+        until_complete(&mut world, &others, 1);
+    }
+    assert!(from_each_other > 0);
+}
+
+#[test]
+fn a_hundred_members_that_all_open_a_new_map_ask_each_other_little() {
+    let mut world = World::new(4);
+    let nodes = world.cluster(100, &Config::new());
+    world.run_for(Duration::from_secs(3));
+    open(&mut world, &nodes);
+    let took = until_complete(&mut world, &nodes, 0);
+    let pages = pages(&world, &nodes);
+    assert!(took < Duration::from_secs(2) && pages < 100 * 25, "{took:?}, {pages} pages");
+}
