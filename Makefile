@@ -236,6 +236,7 @@ bench: tools build/bench/callbacks build/bench/collections build/bench/wheel
 	$(CARGO) bench --quiet --package bruit-core --bench turn
 	$(CARGO) bench --quiet --package bruit-core --bench cluster
 	$(CARGO) bench --quiet --package bruit-core --bench messages
+	$(CARGO) bench --quiet --package bruit-core --bench state
 	build/bench/callbacks
 	build/bench/collections
 	PYTHONPATH=build/bench/python $(BIN)/python bench/callbacks.py

@@ -53,6 +53,7 @@ pub fn read_keys(file: &str, config: &mut Config) -> Result<()> {
     let lines: Vec<String> = text.lines().map(|line| as_setting(line.trim())).collect();
     read.load(&lines.join("\n")).map_err(|e| Failure::wrong(config::in_file(file, e)))?;
     config.keys = read.keys;
+    config.note_key_file(file);
     if config.keys.is_empty() {
         return Err(Failure::new(WRONG, format!("{file}: expected a key in it")));
     }
