@@ -3,6 +3,7 @@
 //! The member answers this node as it would answer the tool. So a tool that reaches one program reaches all.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant as Clock;
 
 use super::super::Shared;
@@ -14,7 +15,7 @@ use crate::outbox::{Destination, Via};
 use crate::runtime::os::lock::Mutex;
 use crate::time::Duration;
 use crate::view::MemberState;
-use crate::wire::tools::{ASK_MAX, Tool};
+use crate::wire::tools::{ASK_MAX, Tool, WINDOW};
 
 /// A member begins to answer at once. One that does not is of a version without tools, is stalled, or cannot be reached.
 const FIRST: Duration = Duration::from_secs(10);
@@ -38,8 +39,22 @@ struct Parts {
     come: u64,
     has_begun: bool,
     is_over: bool,
-    /// A part is missing.
+    /// A part is missing, or was dropped.
     is_broken: bool,
+}
+
+impl Parts {
+    /// Returns false if the part is dropped: an earlier one is missing, or the member has sent more than `WINDOW`.
+    fn add(&mut self, (at, is_last): (u64, bool), bytes: &[u8]) -> bool {
+        self.has_begun = true;
+        self.is_over |= is_last;
+        self.is_broken |= at != self.come || (self.bytes.len() + bytes.len()) as u64 > WINDOW;
+        if !self.is_broken {
+            self.come += bytes.len() as u64;
+            self.bytes.extend_from_slice(bytes);
+        }
+        !self.is_broken
+    }
 }
 
 impl Relayed {
@@ -129,18 +144,29 @@ impl Shared {
         }
     }
 
-    pub(super) fn on_relayed_part(&self, from: RunId, id: u64, (at, is_last): (u64, bool), bytes: &[u8]) {
+    pub(super) fn on_relayed_part(&self, from: RunId, id: u64, place: (u64, bool), bytes: &[u8]) {
         let relayed = self.tools.work.lock().relayed.get(&id).filter(|relayed| relayed.of == from).cloned();
         let Some(relayed) = relayed else { return };
-        let mut parts = relayed.parts.lock();
-        parts.has_begun = true;
-        parts.is_broken |= at != parts.come;
-        if !parts.is_broken {
-            parts.come += bytes.len() as u64;
-            parts.bytes.extend_from_slice(bytes);
+        if !relayed.parts.lock().add(place, bytes) {
+            self.tally.tools_refused.fetch_add(1, Relaxed);
         }
-        parts.is_over |= is_last;
-        drop(parts);
         relayed.flow.ring();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// While a tool read slowly, the node kept all that the other member sent.
+    #[test]
+    fn a_relayed_answer_beyond_the_window_is_dropped() {
+        let (mut parts, half) = (Parts::default(), vec![7; WINDOW as usize / 2]);
+        assert!(parts.add((0, false), &half) && parts.add((WINDOW / 2, false), &half));
+        // The node passes these on, and so there is room again.
+        parts.bytes.clear();
+        assert!(parts.add((WINDOW, false), &half) && parts.add((WINDOW + WINDOW / 2, false), &half));
+        assert!(!parts.add((2 * WINDOW, false), b"x"));
+        assert!(parts.is_broken && parts.bytes.len() as u64 == WINDOW);
     }
 }
