@@ -194,3 +194,19 @@ fn mac(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
     parts.iter().for_each(|part| mac.update(part));
     mac.sign().as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_shared_with_unlisted_runs_are_bounded_and_those_of_members_stay() {
+        let run = |id: usize| RunId::new(id as u64).unwrap();
+        let mut pairs = Pairs::new([1; 32]);
+        for id in 1..=MET_MAX + 2 {
+            pairs.add(&Met { run: run(id), shared: [2; 32] }, &[3; 32], id == 1);
+        }
+        assert_eq!(pairs.all.len(), 1 + MET_MAX);
+        assert_eq!([1, 2, 3].map(|id| pairs.of(run(id)).is_some()), [true, false, true]);
+    }
+}
