@@ -62,6 +62,8 @@
 mod aes;
 mod cookie;
 mod counters;
+#[cfg(feature = "sim")]
+mod fuzzing;
 mod handshake;
 mod header;
 mod key_changes;

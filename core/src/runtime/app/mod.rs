@@ -32,6 +32,6 @@ pub(crate) mod log_activity;
 pub(crate) mod message;
 pub(crate) mod stream;
 pub(super) mod stream_compression;
-mod stream_messages;
+pub(super) mod stream_messages;
 pub(crate) mod topics;
 pub(crate) mod watch;

@@ -115,3 +115,24 @@ fn left(wait: Wait, deadline: Option<Instant>) -> Wait {
         _ => wait,
     }
 }
+
+/// For `fuzz/`: any bytes as a stream that arrives in small parts. Its messages are written as the same bytes.
+#[cfg(feature = "sim")]
+pub fn fuzz(bytes: &[u8]) {
+    use std::cell::Cell;
+
+    let (framing, unread, unwritten) = (Framing::default(), Cell::new(bytes), Cell::new(bytes));
+    let read = |into: &mut [u8], _| {
+        let (part, rest) = unread.get().split_at(unread.get().len().min(into.len()).min(3));
+        into[..part.len()].copy_from_slice(part);
+        unread.set(rest);
+        Ok(part.len())
+    };
+    let write = |part: &[u8], _| {
+        unwritten.set(unwritten.get().strip_prefix(part).expect("it was read from these bytes"));
+        Ok(part.len())
+    };
+    while let Ok(Some(message)) = framing.read(1 << 10, Wait::Now, read) {
+        framing.write(&message, Wait::Now, write).expect("nothing refuses it");
+    }
+}

@@ -182,6 +182,16 @@ pub(super) fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
     Some(bytes)
 }
 
+/// For `fuzz/`: any bytes as the file.
+#[cfg(feature = "sim")]
+pub fn fuzz(bytes: &[u8]) {
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    match IdentityFile::read(Path::new("identity"), text) {
+        Ok(file) => assert!(text.to_ascii_lowercase().contains(&hex(&*file.secret))),
+        Err(e) => assert!(e.code == Code::Invalid && e.text.len() < 100, "the error repeats no value: {e}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;

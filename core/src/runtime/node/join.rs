@@ -11,7 +11,7 @@
 
 #[cfg(feature = "discovery")]
 mod links;
-mod lists;
+pub(super) mod lists;
 mod names;
 mod search;
 mod seeds;

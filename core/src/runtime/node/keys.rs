@@ -294,3 +294,11 @@ fn read(name: NodeName, told: &[u8]) -> Option<MemberKeys> {
     let opens: Vec<KeyId> = ids.as_chunks().0.iter().map(|&id| KeyId(u64::from_le_bytes(id))).collect();
     Some(MemberKeys { name, seals: opens.first().copied().filter(|_| seals == 1), opens })
 }
+
+/// For `fuzz/`: any bytes as the answer of a member about its keys.
+#[cfg(feature = "sim")]
+pub fn fuzz(bytes: &[u8]) {
+    if let Some(keys) = read(NodeName::new("member").expect("it is valid"), bytes) {
+        assert!(keys.seals.is_none_or(|key| keys.opens.contains(&key)));
+    }
+}

@@ -174,6 +174,8 @@ use throughput::Throughput;
 use turn::Wake;
 pub use weak::WeakNode;
 use websocket::HttpLinks;
+#[cfg(feature = "sim")]
+pub use {identity::fuzz as fuzz_identity, join::lists::fuzz as fuzz_seeds, keys::fuzz as fuzz_keys};
 
 /// The time that "no limit" means for the engine, which needs a number.
 const EVER: Duration = Duration::from_secs(24 * 60 * 60);

@@ -43,8 +43,7 @@ impl Shared {
     }
 
     fn take_lines(self: &Arc<Self>, search: &Arc<Search>, text: &str) {
-        let lines = line::lines(text).map(line::item).enumerate().filter(|(_, seed)| !seed.is_empty());
-        self.take_listed(search, lines.map(|(at, seed)| (Some(at + 1), seed.to_owned())).collect());
+        self.take_listed(search, seeds_in(text).map(|(line, seed)| (Some(line), seed.to_owned())).collect());
     }
 
     /// Seeds, each with the number of its line if it has one.
@@ -64,6 +63,11 @@ impl Shared {
     }
 }
 
+/// The seeds of a list, each with the number of its line.
+fn seeds_in(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    (1..).zip(line::lines(text).map(line::item)).filter(|(_, seed)| !seed.is_empty())
+}
+
 /// Keeps some neighbours on a list that is too long, from a random one on.
 pub(super) fn some_of<T>(listed: &mut Vec<T>, max: usize) {
     if listed.len() > max {
@@ -71,5 +75,22 @@ pub(super) fn some_of<T>(listed: &mut Vec<T>, max: usize) {
         let start = random().map_or(0, u64::from_le_bytes) % listed.len() as u64;
         listed.rotate_left(start as usize);
         listed.truncate(max);
+    }
+}
+
+/// For `fuzz/`: any bytes as a list. Its seeds are only read.
+#[cfg(feature = "sim")]
+pub fn fuzz(bytes: &[u8]) {
+    let Ok(text) = config::decode(bytes) else { return };
+    for (_, seed) in seeds_in(&text) {
+        assert!(!seed.contains(['\r', '\n']));
+        match Seed::parse(seed) {
+            // For a zone the system would be asked.
+            Ok(Seed::Address(address)) if !address.contains('%') => {
+                let _ = crate::runtime::os::address::Target::contact(address);
+            }
+            Ok(_) => {}
+            Err(e) => assert!(!e.text.is_empty()),
+        }
     }
 }
