@@ -502,6 +502,9 @@ impl Envelope {
         }
         if head.plain {
             let key = self.ring.check(&head, bound, frames, tag)?;
+            if head.handshake {
+                Handshake::split(frames).ok_or(Reject::Tag)?;
+            }
             return Ok(self.weigh(sessions, now, (from, link_challenge), known, head, key, frames));
         }
         let mut met = None;

@@ -888,3 +888,16 @@ fn a_packet_that_waits_counts_once_if_a_copy_arrives() {
     assert_eq!(b.next_held(), None);
     assert_eq!(b.open(&packet), Err(Reject::Replay));
 }
+
+/// Found by fuzzing: in clear and with the flag of a pair, a handshake that was longer than its packet caused a panic.
+#[test]
+fn a_packet_in_clear_with_a_broken_handshake_is_refused_whatever_its_flags() {
+    let (a, mut b) = (Node::plain(1), Node::plain(2));
+    let has_handshake = 16;
+    for (counter, more) in [(1, 0), (2, PAIR), (3, PAIR | INTRODUCES)] {
+        for body in [&b""[..], &[200]] {
+            let packet = a.envelope.seal_anything(false, run(2), has_handshake | more, counter, body);
+            assert_eq!(b.open(&packet), Err(Reject::Tag));
+        }
+    }
+}
