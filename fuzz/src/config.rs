@@ -1,5 +1,6 @@
-//! Configurations as people write them, addresses, and objects in JSON. All of it is only read: no address is called.
+//! Configurations as people write them, addresses, and objects and views in JSON. All of it is only read: no address is called.
 
+use bruit_core::View;
 use bruit_core::config::{self, Config, decode};
 use bruit_core::runtime::objects::{Object, from_message, to_message};
 use serde::{Deserialize, Serialize};
@@ -87,6 +88,10 @@ impl Object for Any {
 }
 
 fn object(bytes: &[u8]) {
+    if let Ok(view) = serde_json::from_slice::<View>(bytes) {
+        assert!(view.find(&view.local().name).is_some());
+        serde_json::to_vec(&view).expect("it came from JSON");
+    }
     if let Ok(value) = from_message::<Any>(bytes) {
         let written = to_message(&value).expect("it came from JSON");
         assert_eq!(from_message::<Any>(&written).expect("it was just written"), value);

@@ -1,6 +1,7 @@
 //! One message for one function that reads messages. What can be read can be written, and read again as the same.
 
 use std::fmt::Debug;
+use std::sync::LazyLock;
 
 use bruit_core::collection::messages::{self as replicas, CollectionId};
 use bruit_core::collection::text::span::{Content, Head};
@@ -10,11 +11,13 @@ use bruit_core::event_log::total::Cut;
 use bruit_core::protocol::quorum::machine::Machine;
 use bruit_core::runtime::{fuzzing, tools, unpack};
 use bruit_core::time::Wall;
+use bruit_core::vector_clock::VectorClock;
+use bruit_core::view::{MetaValue, meta_value};
 use bruit_core::wire::agreement::{Command, Entry, Reply, Request};
 use bruit_core::wire::cursor::{Read, Reader, Writer};
 use bruit_core::wire::envelope::{ENVELOPE_MAX, Keyring, sender_of};
 use bruit_core::wire::frame::{Frame, Frames, StateEntry, SummaryEntry};
-use bruit_core::wire::identity::Verifier;
+use bruit_core::wire::identity::{Identity, Verifier};
 use bruit_core::wire::kept::{Kept, broadcasts};
 use bruit_core::wire::pieces::Piece;
 use bruit_core::wire::query_terms::{Confirm, Except, Relayed, Terms};
@@ -22,6 +25,9 @@ use bruit_core::wire::quorum::{Message, Roster, read_seats};
 use bruit_core::wire::tools::{Item, Tool};
 
 use crate::Target;
+
+/// The secret of the authority that certifies identities.
+pub const AUTHORITY: [u8; 32] = [7; 32];
 
 /// The first byte of an input chooses one of them, so new ones belong at the end.
 pub const DECODERS: &[(&str, Target)] = &[
@@ -53,11 +59,19 @@ pub const DECODERS: &[(&str, Target)] = &[
     ("the answer of a proxy", fuzzing::proxy_answer),
     ("service records", fuzzing::service_records),
     ("multicast DNS", fuzzing::multicast_dns),
+    ("messages on a byte stream", fuzzing::stream_messages),
+    ("the answer of a member about its keys", fuzzing::keys_of_member),
+    ("a list of seeds", fuzzing::seed_list),
+    ("the file with an identity", fuzzing::identity_file),
+    ("a vector clock", clocks),
+    ("a value of metadata", values),
 ];
 
 pub fn run(data: &[u8]) {
-    if let Some((&which, bytes)) = data.split_first() {
-        DECODERS[usize::from(which) % DECODERS.len()].1(bytes);
+    if let Some((&which, bytes)) = data.split_first()
+        && let Some((_, decoder)) = DECODERS.get(usize::from(which))
+    {
+        decoder(bytes);
     }
 }
 
@@ -264,7 +278,31 @@ fn questions(bytes: &[u8]) {
 }
 
 fn proofs(bytes: &[u8]) {
-    if Frames::parse(bytes).is_ok() {
-        Verifier::new("label", Some([7; 32]), true).find_unproven(Wall(1), bytes, &mut Vec::new());
+    static PUBLIC: LazyLock<[u8; 32]> = LazyLock::new(|| Identity::new(&AUTHORITY, None).public());
+    let (mut verifier, mut first, mut second) = (Verifier::new("label", Some(*PUBLIC), true), Vec::new(), Vec::new());
+    // Each signature takes long, and two records reach all code.
+    let bytes = &bytes[..bytes.len().min(700)];
+    verifier.find_unproven(Wall(2_000), bytes, &mut first);
+    verifier.find_unproven(Wall(2_000), bytes, &mut second);
+    assert_eq!(first, second, "what the verifier remembers changes no verdict");
+}
+
+fn clocks(bytes: &[u8]) {
+    let as_text = str::from_utf8(bytes).ok().and_then(|text| text.parse().ok());
+    for clock in VectorClock::from_bytes(bytes).ok().into_iter().chain(as_text) {
+        assert_eq!(VectorClock::from_bytes(&clock.to_bytes()).ok().as_ref(), Some(&clock));
+        assert_eq!(clock.to_string().parse().ok(), Some(clock));
     }
+}
+
+fn values(bytes: &[u8]) {
+    fn has_one_form<T: MetaValue>(bytes: &[u8]) {
+        if let Ok(text) = meta_value::read::<T>(bytes).map(|value| value.to_meta()) {
+            assert_eq!(T::from_meta(&text).map(|value| value.to_meta()), Some(text));
+        }
+    }
+    has_one_form::<i64>(bytes);
+    has_one_form::<f64>(bytes);
+    has_one_form::<bool>(bytes);
+    has_one_form::<Wall>(bytes);
 }

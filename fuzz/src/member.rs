@@ -367,7 +367,8 @@ fn check(frames: &[u8]) {
     Frames::parse(frames).expect("the endpoint writes what others can read").for_each(|frame| _ = visit(&frame));
 }
 
-fn record(i: usize, name: &str) -> Record<'_> {
+/// The first record of the member with that number.
+pub fn record(i: usize, name: &str) -> Record<'_> {
     Record {
         name,
         run: run_id(i),

@@ -2,26 +2,33 @@
 //! of his own.
 //!
 //! Whatever he does, a member acts at most once on what another one has sealed for it, knows who that was, and keeps few
-//! sessions.
+//! sessions. Some members have identities. One sender has the key, and chooses its flags and handshakes freely.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 
 use bruit_core::id::RunId;
 use bruit_core::time::{Duration, Instant};
-use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits, Sessions};
+use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits, PAIR_MORE, Sessions, run_key};
 use bruit_core::wire::stream::{StreamReader, write_record};
 
 use crate::script::Script;
 
 const LIMITS: Limits = Limits { max_sessions: 3, derive_rate: 20 };
 const OTHERS: usize = 6;
+const LIAR: usize = OTHERS + 1;
+
+/// The run id and the public key of the member, of the others, and of the liar.
+static RUNS: LazyLock<[(RunId, [u8; 32]); LIAR + 1]> = LazyLock::new(|| std::array::from_fn(|i| run_key(&secret(i))));
 
 struct World {
     now: Instant,
     me: Envelope,
     sessions: Sessions,
     others: Vec<(Envelope, Handshake)>,
+    /// With the last challenge that it has got.
+    liar: (Envelope, u64),
     recorded: Vec<Recorded>,
     /// The numbers of packets on which the member has acted.
     done: BTreeSet<u64>,
@@ -35,7 +42,11 @@ struct Recorded {
 }
 
 fn run_id(i: usize) -> RunId {
-    RunId::new(0x1000 + i as u64).expect("above 0")
+    RUNS[i].0
+}
+
+fn secret(i: usize) -> [u8; 32] {
+    [i as u8; 32]
 }
 
 fn address(i: usize) -> SocketAddr {
@@ -50,7 +61,7 @@ pub fn run(data: &[u8]) {
     let has_keys = script.below(4) > 0;
     let keys: &[[u8; 32]] = if has_keys { &[[7; 32], [8; 32]] } else { &[] };
     let of = |i: usize, keys| {
-        let mut envelope = Envelope::new("label", keys, run_id(i), [i as u8; 32], LIMITS);
+        let mut envelope = Envelope::new("label", keys, run_id(i), secret(i), LIMITS);
         envelope.use_aes(1400);
         envelope
     };
@@ -62,15 +73,22 @@ pub fn run(data: &[u8]) {
         sessions: me.sessions(),
         me,
         others: (1..=OTHERS).map(|i| (of_another(i), Handshake::default())).collect(),
+        liar: (of(LIAR, keys), 0),
         recorded: Vec::new(),
         done: BTreeSet::new(),
         has_keys,
     };
     (1..3).for_each(|i| world.sessions.set_member(world.now, run_id(i), true));
     [0, 3].into_iter().for_each(|i| world.offer_aes(i));
-    while !script.is_over() {
+    if has_keys && script.below(16) == 1 {
+        world.begin_pairs();
+    }
+    for _ in 0..200 {
+        if script.is_over() {
+            break;
+        }
         world.act(&mut script);
-        assert!(world.sessions.len() <= LIMITS.max_sessions + OTHERS);
+        assert!(world.sessions.len() <= LIMITS.max_sessions + LIAR);
     }
 }
 
@@ -82,13 +100,28 @@ impl World {
         other.open_record(&mut other.sessions(), self.now, (address(0), 0), &mut record).expect("it is sealed for it");
     }
 
+    /// The member and two others get identities. The member lists the first one, and the second one has to introduce itself.
+    fn begin_pairs(&mut self) {
+        let lists = |envelope: &mut Envelope, i: usize| {
+            let met = envelope.agree(RUNS[i].0, &RUNS[i].1).expect("the key is that of the run");
+            envelope.meet(&met, true);
+        };
+        self.me.begin_pairs(secret(0));
+        lists(&mut self.me, 1);
+        for i in [1, 4] {
+            let other = &mut self.others[i - 1].0;
+            other.begin_pairs(secret(i));
+            lists(other, 0);
+        }
+    }
+
     fn act(&mut self, script: &mut Script<'_>) {
-        match script.below(10) {
+        match script.below(12) {
             0..4 => self.send(script),
             4 | 5 => {
                 let Some(recorded) = self.recorded.get(script.below(64)) else { return };
                 let (mut bytes, by) = (recorded.bytes.clone(), recorded.by);
-                let is_altered = script.alter(&mut bytes);
+                let is_altered = script.alter(&mut bytes) && !recorded.differs_only_in_introduction(&bytes);
                 // The other transport is an alteration as well.
                 let as_record = recorded.is_record != (script.below(8) == 0);
                 let is_altered = is_altered || as_record != recorded.is_record;
@@ -100,10 +133,36 @@ impl World {
             }
             7 => self.now = self.now + Duration::from_millis(script.number().min(60_000)),
             8 => {
-                let (run, is_member) = (run_id(1 + script.below(OTHERS)), script.below(2) == 0);
+                let (run, is_member) = (run_id(1 + script.below(LIAR)), script.below(2) == 0);
                 self.sessions.set_member(self.now, run, is_member);
             }
-            _ => self.sessions.forget(self.now, run_id(1 + script.below(OTHERS))),
+            9 => self.sessions.forget(self.now, run_id(1 + script.below(LIAR))),
+            _ => self.lie(script),
+        }
+    }
+
+    fn lie(&mut self, script: &mut Script<'_>) {
+        let (is_record, choice, counter) = (script.below(4) == 0, script.byte(), script.number());
+        let mut body = script.part().to_vec();
+        if script.below(2) == 0 {
+            // A handshake that answers the challenge, and goes on with any bytes.
+            let fields = [&[0; 8][..], &self.liar.1.to_le_bytes(), script.part()].concat();
+            body.extend(&fields);
+            body.push(fields.len() as u8);
+        }
+        let mut bytes = self.liar.0.seal_anything(is_record, run_id(0), choice, counter, &body);
+        let opened = match is_record {
+            true => self.me.open_record(&mut self.sessions, self.now, (address(LIAR), 0), &mut bytes),
+            false => self.me.open(&mut self.sessions, self.now, address(LIAR), &mut bytes),
+        };
+        if let Ok(opened) = opened {
+            assert!(opened.from == run_id(LIAR) && body.starts_with(opened.frames));
+            self.liar.1 = opened.reply.challenge;
+        }
+        while let Some(held) = self.sessions.next_held() {
+            if let (true, Some(&number)) = (held.run != run_id(LIAR), held.frames.first_chunk()) {
+                self.act_on(u64::from_le_bytes(number));
+            }
         }
     }
 
@@ -144,8 +203,10 @@ impl World {
                 acts.push(u64::from_le_bytes(number));
             }
         }
+        self.sessions.met.drain(..).for_each(|met| self.me.meet(&met, false));
         while let Some(held) = self.sessions.next_held() {
-            acts.extend(held.frames.first_chunk().copied().map(u64::from_le_bytes));
+            let number = held.frames.first_chunk().filter(|_| held.run != run_id(LIAR));
+            acts.extend(number.copied().map(u64::from_le_bytes));
         }
         acts.into_iter().for_each(|number| self.act_on(number));
     }
@@ -153,6 +214,16 @@ impl World {
     fn act_on(&mut self, number: u64) {
         let is_new = self.done.insert(number);
         assert!(is_new || !self.has_keys, "packet {number} was acted on twice");
+    }
+}
+
+impl Recorded {
+    /// A member that knows the sender does not read its introduction. The packet is then a copy like any other.
+    fn differs_only_in_introduction(&self, altered: &[u8]) -> bool {
+        let Some(start) = self.bytes.len().checked_sub(PAIR_MORE) else { return false };
+        self.bytes[start..].starts_with(&RUNS[self.by + 1].1)
+            && (altered.len(), altered.last()) == (self.bytes.len(), self.bytes.last())
+            && altered[..start] == self.bytes[..start]
     }
 }
 

@@ -10,9 +10,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::{env, fs};
 
+use bruit_core::Config;
 use bruit_core::rng::Rng;
-use bruit_fuzz::decoders::DECODERS;
-use bruit_fuzz::{TARGETS, Target, corpus};
+use bruit_core::wire::envelope::run_key;
+use bruit_core::wire::frame::{Frame, Record, Traits};
+use bruit_core::wire::identity::Identity;
+use bruit_fuzz::decoders::{AUTHORITY, DECODERS};
+use bruit_fuzz::{TARGETS, Target, corpus, member};
 use samples::{Stock, encoded};
 
 /// How many changed copies each target gets. BRUIT_ROUNDS=100 makes a hundred times as many.
@@ -76,7 +80,7 @@ fn no_kept_or_changed_input_breaks_a_promise() {
 fn the_corpus_has_inputs_for_each_decoder() {
     let first: BTreeSet<usize> = kept("decoders").iter().filter(|input| input.len() > 1).map(|i| i[0].into()).collect();
     for (which, (name, _)) in DECODERS.iter().enumerate() {
-        assert!(first.iter().any(|first| first % DECODERS.len() == which), "{name}");
+        assert!(first.contains(&which), "{name}");
     }
 }
 
@@ -89,7 +93,9 @@ fn begun(name: &str) -> Vec<Vec<u8>> {
         "decoders" => {
             let others = [&stock.question, &stock.page, &stock.terms, &stock.raft, &stock.request, &stock.reply];
             let each = others.into_iter().flat_map(|bytes| (1..DECODERS.len()).map(|which| of(which, bytes)));
-            frames.iter().map(|frame| of(0, frame)).chain(each).collect()
+            let place = |name: &str| DECODERS.iter().position(|decoder| decoder.0 == name).expect("a decoder");
+            let valid = valid_messages(&stock).into_iter().map(|(name, bytes)| of(place(name), &bytes));
+            frames.iter().map(|frame| of(0, frame)).chain(each).chain(valid).collect()
         }
         // The default configuration, a packet from a member, and one frame without changes.
         "member" => frames
@@ -97,15 +103,73 @@ fn begun(name: &str) -> Vec<Vec<u8>> {
             .map(|frame| [&[0, 0, 0, 0, 0, frame.len().min(254) as u8], &frame[..], &[255; 3]].concat())
             .collect(),
         "config" => {
-            let texts =
-                ["name = a\nbind = 127.0.0.1:0\nseed = 127.0.0.1:1, [::1]:2\n", "{\"version\":1,\"value\":[1.5,{}]}"];
-            texts.iter().flat_map(|text| (0..8).map(|which| of(which, text.as_bytes()))).collect()
+            let texts = [
+                "name = a\nbind = 127.0.0.1:0\nseed = 127.0.0.1:1, [::1]:2\nmeta.role = \"db\" # a comment\n",
+                "seed = srv+_a._tcp.a.invalid, mdns+a, wss://localhost:1/a, file:a, exec:true\nproxy = socks5://a:b%20@localhost:1",
+                r#"{"version":1,"value":[1.5,{}]}"#,
+                r#"{"view":7,"local":"a","members":[{"name":"a","state":"alive","address":"127.0.0.1:1","run":5,
+                    "meta":{"role":"db","id":[255]},"rtt":1e-3,"state_age":12.5e10}]}"#,
+            ];
+            let texts = texts.iter().flat_map(|text| (0..8).map(|which| of(which, text.as_bytes())));
+            let options = Config::descs().iter().map(|desc| of(0, format!("{} = {}", desc.key, desc.lan).as_bytes()));
+            texts.chain(options).collect()
         }
         _ => {
             let mut rng = Rng::new(7);
             (0..32).map(|len| (0..len * 16).map(|_| (rng.next_u64() >> 56 >> rng.index(5)) as u8).collect()).collect()
         }
     }
+}
+
+/// Messages that a search would hardly find by itself, each with the name of its decoder.
+fn valid_messages(stock: &Stock) -> Vec<(&'static str, Vec<u8>)> {
+    let upgrade = "Upgrade: websocket\r\nConnection: Upgrade\r\n";
+    let key = "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
+    let opening = format!("GET /bruit HTTP/1.1\r\n{upgrade}{key}Authorization: Bearer token\r\n\r\n");
+    let opened = format!("HTTP/1.1 101 Switching Protocols\r\n{upgrade}Sec-WebSocket-Accept: accept\r\n\r\n");
+    let identity = format!("# a\nsecret = {}\nstart = 1\ncertificate = 0 {}\n", "a1".repeat(32), "b2".repeat(64));
+    // One service record as the answer, and the two addresses of its target.
+    let services = [
+        &b"\0\0\x84\0\0\0\0\x01\0\0\0\x02\x01a\x05_shop\x04_udp\x05local\0"[..],
+        b"\0\x21\0\x01\0\0\0\x3c\0\x08\0\0\0\0\x1b\x58\xc0\x0c",
+        b"\xc0\x0c\0\x01\0\x01\0\0\0\x3c\0\x04\x7f\0\0\x01",
+        b"\xc0\x0c\0\x1c\0\x01\0\0\0\x3c\0\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01",
+    ]
+    .concat();
+    let messages: &[(&str, &[u8])] = &[
+        ("what a command-line tool says", &stock.tool),
+        ("proofs of identities", &proven_record()),
+        ("a request to the web server", b"GET /metrics?a HTTP/1.1\r\nHost: [::1]:80\r\nHost: a.localhost\r\n\r\n"),
+        ("the opening of a WebSocket", opening.as_bytes()),
+        ("the opening of a WebSocket", opened.as_bytes()),
+        ("the answer of a proxy", b"\x05\x02\x01\0\x05\0\0\x01\x7f\0\0\x01\0\x01"),
+        ("the answer of a proxy", b"HTTP/1.1 200 OK\r\n\r\n"),
+        ("service records", &services),
+        ("multicast DNS", &services),
+        ("multicast DNS", b"\0\0\0\0\0\x01\0\0\0\0\0\0\x05_shop\x04_udp\x05local\0\0\x0c\0\x01"),
+        ("messages on a byte stream", b"\x02\0\0\0ab\0\0\0\0"),
+        ("a list of seeds", b"127.0.0.1:1 # a\n\"[::1]:2\";\nsrv+_a._tcp.a.invalid\nmdns+a\nws://localhost/a\n"),
+        ("the file with an identity", identity.as_bytes()),
+        ("a vector clock", br#"{"a":3,"b\u00e9":1}"#),
+        ("a vector clock", b"\x01\x01\x01a\x03"),
+        ("a value of metadata", b"2026-12-20T06:03:42.123Z"),
+    ];
+    // A question ignores the fields of the others.
+    let fields = r#""member":"a","timeout_ms":1,"map":"m","key":"k","log":"l","name":"n","to":"a","topic":"t",
+        "change":"use","names":["a"],"set":{"a":"b"},"request":{"do":"info"}"#;
+    let verbs = "info members stats options events ping suspicions keys map_get map_list map_put map_delete log_read \
+                 log_append agreed lock send ask broadcast query tags change_keys forget relay";
+    let question = |verb| ("a question of a command-line tool", format!(r#"{{"do":"{verb}",{fields}}}"#).into_bytes());
+    messages.iter().map(|(name, bytes)| (*name, bytes.to_vec())).chain(verbs.split(' ').map(question)).collect()
+}
+
+/// The record of a member whose identity the authority has certified.
+fn proven_record() -> Vec<u8> {
+    let (mut identity, (run, key)) = (Identity::new(&[1; 32], None), run_key(&[2; 32]));
+    identity.certificate = Some(Identity::new(&AUTHORITY, None).certify("label", "a", &identity.public(), 1));
+    let (extension, proof) = (&identity.statement("label", "a", run, 1), &identity.proof(&key));
+    let traits = Traits { extension, proof, ..Traits::default() };
+    encoded(&Frame::Record(Record { run, traits, ..member::record(1, "a") }))
 }
 
 #[test]
