@@ -12,7 +12,9 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -46,11 +48,14 @@ def libfuzzer(target: str, *arguments: str) -> bool:
     program = WORK / ("in-c" if target == "calls" else "in-rust")
     limits = [f"-max_len={LONGEST}", "-timeout=120", "-rss_limit_mb=2048", f"-artifact_prefix={WORK / target}-"]
     log = WORK / f"{target}.log"
+    begun = time.monotonic()
     with log.open("w") as errors:
-        done = subprocess.run([program, *limits, *arguments], env={**os.environ, "BRUIT_FUZZ": target}, stderr=errors)
+        done = subprocess.Popen([program, *limits, *arguments], env={**os.environ, "BRUIT_FUZZ": target}, stderr=errors)
+    _, done.returncode, used = os.wait4(done.pid, 0)
+    times = f"{time.monotonic() - begun:.0f} s, with {used.ru_utime + used.ru_stime:.0f} s of CPU"
     text = log.read_text(errors="replace")
     for runs, edges in re.findall(r"#(\d+)\s+DONE\s+cov: (\d+)", text):
-        print(f"{target}: {int(runs):,} inputs have reached {int(edges):,} edges", flush=True)
+        print(f"{target}: {int(runs):,} inputs have reached {int(edges):,} edges in {times}", flush=True)
     if done.returncode != 0:
         print(f"{target} has failed: see {log}", flush=True)
         for failed in re.findall(r"Test unit written to (\S+)", text)[-1:]:
@@ -80,6 +85,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("targets", nargs="*", default=TARGETS, help=", ".join(TARGETS))
     parser.add_argument("--minutes", type=float, default=10, help="for each target (default: 10)")
+    parser.add_argument("--jobs", type=int, default=1, help="how many targets run at once (default: 1)")
     parser.add_argument("--keep", action="store_true", help="write the best inputs to fuzz/corpus afterwards")
     options = parser.parse_args()
     if unknown := set(options.targets) - set(TARGETS):
@@ -88,7 +94,12 @@ def main() -> int:
         sys.exit("libFuzzer comes with clang: apt-get install clang libclang-rt-dev")
     WORK.mkdir(parents=True, exist_ok=True)
     build()
-    passed = [search(target, options.minutes) and (not options.keep or keep(target)) for target in options.targets]
+
+    def passes(target: str) -> bool:
+        return search(target, options.minutes) and (not options.keep or keep(target))
+
+    with ThreadPoolExecutor(options.jobs) as pool:
+        passed = list(pool.map(passes, options.targets))
     print(f"{sum(passed)} passed, {passed.count(False)} failed")
     return not all(passed)
 
