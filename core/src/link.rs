@@ -24,7 +24,7 @@ use crate::id::RunId;
 use crate::outbox::{Destination, Packet, Via};
 use crate::time::{Duration, Instant};
 use crate::wire::envelope::{Envelope, HEADER, Handshake};
-use crate::wire::stream::{PREFIX, StreamReader};
+use crate::wire::stream::{PREFIX, RECORD_MAX_STRANGER, StreamReader};
 
 /// How many accepted connections may be open without a valid record. Beyond that the oldest one is closed. A member
 /// sends a valid record at once, and a flood only closes its own connections.
@@ -36,6 +36,9 @@ pub const STRANGERS_OF_ONE: usize = STRANGERS_MAX / 2;
 
 /// About how many sealed bytes are prepared for one write.
 const WRITE_AHEAD: usize = 64 << 10;
+
+/// The largest packet that may be the first one on a link. Sealing adds less than 1 KiB to it.
+const FIRST_MAX: usize = RECORD_MAX_STRANGER - (1 << 10);
 
 /// A dialed link is closed if no record has arrived for this many times `link_timeout`. The engine asks for an answer
 /// after one `link_timeout`, and knows the result after a second one. This limit is for links to addresses at which the
@@ -128,6 +131,8 @@ pub struct LinkEnd {
     queued: usize,
     /// How many bytes are sealed and not written yet.
     unwritten: usize,
+    /// A record for a run was sealed. After it the peer accepts records of any size.
+    has_addressed: bool,
 }
 
 impl LinkEnd {
@@ -146,6 +151,7 @@ impl LinkEnd {
             waiting: VecDeque::new(),
             queued: 0,
             unwritten: 0,
+            has_addressed: false,
         }
     }
 
@@ -246,6 +252,12 @@ impl LinkEnd {
         while self.unwritten < WRITE_AHEAD
             && let Some(Packet { to, buf: mut sealed }) = self.queue.pop_front()
         {
+            if !self.has_addressed && to.run.is_some() && sealed.len() > FIRST_MAX {
+                // The peer would close the link. An empty record goes first.
+                self.queue.push_front(Packet { to, buf: core::mem::replace(&mut sealed, vec![0; HEADER]) });
+                self.queued += HEADER;
+            }
+            self.has_addressed |= to.run.is_some();
             self.queued -= sealed.len();
             envelope.seal_record_with(self.handshake(), to.run, &mut sealed);
             if !sealed.is_empty() {
@@ -263,5 +275,37 @@ impl LinkEnd {
         let reply = core::mem::take(&mut self.owed);
         let asks = self.run().is_none() || reply.challenge != 0;
         reply.with_challenge(if asks { self.challenge } else { 0 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::envelope::Limits;
+    use crate::wire::stream::write_record;
+
+    /// Found by fuzzing: a broadcast of more than 128 KiB was the first record of a new link, and the peer closed the link.
+    #[test]
+    fn a_large_first_packet_follows_an_empty_record() {
+        let (run, addr, now) = (|id| RunId::new(id).unwrap(), "127.0.0.1:1".parse().unwrap(), Instant::ZERO);
+        let limits = Limits { max_sessions: 1, derive_rate: 10 };
+        let [near, far] = [1, 2].map(|id| Envelope::new("", &[[7; 32]], run(id), [id as u8; 32], limits));
+        let to = Destination { addr, run: Some(run(2)), via: Via::Stream };
+        for (len, expected) in [(FIRST_MAX - HEADER, 2), (RECORD_MAX_STRANGER, 3)] {
+            let (mut end, mut stream) = (LinkEnd::new(addr, Stage::Open { run: None }, now), Vec::new());
+            end.challenge = near.link_challenge();
+            (0..2).for_each(|_| assert!(end.enqueue(Packet { to, buf: vec![0; HEADER + len] }, usize::MAX)));
+            while end.has_work() {
+                let before = stream.len();
+                end.seal_ahead(&near, |sealed| write_record(&mut stream, &sealed));
+                end.wrote(stream.len() - before);
+            }
+            let (mut sessions, mut records) = (far.sessions(), 0);
+            let read = StreamReader::new().push(&mut stream, |record| {
+                records += 1;
+                !far.open_record(&mut sessions, now, (addr, 0), record).unwrap().stranger
+            });
+            assert_eq!((read, records), (Ok(()), expected));
+        }
     }
 }
