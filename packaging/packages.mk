@@ -11,19 +11,27 @@ TRIALS ?=
 MACHINE := $(shell uname -m)
 MUSL    := $(MACHINE)-unknown-linux-musl
 
-.PHONY: packages deb wheel wheel-musl static source test-packages
+.PHONY: packages deb-tools musl-tools deb wheel wheel-musl static source test-packages
 
-packages: source deb wheel wheel-musl static
+packages: deb-tools musl-tools source deb wheel wheel-musl static
 	@ls -l $(PACKAGES)
 
 # The commit, not the changes since then.
 source:
 	$(SAY) 'packing the sources'
 	@mkdir -p $(PACKAGES)
-	@git archive --prefix=bruit-$(VERSION)/ HEAD | gzip -9n >$(PACKAGES)/bruit-$(VERSION).tar.gz
+	@test -e .git || { echo 'the archive is made from a git repository, and this folder is none'; exit 1; }
+	@git archive -9 --prefix=bruit-$(VERSION)/ --output=$(PACKAGES)/bruit-$(VERSION).tar.gz HEAD
 	@git diff --quiet HEAD || echo 'note: changes that are not committed are not in the archive'
 
-deb: $(RELEASED) $(TOOL)
+# These two name missing tools before anything is built.
+deb-tools:
+	@command -v dpkg-shlibdeps >/dev/null || { echo 'missing: dpkg-dev'; echo '         apt-get install dpkg-dev'; exit 1; }
+
+musl-tools: tools
+	@sh packaging/for_target.sh $(MUSL) true
+
+deb: deb-tools $(RELEASED) $(TOOL)
 	$(SAY) 'making the Debian packages'
 	@rm -rf $(PACKAGES)/stage $(PACKAGES)/*.deb
 	@$(MAKE) --no-print-directory install install-cli DESTDIR=$(PACKAGES)/stage PREFIX=/usr \
@@ -43,12 +51,12 @@ wheel: $(VENV)/zig
 	$(SAY) 'building the wheel for glibc'
 	@. $(BIN)/activate && $(WHEEL) --compatibility manylinux2014
 
-wheel-musl: $(VENV)/zig
+wheel-musl: musl-tools $(VENV)/zig
 	$(SAY) 'building the wheel for musl'
 	@. $(BIN)/activate && sh packaging/for_target.sh $(MUSL) $(WHEEL) --compatibility musllinux_1_2
 
 # One file that runs on every Linux.
-static: $(VENV)/zig
+static: musl-tools $(VENV)/zig
 	$(SAY) 'building the tool without shared libraries'
 	@mkdir -p $(PACKAGES)
 	@. $(BIN)/activate && RUSTFLAGS='-C link-self-contained=no -C strip=symbols' \
