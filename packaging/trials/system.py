@@ -12,7 +12,7 @@ import subprocess
 DPKG = pathlib.Path("var/lib/dpkg")
 
 
-def installed():
+def installed() -> dict[str, str]:
     """The packages of this machine: the paragraph of each in dpkg's list, by name. Virtual packages have that of a provider."""
     paragraphs = [
         text for text in pathlib.Path("/", DPKG, "status").read_text().split("\n\n") if "\nStatus: install ok installed" in text
@@ -24,17 +24,17 @@ def installed():
     return packages
 
 
-def field(paragraph, name):
+def field(paragraph: str, name: str) -> str:
     found = re.search(rf"^{name}: (.*)", paragraph, re.MULTILINE)
     return found[1] if found else ""
 
 
-def names(relation):
+def names(relation: str) -> list[list[str]]:
     """`a (>= 1), b | c:any` as [[a], [b, c]]"""
     return [[re.split(r"[ :(]", choice.strip())[0] for choice in part.split("|")] for part in relation.split(",") if part.strip()]
 
 
-def with_dependencies(packages, wanted):
+def with_dependencies(packages: dict[str, str], wanted: list[str]) -> dict[str, str]:
     chosen, waiting = {}, [text for text in packages.values() if field(text, "Essential") == "yes"]
     for name in wanted:
         assert name in packages, f"this machine has no {name}: apt-get install {name}"
@@ -50,13 +50,13 @@ def with_dependencies(packages, wanted):
     return chosen
 
 
-def files_of(name, paragraph):
+def files_of(name: str, paragraph: str) -> list[str]:
     lists = pathlib.Path("/", DPKG, "info")
     with_architecture = lists / f"{name}:{field(paragraph, 'Architecture')}.list"
     return (with_architecture if with_architecture.exists() else lists / f"{name}.list").read_text().split()
 
 
-def make(folder, wanted):
+def make(folder: pathlib.Path, wanted: list[str]) -> None:
     chosen = with_dependencies(installed(), wanted)
     paths = set()
     for name, paragraph in chosen.items():
@@ -99,7 +99,7 @@ def make(folder, wanted):
     subprocess.run(["chroot", folder, "sh", "-c", "ldconfig && pwconv"], check=True)
 
 
-def make_devices(folder):
+def make_devices(folder: pathlib.Path) -> None:
     (folder / "dev").mkdir(exist_ok=True)
     for name, number in (("null", 3), ("zero", 5), ("random", 8), ("urandom", 9)):
         subprocess.run(["mknod", "-m", "666", folder / "dev" / name, "c", "1", str(number)], check=True)

@@ -1,14 +1,17 @@
 """Installs each package on a system that has nothing else, and uses it there: `make test-packages`.
 
-The systems are folders with a few packages of this machine, in build/packages/systems. Each trial gets its own layer above
-one. After the trials that fetch crates, this process moves into a network of its own, so that all members of the trials see
+The systems are folders with a few packages of this machine, in build/trials/systems. Each trial gets its own layer above
+one. After the trials that fetch sources, this process moves into a network of its own, so that all members of the trials see
 only each other. The commands for containers come from the files in packaging/docker and packaging/kubernetes, with dnsmasq
 in the place of the cluster's name server.
 
     try.py [TRIAL…]      as root, on Debian or Ubuntu, after `make packages`
 """
 
+from __future__ import annotations
+
 import base64
+import contextlib
 import ctypes
 import os
 import pathlib
@@ -18,6 +21,8 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import compose_spec
 import kubernetes_validate
@@ -26,9 +31,9 @@ import yaml
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 PACKAGES = ROOT / "build/packages"
-WORK = PACKAGES / "trials"
+BASES = ROOT / "build/trials/systems"
+WORK = ROOT / "build/trials/work"
 VERSION = next(line.split('"')[1] for line in (ROOT / "Cargo.toml").read_text().splitlines() if line.startswith("version"))
-TOOL = next(iter(PACKAGES.glob(f"bruit-{VERSION}-linux-*")), PACKAGES / "no static tool")
 PATH = "/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 SYSTEMS = {
@@ -36,6 +41,9 @@ SYSTEMS = {
     "service": ["adduser", "apt", "systemd-sysv"],
     "build": ["apt", "cmake", "gcc", "libc6-dev", "make", "pkg-config", "python3-venv"],
 }
+
+# What the trials use on this machine, besides the packages of the systems.
+TOOLS = ["busybox-static", "dnsmasq-base", "git", "iproute2", "musl-tools", "xz-utils"]
 
 # The sources are compiled to see that they compile, so quickly.
 QUICK = {"CARGO_PROFILE_RELEASE_OPT_LEVEL": "0", "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "16", "CARGO_INCREMENTAL": "0"}
@@ -105,10 +113,11 @@ ExecStart=/usr/bin/bruit agent --config /etc/bruit/agent.conf --map prices
 """,
 }
 
-# Starts systemd in a folder, in namespaces of its own.
+# Starts systemd in a folder, in namespaces of its own. /proc/sys is read-only, or systemd would change this machine's kernel.
 BOOT = """
 set -e
 mount -t proc proc "$1/proc"
+mount --bind -o ro "$1/proc/sys" "$1/proc/sys"
 mount -t sysfs -o ro sysfs "$1/sys"
 mount -t tmpfs tmpfs "$1/run"
 mount -t cgroup2 none "$1/sys/fs/cgroup"
@@ -128,22 +137,18 @@ fn main() -> Result<()> {
 """
 
 
-class Skip(Exception):
-    """This machine lacks something that a trial needs."""
-
-
-def output(*command, **options):
+def output(*command: object, **options: Any) -> str:
     options = {"timeout": 1800, **options}
     done = subprocess.run([str(word) for word in command], check=False, capture_output=True, text=True, **options)
     assert done.returncode == 0, f"{shlex.join(map(str, command))}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
     return done.stdout.strip()
 
 
-def succeeds(*command):
+def succeeds(*command: str) -> bool:
     return subprocess.run(command, check=False, capture_output=True).returncode == 0
 
 
-def until(condition, seconds=30):
+def until(condition: Callable[[], object], seconds: float = 30) -> None:
     end = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < end, f"waited {seconds} s for {condition}"
@@ -153,7 +158,7 @@ def until(condition, seconds=30):
 class System:
     """A Debian system in a folder: a layer above one of SYSTEMS."""
 
-    def __init__(self, kind, name):
+    def __init__(self, kind: str, name: str) -> None:
         self.path = WORK / name / "root"
         layers = [WORK / name / part for part in ("root", "upper", "work")]
         for layer in layers:
@@ -162,7 +167,7 @@ class System:
         output("mount", "-t", "overlay", "overlay", "-o", f"lowerdir={lower},upperdir={layers[1]},workdir={layers[2]}", self.path)
         output("mount", "-t", "proc", "proc", self.path / "proc")
 
-    def run(self, *command, **environment):
+    def run(self, *command: str, **environment: str) -> str:
         """A command that is one word with blanks is for the shell."""
         words = ["sh", "-c", command[0]] if len(command) == 1 and " " in str(command[0]) else command
         settings = [
@@ -170,20 +175,20 @@ class System:
         ]
         return output("chroot", self.path, "env", "-i", *settings, *words)
 
-    def give(self, *files):
+    def give(self, *files: pathlib.Path) -> list[str]:
         """Copies files into /opt/given, and returns their paths there."""
         given = self.path / "opt/given"
         given.mkdir(parents=True, exist_ok=True)
         return [f"/opt/given/{pathlib.Path(shutil.copy(file, given)).name}" for file in files]
 
-    def mount(self, source, target):
+    def mount(self, source: pathlib.Path | str, target: str) -> None:
         (self.path / target).mkdir(parents=True, exist_ok=True)
         output("mount", "--bind", source, self.path / target)
         output("mount", "-o", "remount,ro,bind", self.path / target)
 
 
-def made(kind):
-    folder = PACKAGES / "systems" / kind
+def made(kind: str) -> pathlib.Path:
+    folder = BASES / kind
     if not folder.exists():
         part = folder.with_name(f"{kind}.part")
         output("rm", "-rf", "--one-file-system", part)
@@ -192,16 +197,16 @@ def made(kind):
     return folder
 
 
-def package(pattern):
+def package(pattern: str) -> pathlib.Path:
     found = sorted(PACKAGES.glob(pattern))
     assert found, f"build/packages has no {pattern}: run `make packages`"
     return found[-1]
 
 
-## With the network, because cargo and pip fetch what they need.
+## With the network, because cargo, pip and apt fetch what they need.
 
 
-def online_pip_installs_from_the_archive_and_from_git():
+def online_pip_installs_from_the_archive_and_from_git() -> None:
     for number, source in enumerate(
         (f"bruit @ file://{package('bruit-*.tar.gz')}#subdirectory=python", f"git+file://{ROOT}#subdirectory=python")
     ):
@@ -214,7 +219,7 @@ def online_pip_installs_from_the_archive_and_from_git():
         assert "members" in output(venv / "bin/bruit", "--help")
 
 
-def online_cargo_adds_it_from_git_and_from_a_path():
+def online_cargo_adds_it_from_git_and_from_a_path() -> None:
     # Elsewhere, because cargo would add a crate below this folder to its workspace.
     with tempfile.TemporaryDirectory() as folder:
         environment = {**os.environ, **QUICK, "CARGO_TARGET_DIR": f"{folder}/target"}
@@ -226,10 +231,28 @@ def online_cargo_adds_it_from_git_and_from_a_path():
             assert output("cargo", "run", "--quiet", cwd=crate, env=environment) == "1"
 
 
+def online_the_wheel_for_musl_runs_without_glibc() -> None:
+    """The first run fetches the sources of Python."""
+    if not (BASES / "musl").exists():
+        output("sh", ROOT / "packaging/trials/musl_python.sh", BASES / "musl")
+    root, machine = WORK / "musl", os.uname().machine
+    shutil.copytree(BASES / "musl", root, symlinks=True)
+    (root / "lib").mkdir()
+    shutil.copy(f"/lib/ld-musl-{machine}.so.1", root / "lib")
+    system.make_devices(root)
+    (site,) = root.glob("usr/lib/python3*/site-packages")
+    # That Python has no zlib, so it cannot run pip.
+    options = ["--no-index", "--no-deps", "--no-compile", f"--platform=musllinux_1_2_{machine}", f"--target={site}"]
+    output(sys.executable, "-m", "pip", "install", *options, package("*musllinux*.whl"))
+    python = ["chroot", root, "/usr/bin/python3"]
+    assert output(*python, "-c", PYTHON_PROGRAM) == "2"
+    assert "--expect-alive" in output(*python, f"/{site.relative_to(root)}/bin/bruit", "members", "--help")
+
+
 ## In a network of their own.
 
 
-def the_archive_builds_where_only_a_compiler_is():
+def the_archive_builds_where_only_a_compiler_is() -> None:
     debian = System("build", "source")
     sysroot = output("rustc", "--print", "sysroot")
     debian.mount(sysroot, "opt/rust")
@@ -246,7 +269,7 @@ def the_archive_builds_where_only_a_compiler_is():
     assert VERSION in debian.run("bruit", "--version")
 
 
-def the_debian_packages_install_run_and_go():
+def the_debian_packages_install_run_and_go() -> None:
     debian = System("base", "deb")
     packages = debian.give(package("bruit_*.deb"), package("libbruit0_*.deb"))
     debian.run("apt-get", "install", "--yes", *packages, DEBIAN_FRONTEND="noninteractive")
@@ -275,7 +298,7 @@ def the_debian_packages_install_run_and_go():
     assert not left, left
 
 
-def the_agent_is_a_service_of_systemd():
+def the_agent_is_a_service_of_systemd() -> None:
     debian = System("service", "service")
     debian.run("apt-get", "install", "--yes", *debian.give(package("bruit_*.deb")), DEBIAN_FRONTEND="noninteractive")
     with (debian.path / "etc/bruit/agent.conf").open("a") as file:
@@ -289,18 +312,35 @@ def the_agent_is_a_service_of_systemd():
     (debian.path / "etc/machine-id").write_text(os.urandom(16).hex() + "\n")
     output("umount", debian.path / "proc")
     spaces = [f"--{name}" for name in ("mount", "pid", "fork", "uts", "ipc", "net", "cgroup", "kill-child")]
-    booted = subprocess.Popen(["unshare", *spaces, "sh", "-c", BOOT, "boot", debian.path], stdin=subprocess.DEVNULL)
     log = debian.path / "trial.log"
+    with control_group() as group:
+        join = ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(group)]
+        booted = subprocess.Popen([*join, "unshare", *spaces, "sh", "-c", BOOT, "boot", debian.path], stdin=subprocess.DEVNULL)
+        try:
+            until(lambda: log.exists() and "all is well" in log.read_text(), 90)
+        except AssertionError:
+            raise AssertionError(log.read_text() if log.exists() else "systemd did not start the trial") from None
+        finally:
+            booted.kill()
+            booted.wait()
+
+
+@contextlib.contextmanager
+def control_group() -> Iterator[pathlib.Path]:
+    """A new control group below that of this process. systemd makes its groups in it, and all are removed afterwards."""
+    top = output("findmnt", "--types", "cgroup2", "--first-only", "--noheadings", "--output", "TARGET")
+    own = pathlib.Path("/proc/self/cgroup").read_text().split("0::")[1].strip()
+    group = pathlib.Path(top + own, f"bruit-trial-{os.getpid()}")
+    group.mkdir()
     try:
-        until(lambda: log.exists() and "all is well" in log.read_text(), 90)
-    except AssertionError:
-        raise AssertionError(log.read_text() if log.exists() else "systemd did not start the trial") from None
+        yield group
     finally:
-        booted.kill()
-        booted.wait()
+        until(lambda: "populated 0" in (group / "cgroup.events").read_text())
+        for folder, _, _ in os.walk(group, topdown=False):
+            os.rmdir(folder)
 
 
-def programs_link_with_the_debian_packages():
+def programs_link_with_the_debian_packages() -> None:
     debian = System("build", "dev")
     packages = debian.give(package("libbruit0_*.deb"), package("libbruit-dev_*.deb"))
     debian.run("apt-get", "install", "--yes", *packages, DEBIAN_FRONTEND="noninteractive")
@@ -314,37 +354,20 @@ def programs_link_with_the_debian_packages():
         assert debian.run(f"exec ~/{program}") == VERSION
 
 
-def the_wheel_installs_without_a_compiler():
+def the_wheel_installs_without_a_compiler() -> None:
     debian = System("base", "wheel")
-    (wheel,) = debian.give(package("*manylinux*.whl"))
-    debian.run(f"python3 -m venv /opt/venv && /opt/venv/bin/pip install --no-index {wheel}")
+    debian.give(package("*manylinux*.whl"), package("*musllinux*.whl"))
+    debian.run("python3 -m venv /opt/venv && /opt/venv/bin/pip install --no-index --find-links /opt/given bruit")
     assert debian.run("/opt/venv/bin/python", "-c", PYTHON_PROGRAM) == "2"
     helps = [debian.run(f"/opt/venv/bin/{tool} members --help") for tool in ("bruit", "python -m bruit")]
     assert "--expect-alive" in helps[0] and helps[0] == helps[1]
 
 
-def the_wheel_for_musl_runs_without_glibc():
-    """Debian has no such Python. MUSL_PYTHON names the folder of one that was built with `CC=musl-gcc`."""
-    if not os.environ.get("MUSL_PYTHON"):
-        raise Skip("MUSL_PYTHON names no Python for musl")
-    root, machine = WORK / "musl", os.uname().machine
-    shutil.copytree(os.environ["MUSL_PYTHON"], root / "usr", symlinks=True)
-    (root / "lib").mkdir()
-    shutil.copy(f"/lib/ld-musl-{machine}.so.1", root / "lib")
-    system.make_devices(root)
-    (site,) = root.glob("usr/lib/python3*/site-packages")
-    options = ["--no-index", "--no-deps", f"--platform=musllinux_1_2_{machine}", f"--target={site}"]
-    output(sys.executable, "-m", "pip", "install", *options, package("*musllinux*.whl"))
-    python = ["chroot", root, "/usr/bin/python3"]
-    assert output(*python, "-c", PYTHON_PROGRAM) == "2"
-    assert "--expect-alive" in output(*python, f"/{site.relative_to(root)}/bin/bruit", "members", "--help")
-
-
 class Network:
     """Three hosts, and a name server that knows them all as `bruit`."""
 
-    def __init__(self):
-        self.containers = []
+    def __init__(self) -> None:
+        self.containers: list[Container] = []
         self.addresses = [f"10.89.0.{number}" for number in (2, 3, 4)]
         output("ip", "link", "add", "hosts", "type", "bridge")
         output("ip", "address", "add", "10.89.0.1/24", "dev", "hosts")
@@ -376,10 +399,10 @@ class Network:
             ]
         )
 
-    def __enter__(self):
+    def __enter__(self) -> Network:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         for process in [self.server, *(container.process for container in self.containers if container.process)]:
             process.kill()
             process.wait()
@@ -389,9 +412,10 @@ class Network:
 
 
 class Image:
-    """What the last stage of the Dockerfile says about a container."""
+    """What the last stage of the Dockerfile says about a container, and the tool in it."""
 
-    def __init__(self):
+    def __init__(self, tool: pathlib.Path) -> None:
+        self.tool = tool
         lines = (ROOT / "packaging/docker/Dockerfile").read_text().replace("\\\n", "").splitlines()
         stage = lines[max(at for at, line in enumerate(lines) if line.startswith("FROM ")) :]
         words = {line.split(" ", 1)[0]: line.split(" ", 1)[1] for line in stage if " " in line and not line.startswith("#")}
@@ -400,17 +424,26 @@ class Image:
         self.check = yaml.safe_load(words["HEALTHCHECK"].split("CMD ", 1)[1])
 
 
-class Container:
-    """A process on one of the hosts, with a read-only folder that has busybox and the static tool."""
+def image_of_the_dockerfile() -> Image:
+    """Runs the command of the first stage. After `make packages` cargo only has to link."""
+    lines = (ROOT / "packaging/docker/Dockerfile").read_text().splitlines()
+    (command,) = (line.removeprefix("RUN ") for line in lines if line.startswith("RUN "))
+    output("sh", "-c", command, cwd=ROOT, env={**os.environ, "CARGO_NET_OFFLINE": "true"})
+    return Image(ROOT / "target/release/bruit")
 
-    def __init__(self, network, name, host, secret, environment):
-        self.image, self.host, self.environment, self.process = Image(), f"host{host}", environment, None
+
+class Container:
+    """A process on one of the hosts, with a read-only folder that has busybox and the tool of an image."""
+
+    def __init__(self, network: Network, image: Image, name: str, host: int, secret: str, environment: dict[str, str]) -> None:
+        self.image, self.host, self.environment = image, f"host{host}", environment
+        self.process: subprocess.Popen[bytes] | None = None
         network.containers.append(self)
         self.path = WORK / name
         for folder in ("bin", "etc", "proc"):
             (self.path / folder).mkdir(parents=True)
         system.make_devices(self.path)
-        shutil.copy(TOOL, self.path / "bin/bruit")
+        shutil.copy(image.tool, self.path / "bin/bruit")
         shutil.copy(shutil.which("busybox"), self.path / "bin/sh")
         (self.path / "etc/resolv.conf").write_text("nameserver 10.89.0.1\n")
         file = self.path / environment["BRUIT_KEY_FILE"].lstrip("/")
@@ -420,7 +453,7 @@ class Container:
         output("mount", "-o", "remount,ro,bind", self.path)
         output("mount", "-t", "proc", "proc", self.path / "proc")
 
-    def command(self, *words):
+    def command(self, *words: str) -> list[str]:
         settings = [f"{key}={value}" for key, value in self.environment.items()]
         return [
             "ip",
@@ -438,28 +471,40 @@ class Container:
             *words,
         ]
 
-    def start(self, arguments):
+    def start(self, arguments: list[str]) -> None:
         self.process = subprocess.Popen(self.command(*self.image.entry, *arguments))
 
-    def is_healthy(self):
+    def is_healthy(self) -> bool:
         return succeeds(*self.command(*self.image.check))
 
-    def sees(self, members):
-        output(*self.command(*self.image.check, "--expect-alive", members, "--wait", "30s"))
+    def sees(self, members: int) -> None:
+        output(*self.command(*self.image.check, "--expect-alive", str(members), "--wait", "30s"))
 
-    def stop(self):
+    def stop(self) -> None:
         self.process.terminate()
         assert self.process.wait(30) == 0
 
 
-def the_services_of_compose_find_each_other():
+def the_static_tool_needs_no_library_and_resolves_names() -> None:
+    image, secret = Image(package(f"bruit-{VERSION}-linux-*")), key()
+    with Network() as network:
+        members = [Container(network, image, f"static{host}", host, secret, {"BRUIT_KEY_FILE": "/key"}) for host in range(3)]
+        for member in members:
+            member.start(["agent", "--join", "bruit"])
+        for member in members:
+            member.sees(3)
+        for member in members:
+            member.stop()
+
+
+def the_services_of_compose_find_each_other() -> None:
     text = (ROOT / "packaging/docker/compose.yaml").read_text()
     compose_spec.ComposeSpecification.model_validate(yaml.safe_load(text))
     service = yaml.safe_load(text)["services"]["bruit"]
     assert f"/run/secrets/{service['secrets'][0]}" == service["environment"]["BRUIT_KEY_FILE"]
-    secret, replicas = key(), range(service["deploy"]["replicas"])
+    image, secret, replicas = image_of_the_dockerfile(), key(), range(service["deploy"]["replicas"])
     with Network() as network:
-        members = [Container(network, f"compose{number}", number, secret, service["environment"]) for number in replicas]
+        members = [Container(network, image, f"compose{host}", host, secret, service["environment"]) for host in replicas]
         for member in members:
             member.start(service["command"])
         for member in members:
@@ -469,7 +514,7 @@ def the_services_of_compose_find_each_other():
             member.stop()
 
 
-def the_pods_of_kubernetes_find_each_other_and_come_back():
+def the_pods_of_kubernetes_find_each_other_and_come_back() -> None:
     text = (ROOT / "packaging/kubernetes/bruit.yaml").read_text()
     documents = {document["kind"]: document for document in yaml.safe_load_all(text)}
     for document in documents.values():
@@ -480,13 +525,13 @@ def the_pods_of_kubernetes_find_each_other_and_come_back():
     environment = {item["name"]: item["value"] for item in container["env"] if "value" in item}
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     probe = container["readinessProbe"]["httpGet"]
-    secret = key()
+    image, secret = image_of_the_dockerfile(), key()
 
-    def arguments(pod):
+    def arguments(pod: int) -> list[str]:
         return [word.replace("$(POD_NAME)", f"bruit-{pod}") for word in container["args"]]
 
     with Network() as network:
-        members = [Container(network, f"pod{number}", number, secret, environment) for number in range(pods["replicas"])]
+        members = [Container(network, image, f"pod{number}", number, secret, environment) for number in range(pods["replicas"])]
         for pod, member in enumerate(members):
             member.start(arguments(pod))
         for pod, member in enumerate(members):
@@ -504,30 +549,42 @@ def the_pods_of_kubernetes_find_each_other_and_come_back():
             member.stop()
 
 
-def key():
+def key() -> str:
     return base64.b64encode(os.urandom(32)).decode()
 
 
-def enter(flags):
+def enter(flags: int) -> None:
     if ctypes.CDLL(None, use_errno=True).unshare(flags) != 0:
         raise OSError(ctypes.get_errno(), "unshare")
 
 
-def clean():
+def clean() -> None:
     """Removes the folders of earlier trials, and nothing that is mounted in them."""
     output("rm", "-rf", "--one-file-system", WORK)
 
 
-def main():
+def require_packages() -> None:
+    """Ends the program if this machine lacks a package that the trials need, and says how to install all of them."""
+    if not shutil.which("dpkg"):
+        sys.exit("the trials need Debian or Ubuntu")
+    missing = sorted(set(TOOLS).union(*SYSTEMS.values()) - set(system.installed()))
+    if missing:
+        sys.exit(f"missing: packages for the trials\n         apt-get install --no-install-recommends {' '.join(missing)}")
+
+
+def main() -> None:
     if os.geteuid() != 0:
         sys.exit("only root can make the systems in which the packages are tried")
+    require_packages()
+    trials = {name: trial for name, trial in globals().items() if name.startswith(("online_", "the_", "programs_"))}
+    if unknown := set(sys.argv[1:]) - set(trials):
+        sys.exit(f"no such trial: {', '.join(sorted(unknown))}\nthe trials: {', '.join(trials)}")
+    chosen = [name for name in trials if name in sys.argv[1:]] or list(trials)
     enter(0x00020000)  # CLONE_NEWNS: the mounts end with this process.
     output("mount", "--make-rprivate", "/")
     clean()
     WORK.mkdir(parents=True)
-    trials = {name: trial for name, trial in globals().items() if name.startswith(("online_", "the_", "programs_"))}
-    chosen = sys.argv[1:] or list(trials)
-    failed, skipped, is_online = 0, 0, True
+    failed, is_online = 0, True
     for name in chosen:
         if is_online and not name.startswith("online_"):
             enter(0x40000000)  # CLONE_NEWNET
@@ -539,14 +596,11 @@ def main():
         try:
             trials[name]()
             word = "passed"
-        except Skip as why:
-            skipped += 1
-            word = f"skipped: {why}"
         except (AssertionError, subprocess.SubprocessError, OSError) as error:
             failed += 1
             word = f"failed: {error}"
         print(f"{name} {word} ({time.monotonic() - begin:.0f} s)", flush=True)
-    print(f"{len(chosen) - failed - skipped} passed, {failed} failed, {skipped} skipped")
+    print(f"{len(chosen) - failed} passed, {failed} failed")
     sys.exit(failed > 0)
 
 
