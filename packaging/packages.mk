@@ -41,7 +41,7 @@ deb: deb-tools $(RELEASED) $(TOOL)
 
 $(VENV)/zig: $(VENV)/maturin
 	$(SAY) 'installing zig into .venv: it links for musl, and for old versions of glibc'
-	@$(BIN)/pip install --quiet --disable-pip-version-check ziglang cargo-zigbuild
+	@$(BIN)/pip install --quiet --disable-pip-version-check 'ziglang>=0.17,<0.18' 'cargo-zigbuild>=0.24,<0.25'
 	@touch $@
 
 WHEEL = maturin build --manifest-path python/Cargo.toml --release --zig --out $(PACKAGES)
@@ -64,7 +64,7 @@ static: musl-tools $(VENV)/zig
 	@cp -f target/$(MUSL)/release/bruit $(PACKAGES)/bruit-$(VERSION)-linux-$(MACHINE)
 
 $(VENV)/tries-packages: $(VENV)/made
-	@$(BIN)/pip install --quiet --disable-pip-version-check pyyaml kubernetes-validate compose-spec
+	@$(BIN)/pip install --quiet --disable-pip-version-check 'pyyaml>=6,<7' 'kubernetes-validate>=1.30,<2' 'compose-spec>=0.2,<0.3'
 	@touch $@
 
 # Installs each package on a system that has nothing else, and uses it there. Needs root, Debian, and `make packages`.
