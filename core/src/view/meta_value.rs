@@ -19,7 +19,7 @@ use super::Member;
 use crate::error::{Code, Error, Result};
 use crate::time::Wall;
 
-/// A type that a value of metadata can have. See the [module](self) for the text of each.
+/// A type that a value of metadata can have. Each has one text form: `-7`, `0.7`, `true`, `2026-12-20T06:03:42.123Z`.
 pub trait MetaValue: Sized {
     /// For errors: "a whole number".
     const EXPECTED: &'static str;
