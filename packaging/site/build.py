@@ -1,9 +1,11 @@
 """Builds the documentation as a website in build/site: `make -C packaging/site`.
 
 The pages are those of the repository, at the same places, so that their links lead to the same things. A link to a source file or
-a folder leads to a page that shows it. The tables in README.md are the table of contents. c_reference.py and python_reference.py
-write the references, and `cargo doc` has written that for Rust. A link that leads nowhere is an error.
+a folder leads to a page that shows it. The tables in README.md are the table of contents. c_reference.py, python_reference.py
+and rust_reference.py write the references. A link that leads nowhere is an error.
 """
+
+from __future__ import annotations
 
 import json
 import os
@@ -12,14 +14,17 @@ import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Collection, Iterator
 
 import c_reference
 import python_reference
+import rust_reference
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 BUILD = ROOT / "build"
 PAGES = BUILD / "site-pages"
+RUSTDOC = ROOT / "target" / "doc"
 
 PICTURES = {".png", ".svg"}
 LANGUAGES = {".rs": "rust", ".c": "c", ".h": "c", ".cpp": "cpp", ".hpp": "cpp", ".py": "python", ".json": "json", ".yml": "yaml"}
@@ -30,17 +35,17 @@ CODE = re.compile(r"(^ *```.*?^ *```$)", re.DOTALL | re.MULTILINE)
 TABLES = {"to use bruit": "Guide", "to tune and to try out": "Tune and try", "to understand and to change bruit": "Inside"}
 
 
-def write(page, text):
+def write(page: pathlib.Path | str, text: str) -> None:
     here = PAGES / page
     here.parent.mkdir(parents=True, exist_ok=True)
     here.write_text(text, encoding="utf-8")
 
 
-def read(path):
+def read(path: pathlib.Path | str) -> str:
     return (ROOT / path).read_text(encoding="utf-8")
 
 
-def add(path):
+def add(path: pathlib.Path) -> None:
     """Adds a page or a picture, and everything that the page links to."""
     if (PAGES / path).exists():
         return
@@ -57,7 +62,7 @@ def add(path):
     write(path, "".join(parts))
 
 
-def followed(page, link):
+def followed(page: pathlib.Path, link: re.Match[str]) -> str:
     """The link as it has to be on the website. What it leads to is added."""
     begin, target, end = link.groups()
     path = pathlib.Path(os.path.relpath((ROOT / page.parent / target).resolve(), ROOT))
@@ -72,12 +77,12 @@ def followed(page, link):
     return begin + target + end
 
 
-def add_source(path):
+def add_source(path: pathlib.Path) -> None:
     code = f"````{LANGUAGES.get(path.suffix, 'text')}\n{read(path)}\n````"
     write(f"{path}.md", f"---\nsearch:\n  exclude: true\n---\n\n# {path}\n\n{code}\n")
 
 
-def add_folder(path):
+def add_folder(path: pathlib.Path) -> None:
     """A page with the files of a folder. Pages among them have links of their own elsewhere."""
     files = sorted(one.name for one in (ROOT / path).iterdir() if one.is_file() and one.suffix != ".md" and one.name[0] != ".")
     write(path / "index.md", f"# {path}\n\n" + "".join(f"- [{name}]({name}.md)\n" for name in files))
@@ -85,36 +90,35 @@ def add_folder(path):
         add_source(path / name)
 
 
-def add_reference():
+def add_reference() -> list[dict[str, object]]:
     """Returns the pages for the table of contents."""
     pages = {
         "C": {f"reference/c/{name}": text for name, text in c_reference.c_pages(read("include/bruit.h")).items()},
         "C++": {"reference/cpp.md": c_reference.cpp_page(read("include/bruit.hpp"))},
         "Python": {f"reference/python/{name}": text for name, text in python_reference.pages().items()},
-        # rustdoc has its own pages and its own search.
-        "Rust": {"reference/rust.md": "# Rust\n\n[The crate `bruit`](rust/bruit/index.html), by rustdoc.\n"},
+        "Rust": {"reference/rust/index.md": rust_reference.overview(RUSTDOC)},
     }
+    rust_reference.copy(RUSTDOC, PAGES / "reference" / "rust")
     for language in pages.values():
         for name, text in language.items():
             write(name, text)
-    shutil.copytree(ROOT / "target" / "doc", PAGES / "reference" / "rust", ignore=shutil.ignore_patterns(".*"))
     return [{language: entries(names) if len(names) > 1 else next(iter(names))} for language, names in pages.items()]
 
 
-def entries(pages):
+def entries(pages: Collection[str]) -> list[dict[str, str]]:
     """Pages for the table of contents, each with its title."""
     titles = [re.search(r"^# (.+)$", (PAGES / page).read_text(encoding="utf-8"), re.MULTILINE) for page in pages]
     return [{title[1].replace("`", ""): page} for title, page in zip(titles, pages)]
 
 
-def listed_in_readme():
+def listed_in_readme() -> Iterator[dict[str, object]]:
     """The pages in the tables of README.md, by the name of their table."""
     for about, rows in re.findall(r"^\| (to [^|]+) \| \|\n\|[-|]+\|\n((?:\|.*\n)+)", read("README.md"), re.MULTILINE):
         pages = re.findall(r"^\| \[[^]]+\]\(([^)]+)\)", rows, re.MULTILINE)
         yield {TABLES[about]: entries([page if page.endswith(".md") else f"{page}.md" for page in pages])}
 
 
-def main():
+def main() -> None:
     shutil.rmtree(PAGES, ignore_errors=True)
     for path in [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]:
         add(path.relative_to(ROOT))
@@ -135,8 +139,6 @@ def main():
     command = [sys.executable, "-m", "zensical", "build", "--clean", "--strict", "--config-file", "site.yml"]
     if subprocess.run(command, cwd=BUILD, check=False).returncode != 0:
         sys.exit("the website is not complete: see above")
-    # A browser lets no page of a file read the index of the search.
-    print("To read it, with the search: python3 -m http.server --bind 127.0.0.1 --directory build/site")
 
 
 if __name__ == "__main__":
