@@ -218,6 +218,7 @@ arguments `seeds`, `keys` and `meta`).
 
 ## A file
 
+<!-- not run: its seeds are other machines, and its key is a placeholder -->
 ```
 # node1.conf: blank lines and comments are ignored. A later line overrides an earlier one.
 name           = node1
