@@ -33,6 +33,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 PACKAGES = ROOT / "build/packages"
 BASES = ROOT / "build/trials/systems"
 WORK = ROOT / "build/trials/work"
+# pip and the command of the Dockerfile share it, so most crates are compiled once.
+TARGET = ROOT / "build/trials/target"
 VERSION = next(line.split('"')[1] for line in (ROOT / "Cargo.toml").read_text().splitlines() if line.startswith("version"))
 PATH = "/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -212,8 +214,7 @@ def online_pip_installs_from_the_archive_and_from_git() -> None:
     ):
         venv = WORK / f"venv{number}"
         output(sys.executable, "-m", "venv", venv)
-        # Shared, so that the second build finds the crates of the first.
-        environment = {**os.environ, **QUICK, "CARGO_TARGET_DIR": str(WORK / "pip-target")}
+        environment = {**os.environ, **QUICK, "CARGO_TARGET_DIR": str(TARGET)}
         output(venv / "bin/pip", "install", source, env=environment)
         assert output(venv / "bin/python", "-c", PYTHON_PROGRAM, cwd=WORK) == "2"
         assert "members" in output(venv / "bin/bruit", "--help")
@@ -392,6 +393,8 @@ class Network:
                 "--conf-file=/dev/null",
                 "--no-resolv",
                 "--no-hosts",
+                # Without it dnsmasq refuses the question for IPv6 addresses, and then musl takes no address at all.
+                "--local=/bruit/",
                 "--pid-file=",
                 "--listen-address=10.89.0.1",
                 "--bind-interfaces",
@@ -425,11 +428,12 @@ class Image:
 
 
 def image_of_the_dockerfile() -> Image:
-    """Runs the command of the first stage. After `make packages` cargo only has to link."""
+    """Runs the command of the first stage, with the crates that this machine has already fetched."""
     lines = (ROOT / "packaging/docker/Dockerfile").read_text().splitlines()
     (command,) = (line.removeprefix("RUN ") for line in lines if line.startswith("RUN "))
-    output("sh", "-c", command, cwd=ROOT, env={**os.environ, "CARGO_NET_OFFLINE": "true"})
-    return Image(ROOT / "target/release/bruit")
+    environment = {**os.environ, **QUICK, "CARGO_TARGET_DIR": str(TARGET), "CARGO_NET_OFFLINE": "true"}
+    output("sh", "-c", command, cwd=ROOT, env=environment)
+    return Image(TARGET / "release/bruit")
 
 
 class Container:
