@@ -8,8 +8,9 @@
 - ```lua is a program for LuaJIT.
 - /usr/local/include, where `make install` puts the headers, is replaced by include/, and libbruit.so.0 is that of build/debug.
 - ```rust is a doc test of the crate `bruit`, and `cargo test` runs it.
+- ```text is no code, but output or a picture.
+- `<!-- not run: reason -->` above a block skips it, and the reason is printed. Blocks in all other languages need this line.
 - ```sh and ```console: the `make` targets in them must exist.
-- `<!-- not run: reason -->` above a block skips it, and the reason is printed.
 
 In addition, docs/DEPENDENCIES.md must have every crate that a manifest names, and the files and headings that a page links to or
 names must exist.
@@ -173,8 +174,6 @@ class Examples:
                 return f"make {target}: {problem}"
         return None
 
-    console = sh
-
 
 class Skip(Exception):
     pass
@@ -182,15 +181,18 @@ class Skip(Exception):
 
 def check(block, examples):
     """(the result in one word, what went wrong)"""
-    test = getattr(examples, block.language, None) if block.language in ("c", "cpp", "python", "lua", "sh", "console") else None
+    if block.language in ("sh", "console") and (problem := examples.sh(block)):
+        return "failed", problem
     if block.reason:
         return "skipped", block.reason
     if block.language == "rust" and not block.is_doc_test():
         return "failed", "rust/src/lib.rs does not include this page, so no test runs it"
-    if test is None:
+    if block.language in ("rust", "text"):
         return None, None
+    if block.language not in ("c", "cpp", "python", "lua"):
+        return "failed", "no test runs this block: write <!-- not run: reason --> above it"
     try:
-        problem = test(block)
+        problem = getattr(examples, block.language)(block)
     except Skip as skip:
         return "skipped", str(skip)
     return ("failed", problem) if problem else ("passed", None)
