@@ -167,9 +167,9 @@ fn valid_messages(stock: &Stock) -> Vec<(&'static str, Vec<u8>)> {
 fn proven_record() -> Vec<u8> {
     let (mut identity, (run, key)) = (Identity::new(&[1; 32], None), run_key(&[2; 32]));
     identity.certificate = Some(Identity::new(&AUTHORITY, None).certify("label", "a", &identity.public(), 1));
-    let (extension, proof) = (&identity.statement("label", "a", run, 1), &identity.proof(&key));
-    let traits = Traits { extension, proof, ..Traits::default() };
-    encoded(&Frame::Record(Record { run, traits, ..member::record(1, "a") }))
+    let record = Record { run, traits: Traits::default(), ..member::record(1, "a") };
+    let (extension, proof) = (&identity.state("label", &record, 1, 1), &identity.proof(&key));
+    encoded(&Frame::Record(Record { traits: Traits { extension, proof, ..record.traits }, ..record }))
 }
 
 #[test]
