@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 
 use bruit_core::id::RunId;
 use bruit_core::time::{Duration, Instant};
-use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits, PAIR_MORE, Sessions, run_key};
+use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits, Sessions, run_key};
 use bruit_core::wire::stream::{StreamReader, write_record};
 
 use crate::script::Script;
@@ -121,7 +121,7 @@ impl World {
             4 | 5 => {
                 let Some(recorded) = self.recorded.get(script.below(64)) else { return };
                 let (mut bytes, by) = (recorded.bytes.clone(), recorded.by);
-                let is_altered = script.alter(&mut bytes) && !recorded.differs_only_in_introduction(&bytes);
+                let is_altered = script.alter(&mut bytes);
                 // The other transport is an alteration as well.
                 let as_record = recorded.is_record != (script.below(8) == 0);
                 let is_altered = is_altered || as_record != recorded.is_record;
@@ -214,16 +214,6 @@ impl World {
     fn act_on(&mut self, number: u64) {
         let is_new = self.done.insert(number);
         assert!(is_new || !self.has_keys, "packet {number} was acted on twice");
-    }
-}
-
-impl Recorded {
-    /// A member that knows the sender does not read its introduction. The packet is then a copy like any other.
-    fn differs_only_in_introduction(&self, altered: &[u8]) -> bool {
-        let Some(start) = self.bytes.len().checked_sub(PAIR_MORE) else { return false };
-        self.bytes[start..].starts_with(&RUNS[self.by + 1].1)
-            && (altered.len(), altered.last()) == (self.bytes.len(), self.bytes.last())
-            && altered[..start] == self.bytes[..start]
     }
 }
 

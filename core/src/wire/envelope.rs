@@ -513,6 +513,13 @@ impl Envelope {
         let key = self.ring.decrypt((sessions, known), (now, from), &head, bound, frames, tag, pair)?;
         let pair = self.pairs.as_ref().and_then(|pairs| pairs.of(head.run));
         if is_pair {
+            // The packet's own tag does not cover an introduction, and a key that was known did not need it.
+            if head.more & INTRODUCES != 0 && met.is_none() {
+                let is_right = |session| pairs::introduced(&session, bound, rest).is_some();
+                if !self.ring.session_keys(&head).any(is_right) {
+                    return Err(Reject::Key);
+                }
+            }
             pair.into_iter().for_each(|pair| pair.note_heard());
             if let Some(met) = met {
                 sessions.held.forget(met.run);
@@ -543,11 +550,8 @@ impl Envelope {
         if let Some(pair) = pairs.of(head.run) {
             return Ok(pair.key(session));
         }
-        let (public, tag) = rest.split_first_chunk().ok_or(Reject::Key)?;
-        if head.more & INTRODUCES == 0 || !tag.starts_with(&pairs::tag(session, bound, public)) {
-            return Err(Reject::Key);
-        }
-        let met = pairs.agree(head.run, public).ok_or(Reject::Key)?;
+        let public = pairs::introduced(session, bound, rest).filter(|_| head.more & INTRODUCES != 0);
+        let met = public.and_then(|public| pairs.agree(head.run, public)).ok_or(Reject::Key)?;
         let key = met.key(session);
         *found = Some(met);
         Ok(key)

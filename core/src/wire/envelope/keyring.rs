@@ -137,6 +137,11 @@ impl Ring {
         }
     }
 
+    /// The session keys that the sender of a packet can have: nearly always one.
+    pub(super) fn session_keys(&self, head: &Header) -> impl Iterator<Item = [u8; 32]> {
+        self.keys.iter().filter(|key| key.id as u16 == head.key_id).map(|key| key.session(head.run, head.generation))
+    }
+
     #[allow(clippy::too_many_arguments)] // What is known of one packet.
     pub(super) fn decrypt(
         &self,

@@ -189,6 +189,12 @@ pub(super) fn tag(session: &[u8; 32], bound: &Bound, public: &[u8; 32]) -> [u8; 
     *mac(session, &[b"introduction", bound.bytes(), public]).first_chunk().expect("32 bytes")
 }
 
+/// The public key in an introduction, if its tag is right. `rest`: the bytes behind the packet's own tag.
+pub(super) fn introduced<'a>(session: &[u8; 32], bound: &Bound, rest: &'a [u8]) -> Option<&'a [u8; 32]> {
+    let (public, given) = rest.split_first_chunk()?;
+    given.starts_with(&tag(session, bound, public)).then_some(public)
+}
+
 fn mac(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
     let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
     parts.iter().for_each(|part| mac.update(part));

@@ -814,6 +814,14 @@ fn lists(node: &mut Node, run: RunId, public: &[u8; 32]) {
     node.sessions.set_member(T0, run, true);
 }
 
+fn refuses_each_flipped_bit(node: &mut Node, packet: &[u8]) {
+    for bit in 0..packet.len() * 8 {
+        let mut bent = packet.to_vec();
+        bent[bit / 8] ^= 1 << (bit % 8);
+        assert!(node.open(&bent).is_err(), "bit {bit}");
+    }
+}
+
 #[test]
 fn a_pair_has_keys_of_its_own_and_others_cannot_speak_for_it() {
     let ((mut a, run_a, key_a), (mut b, run_b, key_b)) = (proven(1), proven(2));
@@ -821,15 +829,12 @@ fn a_pair_has_keys_of_its_own_and_others_cannot_speak_for_it() {
     lists(&mut b, run_a, &key_a);
     let first = a.seal(run_b.get(), b"hello");
     assert_eq!(first.len(), OVERHEAD + 5 + PAIR_MORE, "it introduces a");
+    refuses_each_flipped_bit(&mut b, &first);
     b.open(&first).unwrap();
     a.open(&b.seal(run_a.get(), b"hello")).unwrap();
     let next = a.seal(run_b.get(), b"news");
     assert_eq!(next.len(), OVERHEAD + 4 + 1);
-    for bit in 0..next.len() * 8 {
-        let mut bent = next.clone();
-        bent[bit / 8] ^= 1 << (bit % 8);
-        assert!(b.open(&bent).is_err(), "bit {bit}");
-    }
+    refuses_each_flipped_bit(&mut b, &next);
     assert_eq!(b.open(&next).unwrap().2, b"news");
     assert_eq!(b.open(&next), Err(Reject::Replay));
 
