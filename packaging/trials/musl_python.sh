@@ -39,12 +39,12 @@ if ! {
     exit 1
 fi
 
-library=$work/root/usr/lib/$package
-install -D python "$work/root/usr/bin/python3"
-mkdir -p "$work/root/usr/lib"
+library=$work/tree/usr/lib/$package
+install -D python "$work/tree/usr/bin/python3"
+mkdir -p "$work/tree/usr/lib"
 rm -rf Lib/test
 mv Lib "$library"
 mkdir "$library/lib-dynload"
 cp "$(cat pybuilddir.txt)"/_sysconfigdata_*.py "$library"
-mv "$work/root" "$folder"
+mv "$work/tree" "$folder"
 rm -rf "$work"
