@@ -20,7 +20,7 @@ pub struct Command {
 pub struct Opt {
     pub name: &'static str,
     pub also: &'static str,
-    /// What its value is. Empty: it has none.
+    /// The name of its value in the help. Empty if it takes no value.
     pub value: &'static str,
     pub about: &'static str,
 }
@@ -344,7 +344,7 @@ pub fn run(words: &[String]) -> Result<u8> {
     if args.has("help") {
         return help(Some(name));
     }
-    // What is wrong with the words is said before anything is done.
+    // Wrong arguments are reported before the command does anything.
     args.is_json().and_then(|_| (command.run)(&args)).map_err(|mut e| {
         if e.exit == WRONG && e.code.is_none() {
             e.text = format!("{}: {}; see bruit {} --help", command.name, e.text, command.name);

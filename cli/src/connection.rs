@@ -92,7 +92,7 @@ struct Answer {
 struct Seal {
     envelope: Envelope,
     sessions: Sessions,
-    /// What the other end has to repeat, and what it has asked this one to repeat.
+    /// The challenge that the other end has to repeat, and the one that this end has to repeat.
     challenge: u64,
     owed: Handshake,
     begun: Clock,
@@ -449,7 +449,7 @@ fn refused(error: &Value) -> Failure {
     Failure { exit: NO, code: text("code"), text: text("text").unwrap_or_else(|| "the program refuses".into()) }
 }
 
-/// What the answer to HELLO says: our address as the program sees it, or why it refuses.
+/// Reads the answer to HELLO: our address as the program sees it, or why it refuses.
 fn greeting(frames: &[u8]) -> Option<std::result::Result<SocketAddr, String>> {
     Frames::parse(frames).ok()?.find_map(|frame| match frame {
         Frame::Cookie { observed, .. } => Some(Ok(observed)),

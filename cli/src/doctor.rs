@@ -31,11 +31,11 @@ const CLOCK: f64 = 1.0;
 /// The size of a datagram that every network carries.
 const SMALL: usize = 256;
 
-/// What was found at one member.
+/// The results of the checks at one member.
 struct Finding {
     name: String,
     address: String,
-    /// What the member says of itself, if it can be reached.
+    /// The member's description of itself, if it can be reached.
     info: Option<Value>,
     rtt: Option<Duration>,
     problems: Vec<String>,
@@ -179,7 +179,7 @@ fn look_at_way(program: &Program, problems: &mut Vec<String>) {
     }
 }
 
-/// What should be the same at all members.
+/// Compares the facts that should be the same at all members.
 fn compare(findings: &[Finding], problems: &mut Vec<String>) {
     let infos: Vec<&Value> = findings.iter().filter_map(|finding| finding.info.as_ref()).collect();
     let mut differs = |field: &str, what: &str| {
