@@ -195,11 +195,13 @@ fn a_node_that_restarts_finds_its_cluster_without_seeds() {
     a.until("it is back", |a| a.alive() == 3);
     assert_eq!(a.node.get("seeds").unwrap(), "remembered members");
     // It keeps what it knows while it is alone.
+    let addresses: Vec<String> = others.iter().map(Witness::address).collect();
     drop(others);
     a.until("it is alone", |a| a.alive() == 1);
-    let before = std::fs::read(&file).unwrap();
     a.crash();
-    assert_eq!(std::fs::read(&file).unwrap(), before);
+    // A last write may still have changed their order.
+    let kept = String::from_utf8_lossy(&std::fs::read(&file).unwrap()).into_owned();
+    assert!(addresses.iter().all(|address| kept.contains(address)), "{addresses:?} in {kept:?}");
 }
 
 #[test]
