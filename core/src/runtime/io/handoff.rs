@@ -172,12 +172,22 @@ impl<N: Driven> Handoff<N> {
         sleep: impl FnOnce() -> T,
     ) -> Result<T> {
         if let Some(found) = look(false) {
+            self.pass_by(awaited);
             return Ok(found);
         }
         // The visit lasts until the end of the sleep.
         let mut visit = self.visit(awaited);
         let found = visit.drive(deadline, &mut look)?;
         Ok(found.unwrap_or_else(sleep))
+    }
+
+    /// This thread need not wait, because its input is there. On a single core that is usual: the receiver of its packet preempts it,
+    /// and then our thread reads the answer. So it asks for the event loop like a thread that waits.
+    fn pass_by(&self, awaited: Awaited) {
+        if self.was_here_just_now() {
+            self.state.lock().ask(awaited);
+        }
+        LEFT.set(Some((self.address(), Instant::now())));
     }
 
     /// This thread begins to wait, and may get the event loop.
@@ -192,8 +202,7 @@ impl<N: Driven> Handoff<N> {
                 state.beware();
                 self.hurry(&mut state);
             }
-            Holder::Ours if is_soon && state.caution > 0 => state.caution -= 1,
-            Holder::Ours if is_soon => (state.asked, state.called) = (Some(awaited), false),
+            Holder::Ours if is_soon => state.ask(awaited),
             Holder::Free { .. } | Holder::Ours | Holder::Guest(..) | Holder::Over => {}
         }
         Visit { handoff: self, driver }
@@ -240,6 +249,24 @@ impl<N: Driven> Handoff<N> {
         let mut state = self.state.lock();
         state.called |= state.asked == Some(awaited);
         matches!(state.holder, Holder::Guest(thread, what) if what == awaited && thread != spawn::current())
+    }
+
+    /// Calls `f` with the driver if no thread has the event loop. False otherwise. `f` must not panic. It runs without the lock,
+    /// because a log line about a broken link calls its reader.
+    pub(crate) fn while_free(&self, f: impl FnOnce(&mut Driver<N>) -> bool) -> bool {
+        let mut state = self.state.lock();
+        let Holder::Free { since, by, .. } = state.holder else { return false };
+        let own = spawn::current();
+        let mut driver = state.take(Holder::Guest(own, Awaited::Answer(own))).expect("it was free");
+        drop(state);
+        let result = f(&mut driver);
+        let mut state = self.state.lock();
+        // No round has run, so the loop has stood still since the same time.
+        state.holder = Holder::Free { driver, since, by };
+        if state.asleep || state.hurry {
+            self.ours.notify_one();
+        }
+        result
     }
 
     /// Whether a guest on another thread runs the event loop.
@@ -291,6 +318,15 @@ impl<N: Driven> Drop for Visit<'_, N> {
 }
 
 impl<N> State<N> {
+    /// A thread waits in a loop, and would run the event loop.
+    fn ask(&mut self, awaited: Awaited) {
+        match self.holder {
+            Holder::Ours if self.caution > 0 => self.caution -= 1,
+            Holder::Ours => (self.asked, self.called) = (Some(awaited), false),
+            Holder::Free { .. } | Holder::Guest(..) | Holder::Over => {}
+        }
+    }
+
     /// A guest did not come back in time.
     fn beware(&mut self) {
         let run = self.given_back - self.given_back_before;
@@ -391,6 +427,25 @@ mod tests {
         let receipts = a.queue(EventKind::Receipt.bit(), 10).unwrap();
         a.send("b", "nobody", b"", Sending::Receipt, Wait::Now).unwrap();
         assert!(receipts.wait(LONG));
+    }
+
+    /// A link that breaks during such a write logs that, and a log line calls its reader.
+    #[test]
+    fn a_thread_that_uses_the_free_driver_may_call_waiting_threads() {
+        let [a, b] = pair();
+        let threads = b.threads().unwrap();
+        thread::scope(|scope| {
+            let server = scope.spawn(|| {
+                while !threads.handoff.while_free(|_| !threads.handoff.call(Awaited::Callbacks)) {
+                    b.wait(LONG).unwrap();
+                    b.dispatch(0).unwrap();
+                }
+            });
+            while !server.is_finished() {
+                // The last request gets no answer.
+                let _ = a.request("b", "echo", b"?", Wait::For(Duration::from_millis(200)));
+            }
+        });
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! | `driver` | the event loop: sockets and timers of all nodes |
 //! | `driver/datagrams`, `driver/links` | input and output by UDP and by TCP |
 //! | `driver/asleep` | other threads write to links while the event loop waits |
+//! | `burst` | which packets they write themselves |
 //! | `channel` | how other threads reach the driver |
 //! | `dial` | connections that other threads make and accept |
 //! | `callback_thread` | the thread that runs callbacks |
@@ -16,6 +17,7 @@
 //! | `cuts` | tests of applications break the network between nodes |
 //! | `driven` | what the threads need of a node |
 
+pub(crate) mod burst;
 pub(crate) mod callback_thread;
 mod channel;
 pub(crate) mod cuts;

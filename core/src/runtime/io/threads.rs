@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 use std::thread::JoinHandle;
 
+use super::burst;
 use super::callback_thread::Dispatcher;
 pub(crate) use super::channel::Command;
 use super::channel::{Channel, Key};
@@ -14,11 +15,11 @@ use super::handoff::{Awaited, Handoff};
 use super::sockets::Sockets;
 use crate::error::Result;
 use crate::runtime::os::lock::{Condvar, Mutex};
-use crate::runtime::os::spawn;
+use crate::runtime::os::{descriptors, spawn};
 
 pub(crate) struct Threads<N> {
     channel: Arc<Channel<N>>,
-    pub asleep: Asleep<N>,
+    asleep: Asleep<N>,
     pub handoff: Handoff<N>,
     pub dispatcher: Dispatcher<N>,
     living: Mutex<Living>,
@@ -35,6 +36,7 @@ struct Living {
 
 impl<N: Driven> Threads<N> {
     pub(crate) fn start() -> io::Result<Arc<Threads<N>>> {
+        descriptors::reserve();
         let threads = Arc::new(Threads {
             channel: Arc::new(Channel::new()?),
             asleep: Asleep::new(),
@@ -95,7 +97,13 @@ impl<N: Driven> Threads<N> {
         look: impl FnMut(bool) -> Option<T>,
         sleep: impl FnOnce() -> T,
     ) -> Result<T> {
+        burst::end();
         self.handoff.attend(awaited, deadline, look, sleep)
+    }
+
+    /// Writes the packets that a node has for links, if no thread is busy with the event loop. False: the driver has to be woken.
+    pub(crate) fn write(&self, slot: usize, node: &Arc<N>) -> bool {
+        self.asleep.write(slot, node) || self.handoff.while_free(|driver| driver.write_for(slot, node))
     }
 
     /// To be called when something has arrived for which a thread may wait in [`Threads::attend`].

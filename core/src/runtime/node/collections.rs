@@ -26,7 +26,6 @@ pub(super) use exchanging::{ExchangedFn, Exchanging, await_exchange, too_many};
 use siphasher::sip::SipHasher13;
 
 use super::saving::{Disk, Saved};
-use super::turn::TOGETHER;
 use super::{Live, Shared};
 use crate::collection::blob::Blob;
 use crate::collection::messages::{self, CollectionId};
@@ -39,6 +38,7 @@ use crate::id::NodeName;
 use crate::message::Delivery;
 use crate::outbox::Outbox;
 use crate::runtime::app::watch::{Note, WatchQueue};
+use crate::runtime::io::burst::TOGETHER;
 use crate::runtime::os::clock;
 use crate::runtime::os::lock::Mutex;
 use crate::runtime::os::random::random;

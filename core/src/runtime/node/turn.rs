@@ -3,7 +3,6 @@
 //! application's.
 
 use std::any::Any;
-use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
@@ -23,6 +22,7 @@ use crate::runtime::app::inbox::Inbox;
 use crate::runtime::app::log::level;
 use crate::runtime::app::stream::Pipe;
 use crate::runtime::app::watch::WatchQueue;
+use crate::runtime::io::burst;
 use crate::runtime::io::driver::resolved;
 use crate::runtime::io::handoff::Awaited;
 use crate::runtime::io::sockets::Sockets;
@@ -31,17 +31,9 @@ use crate::runtime::os::lock::MutexGuard;
 use crate::runtime::os::udp::{Called, Udp};
 use crate::runtime::os::{clock, spawn};
 use crate::runtime::types::NodeState;
-use crate::time::{Duration, Instant, Now};
+use crate::time::{Instant, Now};
 use crate::view::Event;
 use crate::wire::envelope::Replies;
-
-/// A thread that sends or writes again within this time is in a burst. A thread that has waited for an answer comes later.
-pub(super) const TOGETHER: Duration = Duration::from_micros(30);
-
-thread_local! {
-    /// When this thread last had packets for links.
-    static SENT: Cell<Instant> = const { Cell::new(Instant::ZERO) };
-}
 
 /// What a call on the engine returned, and what remains to be done after the lock.
 pub(super) struct Concluded<T> {
@@ -141,8 +133,6 @@ impl Shared {
         }
     }
 
-    /// Apart, because the engine is moved here. Otherwise each call of the engine would have a stack frame with room for
-    /// several engines.
     #[cold]
     #[inline(never)]
     fn engine_panicked(self: &Arc<Self>, mut live: MutexGuard<'_, Option<Live>>, panic: &(dyn Any + Send)) {
@@ -355,11 +345,12 @@ impl Shared {
     /// Writes a lone packet on this thread, which saves waking the driver. False: that is left to the driver, which puts the
     /// packets of a burst into few records.
     fn write_to_links(self: &Arc<Self>, now: Instant) -> bool {
-        let is_lone = SENT.replace(now) + TOGETHER <= now;
+        let is_lone = !burst::goes_on(now);
         let Some(slot) = self.io.slot().filter(|_| is_lone && !self.io.poked.load(Relaxed)) else { return false };
         let mut is_written = false;
-        self.with_threads(|threads| is_written = threads.asleep.write(slot, self));
-        SENT.set(clock::mono());
+        self.with_threads(|threads| is_written = threads.write(slot, self));
+        // The time of the write does not count as a pause.
+        burst::goes_on(clock::mono());
         is_written
     }
 

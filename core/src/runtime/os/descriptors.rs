@@ -11,10 +11,30 @@
 //! That number cannot be read if the program has no free descriptors, or after it has changed its root directory. Then
 //! only the inode is compared: a program without free descriptors has not closed ours.
 
+use std::fs::File;
 use std::io;
 use std::mem::{ManuallyDrop, MaybeUninit};
 use std::ops::Deref;
 use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::fs::MetadataExt;
+
+/// Lets the kernel's table of descriptors grow to the usual limit of 1,024 now, if this process has a single thread.
+///
+/// The table doubles whenever it is full, first at 64. In a process with several threads Linux then stops the caller for 10 to 30 ms,
+/// until no other thread can still read the old table. That caller would be the driver, which opens links.
+pub(crate) fn reserve() {
+    let Ok(threads) = File::open("/proc/self/task") else { return };
+    // A directory has two links, and one more for each directory in it.
+    if threads.metadata().is_ok_and(|threads| threads.nlink() == 3) {
+        // SAFETY: no pointers. The copy is a new descriptor with no other owner.
+        unsafe {
+            let copy = libc::fcntl(threads.as_raw_fd(), libc::F_DUPFD_CLOEXEC, 1023);
+            if copy >= 0 {
+                libc::close(copy);
+            }
+        }
+    }
+}
 
 /// An open file, with what `fstat` tells about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -23,7 +23,7 @@
 //! | `fork` | what happens in a forked child |
 //! | `random` | random bytes |
 //! | `record_file` | a file of records with checksums |
-//! | `descriptors` | descriptors that the program may have closed |
+//! | `descriptors` | descriptors that the program may have closed, and room for new ones |
 
 pub(crate) mod address;
 pub(crate) mod advertise;

@@ -26,20 +26,24 @@ impl<N: Driven> Asleep<N> {
         driver.finish_round(events, waited)
     }
 
-    /// Writes the packets that a node has for links. False: the driver has to be woken.
+    /// [`Driver::write_for`], if "bruit-io" waits for events.
     pub(crate) fn write(&self, slot: usize, node: &Arc<N>) -> bool {
-        let Some(mut asleep) = self.0.try_lock() else { return false };
-        let Some(driver) = asleep.as_mut().filter(|driver| driver.holds(slot, node) && driver.panic.is_none()) else {
-            return false;
-        };
-        catch_unwind(AssertUnwindSafe(|| driver.write_to_open_links(slot))).unwrap_or_else(|panic| {
-            driver.panic = Some(panic);
-            false
-        })
+        self.0.try_lock().is_some_and(|mut asleep| asleep.as_mut().is_some_and(|driver| driver.write_for(slot, node)))
     }
 }
 
 impl<N: Driven> Driver<N> {
+    /// Writes the packets that a node has for links, between two rounds. False: a round has to do that.
+    pub(crate) fn write_for(&mut self, slot: usize, node: &Arc<N>) -> bool {
+        if !self.holds(slot, node) || self.panic.is_some() {
+            return false;
+        }
+        catch_unwind(AssertUnwindSafe(|| self.write_to_open_links(slot))).unwrap_or_else(|panic| {
+            self.panic = Some(panic);
+            false
+        })
+    }
+
     fn write_to_open_links(&mut self, slot: usize) -> bool {
         let Some(io) = &self.nodes[slot] else { return false };
         let has_link = |run| io.peers.by_run.contains_key(&run);
