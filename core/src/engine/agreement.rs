@@ -8,6 +8,7 @@
 //! more than silent: its links close, and its address refuses connections. So a member whose link has closed is called once by
 //! stream, and if nobody listens there, its claims end at once.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
@@ -47,7 +48,7 @@ pub(super) struct Agreement {
     /// The roster for which it was decided whether this node's metadata says it, and whether that of others did so.
     pub told: Option<(Generation, u64, bool)>,
     /// Only if this node has a seat, had one, or is about to get one.
-    pub group: Option<Group>,
+    pub group: Option<Box<Group>>,
     pub client: Client,
     /// The runs that hold the seats, and their addresses. They stay when the member table forgets them.
     pub holders: Vec<(Voter, SocketAddr)>,
@@ -113,7 +114,7 @@ impl Agreement {
     pub fn join(&mut self, cx: &mut GroupCx<'_>) -> &mut Group {
         let (me, seats) = (self.me.clone(), self.roster.seats.clone());
         let memory = Memory { lease: self.lease, ..Memory::default() };
-        let group = self.group.take().unwrap_or_else(|| Group::new(cx, me, seats, memory, Rules::default()));
+        let group = self.group.take().unwrap_or_else(|| Box::new(Group::new(cx, me, seats, memory, Rules::default())));
         self.group.insert(group)
     }
 
@@ -324,7 +325,7 @@ impl Engine {
 
     /// The loads of this node's part in the group.
     pub(super) fn agreement_loads(&self) -> [(&'static str, usize, usize); 4] {
-        self.agreement.group.as_ref().map_or([("no voter", 0, 0); 4], Group::loads)
+        self.agreement.group.as_deref().map_or([("no voter", 0, 0); 4], Group::loads)
     }
 
     /// Called in each tick.
@@ -344,7 +345,7 @@ impl Engine {
         };
         let pause = self.config.probe_interval / CALLS;
         self.agreement.called.retain(|&(_, at)| now.mono.since(at) < pause);
-        if self.agreement.group.as_ref().is_some_and(matters)
+        if self.agreement.group.as_deref().is_some_and(matters)
             && !self.agreement.called.iter().any(|&(called, _)| called == run)
             && let Some(to) = self.whereabouts(run)
         {

@@ -26,6 +26,9 @@ const MISFITS: usize = 3;
 /// How many outdated rumors the queues may always hold before they are cleaned up.
 const SPARE: usize = 32;
 
+/// For how many rumors an empty queue keeps its memory.
+const KEPT: usize = 4;
+
 /// If this many members are new together, a cluster starts. Then the second round of a rumor leaves as early as its first. One
 /// round misses a member in twenty, and among so many rumors some would always wait for the next interval. Chosen.
 const CROWD: u32 = 16;
@@ -237,6 +240,10 @@ impl Rumors {
             }
             self.queued += aside.len();
             aside.drain(..).rev().for_each(|waiting| self.queues[sent].push_front(waiting));
+            if let Some(queue) = self.queues.get_mut(sent).filter(|queue| queue.is_empty()) {
+                // Rumors that came together move from queue to queue together, so the next queue can use this memory.
+                queue.shrink_to(KEPT);
+            }
             if misfits == MISFITS {
                 break;
             }

@@ -525,6 +525,7 @@ impl<N: Driven> Driver<N> {
         let now = clock::now();
         let Some(io) = self.nodes.get_mut(slot).and_then(Option::as_mut) else { return };
         io.armed = None;
+        io.sessions.settle(now.mono);
         let late = io.late(at, now.mono);
         let stalled = late > io.sockets.stall_threshold;
         if stalled {

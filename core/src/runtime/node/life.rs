@@ -211,7 +211,7 @@ impl Shared {
         }
         let _ = catch_unwind(AssertUnwindSafe(|| {
             let view = live.engine.view(now);
-            *self.last.lock() = Last { view: Some(view), counters: live.engine.counters() };
+            *self.last.lock() = Last { view: Some(view), counters: Some(Box::new(live.engine.counters())) };
             drop(live);
         }));
     }

@@ -496,7 +496,7 @@ struct Started {
 
 /// The state under the engine's lock. It does not exist before the start, after a stop, and in FAILED.
 pub(crate) struct Live {
-    pub engine: Engine,
+    pub engine: Box<Engine>,
     sockets: Arc<Sockets>,
     joins: BTreeMap<u64, Sender<Answered>>,
     leavers: Vec<Sender<bool>>,
@@ -524,7 +524,7 @@ struct Answered {
 #[derive(Default)]
 struct Last {
     view: Option<Arc<View>>,
-    counters: Counters,
+    counters: Option<Box<Counters>>,
 }
 
 struct Control {
@@ -676,7 +676,7 @@ impl Shared {
         self.check()?;
         self.measure();
         let engine = self.peek(|live| live.engine.counters());
-        let engine = engine.unwrap_or_else(|| self.last.lock().counters.clone());
+        let engine = engine.unwrap_or_else(|| self.last.lock().counters.as_deref().cloned().unwrap_or_default());
         let queues = self.queues.lock();
         let mut runtime = self.tally.read();
         self.count_collections(&mut runtime);

@@ -46,7 +46,8 @@ const RESOLVE_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct Opened {
     pub sockets: Sockets,
-    pub engine: Engine,
+    /// On the heap, because each move of its 9 kB would touch further pages of the caller's stack.
+    pub engine: Box<Engine>,
     pub address: SocketAddr,
     /// The reason if anybody can join, read messages and forge them.
     pub open_to_all: Option<&'static str>,
@@ -135,7 +136,7 @@ pub(crate) fn open(
         cuts: Cuts::default(),
         carrier: OnceLock::new(),
     };
-    let mut engine = Engine::new(config.clone(), me, now, random()?);
+    let mut engine = Box::new(Engine::new(config.clone(), me, now, random()?));
     if let Some(identity) = identity.map(|file| file.identity()) {
         let proof = identity.proof(&run_key);
         engine.prove_identity(identity, start, &proof);

@@ -3,6 +3,8 @@
 //! This file only answers whether a packet was received before. `wire/envelope.rs` (`open_in`) refuses such a packet
 //! with `Reject::Replay`.
 
+use alloc::boxed::Box;
+
 /// The counters of one run that were received last, in blocks of 64. Everything older counts as received.
 ///
 /// A sender has one counter for all its receivers, so a receiver of a busy sender gets counters that lie far apart.
@@ -12,11 +14,11 @@
 pub(super) struct Window<const B: usize> {
     /// This counter and all lower ones count as received. `CLOSED`: all counters do.
     floor: u64,
-    /// The highest first. Empty blocks come last.
-    blocks: [Block; B],
+    /// At most `B`, the highest first. Most senders of a large cluster have none or one.
+    blocks: Box<[Block]>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Block {
     /// The counter's upper bits.
     number: u64,
@@ -28,7 +30,7 @@ const CLOSED: u64 = u64::MAX;
 impl<const B: usize> Window<B> {
     /// A window that accepts nothing until it is opened.
     pub(super) fn closed() -> Window<B> {
-        Window { floor: CLOSED, blocks: [Block::default(); B] }
+        Window { floor: CLOSED, blocks: Box::default() }
     }
 
     /// Accepts counters above `floor`.
@@ -49,7 +51,7 @@ impl<const B: usize> Window<B> {
         match self.blocks.iter().find(|block| block.number <= counter / 64) {
             Some(block) if block.number == counter / 64 => block.seen >> (counter % 64) & 1 == 1,
             Some(_) => false,
-            None => true,
+            None => self.blocks.len() == B,
         }
     }
 
@@ -57,16 +59,30 @@ impl<const B: usize> Window<B> {
     #[inline]
     pub(super) fn mark(&mut self, counter: u64) {
         let number = counter / 64;
-        let Some(place) = self.blocks.iter().position(|block| block.number <= number) else { return };
-        if self.blocks[place].number != number {
-            let oldest = self.blocks[B - 1];
-            if oldest.seen != 0 {
-                self.floor = self.floor.max(oldest.number * 64 + 63);
-            }
-            self.blocks.copy_within(place..B - 1, place + 1);
-            self.blocks[place] = Block { number, seen: 0 };
+        let place = self.blocks.iter().position(|block| block.number <= number).unwrap_or(self.blocks.len());
+        match self.blocks.get_mut(place).filter(|block| block.number == number) {
+            Some(block) => block.seen |= 1 << (counter % 64),
+            None => self.insert(place, Block { number, seen: 1 << (counter % 64) }),
         }
-        self.blocks[place].seen |= 1 << (counter % 64);
+    }
+
+    #[inline(never)]
+    fn insert(&mut self, place: usize, block: Block) {
+        if self.blocks.len() < B {
+            let (higher, lower) = self.blocks.split_at(place);
+            self.blocks = [higher, &[block], lower].concat().into();
+        } else if place < B {
+            self.floor = self.floor.max(self.blocks[B - 1].number * 64 + 63);
+            self.blocks.copy_within(place..B - 1, place + 1);
+            self.blocks[place] = block;
+        }
+    }
+
+    /// No packet is on its way any more that is older than the newest one. They all count as received, which takes no memory.
+    pub(super) fn settle(&mut self) {
+        if let Some(newest) = core::mem::take(&mut self.blocks).first() {
+            self.floor = self.floor.max(newest.number * 64 + u64::from(newest.seen.ilog2()));
+        }
     }
 }
 
@@ -104,6 +120,15 @@ mod tests {
             window.mark(counter);
         }
         assert!(ours.iter().all(|&counter| window.has_seen(counter)));
+    }
+
+    #[test]
+    fn a_settled_window_accepts_only_what_follows_its_newest_packet() {
+        let mut window = open();
+        [5, 70, 200].into_iter().for_each(|counter| window.mark(counter));
+        window.settle();
+        assert!(window.blocks.is_empty() && [5, 6, 70, 199, 200].iter().all(|&counter| window.has_seen(counter)));
+        assert!(!window.has_seen(201));
     }
 
     proptest! {

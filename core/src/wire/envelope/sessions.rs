@@ -26,7 +26,7 @@ use crate::time::{Duration, Instant, nanos};
 /// The sessions: for each sender its derived key and its replay windows.
 ///
 /// Sessions of members stay. Those of others stay until there are `max_sessions` and they are the least recently used.
-/// A session takes about 350 bytes.
+/// A session takes about 120 bytes, and up to 256 more while its sender is active.
 pub struct Sessions {
     slots: KeyVec<Session>,
     /// Slot numbers by run id.
@@ -45,9 +45,11 @@ pub struct Sessions {
     vacant: u32,
     /// Sessions that were dropped, by a hash of their run. Empty until that happens.
     dropped: Vec<Dropped>,
-    /// Key derivations, by a hash of the network that caused them.
-    derivations: [Bucket; SOURCES],
-    /// The last keys that were derived, each with its run.
+    /// Key derivations, by a hash of the network that caused them. Buckets that are full are left out.
+    derivations: Vec<(usize, Bucket)>,
+    /// When [`Sessions::settle`] last looked at the sessions.
+    settled: Instant,
+    /// The last keys that were derived for runs without a session.
     derived: KeyVec<(RunId, SessionKey)>,
     pub(super) held: WaitingPackets,
     /// Runs that have introduced themselves. The caller passes each to [`Envelope::meet`](super::Envelope::meet).
@@ -71,6 +73,8 @@ struct Session {
     newer: u32,
     older: u32,
     member: bool,
+    /// A packet has arrived since [`Sessions::settle`] last looked.
+    is_active: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -88,7 +92,7 @@ pub(super) struct SessionKey {
     pub key: [u8; 32],
 }
 
-const _: () = assert!(size_of::<Session>() <= 344, "the table's docs promise about 350 bytes with the index");
+const _: () = assert!(size_of::<Session>() <= 112, "the table's docs promise about 120 bytes with the index");
 
 /// No slot.
 const NONE: u32 = u32::MAX;
@@ -162,7 +166,8 @@ impl Sessions {
             evictable: 0,
             vacant: NONE,
             dropped: Vec::new(),
-            derivations: [Bucket::default(); SOURCES],
+            derivations: Vec::new(),
+            settled: Instant::ZERO,
             derived: KeyVec::new_in(KeyMemory),
             held: WaitingPackets::default(),
             met: KeyVec::new_in(KeyMemory),
@@ -189,6 +194,21 @@ impl Sessions {
             self.link_oldest(slot);
         }
         self.shrink_to(now, self.limits.max_sessions);
+    }
+
+    /// Frees the replay windows of runs that have been silent for a whole period. A packet that is delayed for longer than that,
+    /// behind a later one, then counts as a replay. Call it now and then; it works once in a period.
+    pub fn settle(&mut self, now: Instant) {
+        if now.since(self.settled) < PERIOD {
+            return;
+        }
+        self.settled = now;
+        for session in &mut self.slots {
+            if !core::mem::take(&mut session.is_active) {
+                session.datagrams.settle();
+                session.records.settle();
+            }
+        }
     }
 
     /// The next packet that had to wait until its sender answered a challenge.
@@ -278,8 +298,13 @@ impl Sessions {
         let mut hasher = SipHasher13::new_with_keys(self.challenges.key[0], self.challenges.key[1]);
         hasher.write_u64(network(from));
         hasher.write_u8(self.is_member(run).into());
-        let bucket = hasher.finish() as usize % SOURCES;
-        self.derivations[bucket].take(now, self.limits.derive_rate)
+        let source = hasher.finish() as usize % SOURCES;
+        self.derivations.retain(|(_, bucket)| bucket.full > now);
+        let at = self.derivations.iter().position(|&(other, _)| other == source).unwrap_or_else(|| {
+            self.derivations.push((source, Bucket::default()));
+            self.derivations.len() - 1
+        });
+        self.derivations[at].1.take(now, self.limits.derive_rate)
     }
 
     /// The challenge that the run has to answer before its packets count.
@@ -392,7 +417,8 @@ impl Sessions {
             self.shrink_to(now, self.limits.max_sessions - 1);
         }
         let (datagrams, records) = (Window::closed(), Window::closed());
-        let session = Session { run, key, datagrams, records, newer: NONE, older: NONE, member };
+        let session = Session { run, key, datagrams, records, newer: NONE, older: NONE, member, is_active: true };
+        self.derived.retain(|(known, _)| *known != run);
         let slot = self.vacant;
         let slot = if slot == NONE {
             // The table grows by an eighth instead of doubling, because it is a large part of an idle node's memory.
@@ -497,6 +523,7 @@ impl Session {
 
     #[inline(always)]
     fn mark(&mut self, head: &Header) {
+        self.is_active = true;
         match head.lane {
             Lane::Datagram => self.datagrams.mark(head.counter),
             Lane::Record => self.records.mark(head.counter),
