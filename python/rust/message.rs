@@ -1,7 +1,7 @@
 //! Messages as Python objects, and requests whose caller waits for the answer.
 
-use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bruit_core::error::{Code, Error, Result};
@@ -9,7 +9,6 @@ use bruit_core::message::{Body, Manner, Verdict};
 use bruit_core::runtime;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
-use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyMemoryView, PyString};
 
 use crate::errors::{OrRaise, error};
@@ -26,18 +25,18 @@ pub struct Message {
     /// None only while it is being dropped.
     inner: Option<runtime::Message>,
     owner: Arc<Owner>,
-    data: PyOnceLock<Py<PyBytes>>,
+    data: OnceLock<Py<PyBytes>>,
     /// The application has to validate it.
     needs_verdict: bool,
 }
 
 impl Message {
     pub fn new(inner: runtime::Message, owner: Arc<Owner>) -> Message {
-        Message { inner: Some(inner), owner, data: PyOnceLock::new(), needs_verdict: false }
+        Message { inner: Some(inner), owner, data: OnceLock::new(), needs_verdict: false }
     }
 
     pub fn to_validate(inner: runtime::Message, owner: Arc<Owner>) -> Message {
-        Message { inner: Some(inner), owner, data: PyOnceLock::new(), needs_verdict: true }
+        Message { inner: Some(inner), owner, data: OnceLock::new(), needs_verdict: true }
     }
 
     fn inner(&self) -> &runtime::Message {
@@ -59,7 +58,12 @@ impl Message {
     /// The data of the message.
     #[getter]
     fn data<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
-        self.data.get_or_init(py, || PyBytes::new(py, self.inner().data()).unbind()).bind(py).clone()
+        if let Some(data) = self.data.get() {
+            return data.bind(py).clone();
+        }
+        // Made outside the cell, so that no thread waits there for Python. PyO3's own cell would release the GIL for each message.
+        let data = PyBytes::new(py, self.inner().data()).unbind();
+        self.data.get_or_init(|| data).bind(py).clone()
     }
 
     /// The topic of the message. "" is the default topic.

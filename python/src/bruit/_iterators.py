@@ -7,7 +7,7 @@ for all of its streams, so there is no thread between the library and the loop.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any, Generic, Optional, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar, cast
 
 from bruit import _native, _threads
 from bruit._convert import Duration, seconds
@@ -156,6 +156,10 @@ class Stream(Generic[T]):
         item = self._queue.try_next()
         return None if item is None else self._made(item)
 
+    def _reader(self) -> Callable[[], Optional[T]]:
+        """A function that does what `_ready` does, as fast as possible."""
+        return self._ready
+
     async def _readable(self, loop: asyncio.AbstractEventLoop, until: Optional[float]) -> bool:
         """Wait until there may be an item. Returns False if `until` has passed."""
         waiter: asyncio.Future[bool] = loop.create_future()
@@ -254,6 +258,9 @@ class MessageStream(Stream[Message]):
     def _made(self, item: Any) -> Message:
         message: Message = item
         return message
+
+    def _reader(self) -> Callable[[], Any]:
+        return self._queue.try_next
 
 
 class Query(Stream[Reply]):

@@ -641,6 +641,9 @@ class Subscription:
     Calling the subscription calls the handler.
     """
 
+    # Whether a result of None has a meaning.
+    _IS_DECISION = False
+
     def __init__(self, node: Node, fn: Handler, stream: Stream[Any], concurrency: Optional[int]) -> None:
         if concurrency is not None and (not isinstance(concurrency, int) or concurrency < 1):
             stream.close()
@@ -718,8 +721,7 @@ class Subscription:
     async def _run(self) -> None:
         try:
             while (what := self._stream._ready()) is not None or (what := await self._stream.anext()) is not None:
-                self._begun += 1
-                outcome = self._begin_call(what)
+                what, outcome = self._begin_calls(what)
                 if outcome is None:
                     pass
                 elif self._concurrency == 1 and _HAS_TASK_CANCELLING:
@@ -766,22 +768,31 @@ class Subscription:
             while (message := self._stream._queue.try_next()) is not None:
                 _message.fail_without_handler(cast(Message, message))
 
-    def _call_handler(self, what: Any) -> object:
-        return self._fn(what)
+    def _handler(self) -> Handler:
+        """The function that gets the items."""
+        return self._fn
 
-    def _begin_call(self, what: Union[Event, Message, ByteStream]) -> Optional[Awaitable[object]]:
-        """Call the handler. If its result is an awaitable, return it, to be awaited by `_call`."""
-        try:
-            outcome = self._call_handler(what)
-            if outcome is not None and inspect.isawaitable(outcome):
-                return outcome
-            self._done(what, outcome)
-        except (KeyboardInterrupt, SystemExit):
-            raise
-        except BaseException as error:
-            # `CancelledError` as well: the handler may ask for the result of a cancelled task.
-            self._failed(what, error)
-        return None
+    def _begin_calls(self, what: Any) -> tuple[Any, Optional[Awaitable[object]]]:
+        """Call the handler for this item and those that wait, until it returns an awaitable. Return the item and the awaitable.
+
+        This loop runs for each message, so it calls nothing but the reader and the handler.
+        """
+        read, handler, is_decision = self._stream._reader(), self._handler(), self._IS_DECISION
+        while what is not None:
+            self._begun += 1
+            try:
+                outcome = handler(what)
+                if outcome is not None and inspect.isawaitable(outcome):
+                    return what, outcome
+                if outcome is not None or is_decision:
+                    self._done(what, outcome)
+            except (KeyboardInterrupt, SystemExit):
+                raise
+            except BaseException as error:
+                # `CancelledError` as well: the handler may ask for the result of a cancelled task.
+                self._failed(what, error)
+            what = read()
+        return None, None
 
     async def _call(self, what: Union[Event, Message, ByteStream], outcome: Awaitable[object]) -> None:
         try:
@@ -833,6 +844,8 @@ class _BroadcastsToValidate(Stream[Message]):
 class _ValidationSubscription(Subscription):
     """The handler validates broadcasts: it returns a verdict."""
 
+    _IS_DECISION = True
+
     def _done(self, what: Any, outcome: object) -> None:
         _message.send_verdict(what, [_message.broadcast_verdict(outcome)])
 
@@ -869,8 +882,10 @@ class _Joiners(Stream[_native.Joiner]):
 class _JoinSubscription(Subscription):
     """The handler decides about joiners."""
 
-    def _call_handler(self, what: Any) -> object:
-        return self._fn(what.member)
+    _IS_DECISION = True
+
+    def _handler(self) -> Handler:
+        return lambda joiner: self._fn(joiner.member)
 
     def _done(self, what: Any, outcome: object) -> None:
         what.decide(_message.refusal(outcome))
