@@ -2,17 +2,19 @@
 //!
 //!     cargo bench --package bruit-core --bench cluster [-- NAME...]
 //!
-//! NAME: form50, form200, stop, freeze, idle, traffic; all of them where none is given. Each runs in a
+//! NAME: form50, form200, first, stop, freeze, idle, traffic; all of them where none is given. Each runs in a
 //! process of its own, so that one does not disturb the memory or the CPU time of another.
 
 mod report;
 
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use bruit_core::config::Config;
+use bruit_core::message::ToAll;
 use bruit_core::runtime::{Node, Runtime, Wait};
 use bruit_core::view::{Event, EventKind};
 use report::{Machine, Row, median, spread};
@@ -20,6 +22,7 @@ use report::{Machine, Row, median, spread};
 const BENCHES: &[(&str, fn())] = &[
     ("form50", || form(50)),
     ("form200", || form(200)),
+    ("first", first_broadcasts),
     ("stop", stop),
     ("freeze", freeze),
     ("idle", idle),
@@ -155,7 +158,7 @@ fn form(count: usize) {
         what: &format!("{count} nodes start at once, one seed: each lists {count}"),
         value: middle,
         unit: "s",
-        reach: Some(if count == 50 { 0.3 } else { 1.0 }),
+        reach: Some(if count == 50 { 0.05 } else { 1.0 }),
         detail: format!("{}; {}", spread(&mut seconds, "s"), machine.in_round_trips(middle)),
         others: match count {
             50 => "others: memberlist (Go) 1.0 to 1.2, foca 0.81 (30 in 3 of 7 runs), memberlist (Rust) 0.65, chitchat 6.0, kinship 3.4 s",
@@ -163,6 +166,40 @@ fn form(count: usize) {
         },
     }
     .print();
+}
+
+fn first_broadcasts() {
+    let mut slowest: Vec<f64> = (0..TRIALS).map(|_| slowest_of_new_cluster(50, 60)).collect();
+    Row {
+        what: "the slowest of the first 60 broadcasts in a new cluster of 50",
+        value: median(&mut slowest),
+        unit: "ms",
+        reach: Some(5.0),
+        detail: spread(&mut slowest, "ms"),
+        others: "others: iroh-gossip 88 ms",
+    }
+    .print();
+}
+
+/// In milliseconds. The nodes take turns, and each broadcast leaves when all others have the one before.
+fn slowest_of_new_cluster(count: usize, broadcasts: usize) -> f64 {
+    let (cluster, _) = Cluster::form(count, runtimes(RUNTIMES));
+    let (deliveries, (done, all_have_it)) = (Arc::new(AtomicUsize::new(0)), mpsc::channel());
+    for node in &cluster.nodes {
+        let (deliveries, done) = (deliveries.clone(), done.clone());
+        let is_last = move || (deliveries.fetch_add(1, Relaxed) + 1) % (count - 1) == 0;
+        node.on_message("", Box::new(move |_| _ = is_last().then(|| done.send(Instant::now())))).unwrap();
+    }
+    // Until the rumors of the joins have ended.
+    std::thread::sleep(Duration::from_secs(1));
+    let times = cluster.nodes.iter().cycle().take(broadcasts).map(|node| {
+        let begin = Instant::now();
+        node.broadcast("", &[7; 256], ToAll::default(), Wait::Now).unwrap();
+        all_have_it.recv_timeout(PATIENCE).expect("all get it").duration_since(begin)
+    });
+    let slowest = times.max().expect("there are some");
+    cluster.stop();
+    slowest.as_secs_f64() * 1e3
 }
 
 fn stop() {
@@ -294,7 +331,7 @@ fn traffic() {
         what: "50 nodes, idle: sent a node, IP and UDP headers included",
         value: (bytes + HEADERS * packets) as f64 / per_node,
         unit: "B/s",
-        reach: Some(260.0),
+        reach: Some(135.0),
         detail: format!("{:.1} packets/s a node, sealed", packets as f64 / per_node),
         others: "others: memberlist (Go) 148, memberlist (Rust) 230, foca 110, chitchat 15,500 B/s; chitchat and foca unsealed",
     }

@@ -138,6 +138,10 @@ fn read_rate(what: &'static str) {
 
 fn spread(what: &'static str) {
     let cluster = Cluster::new(10, CollectionKind::Map);
+    // The first writes have travelled by datagram. This measures a cluster whose links are open.
+    while cluster.nodes.iter().any(|node| node.stats().unwrap().engine.neighbours < 4) {
+        thread::sleep(Duration::from_millis(5));
+    }
     let (start, before) = (Instant::now(), cluster.bytes());
     for n in 0..10_000 {
         cluster.open[n % 10].put(format!("key {n}").as_bytes(), &[7; 100], None).unwrap();

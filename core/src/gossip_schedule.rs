@@ -16,9 +16,9 @@ use crate::config::Config;
 use crate::time::nanos;
 use crate::time::{Duration, Instant};
 
-/// How many intervals a round may be in advance, and how many for new members. With 5 instead of 1, 50 members that
-/// join at once through one list each other after 0.12 s instead of 0.20 (simulated), and 200 after 0.41 s instead of
-/// 0.64, with as many packets. With thousands the round is too early for most of them: 2,000 take 0.6 s instead of 0.2
+/// How many intervals a round may be in advance, and how many for new members. With 5 instead of 1, 200 members that
+/// join at once through one list each other after 0.41 s instead of 0.64 (simulated), with as many packets.
+/// With thousands the round is too early for most of them: 2,000 take 0.6 s instead of 0.2
 /// if nothing delays them, and 0.9 s with 8.
 const AHEAD: u32 = 1;
 const AHEAD_FOR_NEWCOMERS: u32 = 5;

@@ -76,7 +76,7 @@ impl Place {
         Place(part(run) << SLOT_BITS | slot)
     }
 
-    fn slot(self) -> u32 {
+    pub fn slot(self) -> u32 {
         self.0 & ((1 << SLOT_BITS) - 1)
     }
 
@@ -316,6 +316,12 @@ impl Members {
         Some(self.ring[(self.rank + steps).checked_rem(self.ring.len())?])
     }
 
+    /// How many steps this node's place on the ring is after that of a live member.
+    pub fn steps_from(&self, run: RunId) -> Option<usize> {
+        let peer = self.find(run).filter(|peer| self.at(peer.slot).1.is_live())?;
+        Some((self.rank + self.ring.len() - self.place(peer.slot, run)) % self.ring.len())
+    }
+
     /// The member at a place. The place must be of the ring as it is now; the fingerprint tells.
     pub fn standing_at(&self, place: Place) -> Option<(Peer, &Entry)> {
         let entry = self.slots.get(place.slot() as usize)?.as_ref()?;
@@ -504,6 +510,26 @@ impl Members {
     fn unindex_run(&mut self, run: RunId, slot: u32) {
         let (slots, key) = (&self.slots, self.key);
         self.by_run.remove(hash_run(key, run), slot, |s| hash_run(key, seated(slots, s).run));
+    }
+}
+
+/// Where look-ups will read, found without reading there. The simulator loads these places in advance.
+#[cfg(feature = "sim")]
+impl Members {
+    pub fn slot(&self, slot: u32) -> Option<&Option<Entry>> {
+        self.slots.get(slot as usize)
+    }
+
+    pub fn cell_of(&self, run: RunId) -> *const u8 {
+        self.by_run.home(hash_run(self.key, run))
+    }
+
+    pub fn likely_slot(&self, run: RunId) -> Option<u32> {
+        self.by_run.find(hash_run(self.key, run), |_| true)
+    }
+
+    pub fn address_of_place(&self, steps: usize) -> *const u8 {
+        self.ring.as_ptr().wrapping_add((self.rank + steps) % self.ring.len().max(1)).cast()
     }
 }
 

@@ -325,7 +325,7 @@ impl World {
                 seq: seq.max(1),
                 hops: b as u32,
                 age: b,
-                way: Way { repair: flag, own: i == 0, lot: i == 1 },
+                way: Way { repair: flag, own: i == 0, lot: i == 1 || i == 2, ring: i == 2 },
                 topic,
                 data,
                 after: (b >> 2).min(seq.saturating_sub(1)),

@@ -144,7 +144,8 @@ impl Engine {
     }
 
     fn send_to_all(&mut self, now: Now, body: Body, how: ToAll, out: &mut Outbox) -> u64 {
-        if self.config.broadcast == Broadcast::Tree {
+        if self.config.broadcast == Broadcast::Tree && !self.takes_ring(now, &body, out) {
+            self.tree.ring.end();
             self.wake_overlay(now, false, out);
         }
         self.counters.broadcasts += 1;
@@ -154,6 +155,19 @@ impl Engine {
             self.tree.hear_ourselves(delivery);
         }
         seq
+    }
+
+    /// Whether a broadcast of this node travels by the ring. That needs a table on which all members most likely agree.
+    fn takes_ring(&mut self, now: Now, body: &Body, out: &mut Outbox) -> bool {
+        if self.overlay.is_awake() && !self.tree.ring.is_used(now.mono) {
+            return false;
+        }
+        let is_calm = now.mono.since(self.newcomer) >= self.config.gossip_interval && self.suspicions.is_empty();
+        let takes = is_calm && self.members.live_len() > 1 && self.tree.take_ring(now.mono, &self.config, body);
+        if takes && !self.overlay.is_awake() {
+            self.tree.ring.begin(cx!(self, now, out));
+        }
+        takes
     }
 
     /// The broadcasts under a topic that this node keeps, also its own; with `"*"` those of all topics.
@@ -260,7 +274,7 @@ impl Engine {
             return;
         }
         if self.config.broadcast == Broadcast::Tree || frame.is_of_overlay() {
-            self.wake_overlay(now, true, out);
+            self.wake_overlay_for(now, &frame, out);
         }
         let (from, stream) = (by.run, Destination { via: Via::Stream, ..home });
         let (cx, members) = (cx!(self, now, out), &self.members);
@@ -283,6 +297,22 @@ impl Engine {
             frame => return self.on_tree_frame(now, from, stream, frame, out),
         };
         self.relink(now, change, None, out);
+    }
+
+    /// Every frame of the overlay or of a tree wakes the overlay, unless broadcasts travel by the ring.
+    fn wake_overlay_for(&mut self, now: Now, frame: &Frame<'_>, out: &mut Outbox) {
+        match frame {
+            Frame::Gossip(gossip) if gossip.way.ring && self.tree.suits_ring(gossip.topic) => {
+                if !self.overlay.is_awake() {
+                    self.tree.ring.begin(cx!(self, now, out));
+                }
+                return;
+            }
+            Frame::Gossip(_) | Frame::OverlayJoin => self.tree.ring.end(),
+            _ if self.tree.ring.is_used(now.mono) => return,
+            _ => {}
+        }
+        self.wake_overlay(now, true, out);
     }
 
     /// Wakes the overlay. Random links soon wake nearly all members. For the others, each member that wakes also wakes
@@ -382,6 +412,9 @@ impl Engine {
 
     pub(super) fn broadcast_tick(&mut self, now: Now, out: &mut Outbox) {
         self.history_tick(now, out);
+        if self.tree.ring.wakes(now.mono) {
+            self.wake_overlay(now, true, out);
+        }
         while let Some(run) = self.overlay.on_deadline(cx!(self, now, out), &self.members) {
             self.relink(now, Change { up: None, down: Some(run) }, None, out);
         }

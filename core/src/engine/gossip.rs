@@ -42,6 +42,21 @@ impl Engine {
         self.report_round(first, out);
     }
 
+    /// Sends each joiner of a [`crowd`](crate::protocol::crowd) the records of those that came after it.
+    pub(super) fn introduce_crowd(&mut self, now: Now, out: &mut Outbox) {
+        let joiners = self.crowd.on_deadline(now.mono).filter(|_| !self.is_paused() && !self.imitates_memberlist());
+        let Some(joiners) = joiners else { return };
+        for (at, &joiner) in joiners.iter().enumerate() {
+            let Some(to) = self.home(joiner, Via::Datagram).filter(|_| !out.is_half_full()) else { continue };
+            let before = out.bytes();
+            joiners[at + 1..].iter().for_each(|&later| self.send_member(now, to, later, out));
+            if !self.rumors.may_spend(now.mono, &self.config, out.bytes() - before) {
+                self.counters.gossip_over_budget += 1;
+                return;
+            }
+        }
+    }
+
     /// Chooses members for gossip, as `gossip_order` says.
     pub(super) fn choose_partners(&mut self, k: usize, mut each: impl FnMut(Destination)) {
         let Engine { gossip_partners, rng, members, probe, config, .. } = self;

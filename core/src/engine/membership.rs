@@ -37,6 +37,7 @@ use crate::protocol::Cx;
 use crate::protocol::component_root::ComponentRoot;
 use crate::protocol::hyparview::{Change, NEIGHBOURS_MAX};
 use crate::protocol::keepalive::Keepalive;
+use crate::protocol::probe::short_ping;
 use crate::protocol::rumor::{Aspect, Rumor};
 use crate::time::{Instant, Now};
 use crate::view::{EventKind, MemberState};
@@ -143,6 +144,7 @@ impl Engine {
                 self.apply_record(now, &joiner, record, out);
                 if let Some(peer) = self.members.find(record.run) {
                     self.on_member_up(now, peer, true, out);
+                    self.crowd.on_join(now.mono, &self.config, record.run);
                 }
                 let (live, fingerprint) = (self.members.live_len() as u64, self.members.fingerprint());
                 out.send(by.back, &Frame::Welcome { known_epoch: known, live, fingerprint });
@@ -416,9 +418,14 @@ impl Engine {
             // A node that is no member cannot use them, and any node may send a ping.
             return by.home.map_or((0, 0), |_| self.own_root(now));
         }
-        self.probe.on_beat(now.mono, beat);
-        if by.home.is_some() {
-            self.antientropy.note(now.mono, &self.members, by.run, word);
+        if !short_ping::is_short(beat, word) {
+            self.probe.on_beat(now.mono, beat);
+            if by.home.is_some() {
+                self.antientropy.note(now.mono, &self.members, by.run, word);
+            }
+        } else if self.probe.agrees_with(now.mono, &self.config, &self.members, beat) {
+            self.antientropy.note(now.mono, &self.members, by.run, self.members.fingerprint());
+            return (0, 0);
         }
         // A stranger gets the shortest ACK: together with the question that follows it must not be larger than the
         // ping.

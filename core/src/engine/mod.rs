@@ -87,6 +87,7 @@ use crate::outbox::{Outbox, ToolNews, Via};
 use crate::protocol::Cx;
 use crate::protocol::admission::Admission;
 use crate::protocol::antientropy::AntiEntropy;
+use crate::protocol::crowd::Crowd;
 use crate::protocol::flap_damping::Damping;
 use crate::protocol::forgotten::Forgotten;
 use crate::protocol::gossip_partners::GossipPartners;
@@ -173,6 +174,7 @@ pub struct Engine {
     name_conflicts: NameConflicts,
     advertised_address: AdvertisedAddress,
     admission: Admission,
+    crowd: Crowd,
     damping: Damping,
     lanes: Lanes,
     requests: Requests,
@@ -303,6 +305,7 @@ impl Engine {
             name_conflicts: NameConflicts::default(),
             advertised_address: AdvertisedAddress::new(me.address.port()),
             admission: Admission::default(),
+            crowd: Crowd::default(),
             damping: Damping::default(),
             lanes: Lanes::default(),
             requests: Requests::default(),
@@ -438,6 +441,7 @@ impl Engine {
             self.rumors.deadline().filter(|_| runs && self.members.live_len() > 1),
             self.antientropy.deadline(&self.members).filter(|_| runs),
             self.contacts.deadline(&self.members),
+            self.crowd.deadline(),
             self.lanes.deadline(),
             self.requests.deadline(),
             self.queries.deadline(),
@@ -538,13 +542,20 @@ impl Engine {
         self.members.fingerprint()
     }
 
-    /// Loads into the CPU cache what the next packet from `sender` will need. Without a sender: what the next tick will
-    /// need. The simulator calls this, because its engines do not all fit into the cache. Ignore the result.
-    pub fn warm(&self, sender: Option<RunId>) -> u64 {
-        match sender {
-            Some(run) => self.members.find(run).and_then(|peer| self.members.get(peer)).map_or(0, |e| e.epoch.0),
-            None => self.probe.warm(&self.members),
-        }
+    /// Where the turn for a packet of `sender` reads first, outside the engine itself. Without a sender: the next tick. The simulator
+    /// loads these places into the processor's cache in advance.
+    #[cfg(feature = "sim")]
+    pub fn first_reads(&self, sender: Option<RunId>) -> [*const u8; 3] {
+        let (flights, next) = self.probe.first_reads(&self.members);
+        let local = self.members.slot(self.members.me().slot);
+        let place = sender.map_or(next, |run| self.members.cell_of(run));
+        [flights, place, local.map_or(flights, |local| (&raw const *local).cast())]
+    }
+
+    /// The slot of the table that this turn most likely reads then. Only the places of `first_reads` are read to find it.
+    #[cfg(feature = "sim")]
+    pub fn entry_read(&self, sender: Option<RunId>) -> Option<&Option<members::Entry>> {
+        self.members.slot(sender.map_or_else(|| self.probe.next_slot(), |run| self.members.likely_slot(run))?)
     }
 
     /// Whether the member table has that run.

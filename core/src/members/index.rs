@@ -28,6 +28,12 @@ impl Index {
         Some(self.cells[self.position(hash, is_it)?] & SLOT)
     }
 
+    /// Where a search begins.
+    #[cfg(feature = "sim")]
+    pub fn home(&self, hash: u64) -> *const u8 {
+        self.cells.as_ptr().wrapping_add(hash as usize & self.cells.len().saturating_sub(1)).cast()
+    }
+
     pub fn insert(&mut self, hash: u64, slot: u32, hash_of: impl Fn(u32) -> u64) {
         self.reserve(1, hash_of);
         self.put(hash, slot);

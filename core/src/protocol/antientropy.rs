@@ -1,7 +1,7 @@
 //! Anti-entropy over the live members: it finds and repairs what rumors have missed.
 //!
-//! Every PING and ACK carries the fingerprint of the sender's live table (8 bytes). If two are equal, nothing else is
-//! sent. If they differ, and no news under way explains that:
+//! PING and ACK carry the fingerprint of the sender's live table (8 bytes), or in a quiet cluster a short hash of it. If two
+//! are equal, nothing else is sent. If they differ, and no news under way explains that:
 //!
 //! ```text
 //!   A ── DIGEST: sums of 2^b buckets ──► B     B compares them with its own

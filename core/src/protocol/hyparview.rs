@@ -13,9 +13,9 @@
 //!   A ── SHUFFLE ──► … ── SHUFFLE_REPLY ──► A
 //! ```
 //!
-//! With `membership = full` the overlay sleeps until it is needed. The first broadcast wakes its sender, and each of
-//! these frames wakes its receiver. So all members are awake within some round trips. A cluster without broadcasts has
-//! no overlay, and no cost for one.
+//! With `membership = full` the overlay sleeps until it is needed. The first broadcast wakes it, and each of these
+//! frames wakes its receiver. Small broadcasts travel without links meanwhile (`plumtree/ring.rs`), and then members wake one
+//! after another. A cluster without broadcasts has no overlay, and no cost for one.
 //!
 //! Departures. A neighbour that is dropped for a newcomer is told which one that is, because the newcomer has room. So
 //! one link becomes two, and nobody has fewer neighbours than before. The others are possible because there is a member

@@ -4,6 +4,7 @@
 pub mod admission;
 pub mod antientropy;
 pub mod component_root;
+pub mod crowd;
 pub mod flap_damping;
 pub mod forgotten;
 pub mod gossip_partners;

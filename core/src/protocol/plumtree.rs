@@ -29,6 +29,7 @@
 //! |---|---|
 //! | `links` | the neighbours, and which are lazy |
 //! | `spread` | how a broadcast goes on: along a tree, or by rumors |
+//! | `ring` | the first broadcasts of a cluster travel by datagram, until there are links |
 //! | `announcements`, `vectors` | announcements of new broadcasts, and comparisons of what arrived |
 //! | `repair` | asking for what is missing |
 //! | `flow` | flow control: how much the neighbours have yet to receive |
@@ -52,6 +53,7 @@ mod origins;
 mod past;
 mod ready;
 mod repair;
+mod ring;
 pub mod seen;
 mod spread;
 mod validation;
@@ -72,6 +74,7 @@ pub use self::origins::WAITING_MAX;
 use self::origins::{Origin, OriginLookup, Waiting};
 use self::past::GoneOrigins;
 use self::ready::Ready;
+use self::ring::Ring;
 use self::seen::InsertResult;
 pub use self::spread::HOT_MAX;
 use self::spread::{Rumors, patience};
@@ -144,6 +147,7 @@ pub struct Plumtree {
     ready: Ready,
     window: Window,
     rumors: Rumors,
+    pub ring: Ring,
     /// Exists while a late listener waits, or something is left of what it got.
     history: Option<Box<History>>,
     large: LargeBroadcasts,
@@ -178,7 +182,7 @@ impl Plumtree {
     pub fn new(born: Instant) -> Plumtree {
         Plumtree {
             born,
-            links: [const { None }; LINKS_MAX],
+            links: Links::new(),
             shared: 0,
             newest: Newest { message: None, at: born, by: Source::Gone },
             origins: BTreeMap::new(),
@@ -189,6 +193,7 @@ impl Plumtree {
             ready: Ready::default(),
             window: Window::default(),
             rumors: Rumors::default(),
+            ring: Ring::default(),
             history: None,
             large: LargeBroadcasts::default(),
             repairs: BTreeSet::new(),
@@ -300,10 +305,14 @@ impl Plumtree {
         let own = seq > OWN_AFTER && self.window.get(run, seq - OWN_AFTER).is_some();
         let after = order.map_or(0, |topic| self.topics.say(topic, seq));
         let kept = KeptBroadcast { body, after, sent: now, at: 0, hops: 0, by: None, had: 0 };
-        if !own {
+        if !own && !self.ring.is_used(now) {
             self.newest = Newest { message: Some((run, seq)), at: now, by: Source::Ourselves };
         }
-        self.pass_on(cx, run, seq, Way { own, ..Way::default() }, kept);
+        let ring = self.ring.is_used(now);
+        if ring {
+            self.pass_by_ring(cx, members, (run, seq), &kept);
+        }
+        self.pass_on(cx, run, seq, Way { own, ring, ..Way::default() }, kept);
         if members.live_len() == 1 {
             self.is_alone(run);
         }
@@ -422,6 +431,10 @@ impl Plumtree {
         let age = now.since(sent).as_millis() as u32;
         delivery.passage = Passage { received: cx.now.wall, age, through: from.run, listener: None };
         let kept = KeptBroadcast { body, after, sent, at: 0, hops, by: along, had };
+        let way = Way { ring: way.ring && self.suits_ring(gossip.topic), ..way };
+        if way.ring {
+            self.pass_by_ring(cx, members, (run, seq), &kept);
+        }
         if delivery.body.is_under(large::TOPIC) {
             self.on_piece(cx, members, (run, seq), delivery, (kept, way));
         } else if Except::has(delivery.body.terms(), &members.local().name) {
@@ -493,6 +506,7 @@ impl Plumtree {
             window,
             late,
             rumors,
+            self.ring.deadline(),
             self.relief,
             self.history_deadline(),
             self.large.deadline(),

@@ -42,11 +42,12 @@
 //! without an ACK, the node probes two more members at once. Each of them that is silent leads to two more, until the
 //! node has found the members that died together.
 //!
-//! `round` decides which member is pinged next, and when.
+//! `round` decides which member is pinged next, and when. `short_ping` makes the pings of a quiet cluster small.
 
 pub mod dead_link;
 pub mod reliability;
 mod round;
+pub mod short_ping;
 
 use alloc::vec::Vec;
 
@@ -91,6 +92,8 @@ pub struct Probe {
     seq: u64,
     /// The beat and the fingerprint that PINGs carry, if they are not those of the table.
     ping_fields: Option<(u64, u64)>,
+    /// The fingerprint of the table in the last round. While it stays the same, the pings of rounds are short.
+    last_fingerprint: u64,
     /// The difference between the cluster's beat and this node's own milliseconds.
     offset: u64,
     health: u32,
@@ -119,6 +122,16 @@ pub struct Silence {
     pub asked: u32,
     /// How many of them reported that they got no answer either.
     pub nacks: u32,
+}
+
+/// Why a ping is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    /// A missing answer has no consequence.
+    Ping,
+    Probe,
+    /// The probe of a round, if the table has not changed since the round before.
+    QuietRound,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -192,6 +205,7 @@ impl Probe {
             robin: Vec::new(),
             seq: first_seq,
             ping_fields: None,
+            last_fingerprint: 0,
             offset: 0,
             health: 0,
             missed: 0,
@@ -321,10 +335,14 @@ impl Probe {
 
     /// Starts a probe, whose missing answer has consequences. Does nothing if the member is being probed already.
     pub fn start_probe(&mut self, cx: &mut Cx<'_>, members: &Members, peer: Peer, entry: &Entry) {
+        self.start(cx, members, peer, entry, Purpose::Probe);
+    }
+
+    fn start(&mut self, cx: &mut Cx<'_>, members: &Members, peer: Peer, entry: &Entry, purpose: Purpose) {
         if self.rests || self.flights.len() == FLIGHTS_MAX || self.flights.iter().any(|f| f.run == entry.run) {
             return;
         }
-        let seq = self.send(cx, members, entry.to(), true);
+        let seq = self.send(cx, members, entry.to(), purpose);
         let until = cx.now.mono + self.patience(cx.config, entry);
         self.flights.push(Flight { seq, peer, run: entry.run, stage: Stage::Direct { until } });
     }
@@ -337,7 +355,7 @@ impl Probe {
 
     /// Like [`send_ping`](Probe::send_ping), and returns the number that the answer will have.
     pub fn send_numbered_ping(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination) -> u64 {
-        self.send(cx, members, to, false)
+        self.send(cx, members, to, Purpose::Ping)
     }
 
     /// Sets what PINGs carry from now on, instead of the cluster's beat and the table's fingerprint.
@@ -350,10 +368,22 @@ impl Probe {
         Frame::Ping { seq, beat, fingerprint }
     }
 
-    fn send(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination, probe: bool) -> u64 {
+    /// Whether the sender of a short ping has the same table as this node, and nearly the same beat.
+    pub fn agrees_with(&self, now: Instant, config: &Config, members: &Members, check: u64) -> bool {
+        short_ping::agrees(config, check, self.beat(now), members.fingerprint())
+    }
+
+    fn send(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination, purpose: Purpose) -> u64 {
         self.seq += 1;
-        let seq = self.seq;
-        cx.out.send(to, &self.ping_frame(seq, cx.now.mono, members));
+        let (mut seq, probe) = (self.seq, purpose != Purpose::Ping);
+        let short = seq % short_ping::ONE_BYTE;
+        if purpose == Purpose::QuietRound && self.flights.iter().all(|flight| flight.seq != short) {
+            let check = short_ping::check(cx.config, self.beat(cx.now.mono), members.fingerprint());
+            seq = short;
+            cx.out.send(to, &Frame::Ping { seq, beat: check, fingerprint: 0 });
+        } else {
+            cx.out.send(to, &self.ping_frame(seq, cx.now.mono, members));
+        }
         if let Some(run) = to.run {
             self.recent[seq as usize % RECENT] = Some(RecentPing { seq, run, at: cx.now.mono, probe });
         }

@@ -25,6 +25,9 @@ const WIDTH_BITS: u32 = 18;
 const BUCKET_BITS: u32 = 12;
 const BUCKETS: usize = 1 << BUCKET_BITS;
 
+/// If no more entries than this are due, the next bucket is sorted in advance. So [`Queue::peek`] usually sees that far.
+pub const SORTED: usize = 10;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     at: u64,
@@ -92,6 +95,9 @@ impl<T: Copy> Queue<T> {
                 return None;
             }
         }
+        if self.due.len() <= SORTED {
+            self.open_ahead();
+        }
         if self.due.last().is_some_and(|(k, _)| k.at > until.as_nanos()) {
             return None;
         }
@@ -106,10 +112,9 @@ impl<T: Copy> Queue<T> {
         all.map(|(key, what)| (Instant::from_nanos(key.at), *what))
     }
 
-    /// Some of the next entries.
-    pub fn ahead(&self) -> impl Iterator<Item = T> {
-        let next = (self.cursor + 1..self.cursor + 3).flat_map(|b| &self.buckets[b as usize % BUCKETS]);
-        self.due.iter().rev().chain(next).map(|(_, what)| *what)
+    /// The entry that follows the next one by that many places, if its bucket is sorted already.
+    pub fn peek(&self, places: usize) -> Option<T> {
+        self.due.iter().nth_back(places).map(|(_, what)| *what)
     }
 
     /// No entry is earlier than this. It is the exact time of the next entry if that is in the present window, and else
@@ -153,6 +158,18 @@ impl<T: Copy> Queue<T> {
             }
         }
         false
+    }
+
+    /// Sorts the next bucket of the window in behind the entries that are due.
+    fn open_ahead(&mut self) {
+        if self.cursor < self.window_end() && !self.buckets[(self.cursor + 1) as usize % BUCKETS].is_empty() {
+            self.cursor += 1;
+            let bucket = &mut self.buckets[self.cursor as usize % BUCKETS];
+            self.soon -= bucket.len();
+            bucket.sort_unstable_by(|(a, _), (b, _)| b.cmp(a));
+            bucket.append(&mut self.due);
+            core::mem::swap(&mut self.due, bucket);
+        }
     }
 
     /// The last bucket of the cursor's window.

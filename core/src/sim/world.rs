@@ -16,6 +16,7 @@ mod broadcasts;
 mod collections;
 mod machine;
 mod packets;
+mod prefetch;
 mod seen;
 mod turn;
 
@@ -49,9 +50,6 @@ use crate::wire::frame::{Entries, Record, Traits};
 
 /// The wall clock when the world begins, in milliseconds. Any value would do.
 pub(super) const BIRTH: u64 = 1_700_000_000_000;
-
-/// How many steps `warm_up` looks ahead.
-const WARM: usize = 16;
 
 pub type NodeIndex = usize;
 
@@ -151,8 +149,6 @@ pub struct World {
     traffic: Traffic,
     fates: Fates,
     steps: u64,
-    /// How many steps are left until `warm_up` looks ahead again.
-    cold: usize,
     refused: u64,
     rejects: [u64; Reject::ALL.len()],
     overflowed: u64,
@@ -211,7 +207,6 @@ impl World {
             traffic: Traffic::default(),
             fates: Fates::default(),
             steps: 0,
-            cold: 0,
             refused: 0,
             rejects: [0; Reject::ALL.len()],
             overflowed: 0,
@@ -370,7 +365,7 @@ impl World {
         };
         self.now = self.now.max(at);
         self.steps += 1;
-        self.warm_up();
+        self.prefetch();
         Some(Step { node: self.happen(at, entry) })
     }
 
@@ -405,30 +400,6 @@ impl World {
                 None
             }
         }
-    }
-
-    /// The tables of many nodes fit in no processor cache. So the data of the next steps is read at once, which lets
-    /// the cache misses overlap.
-    fn warm_up(&mut self) {
-        if self.cold > 0 {
-            self.cold -= 1;
-            return;
-        }
-        let mut seen = 0;
-        for entry in self.queue.ahead().take(WARM) {
-            self.cold += 1;
-            let (i, sender) = match entry {
-                Entry::Timer(i) => (i as usize, None),
-                Entry::Arrival(parcel) => {
-                    let p = &self.parcels[parcel as usize];
-                    let Some(i) = index(p.to).filter(|&i| i < self.nodes.len()) else { continue };
-                    (i, Some(p.sender))
-                }
-                Entry::Ready(_) | Entry::Plan(_) => continue,
-            };
-            seen ^= self.nodes[i].engine.warm(sender);
-        }
-        core::hint::black_box(seen);
     }
 
     // --- application calls, and packets that no node sent ---

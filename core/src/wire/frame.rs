@@ -13,8 +13,8 @@
 //! | 3 | REFUSED | answers HELLO or JOIN; the same in all versions | reason · text |
 //! | 4 | JOIN | with the cookie: asks to become a member | cookie (16 B) · record · 0, or with `membership = partial` 1 + how many neighbours the joiner looks for |
 //! | 5 | WELCOME | answers JOIN | highest known epoch of an earlier run with the joiner's name · how many members are live · fingerprint (8 B), or with `membership = partial` the island's root |
-//! | 8 | PING | SWIM §3.1: once a period, to the probed member | seq · beat · fingerprint (8 B, or missing) |
-//! | 9 | ACK | answers PING; also relayed | seq · beat · fingerprint (8 B, or missing) |
+//! | 8 | PING | SWIM §3.1: once a period, to the probed member | seq · beat · fingerprint (8 B, or missing). A [short](crate::protocol::probe::short_ping) one: seq · a hash of both, 1 to 127 |
+//! | 9 | ACK | answers PING; also relayed | seq · beat · fingerprint (8 B, or missing). If the hash of a short PING agrees: seq alone |
 //! | 10 | PING_REQ | SWIM §3.1: asks k members to ping a target that sent no ACK | seq · target (8 B) · its address |
 //! | 11 | NACK | Lifeguard §IV-A: the target did not answer the relay either | seq |
 //! | 12 | HEARTBEATS | van Renesse et al. 1998, with `detector = phi`: once a period, to random members | idle (ms since the sender received news of a member with this detector) · fingerprint (8 B) · heartbeat counts, newest first |
@@ -80,7 +80,7 @@
 //! |---|---|
 //! | NEIGHBOR | 1 the sender has no other neighbour; without it the receiver agrees only if it has room · 2 a record follows (with `membership = partial`) |
 //! | NEIGHBOR_REPLY | 1 yes · 2 a record follows |
-//! | GOSSIP | 1 the receiver asked for it, or the sender itself received it late · 2 sent along the origin's own tree · 4 sent along no tree, to a random member |
+//! | GOSSIP | 1 the receiver asked for it, or the sender itself received it late · 2 sent along the origin's own tree · 4 sent along no link of a tree · 8 (with 4) sent by the ring of all members: pass it on in the same way |
 //! | GRAFT | 1 make the link eager · 2 in the origin's own tree |
 //! | VECTOR | 1 answer with your own · 2 the receiver is a neighbour |
 //! | ITEM, ITEM_ACK (lane) | 1 in parts · 4 byte streams · 8 answers |
@@ -429,8 +429,10 @@ pub struct Way {
     pub repair: bool,
     /// Along its origin's own tree.
     pub own: bool,
-    /// Along no tree: the sender chose the receiver at random.
+    /// Along no link of a tree: the sender chose the receiver at random, or by the ring.
     pub lot: bool,
+    /// By the ring of all members, because the overlay has no links yet.
+    pub ring: bool,
 }
 
 /// Which broadcasts of an origin the sender has.

@@ -276,7 +276,8 @@ fn a_member_with_lazy_links_asks_for_announced_broadcasts() {
 fn nine_links_of_ten_may_be_lazy() {
     let (mut world, nodes) = formed(8, 30, &Config::new());
     let mut said = BTreeSet::new();
-    say(&mut world, nodes[0], &mut said);
+    // It is too large for the ring, so it builds the tree.
+    said.insert((world.run_id(nodes[0]), world.broadcast(nodes[0], "news", &[7; 1_100]).unwrap()));
     world.run_for(secs(2));
     let mut links = 0;
     for &i in &nodes {

@@ -241,7 +241,7 @@ impl Parts {
                 seq: a,
                 hops: s,
                 age: seq,
-                way: Way { repair: self.yes, own: b % 2 == 0, lot: b % 3 == 0 },
+                way: Way { repair: self.yes, own: b % 2 == 0, lot: b % 3 == 0, ring: b % 5 == 0 },
                 topic: &self.text,
                 data: &self.state,
                 after: a / 2,

@@ -60,6 +60,8 @@ fn a_broadcast_that_a_dead_link_swallowed_arrives() {
     let heard = |w: &World| w.messages(nodes[1]).len();
     world.broadcast(nodes[0], "t", b"wakes the overlay").unwrap();
     world.run_until(secs(5), |w| heard(w) == 1).expect("it arrives");
+    // The link opens, and the time of the ring ends.
+    world.run_for(secs(1));
     assert!(world.swallow(nodes[0], nodes[1]));
     world.broadcast(nodes[0], "t", b"vanishes").unwrap();
     world.run_until(secs(30), |w| heard(w) == 2).expect("it arrives by the next link");

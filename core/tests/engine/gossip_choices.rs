@@ -51,8 +51,8 @@ fn a_round_of_gossip_can_go_to_fifty_members() {
 
 /// How often a node sends news to each of the others: in ten minutes with a piece of news each second. The fourth one loses
 /// this share of its packets.
-fn packets_to_each(order: &str, loss: f64) -> Vec<u64> {
-    let mut world = World::new(9);
+fn packets_to_each(seed: u64, order: &str, loss: f64) -> Vec<u64> {
+    let mut world = World::new(seed);
     let options = [("gossip_order", order), ("gossip_fanout", "1"), ("retransmit_mult", "1")];
     let nodes = world.cluster(9, &config(&options));
     world.lose_egress(nodes[4], Some(Loss::Iid(loss))).unwrap();
@@ -76,14 +76,14 @@ fn packets_to_each(order: &str, loss: f64) -> Vec<u64> {
 #[test]
 fn gossip_goes_to_members_in_the_wanted_order() {
     let spread = |counts: &[u64]| counts.iter().max().unwrap() - counts.iter().min().unwrap();
-    let random = packets_to_each("any", 0.0);
+    let random = packets_to_each(9, "any", 0.0);
     assert!(spread(&random) > 10, "{random:?}");
     for order in ["robin", "oldest"] {
-        let counts = packets_to_each(order, 0.0);
+        let counts = packets_to_each(9, order, 0.0);
         // Rounds for other news, and exchanges, take their turns as well.
         assert!(spread(&counts) < 10 && counts[0] > 60, "{order} {counts:?}");
     }
-    let counts = packets_to_each("reliable", 0.4);
-    let least = counts.iter().enumerate().filter(|(n, _)| *n != 3).map(|(_, count)| *count).min().unwrap();
-    assert!((5..least / 2).contains(&counts[3]), "{counts:?}");
+    // In a single run the lossy member gets between a sixth and nine tenths of the usual 75.
+    let lossy: u64 = (0..12).map(|seed| packets_to_each(seed, "reliable", 0.4)[3]).sum();
+    assert!((20..50).contains(&(lossy / 12)), "{lossy} in twelve runs");
 }

@@ -204,3 +204,14 @@ fn fifty_that_start_at_once_mostly_list_each_other_within_half_a_gossip_interval
     let quick = (0..40).filter(is_quick).count();
     assert!(quick >= 30, "{quick} of 40 clusters");
 }
+
+/// Rumors alone leave one of them waiting for the next interval in every eighth cluster.
+#[test]
+fn fifty_that_join_through_one_member_list_each_other_within_20_ms() {
+    for seed in 0..40 {
+        let mut world = World::new(seed);
+        let nodes = world.cluster(50, &Config::new());
+        let all_list = |world: &mut World| nodes.iter().all(|&i| world.engine(i).live() == 50);
+        assert!(world.run_until(Duration::from_millis(20), all_list).is_some(), "seed {seed}");
+    }
+}

@@ -276,7 +276,7 @@ impl Stock {
                     seq: most,
                     hops: u32::MAX,
                     age: u64::MAX,
-                    way: Way { repair: true, own: true, lot: true },
+                    way: Way { repair: true, own: true, lot: true, ring: false },
                     topic: "a topic of some length",
                     data: &self.state,
                     after: 1,

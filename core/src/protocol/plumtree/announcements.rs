@@ -31,7 +31,7 @@ impl Plumtree {
             let Some(origin) = self.origins.get_mut(&run) else { continue };
             let Some((first, last)) = origin.news.take() else { continue };
             let own = origin.lazy.is_some();
-            let lazy = *lazy_in(&mut self.shared, origin, own);
+            let lazy = if origin.by_ring { u16::MAX } else { *lazy_in(&mut self.shared, origin, own) };
             let is_settled = own && last > origin.settled + SETTLED;
             let (first, last) = (first.max(self.window.low(run)), last.min(self.window.high(run)));
             let linked = self.links.iter().enumerate().filter(|&(slot, _)| lazy >> slot & 1 == 1);

@@ -1,5 +1,7 @@
 //! The neighbours, and which of them are lazy in which tree.
 
+use alloc::vec::Vec;
+
 use super::broadcast_window::KeptBroadcast;
 use super::flow::PushedNeighbour;
 use super::origins::Origin;
@@ -36,7 +38,8 @@ pub(super) enum Source {
     Gone,
 }
 
-pub(super) type Links = [Option<Link>; LINKS_MAX];
+/// By slot, at most [`LINKS_MAX`]. A cluster without broadcasts has none.
+pub(super) type Links = Vec<Option<Link>>;
 
 #[derive(Debug)]
 pub(super) struct Link {
@@ -55,6 +58,7 @@ impl Plumtree {
         if self.slot(run).is_some() {
             return;
         }
+        self.links.resize_with(LINKS_MAX, || None);
         let Some(slot) = self.links.iter().position(Option::is_none) else { return };
         let turn = mix(members.local().run.get() ^ run.get());
         self.links[slot] = Some(Link { run, to, turn, since: cx.now.mono });

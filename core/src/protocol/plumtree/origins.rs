@@ -43,6 +43,8 @@ pub(super) struct Origin {
     pub pruned: Instant,
     /// The range to announce.
     pub news: Option<(u64, u64)>,
+    /// The latest broadcast travelled by the ring. So all links announce it, the eager ones too.
+    pub by_ring: bool,
     /// How many bytes this node has yet to confirm to the neighbour that pushes them.
     pub unconfirmed: usize,
     /// How many bytes of its broadcasts this node has passed on.
@@ -179,6 +181,7 @@ impl Origin {
             settled: 0,
             pruned: now,
             news: None,
+            by_ring: false,
             unconfirmed: 0,
             passed: 0,
             pushed_to: None,

@@ -232,7 +232,7 @@ impl Plumtree {
                 bytes += kept.body.len();
                 kept.had |= slot.map_or(0, |slot| 1 << slot);
                 self.counts.answered += 1;
-                let way = Way { repair: true, own, lot: false };
+                let way = Way { repair: true, own, ..Way::default() };
                 let answer = origin.gossip(cx.config, now, (run, seq), kept, way);
                 cx.out.send(from, &Frame::Gossip(answer));
             }

@@ -96,7 +96,9 @@ impl Plumtree {
         let Some(origin) = self.origins.get_mut(&run) else { return };
         origin.passed += kept.body.len() as u64;
         kept.at = origin.passed;
+        origin.by_ring = way.ring && self.ring.is_used(cx.now.mono);
         match cx.config.broadcast {
+            Broadcast::Tree if origin.by_ring => self.announce_soon(cx, run, seq),
             Broadcast::Tree => self.push(cx, run, seq, way, &mut kept),
             Broadcast::Rumor => {
                 self.rumors.add(cx.now.mono, cx.config, ActiveRumor { id: (run, seq), repair: way.repair });
@@ -129,7 +131,8 @@ impl Plumtree {
             }
         }
         let mut pushed = 0;
-        let gossip = Frame::Gossip(origin.gossip(cx.config, now, (run, seq), kept, Way { lot: false, ..way }));
+        let gossip =
+            Frame::Gossip(origin.gossip(cx.config, now, (run, seq), kept, Way { repair, own, ..Way::default() }));
         for (slot, link) in self.links.iter().enumerate().filter(|&(slot, _)| eager(slot)) {
             if let Some(link) = link {
                 cx.out.send(link.to, &gossip);
@@ -138,6 +141,11 @@ impl Plumtree {
             }
         }
         kept.had |= pushed;
+        self.announce_soon(cx, run, seq);
+    }
+
+    fn announce_soon(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64) {
+        let Some(origin) = self.origins.get_mut(&run) else { return };
         let news = origin.news.get_or_insert((seq, seq));
         *news = (news.0.min(seq), news.1.max(seq));
         if *news == (seq, seq) {
@@ -145,7 +153,7 @@ impl Plumtree {
         }
         if self.announce.is_none() {
             let half = cx.config.gossip_interval / 2;
-            self.announce = Some(now + half + Duration::from_nanos(cx.rng.below(nanos(half) + 1)));
+            self.announce = Some(cx.now.mono + half + Duration::from_nanos(cx.rng.below(nanos(half) + 1)));
         }
     }
 
@@ -158,7 +166,7 @@ impl Plumtree {
         if let Some(kept) = self.window.get_mut(run, seq).filter(|kept| kept.had >> slot & 1 == 0) {
             kept.had |= 1 << slot;
             self.counts.answered += 1;
-            let way = Way { repair: true, own, lot: false };
+            let way = Way { repair: true, own, ..Way::default() };
             cx.out.send(link.to, &Frame::Gossip(origin.gossip(cx.config, cx.now.mono, (run, seq), kept, way)));
         }
     }
@@ -247,7 +255,7 @@ impl Plumtree {
             bytes += kept.body.len();
             let by_link = kept.body.len() > cx.config.max_datagram;
             kept.had |= bit;
-            let way = Way { repair: hot.repair, own: false, lot: true };
+            let way = Way { repair: hot.repair, lot: true, ..Way::default() };
             cx.out.send(to, &Frame::Gossip(origin.gossip(cx.config, cx.now.mono, hot.id, kept, way)));
             self.counts.pushed += 1;
             self.rumors.hot.remove(&place);

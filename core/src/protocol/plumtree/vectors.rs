@@ -65,6 +65,10 @@ impl Plumtree {
                 self.cursor = Some(run);
                 break;
             }
+            if origin.by_ring && cx.now.mono.since(origin.heard) < cx.config.gossip_flush {
+                // The ring most likely brings its latest broadcast there just now. An announcement follows.
+                continue;
+            }
             Marks::push(&mut self.scratch, run, origin.seen.top());
             n += 1;
         }

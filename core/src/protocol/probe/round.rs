@@ -1,7 +1,9 @@
 //! The order of probes: SWIM's rounds, by a beat on which all members agree.
 
+use core::mem;
+
 use super::super::Cx;
-use super::Probe;
+use super::{Probe, Purpose};
 use crate::config::{Config, Detector, Membership, ProbeOrder};
 use crate::id::{COUNTER_MAX, Peer};
 use crate::members::{self, Entry, Members, PART_BITS, Place};
@@ -68,7 +70,8 @@ impl Probe {
                 None => self.next_in_robin(cx, members),
             };
             if let Some((peer, entry)) = target.filter(|(_, e)| e.is_live()) {
-                self.start_probe(cx, members, peer, entry);
+                let is_quiet = mem::replace(&mut self.last_fingerprint, members.fingerprint()) == members.fingerprint();
+                self.start(cx, members, peer, entry, if is_quiet { Purpose::QuietRound } else { Purpose::Probe });
             }
             let next = (plan.round + 1 + u64::from(self.health)).max(beat / period);
             plan = Plan::of(next, cx.config, members);
@@ -99,12 +102,17 @@ impl Probe {
         None
     }
 
-    /// Reads the entry of the next target, and the place of the one after it. The result has no meaning.
-    pub fn warm(&self, members: &Members) -> u64 {
-        let Some(plan) = &self.plan else { return 0 };
-        let after = target(members, plan.round + 1) == plan.target;
-        let entry = plan.target.and_then(|place| members.standing_at(place));
-        entry.map_or(0, |(_, e)| e.epoch.0) + u64::from(after)
+    /// Where the probes under way are, and the place of the target after the next one.
+    #[cfg(feature = "sim")]
+    pub fn first_reads(&self, members: &Members) -> (*const u8, *const u8) {
+        let steps = self.plan.and_then(|plan| steps(members, plan.round + 1));
+        (self.flights.as_ptr().cast(), members.address_of_place(steps.unwrap_or(0)))
+    }
+
+    /// The slot of the next target.
+    #[cfg(feature = "sim")]
+    pub fn next_slot(&self) -> Option<u32> {
+        Some(self.plan?.target?.slot())
     }
 }
 
@@ -144,9 +152,12 @@ fn on_grid(at: Instant, config: &Config) -> Instant {
 /// The member that this node pings in a round. It is as many places after this node as every other member's target is
 /// after that member.
 pub(super) fn target(members: &Members, round: u64) -> Option<Place> {
+    members.ahead(steps(members, round)?)
+}
+
+fn steps(members: &Members, round: u64) -> Option<usize> {
     let others = members.live_len().checked_sub(1).filter(|&n| n > 0)?;
     let lot = mix(round.wrapping_add(0x5851_f42d_4c95_7f2d));
     // In proportion to the ring: if two lists differ by d members, the result differs by at most d.
-    let steps = 1 + ((u128::from(lot) * others as u128) >> 64) as usize;
-    members.ahead(steps)
+    Some(1 + ((u128::from(lot) * others as u128) >> 64) as usize)
 }

@@ -37,6 +37,9 @@ pub struct Clock {
 
 impl Clock {
     pub(super) fn mono(&self, at: Instant) -> Instant {
+        if self.drift_ppm == 0 {
+            return at + self.uptime;
+        }
         let t = i128::from(at.as_nanos());
         Instant::from_nanos((i128::from(nanos(self.uptime)) + t + t * i128::from(self.drift_ppm) / 1_000_000) as u64)
     }
@@ -223,7 +226,9 @@ impl World {
 
     pub(super) fn add_node(&mut self, addr: SocketAddr, name: &str, config: Config) -> NodeIndex {
         let i = self.nodes.len();
-        let node = self.new_node(name, addr, Arc::new(config), self.clock);
+        // Nodes with equal options share them, so they stay in the processor's cache.
+        let same = self.nodes.last().map(|node| node.config.clone()).filter(|last| **last == config);
+        let node = self.new_node(name, addr, same.unwrap_or_else(|| Arc::new(config)), self.clock);
         self.nodes.push(node);
         self.settle_at(i, addr);
         i

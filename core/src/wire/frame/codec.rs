@@ -55,8 +55,10 @@ impl<'a> Frame<'a> {
             }
             Frame::Ping { seq, beat, fingerprint } | Frame::Ack { seq, beat, fingerprint } => {
                 w.varint(seq);
-                w.varint(beat);
-                // It may be missing only because nothing follows it. A field added after it brings it back.
+                // They may be missing only because nothing follows them. A field added after them brings them back.
+                if beat != 0 || fingerprint != 0 {
+                    w.varint(beat);
+                }
                 if fingerprint != 0 {
                     w.0.extend_from_slice(&fingerprint.to_le_bytes());
                 }
@@ -579,9 +581,9 @@ impl Lane {
 
 impl<'a> Gossip<'a> {
     fn write(&self, w: &mut Writer<'_>) {
-        let Way { repair, own, lot } = self.way;
+        let Way { repair, own, lot, ring } = self.way;
         w.prefixed(|w| {
-            w.byte(flags(repair, own) | u8::from(lot) << 2);
+            w.byte(flags(repair, own) | flags(lot, ring) << 2);
             w.varint(self.hops.into());
             w.varint(self.age);
         });
@@ -601,7 +603,7 @@ impl<'a> Gossip<'a> {
     fn read(r: &mut Reader<'a>) -> Read<Gossip<'a>> {
         let (way, hops, age) = r.part(|r| {
             let flags = r.byte()?;
-            let way = Way { repair: flags & 1 != 0, own: flags & 2 != 0, lot: flags & 4 != 0 };
+            let way = Way { repair: flags & 1 != 0, own: flags & 2 != 0, lot: flags & 4 != 0, ring: flags & 8 != 0 };
             Ok((way, r.short()?, r.varint()?))
         })?;
         let (origin, seq, topic, data) = (r.run()?, r.counter()?, topic(r)?, r.bytes()?);

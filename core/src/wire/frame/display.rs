@@ -74,7 +74,8 @@ impl fmt::Display for Frame<'_> {
             }
             Frame::ShuffleReply { contacts } => write!(f, "SHUFFLE_REPLY {} contacts", contacts.iter().count()),
             Frame::Gossip(Gossip { origin, seq, hops, way, topic, data, after, terms, .. }) => {
-                let how = [(way.repair, " repair"), (way.lot, " by lot")].map(|(is, how)| if is { how } else { "" });
+                let how = [(way.repair, " repair"), (way.lot, if way.ring { " by ring" } else { " by lot" })]
+                    .map(|(is, how)| if is { how } else { "" });
                 write!(f, "GOSSIP {origin:?} {seq} hops {hops}{} {topic:?} {} B", how.concat(), data.len())?;
                 if after > 0 {
                     write!(f, " after {after}")?;
