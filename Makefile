@@ -45,7 +45,7 @@ help:
 	@echo 'make lint       formatting and static checks; make fmt repairs what it can'
 	@echo 'make doc        the documentation of the Rust code, including private parts'
 	@echo 'make bench      benchmarks on this machine; about 15 minutes'
-	@echo 'make bench-peers bruit and similar libraries do the same work; over two hours, or less than one with ARGS=--quick; docs/PEERS.md'
+	@echo 'make bench-peers bruit, similar libraries and servers do the same work; over two hours, or half an hour with ARGS=--quick; docs/PEERS.md'
 	@echo 'make bench-servers bruit, Redis, etcd, ZooKeeper and NATS do the same work; 20 minutes, or four with ARGS=--quick; docs/SERVERS.md'
 	@echo 'make counts     instructions of the hot paths, under valgrind; fails if one needs 10 % more than in docs/BENCHMARKS.md'
 	@echo 'make papers     simulated experiments of the papers, small; make papers-full: as large as in the papers'
@@ -242,9 +242,10 @@ bench: tools build/bench/callbacks build/bench/collections build/bench/wheel
 	PYTHONPATH=build/bench/python $(BIN)/python bench/callbacks.py
 
 # Each library is built or installed below build/peers, and used as its users would use it. The output names those that could not
-# be built. matplotlib draws the pictures.
+# be built. matplotlib draws the pictures. The servers follow, unless ARGS choose particular works or peers.
 bench-peers: $(VENV)/tested-with
 	$(BIN)/python bench/side_by_side $(ARGS)
+	$(if $(filter-out --quick,$(ARGS)),,@$(MAKE) --no-print-directory bench-servers)
 
 # The servers run on 127.0.0.1, from packages that are unpacked below build/servers. side_by_side has the code for results.
 bench-servers: tools

@@ -42,6 +42,8 @@ def opening(results: Results, source: str) -> list[str]:
         "network namespace of their own. Nodes that are killed, and those on the busy machine, have a process each.",
         "bruit encrypts and checks everything. Peers run with the defaults of their documentation, and variants are named. "
         "Peers that encrypt only on request are also measured with encryption, if that costs something (*sealed*).",
+        "`make bench-peers` also measures shared keys, counters, locks and the log. The peers for these are servers, and "
+        "[SERVERS.md](SERVERS.md) has the figures.",
         *([results.note] if results.note else []),
     ]
     bullets = [line for point in points for line in filled(f"- {point}", "  ")]

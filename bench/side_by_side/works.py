@@ -23,6 +23,8 @@ class Work:
     quick: bool = True
     # Variants other than the default do this work as well.
     variants: bool = False
+    # Variants that seal do this work, also if the others do not.
+    sealed: bool = True
     # The work runs once, not in every round.
     once: bool = False
     # How often the work runs in each round. Figures that depend mostly on chance need more trials than there are rounds.
@@ -34,15 +36,15 @@ class Work:
 
     def suits(self, entrant: Entrant, is_default: bool) -> bool:
         # Sealing costs processor time, which does not matter in works that mostly wait.
-        is_sealed = entrant.variant == SEALED and not (self.together or self.company)
+        is_sealed = self.sealed and entrant.variant == SEALED and not (self.together or self.company)
         return (is_default or self.variants or is_sealed) and (not self.needs or bool(getattr(entrant, self.needs)))
 
     def in_full(self) -> Work:
         return replace(self, words=(*self.words, *self.full))
 
     def in_quick(self) -> Work:
-        """Leaves out the variants, which take three minutes of each round."""
-        return replace(self, variants=False)
+        """Leaves out what takes longest: variants, sealed broadcasts, which mostly wait for timers, and second trials."""
+        return replace(self, variants=False, sealed=self.needs != "broadcast", times=1)
 
 
 def joins(nodes: int, quick: bool = True) -> Work:
@@ -155,13 +157,13 @@ def death_columns(nodes: int) -> tuple[Column, ...]:
     )
 
 
-SEALING = (
-    "a packet has 79 bytes: 28 for IP and UDP, 34 for the header and tag of the encryption, and 17 for the probe, which is less "
-    "than others need unencrypted"
-)
+SEALING = "a packet has 65 or 66 bytes: 28 for IP and UDP, 34 for the header and tag of the encryption, and 3 or 4 for the probe"
 PROBES = "one probe a second and its answer; with fewer, a death is found later, or not at all"
-PAGES = "among ten, three quarters are pages of the program's file, which processes share, and further nodes add none"
-KEPT = "among 100, a node has 55 kB of heap: 5 for sessions with all others, 14 for the program's view, 10 for the table"
+PAGES = "among ten, most are pages of the program's file, which processes share, and further nodes add none"
+KEPT = (
+    "a node has 15 kB of its own, and for each member 160 bytes in the program's view, 115 in the table and 150 for its session; "
+    "the allocator keeps what the joins have used"
+)
 
 
 def idle_columns(nodes: int) -> tuple[Column, ...]:
@@ -203,7 +205,7 @@ TABLES = (
     Table(
         "Deaths",
         "A process with one member is killed with SIGKILL, 15 s after all list it. The lists of the others are read every 10 "
-        "ms. Each round has two trials, each in a cluster of its own, so five rounds have ten.",
+        "ms. Each round has two trials (one in a quick run), each in a cluster of its own.",
         death_columns(50) + death_columns(100),
     ),
     Table(

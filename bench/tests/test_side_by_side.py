@@ -285,11 +285,12 @@ def test_who_is_ended_leaves_no_program_behind() -> None:
     assert not is_running(process)
 
 
-def test_a_quick_run_has_no_variants_but_sealed_ones() -> None:
+def test_a_quick_run_has_no_variants_but_sealed_ones_where_that_is_fast() -> None:
     flood = next(work for work in WORKS if work.name == "broadcast-10")
     tuned, sealed = entrant("other", variant="tuned"), entrant("other", variant="sealed")
     assert flood.suits(tuned, is_default=False) and not flood.in_quick().suits(tuned, is_default=False)
-    assert flood.in_quick().suits(sealed, is_default=False)
+    assert flood.suits(sealed, is_default=False) and not flood.in_quick().suits(sealed, is_default=False)
+    assert next(work for work in WORKS if work.name == "join-50").in_quick().suits(sealed, is_default=False)
 
 
 def test_the_busy_machine_is_a_minute_of_each_round_in_a_full_run() -> None:
