@@ -28,7 +28,9 @@ use crate::time::{Duration, Instant, nanos};
 /// Sessions of members stay. Those of others stay until there are `max_sessions` and they are the least recently used.
 /// A session takes about 120 bytes, and up to 256 more while its sender is active.
 pub struct Sessions {
-    slots: KeyVec<Session>,
+    slots: Vec<Session>,
+    /// By slot. They lie apart, because leak detectors do not search the memory for keys, and sessions have pointers.
+    keys: KeyVec<SessionKey>,
     /// Slot numbers by run id.
     index: HashTable<u32>,
     /// The sender of the last usual packet, and its slot. Packets come in bursts, so this saves most hashes.
@@ -60,14 +62,13 @@ pub struct Sessions {
 
 impl Drop for Sessions {
     fn drop(&mut self) {
-        self.slots.iter_mut().map(|session| &mut session.key).for_each(|key| key.key.zeroize());
+        self.keys.iter_mut().for_each(|key| key.key.zeroize());
         self.derived.iter_mut().for_each(|(_, key)| key.key.zeroize());
     }
 }
 
 struct Session {
     run: RunId,
-    key: SessionKey,
     datagrams: Window<12>,
     records: Window<4>,
     newer: u32,
@@ -92,7 +93,10 @@ pub(super) struct SessionKey {
     pub key: [u8; 32],
 }
 
-const _: () = assert!(size_of::<Session>() <= 112, "the table's docs promise about 120 bytes with the index");
+const _: () = assert!(
+    size_of::<Session>() + size_of::<SessionKey>() <= 112,
+    "the table's docs promise about 120 bytes with the index"
+);
 
 /// No slot.
 const NONE: u32 = u32::MAX;
@@ -155,7 +159,8 @@ impl Challenges {
 impl Sessions {
     pub(super) fn new(limits: Limits, challenges: Challenges) -> Sessions {
         Sessions {
-            slots: KeyVec::new_in(KeyMemory),
+            slots: Vec::new(),
+            keys: KeyVec::new_in(KeyMemory),
             index: HashTable::new(),
             latest: None,
             members: HashTable::new(),
@@ -177,7 +182,7 @@ impl Sessions {
 
     /// Whether the session's packets are sealed for the pair.
     pub(super) fn is_of_pair(&self, slot: u32) -> bool {
-        is_of_pair(&self.at(slot).key)
+        is_of_pair(&self.keys[slot as usize])
     }
 
     /// Sessions of members are never dropped. This may be called before the session exists.
@@ -253,14 +258,14 @@ impl Sessions {
     /// The derived key, if it comes from the key `of` the ring.
     #[inline]
     pub(super) fn usual_key(&self, slot: u32, of: u64) -> Option<&[u8; 32]> {
-        let key = &self.at(slot).key;
+        let key = &self.keys[slot as usize];
         if key.of == of { Some(&key.key) } else { None }
     }
 
     /// The derived key, if it comes from this key of the ring.
     #[inline]
     pub(super) fn key(&self, slot: u32, of: u64) -> Option<[u8; 32]> {
-        Some(self.at(slot).key).filter(|key| key.of == of).map(|key| key.key)
+        Some(self.keys[slot as usize]).filter(|key| key.of == of).map(|key| key.key)
     }
 
     /// The same for a run without a session. Members go on sending to the run that had this node's port before. Those packets fail
@@ -317,7 +322,7 @@ impl Sessions {
     #[inline(always)]
     pub(super) fn accept_usual(&mut self, slot: u32, head: &Header, of: u64) -> bool {
         let session = &mut self.slots[slot as usize];
-        let is_usual = session.is_open(head.lane) && session.key.of == of && self.held.is_empty();
+        let is_usual = session.is_open(head.lane) && self.keys[slot as usize].of == of && self.held.is_empty();
         if is_usual {
             session.mark(head);
             self.touch(slot);
@@ -340,7 +345,8 @@ impl Sessions {
         if let Some(slot) = known.filter(|&slot| is_of_pair(&key) && !self.is_of_pair(slot)) {
             // So far anybody with the cluster's key may have sealed the packets of this run.
             let session = self.at_mut(slot);
-            (session.key, session.datagrams, session.records) = (key, Window::closed(), Window::closed());
+            (session.datagrams, session.records) = (Window::closed(), Window::closed());
+            self.keys[slot as usize] = key;
         }
         let (dropped, since) = (self.dropped_of(head.run), fields.since);
         let is_new = dropped.period == 0;
@@ -359,11 +365,10 @@ impl Sessions {
                 self.release(slot, head, if answers { since } else { u64::MAX });
             }
             self.touch(slot);
-            let session = self.at_mut(slot);
-            if session.key.of != key.of {
-                session.key = key;
+            if self.keys[slot as usize].of != key.of {
+                self.keys[slot as usize] = key;
             }
-            session.mark(head);
+            self.at_mut(slot).mark(head);
             return true;
         }
         if !(answers || is_new && self.is_member(head.run)) {
@@ -417,19 +422,23 @@ impl Sessions {
             self.shrink_to(now, self.limits.max_sessions - 1);
         }
         let (datagrams, records) = (Window::closed(), Window::closed());
-        let session = Session { run, key, datagrams, records, newer: NONE, older: NONE, member, is_active: true };
+        let session = Session { run, datagrams, records, newer: NONE, older: NONE, member, is_active: true };
         self.derived.retain(|(known, _)| *known != run);
         let slot = self.vacant;
         let slot = if slot == NONE {
             // The table grows by an eighth instead of doubling, because it is a large part of an idle node's memory.
             if self.slots.len() == self.slots.capacity() {
-                self.slots.reserve_exact((self.slots.len() / 8).max(8));
+                let more = (self.slots.len() / 8).max(8);
+                self.slots.reserve_exact(more);
+                self.keys.reserve_exact(more);
             }
             self.slots.push(session);
+            self.keys.push(key);
             (self.slots.len() - 1) as u32
         } else {
             self.vacant = self.at(slot).older;
             *self.at_mut(slot) = session;
+            self.keys[slot as usize] = key;
             slot
         };
         let (hash, key, slots) = (self.hash(run), self.challenges.key, &self.slots);
