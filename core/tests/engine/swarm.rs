@@ -38,6 +38,13 @@ fn all_rules_hold_and_all_coverage_points_are_hit() {
     assert!(coverage.missed().is_empty(), "never hit: {}", coverage.missed().join(", "));
 }
 
+/// A receipt was due "at once", at the time zero. The simulator took that for a stall as long as the member's life, so its probes ended
+/// half a minute late, in a calm cluster.
+#[test]
+fn a_deadline_that_has_passed_when_it_is_set_is_no_stall() {
+    assert_eq!(run_with(&Plan::draw(92_000_179), None).violation.map(|v| v.to_string()), None);
+}
+
 /// The first member was about to leave when the faults ended. It was not started again, and all were compared with it.
 #[test]
 fn a_member_that_is_about_to_leave_does_not_count_as_healed() {

@@ -223,7 +223,9 @@ impl World {
             Machine::Hung { stuck: true } => node.engine.deadline_while_hung(),
             _ => node.engine.deadline(node.clock.mono(self.now)),
         };
-        node.deadline = deadline.map(|at| node.clock.world(at));
+        // Like the driver of a real node: a deadline that has passed when it is set makes no tick late.
+        let earliest = node.deadline.map_or(self.now, |before| before.min(self.now));
+        node.deadline = deadline.map(|at| node.clock.world(at).max(earliest));
         if let Some(at) = node.deadline {
             self.set_timer(i, at);
         }
