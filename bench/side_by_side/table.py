@@ -112,7 +112,7 @@ def fewer(results: Results, table: Table) -> list[str]:
     for work in WORKS:
         if work.once or work.name not in {column.work for column in table.columns}:
             continue
-        wanted = results.rounds * work.times
+        wanted = results.rounds * (work.in_quick() if results.quick else work).times
         counts = {name: results.trials(work.name, name) for name in results.samples.get(work.name, {})}
         for count in sorted({count for count in counts.values() if count < wanted}):
             names = [name for name in results.entrants if counts.get(name) == count]
