@@ -15,6 +15,8 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 BUILT = ROOT / "build" / "servers"
 UNPACKED = BUILT / "root"
 PACKAGES = ("redis-server", "etcd-server", "nats-server", "zookeeper")
+# Unpacked even if they are installed: the program redis-server is a link to a file of redis-tools in the same folder.
+ALWAYS = ("redis-tools",)
 
 
 def output(command: Sequence[str], limit: float = 300.0, folder: pathlib.Path = ROOT) -> str:
@@ -74,17 +76,16 @@ def jars(server: str) -> list[str]:
 
 def fetch() -> None:
     """Downloads what is missing, with the libraries that this system does not have."""
-    marker, wanted = BUILT / "fetched", "\n".join(PACKAGES)
+    marker, wanted = BUILT / "fetched", "\n".join(PACKAGES + ALWAYS)
     if marker.exists() and marker.read_text(encoding="utf-8") == wanted:
         return
     plan = output(["apt-get", "install", "--simulate", "--no-install-recommends", *PACKAGES])
-    missing = re.findall(r"^Inst (\S+)", plan, re.MULTILINE)
+    missing = sorted({*re.findall(r"^Inst (\S+)", plan, re.MULTILINE), *ALWAYS})
     shutil.rmtree(UNPACKED, ignore_errors=True)
     UNPACKED.mkdir(parents=True)
-    if missing:
-        # The usual user for downloads may not write here.
-        user = ["-o", "APT::Sandbox::User=root"] if os.getuid() == 0 else []
-        output(["apt-get", "download", *user, *missing], folder=BUILT)
+    # The usual user for downloads may not write here.
+    user = ["-o", "APT::Sandbox::User=root"] if os.getuid() == 0 else []
+    output(["apt-get", "download", *user, *missing], folder=BUILT)
     for package in BUILT.glob("*.deb"):
         output(["dpkg-deb", "--extract", str(package), str(UNPACKED)])
         package.unlink()
