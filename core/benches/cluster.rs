@@ -190,7 +190,7 @@ fn slowest_of_new_cluster(count: usize, broadcasts: usize) -> f64 {
         let is_last = move || (deliveries.fetch_add(1, Relaxed) + 1) % (count - 1) == 0;
         node.on_message("", Box::new(move |_| _ = is_last().then(|| done.send(Instant::now())))).unwrap();
     }
-    // Until the rumors of the joins have ended.
+    // A part of the work, as in `make bench-peers`: the cluster is a second old.
     std::thread::sleep(Duration::from_secs(1));
     let times = cluster.nodes.iter().cycle().take(broadcasts).map(|node| {
         let begin = Instant::now();

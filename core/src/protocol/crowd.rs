@@ -1,7 +1,7 @@
 //! Nodes that join through the same member at nearly the same time.
 //!
 //! A joiner pulls the table, so it lists those that came before it. Rumors bring the later ones. But each round of rumors misses some
-//! members, and among fifty joiners one usually waits for the next `gossip_interval`. The member that accepted them knows what each
+//! members, and in one crowd of eight a joiner waits for the next `gossip_interval`. The member that accepted them knows what each
 //! lacks. So it sends each joiner the records of the later ones, as soon as no further node has joined for half a `gossip_flush`.
 
 use alloc::vec::Vec;

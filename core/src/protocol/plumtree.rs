@@ -305,10 +305,10 @@ impl Plumtree {
         let own = seq > OWN_AFTER && self.window.get(run, seq - OWN_AFTER).is_some();
         let after = order.map_or(0, |topic| self.topics.say(topic, seq));
         let kept = KeptBroadcast { body, after, sent: now, at: 0, hops: 0, by: None, had: 0 };
-        if !own && !self.ring.is_used(now) {
+        let ring = self.ring.is_used(now);
+        if !own && !ring {
             self.newest = Newest { message: Some((run, seq)), at: now, by: Source::Ourselves };
         }
-        let ring = self.ring.is_used(now);
         if ring {
             self.pass_by_ring(cx, members, (run, seq), &kept);
         }

@@ -1,4 +1,4 @@
-//! What a cluster sends while nothing happens in it, and what its short pings still find.
+//! Idle clusters send few bytes, and their short pings still show a difference.
 
 use bruit_core::config::Config;
 use bruit_core::sim::{Clock, Topology, World};

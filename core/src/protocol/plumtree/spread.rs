@@ -98,8 +98,17 @@ impl Plumtree {
         kept.at = origin.passed;
         origin.by_ring = way.ring && self.ring.is_used(cx.now.mono);
         match cx.config.broadcast {
-            Broadcast::Tree if origin.by_ring => self.announce_soon(cx, run, seq),
-            Broadcast::Tree => self.push(cx, run, seq, way, &mut kept),
+            Broadcast::Tree => {
+                let news = origin.news.get_or_insert((seq, seq));
+                *news = (news.0.min(seq), news.1.max(seq));
+                if *news == (seq, seq) {
+                    self.fresh.push(run);
+                }
+                if !origin.by_ring {
+                    self.push(cx, run, seq, way, &mut kept);
+                }
+                self.announce_soon(cx);
+            }
             Broadcast::Rumor => {
                 self.rumors.add(cx.now.mono, cx.config, ActiveRumor { id: (run, seq), repair: way.repair });
             }
@@ -141,16 +150,9 @@ impl Plumtree {
             }
         }
         kept.had |= pushed;
-        self.announce_soon(cx, run, seq);
     }
 
-    fn announce_soon(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64) {
-        let Some(origin) = self.origins.get_mut(&run) else { return };
-        let news = origin.news.get_or_insert((seq, seq));
-        *news = (news.0.min(seq), news.1.max(seq));
-        if *news == (seq, seq) {
-            self.fresh.push(run);
-        }
+    fn announce_soon(&mut self, cx: &mut Cx<'_>) {
         if self.announce.is_none() {
             let half = cx.config.gossip_interval / 2;
             self.announce = Some(cx.now.mono + half + Duration::from_nanos(cx.rng.below(nanos(half) + 1)));
