@@ -302,7 +302,7 @@ impl Engine {
     /// Every frame of the overlay or of a tree wakes the overlay, unless broadcasts travel by the ring.
     fn wake_overlay_for(&mut self, now: Now, frame: &Frame<'_>, out: &mut Outbox) {
         match frame {
-            Frame::Gossip(gossip) if gossip.way.ring && self.tree.suits_ring(gossip.topic) => {
+            Frame::Gossip(gossip) if self.tree.stays_on_ring(&self.config, gossip) => {
                 if !self.overlay.is_awake() {
                     self.tree.ring.begin(cx!(self, now, out));
                 }

@@ -1,6 +1,8 @@
 //! How news leaves: in packets of its own, and in the rest of others. [`rumor`](crate::protocol::rumor) decides what leaves
 //! when, and how often.
 
+use alloc::vec::Vec;
+
 use super::{Engine, forget};
 use crate::id::Peer;
 use crate::members::DRAW_MAX;
@@ -46,13 +48,19 @@ impl Engine {
     pub(super) fn introduce_crowd(&mut self, now: Now, out: &mut Outbox) {
         let joiners = self.crowd.on_deadline(now.mono).filter(|_| !self.is_paused() && !self.imitates_memberlist());
         let Some(joiners) = joiners else { return };
+        let mut bytes = Vec::new();
         for (at, &joiner) in joiners.iter().enumerate() {
             let Some(to) = self.home(joiner, Via::Datagram).filter(|_| !out.is_half_full()) else { continue };
-            let before = out.bytes();
-            joiners[at + 1..].iter().for_each(|&later| self.send_member(now, to, later, out));
-            if !self.rumors.may_spend(now.mono, &self.config, out.bytes() - before) {
-                self.counters.gossip_over_budget += 1;
-                return;
+            let later = joiners[at + 1..].iter().filter_map(|&run| self.members.get(self.members.find(run)?));
+            for entry in later.filter(|entry| entry.is_live()) {
+                let record = Frame::Record(self.entry_frames.record(now.mono, &self.config, entry));
+                bytes.clear();
+                record.write(&mut bytes);
+                if !self.rumors.may_spend(now.mono, &self.config, bytes.len()) {
+                    self.counters.gossip_over_budget += 1;
+                    return;
+                }
+                out.send(to, &record);
             }
         }
     }

@@ -13,6 +13,7 @@ use super::membership::{ACQUAINTANCES_MAX, table_max};
 use super::suspicion_history::REMEMBERED_MAX;
 use crate::message::WEIGHT;
 use crate::protocol::admission::JOINERS_MAX;
+use crate::protocol::crowd::CROWD_MAX;
 use crate::protocol::forgotten::MARKS_MAX;
 use crate::protocol::hyparview::{ASKED_MAX, NEIGHBOURS_MAX};
 use crate::protocol::inbox_room::TOPICS_MAX;
@@ -36,7 +37,7 @@ pub struct Load {
 
 impl Engine {
     /// Everything that grows with what peers send.
-    pub fn loads(&self) -> [Load; 44] {
+    pub fn loads(&self) -> [Load; 45] {
         let [log, sessions, clients, requests] = self.agreement_loads();
         let (listed, live) = (self.members.listed(), self.members.live_len());
         let (flights, relays, robin) = self.probe.load();
@@ -63,6 +64,7 @@ impl Engine {
             ("members with another table", dissenters, dissenters_max),
             ("name conflicts", self.name_conflicts.len(), CONFLICTS_MAX),
             ("joiners that wait for a verdict", self.admission.len(), JOINERS_MAX),
+            ("joiners of a crowd", self.crowd.load(), CROWD_MAX + 1),
             ("pulls of metadata", self.pulls.len(), PULLS_MAX),
             ("calls", calls, CALLS_MAX),
             ("remembered addresses", remembered, self.config.max_remembered),

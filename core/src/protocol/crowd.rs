@@ -14,7 +14,7 @@ use crate::time::Instant;
 const CROWD_MIN: usize = 8;
 
 /// The records for more joiners than this would exceed the usual `gossip_budget`. They are left to the rumors.
-const CROWD_MAX: usize = 100;
+pub const CROWD_MAX: usize = 100;
 
 #[derive(Debug, Default)]
 pub struct Crowd {
@@ -29,6 +29,11 @@ impl Crowd {
             self.joiners.push(run);
         }
         self.until = Some(now + config.gossip_flush / 2);
+    }
+
+    /// How many joiners are remembered.
+    pub fn load(&self) -> usize {
+        self.joiners.len()
     }
 
     pub fn deadline(&self) -> Option<Instant> {

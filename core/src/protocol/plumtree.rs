@@ -431,7 +431,7 @@ impl Plumtree {
         let age = now.since(sent).as_millis() as u32;
         delivery.passage = Passage { received: cx.now.wall, age, through: from.run, listener: None };
         let kept = KeptBroadcast { body, after, sent, at: 0, hops, by: along, had };
-        let way = Way { ring: way.ring && self.suits_ring(gossip.topic), ..way };
+        let way = Way { ring: self.stays_on_ring(cx.config, gossip), ..way };
         if way.ring {
             self.pass_by_ring(cx, members, (run, seq), &kept);
         }

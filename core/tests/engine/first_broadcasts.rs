@@ -3,6 +3,7 @@
 use bruit_core::config::Config;
 use bruit_core::sim::{Loss, Network, Topology, World};
 use bruit_core::time::Duration;
+use bruit_core::wire::frame::{Frame, Gossip, Way};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -85,4 +86,21 @@ fn a_burst_or_a_large_broadcast_opens_the_links_at_once() {
         assert!(!world.engine(0).neighbours().is_empty(), "{count} of {len} bytes");
         time_until(&mut world, 1..50, count);
     }
+}
+
+#[test]
+fn a_large_broadcast_with_the_flag_of_the_ring_goes_on_by_links_only() {
+    let pushes = |len: usize, to: usize| {
+        let mut world = quiet_cluster(1, 20);
+        let (way, data, mut frame) = (Way { lot: true, ring: true, ..Way::default() }, vec![7; len], Vec::new());
+        let (origin, topic, terms) = (world.run_id(0), "", &[][..]);
+        let gossip = Gossip { origin, seq: 1, hops: 1, age: 0, way, topic, data: &data, after: 0, terms, by: None };
+        Frame::Gossip(gossip).write(&mut frame);
+        world.inject(0, to, &frame);
+        assert_eq!(world.messages(to).len(), 1);
+        world.engine(to).counters().broadcast_pushes
+    };
+    // No link exists yet, so every push goes by the ring. The origin's own four are missing.
+    assert_eq!((1..20).map(|to| pushes(100, to)).sum::<u64>(), 15);
+    assert_eq!((1..20).map(|to| pushes(100_000, to)).sum::<u64>(), 0);
 }

@@ -23,7 +23,7 @@ use crate::id::RunId;
 use crate::members::Members;
 use crate::message::Body;
 use crate::time::{Duration, Instant, nanos};
-use crate::wire::frame::{Frame, Way};
+use crate::wire::frame::{Frame, Gossip, Way};
 
 /// To how many members each one passes a broadcast on. All members must use the same number. It reaches 85 members in three hops,
 /// and 21,845 in seven.
@@ -74,17 +74,23 @@ impl Ring {
 }
 
 impl Plumtree {
-    /// Whether a broadcast under that topic can go on at once. One that waits for a verdict needs the links.
-    pub fn suits_ring(&self, topic: &str) -> bool {
-        topic != large::TOPIC && !self.validations.concerns(topic)
+    /// Whether a broadcast of that topic and length may travel by the ring. One that waits for a verdict needs the links. Each member
+    /// checks this, because the flag of a GOSSIP must not send a large broadcast past the flow control.
+    fn suits_ring(&self, config: &Config, topic: &str, len: usize) -> bool {
+        // A quarter of the datagram is for the envelope and the other fields.
+        len <= config.max_datagram * 3 / 4 && topic != large::TOPIC && !self.validations.concerns(topic)
     }
 
-    /// Whether this broadcast of this node is small enough for the ring, and no part of a burst. If so, it counts as sent.
+    /// Whether a broadcast came by the ring, and goes on that way.
+    pub fn stays_on_ring(&self, config: &Config, gossip: &Gossip<'_>) -> bool {
+        let &Gossip { way, topic, terms, data, .. } = gossip;
+        way.ring && self.suits_ring(config, topic, topic.len() + terms.len() + data.len())
+    }
+
+    /// Whether this broadcast of this node suits the ring, and is no part of a burst. If so, it counts as sent.
     pub fn take_ring(&mut self, now: Instant, config: &Config, body: &Body) -> bool {
         let paid = self.ring.paid.max(now) + PAUSE;
-        // A quarter of the datagram is for the envelope and the other fields.
-        let fits = body.len() <= config.max_datagram * 3 / 4;
-        let takes = fits && paid <= now + PAUSE * BURST && self.suits_ring(body.topic());
+        let takes = paid <= now + PAUSE * BURST && self.suits_ring(config, body.topic(), body.len());
         if takes {
             self.ring.paid = paid;
         }
