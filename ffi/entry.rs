@@ -146,7 +146,8 @@ impl bruit_entries {
 /// A reference to an entry.
 pub struct Entry(NonNull<Held>);
 
-/// Values up to this size are copied. Sharing one takes as long as copying about that many bytes.
+/// Values up to this size are copied. Sharing one takes as long as copying about that many bytes. The shortest ones must be
+/// copied, because they lie in their `Blob` and move with it.
 const COPIED_MAX: usize = 256;
 
 /// What is at the address of an entry. The texts follow it, each with a NUL: the key, a short value, and the member's

@@ -138,9 +138,12 @@ fn read_rate(what: &'static str) {
 
 fn spread(what: &'static str) {
     let cluster = Cluster::new(10, CollectionKind::Map);
-    // The first writes have travelled by datagram. This measures a cluster whose links are open.
+    // The first writes have travelled by datagram. This measures a cluster in use: its links are open, and a write has built the tree.
     while cluster.nodes.iter().any(|node| node.stats().unwrap().engine.neighbours < 4) {
         thread::sleep(Duration::from_millis(5));
+    }
+    for map in &cluster.open {
+        map.wait(map.put(b"ready", b"", None).unwrap(), Copies::Others(9), LONG).unwrap();
     }
     let (start, before) = (Instant::now(), cluster.bytes());
     for n in 0..10_000 {

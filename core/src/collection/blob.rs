@@ -6,22 +6,38 @@ use core::cmp::Ordering;
 use core::ops::Deref;
 use core::{fmt, iter};
 
-/// A key or a value. Copies share the bytes. A NUL byte follows them and is not counted, so that C programs read a text
-/// where it lies.
+/// So many bytes lie in a [`Blob`] itself. Most keys are as short, and so are many values.
+const SHORT: usize = 21;
+
+/// A key or a value. Copies of a long one share the bytes. A NUL byte follows them and is not counted, so that C programs read a
+/// text where it lies.
 #[derive(Clone)]
-pub struct Blob(Arc<[u8]>);
+pub struct Blob(Bytes);
+
+#[derive(Clone)]
+enum Bytes {
+    Short { len: u8, all: [u8; SHORT + 1] },
+    Long(Arc<[u8]>),
+}
 
 impl Blob {
+    #[inline]
     pub fn new(bytes: &[u8]) -> Blob {
+        if bytes.len() <= SHORT {
+            let mut all = [0; SHORT + 1];
+            all[..bytes.len()].copy_from_slice(bytes);
+            return Blob(Bytes::Short { len: bytes.len() as u8, all });
+        }
         // One allocation. A vector would have to be copied once more.
         let mut all: Arc<[u8]> = iter::repeat_n(0, bytes.len() + 1).collect();
         Arc::get_mut(&mut all).expect("no other copy exists yet")[..bytes.len()].copy_from_slice(bytes);
-        Blob(all)
+        Blob(Bytes::Long(all))
     }
+}
 
-    /// Whether both are copies of one. This does not look at the bytes, which may lie far away.
-    pub fn is_shared_with(&self, other: &Blob) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+impl Default for Blob {
+    fn default() -> Blob {
+        Blob::new(&[])
     }
 }
 
@@ -30,7 +46,10 @@ impl Deref for Blob {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        &self.0[..self.0.len() - 1]
+        match &self.0 {
+            Bytes::Short { len, all } => &all[..usize::from(*len)],
+            Bytes::Long(all) => &all[..all.len() - 1],
+        }
     }
 }
 
@@ -42,7 +61,11 @@ impl Borrow<[u8]> for Blob {
 
 impl PartialEq for Blob {
     fn eq(&self, other: &Blob) -> bool {
-        **self == **other
+        match (&self.0, &other.0) {
+            (Bytes::Short { len, all }, Bytes::Short { len: its_len, all: its }) => len == its_len && all == its,
+            (Bytes::Long(all), Bytes::Long(its)) => Arc::ptr_eq(all, its) || all == its,
+            _ => false,
+        }
     }
 }
 
@@ -63,5 +86,23 @@ impl Ord for Blob {
 impl fmt::Debug for Blob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", alloc::string::String::from_utf8_lossy(self))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+
+    #[test]
+    fn short_and_long_ones_keep_their_bytes_and_their_order() {
+        let blobs: Vec<Blob> = (0..2 * SHORT).map(|len| Blob::new(&vec![0; len])).collect();
+        for (len, blob) in blobs.iter().enumerate() {
+            assert_eq!(**blob, *vec![0; len]);
+            assert_eq!(blobs.iter().position(|other| other == blob), Some(len));
+        }
+        assert!(blobs.is_sorted());
+        assert_eq!(size_of::<Blob>(), 24);
     }
 }

@@ -3,31 +3,26 @@
 //! An entry has one value, or several if members wrote it at the same time (siblings: Dynamo, DeCandia et al., SOSP 2007). Each
 //! value carries the dot of its write, and a dot always names the same value, so dots are all that fingerprints need.
 //!
-//! The entries lie in blocks (`block`), as in the leaves of a B+ tree. A block keeps the fingerprint of its entries. So two replicas can
-//! compare ranges of any size, and a comparison reads blocks, not entries.
+//! The entries lie in a `store`, and `blocks` list them in order, like the leaves of a B+ tree. A block keeps the fingerprint of its
+//! entries. So two replicas can compare ranges of any size, and a comparison reads blocks, not entries.
 
 mod block;
+mod blocks;
+mod store;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::iter;
-use core::ops::Bound::{Excluded, Included, Unbounded};
 
-use block::Block;
+use blocks::Blocks;
+use store::{Place, Store};
 
 use super::blob::Blob;
 use super::clock::Stamp;
 use super::vector::Dot;
 use crate::time::Instant;
 
-/// How many entries a block has at most. Half of a full block moves when it splits.
-const BLOCK_MAX: usize = 128;
-
-/// A block with fewer entries takes in the next one, if there is room for both.
-const BLOCK_MIN: usize = 32;
-
-/// The memory of an entry besides its key and value, with the blocks' free room. Measured with a million entries.
+/// The memory of an entry besides its key and value, if both are too long to lie in the entry itself.
 pub const ENTRY_WEIGHT: usize = 160;
 
 /// Never ends.
@@ -170,9 +165,8 @@ impl Replaced<'_> {
 
 #[derive(Debug, Default)]
 pub struct Entries {
-    /// By a key that none of the block's entries lies before. The first block has the empty key.
-    blocks: BTreeMap<Blob, Block>,
-    len: usize,
+    store: Store,
+    blocks: Blocks,
     bytes: usize,
     fingerprint: u64,
 }
@@ -180,11 +174,11 @@ pub struct Entries {
 impl Entries {
     /// How many keys there are.
     pub fn len(&self) -> usize {
-        self.len
+        self.store.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.len() == 0
     }
 
     /// The memory that all entries take, about.
@@ -198,12 +192,15 @@ impl Entries {
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&Entry> {
-        let (_, block) = match self.blocks.len() {
-            // Where there is only one, finding it would take a third of the time.
-            1 => self.blocks.first_key_value()?,
-            _ => self.blocks.range::<[u8], _>((Unbounded, Included(key))).next_back()?,
-        };
-        block.find(key).ok().map(|at| &block.entries()[at])
+        let (number, at) = self.find(key)?;
+        Some(&self.store[self.blocks[number].places()[at]])
+    }
+
+    /// The block of an entry, and where it is in that block.
+    #[inline]
+    fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
+        let number = self.blocks.of(key)?;
+        Some((number, self.blocks[number].find(key, &self.store).ok()?))
     }
 
     /// Removes the siblings of a key that `replaced` names, and calls `on_gone` with each. Then adds what `new`
@@ -216,15 +213,13 @@ impl Entries {
         mut on_gone: impl FnMut(&Sibling),
         new: impl FnOnce(Stamp) -> Option<Sibling>,
     ) -> Option<Blob> {
-        if self.blocks.is_empty() {
-            self.blocks.insert(Blob::new(&[]), Block::default());
-        }
-        let (_, block) = self.blocks.range_mut::<[u8], _>((Unbounded, Included(key))).next_back().expect("the first");
+        let number = self.blocks.of_or_first(key);
+        let block = &mut self.blocks[number];
         let (mut fingerprint, mut removed, mut highest) = (0u64, 0, Stamp::default());
-        let (mut added, mut is_removed) = (0, false);
-        let shared = match block.find(key) {
+        let (mut added, mut emptied) = (0, None);
+        let shared = match block.find(key, &self.store) {
             Ok(at) => {
-                let entry = block.entry(at);
+                let entry = &mut self.store[block.places()[at]];
                 let shared = entry.key.clone();
                 let mut is_gone = |sibling: &Sibling| {
                     let is_gone = replaced.has(sibling.dot);
@@ -257,8 +252,7 @@ impl Entries {
                         Some(other) => entry.first = other,
                         None => {
                             removed += key.len() + ENTRY_WEIGHT;
-                            block.remove(at);
-                            (self.len, is_removed) = (self.len - 1, true);
+                            emptied = Some(at);
                         }
                     },
                 }
@@ -269,87 +263,79 @@ impl Entries {
                 fingerprint = first.dot.mark();
                 added = key.len() + first.value.size() + ENTRY_WEIGHT;
                 let shared = Blob::new(key);
-                block.insert(at, Entry { key: shared.clone(), first, others: None });
-                self.len += 1;
+                let place = self.store.push(Entry { key: shared.clone(), first, others: None });
+                block.insert(at, place, &self.store);
                 shared
             }
         };
         block.fingerprint = block.fingerprint.wrapping_add(fingerprint);
         self.fingerprint = self.fingerprint.wrapping_add(fingerprint);
         self.bytes = self.bytes + added - removed;
-        if block.entries().len() == BLOCK_MAX {
-            let upper = block.split_off(BLOCK_MAX / 2);
-            self.blocks.insert(upper.entries()[0].key.clone(), upper);
-        } else if is_removed && block.entries().len() < BLOCK_MIN {
-            self.merge(key);
+        self.store.make_room(self.bytes);
+        match emptied {
+            Some(at) => self.remove(number, at),
+            None => self.blocks.grew(number, &self.store),
         }
         Some(shared)
     }
 
+    /// Removes an entry that has no value left.
+    fn remove(&mut self, number: usize, at: usize) {
+        let place = self.blocks[number].places()[at];
+        if let Some((of_last, last)) = self.store.last().and_then(|last| self.find(&last.key)) {
+            self.blocks[of_last].moved(last, place);
+        }
+        self.blocks[number].remove(at);
+        self.store.remove(place);
+        self.blocks.shrank(number, &self.store);
+    }
+
     /// Changes the value that this replica wrote last, where nobody else has seen it: it keeps its dot.
     pub fn change_first(&mut self, key: &[u8], change: impl FnOnce(&mut Sibling)) {
-        let Some((_, block)) = self.blocks.range_mut::<[u8], _>((Unbounded, Included(key))).next_back() else { return };
-        let Ok(at) = block.find(key) else { return };
-        let first = &mut block.entry(at).first;
+        let Some((number, at)) = self.find(key) else { return };
+        let first = &mut self.store[self.blocks[number].places()[at]].first;
         let before = first.value.size();
         change(first);
         self.bytes = self.bytes + first.value.size() - before;
     }
 
-    /// The block of that key has become small.
-    fn merge(&mut self, key: &[u8]) {
-        let around = self.blocks.range::<[u8], _>((Unbounded, Included(key))).next_back();
-        let Some((start, block)) = around.map(|(start, block)| (start.clone(), block.entries().len())) else { return };
-        let next = self.blocks.range::<[u8], _>((Excluded(&*start), Unbounded)).next();
-        let next = next.map(|(start, next)| (start.clone(), next.entries().len()));
-        match next {
-            Some((next, len)) if block == 0 || block + len <= BLOCK_MAX / 2 => {
-                let next = self.blocks.remove(&*next).expect("it was found above");
-                let block = self.blocks.get_mut(&*start).expect("it was found above");
-                block.append(next);
-            }
-            None if block == 0 => drop(self.blocks.remove(&*start)),
-            _ => {}
-        }
-    }
-
     /// The entries after a key; `None`: all.
     pub fn after<'a>(&'a self, after: Option<&'a [u8]>) -> impl Iterator<Item = &'a Entry> {
-        self.walk(after.unwrap_or_default(), move |entry| after.is_some_and(|after| *entry.key <= *after))
+        self.walk(after.unwrap_or_default(), move |key| Some(key) <= after)
     }
 
     /// The entries whose keys begin with a prefix.
     pub fn with_prefix<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
-        self.walk(prefix, move |entry| *entry.key < *prefix).take_while(move |entry| entry.key.starts_with(prefix))
+        self.walk(prefix, move |key| key < prefix).take_while(move |entry| entry.key.starts_with(prefix))
     }
 
-    fn walk(&self, start: &[u8], is_before: impl Fn(&Entry) -> bool) -> impl Iterator<Item = &Entry> {
-        let first = self.blocks.range::<[u8], _>((Unbounded, Included(start))).next_back();
-        let skipped = first.map_or(0, |(_, block)| block.entries().partition_point(is_before));
-        let start = first.map_or(Unbounded, |(key, _)| Included(&**key));
-        self.blocks.range::<[u8], _>((start, Unbounded)).flat_map(|(_, block)| block.entries()).skip(skipped)
+    fn walk(&self, start: &[u8], is_before: impl Fn(&[u8]) -> bool) -> impl Iterator<Item = &Entry> {
+        let mut blocks = self.blocks.onward(start).map(|(_, block)| block.places());
+        let first = blocks.next().map(|places| self.without(places, is_before));
+        first.into_iter().chain(blocks).flatten().map(|&place| &self.store[place])
+    }
+
+    /// What is left of a block without its first entries.
+    fn without<'a>(&self, places: &'a [Place], is_before: impl Fn(&[u8]) -> bool) -> &'a [Place] {
+        &places[places.partition_point(|&place| is_before(&self.store[place].key))..]
+    }
+
+    fn sum<'a>(&self, places: impl IntoIterator<Item = &'a Place>) -> u64 {
+        places.into_iter().fold(0, |sum, &place| sum.wrapping_add(self.store[place].fingerprint()))
     }
 
     /// Of the entries after one key, up to and with another.
     pub fn fingerprint_of(&self, after: Option<&[u8]>, upto: Option<&[u8]>) -> u64 {
-        let is_in =
-            |entry: &Entry| after.is_none_or(|after| *entry.key > *after) && upto.is_none_or(|u| *entry.key <= *u);
-        let first = self.blocks.range::<[u8], _>((Unbounded, Included(after.unwrap_or_default()))).next_back();
-        let start = first.map_or(Unbounded, |(key, _)| Included(&**key));
-        let mut sum = 0u64;
-        for (start, block) in self.blocks.range::<[u8], _>((start, Unbounded)) {
-            if upto.is_some_and(|upto| **start > *upto) {
-                break;
-            }
-            let (Some(first), Some(last)) = (block.entries().first(), block.entries().last()) else { continue };
-            let of_block = if is_in(first) && is_in(last) {
-                block.fingerprint
-            } else {
-                block.entries().iter().filter(|e| is_in(e)).fold(0, |sum: u64, e| sum.wrapping_add(e.fingerprint()))
-            };
-            sum = sum.wrapping_add(of_block);
-        }
-        sum
+        let is_in = |&&place: &&Place| {
+            let key = &*self.store[place].key;
+            Some(key) > after && upto.is_none_or(|upto| key <= upto)
+        };
+        let blocks = self.blocks.onward(after.unwrap_or_default());
+        blocks.take_while(|(start, _)| upto.is_none_or(|upto| ***start <= *upto)).fold(0, |sum, (_, block)| {
+            let places = block.places();
+            let is_whole = places.first().iter().chain(&places.last()).all(is_in);
+            sum.wrapping_add(if is_whole { block.fingerprint } else { self.sum(places.iter().filter(is_in)) })
+        })
     }
 
     /// At most `most` ranges after a key, each with at least `least` entries. The last one ends with `None` if it reaches the
@@ -357,38 +343,26 @@ impl Entries {
     pub fn ranges(&self, after: Option<&[u8]>, least: usize, most: usize) -> Vec<Range> {
         let mut ranges: Vec<Range> = Vec::new();
         let (mut len, mut fingerprint) = (0, 0u64);
-        let mut after = after;
-        while ranges.len() < most {
-            let start = after.map_or(Unbounded, Excluded);
-            // The rest of the block in which the last range ended, then whole blocks.
-            let block = match after {
-                Some(key) => self.blocks.range::<[u8], _>((Unbounded, Included(key))).next_back(),
-                None => None,
-            };
-            let rest = block.map(|(_, block)| (block, block.entries().partition_point(|e| Some(&*e.key) <= after)));
-            let next = match rest.filter(|(block, at)| *at < block.entries().len()) {
-                Some(rest) => Some(rest),
-                None => self.blocks.range::<[u8], _>((start, Unbounded)).next().map(|(_, block)| (block, 0)),
-            };
-            let Some((block, at)) = next else {
-                ranges.push(Range { upto: None, fingerprint });
-                return ranges;
-            };
-            let rest = &block.entries()[at..];
-            // Whole blocks, unless ranges are wanted that are much smaller.
-            let rest = if rest.len() >= 2 * least { &rest[..least] } else { rest };
-            let of_rest = match rest.len() == block.entries().len() {
-                true => block.fingerprint,
-                false => rest.iter().fold(0, |sum: u64, entry| sum.wrapping_add(entry.fingerprint())),
-            };
-            (len, fingerprint) = (len + rest.len(), fingerprint.wrapping_add(of_rest));
-            if let Some(last) = rest.last() {
-                after = Some(&last.key);
+        for (n, (_, block)) in self.blocks.onward(after.unwrap_or_default()).enumerate() {
+            let mut rest = if n == 0 { self.without(block.places(), |key| Some(key) <= after) } else { block.places() };
+            while !rest.is_empty() {
+                if ranges.len() == most {
+                    return ranges;
+                }
+                // Whole blocks, unless ranges are wanted that are much smaller.
+                let part;
+                (part, rest) = rest.split_at(if rest.len() >= 2 * least { least } else { rest.len() });
+                let of_part = if part.len() == block.len() { block.fingerprint } else { self.sum(part) };
+                (len, fingerprint) = (len + part.len(), fingerprint.wrapping_add(of_part));
                 if len >= least {
-                    ranges.push(Range { upto: Some(last.key.clone()), fingerprint });
+                    let upto = part.last().map(|&last| self.store[last].key.clone());
+                    ranges.push(Range { upto, fingerprint });
                     (len, fingerprint) = (0, 0);
                 }
             }
+        }
+        if ranges.len() < most {
+            ranges.push(Range { upto: None, fingerprint });
         }
         ranges
     }
@@ -396,6 +370,8 @@ impl Entries {
 
 #[cfg(test)]
 mod tests {
+    use alloc::collections::BTreeMap;
+
     use super::super::vector::Writer;
     use super::*;
     use crate::rng::Rng;
@@ -418,16 +394,22 @@ mod tests {
         assert_eq!((entries.fingerprint(), entries.fingerprint_of(None, None)), (fingerprint, fingerprint));
         let bytes = |e: &&Entry| ENTRY_WEIGHT + e.key.len() + e.siblings().map(|s| s.value.size()).sum::<usize>();
         assert_eq!(entries.bytes(), all.iter().map(bytes).sum::<usize>());
-        for (start, block) in &entries.blocks {
-            assert!(block.entries().len() < BLOCK_MAX && block.entries().iter().all(|e| e.key >= *start));
+        for (start, block) in entries.blocks.onward(b"") {
+            assert!(
+                block.len() < blocks::BLOCK_MAX && block.places().iter().all(|&at| entries.store[at].key >= *start)
+            );
+            assert_eq!(block.fingerprint, entries.sum(block.places()));
         }
+        assert!(all.iter().all(|&entry| entries.get(&entry.key).is_some_and(|found| core::ptr::eq(found, entry))));
     }
 
     #[test]
     fn any_history_of_writes_and_removals_leaves_what_a_plain_map_would_have() {
         let (mut rng, mut entries, mut plain) = (Rng::new(3), Entries::default(), BTreeMap::new());
         for seq in 1..20_000 {
-            let key = alloc::format!("{}", rng.below(3_000));
+            let number = rng.below(3_000);
+            // Short keys, and long ones that begin alike.
+            let key = alloc::format!("{}{number}", ["", "services/europe/instances/"][number as usize % 2]);
             // Grows at first, then shrinks.
             if rng.below(20_000) < seq {
                 entries.replace(key.as_bytes(), true, Replaced::All, |_| {}, |_| None);
@@ -445,7 +427,7 @@ mod tests {
         for (key, _) in plain {
             entries.replace(key.as_bytes(), true, Replaced::All, |_| {}, |_| None);
         }
-        assert_eq!((entries.len(), entries.bytes(), entries.fingerprint(), entries.blocks.len()), (0, 0, 0, 0));
+        assert_eq!((entries.len(), entries.bytes(), entries.fingerprint(), entries.blocks.of(b"")), (0, 0, 0, None));
     }
 
     #[test]

@@ -1,111 +1,113 @@
-//! Some neighbouring entries, in the order of their keys.
+//! The places of some neighbouring entries, in the order of their keys.
 //!
-//! Keys lie somewhere in memory, so a search that compares them waits for memory at each step. Therefore a block keeps eight bytes of
-//! each key side by side: the first ones after what all keys of the block begin with. Mostly they decide, and one key is read.
+//! Entries lie somewhere in the store, so a search that compares their keys waits for memory at each step. Therefore a block keeps
+//! eight bytes of each key side by side: the first ones after what all keys of the block begin with. Mostly they decide, and one key is read.
 
 use alloc::vec::Vec;
 
-use super::Entry;
+use super::super::blob::Blob;
+use super::store::{Place, Store};
 
 #[derive(Debug, Default)]
 pub struct Block {
     /// The sum of those of its entries.
     pub fingerprint: u64,
-    entries: Vec<Entry>,
+    places: Vec<Place>,
     /// Of each entry, eight bytes of the key as a number.
     heads: Vec<u64>,
-    /// With how many equal bytes all keys begin. The heads follow them.
-    common: usize,
+    /// What all keys begin with. The heads follow it.
+    common: Blob,
 }
 
 impl Block {
-    pub fn of(entries: Vec<Entry>) -> Block {
-        let fingerprint = entries.iter().fold(0, |sum: u64, entry| sum.wrapping_add(entry.fingerprint()));
-        let mut block = Block { fingerprint, entries, heads: Vec::new(), common: 0 };
-        block.note_heads();
-        block
+    pub fn len(&self) -> usize {
+        self.places.len()
     }
 
-    pub fn entries(&self) -> &[Entry] {
-        &self.entries
+    pub fn places(&self) -> &[Place] {
+        &self.places
     }
 
-    pub fn entry(&mut self, at: usize) -> &mut Entry {
-        &mut self.entries[at]
-    }
-
-    /// The place of a key, or where it would be.
-    pub fn find(&self, key: &[u8]) -> Result<usize, usize> {
-        let Some(first) = self.entries.first() else { return Err(0) };
-        let (common, rest) = key.split_at(self.common.min(key.len()));
-        if *common != first.key[..self.common] {
-            return Err(if *key < *first.key { 0 } else { self.entries.len() });
-        }
+    /// Where a key is in this block, or where it would be.
+    #[inline]
+    pub fn find(&self, key: &[u8], store: &Store) -> Result<usize, usize> {
+        let Some(rest) = key.strip_prefix(&*self.common) else {
+            return Err(if *key < *self.common { 0 } else { self.len() });
+        };
         let head = head(rest);
         let start = self.heads.partition_point(|other| *other < head);
         let len = self.heads[start..].iter().take_while(|other| **other == head).count();
-        let found = self.entries[start..start + len].binary_search_by(|entry| (*entry.key).cmp(key));
+        let found = self.places[start..start + len].binary_search_by(|&place| (*store[place].key).cmp(key));
         found.map(|at| start + at).map_err(|at| start + at)
     }
 
-    pub fn insert(&mut self, at: usize, entry: Entry) {
-        let has_common = self.entries.first().is_none_or(|first| entry.key.starts_with(&first.key[..self.common]));
-        self.heads.insert(at, if has_common { head(&entry.key[self.common..]) } else { 0 });
-        self.entries.insert(at, entry);
+    pub fn insert(&mut self, at: usize, place: Place, store: &Store) {
+        let rest = store[place].key.strip_prefix(&*self.common);
+        self.heads.insert(at, rest.map_or(0, head));
+        self.places.insert(at, place);
         // A block that grows may have more in common than when it was empty.
-        if !has_common || self.entries.len().is_power_of_two() {
-            self.note_heads();
+        if rest.is_none() || self.len().is_power_of_two() && self.len() <= 32 {
+            self.note_heads(store);
         }
     }
 
     pub fn remove(&mut self, at: usize) {
-        self.entries.remove(at);
+        self.places.remove(at);
         self.heads.remove(at);
     }
 
+    /// The entry there has another place now.
+    pub fn moved(&mut self, at: usize, place: Place) {
+        self.places[at] = place;
+    }
+
     /// Takes away the entries from there on.
-    pub fn split_off(&mut self, at: usize) -> Block {
-        let upper = Block::of(self.entries.split_off(at));
-        self.fingerprint = self.fingerprint.wrapping_sub(upper.fingerprint);
-        self.note_heads();
+    pub fn split_off(&mut self, at: usize, store: &Store) -> Block {
+        let (places, heads) = (self.places.split_off(at), self.heads.split_off(at));
+        let fingerprint = places.iter().fold(0, |sum: u64, &place| sum.wrapping_add(store[place].fingerprint()));
+        let mut upper = Block { fingerprint, places, heads, common: self.common.clone() };
+        self.fingerprint = self.fingerprint.wrapping_sub(fingerprint);
+        for half in [self, &mut upper] {
+            // New heads would tell keys apart no better if the old ones all differ.
+            if half.heads.windows(2).any(|pair| pair[0] == pair[1]) {
+                half.note_heads(store);
+            }
+        }
         upper
     }
 
     /// Takes in the block that follows.
-    pub fn append(&mut self, next: Block) {
+    pub fn append(&mut self, next: Block, store: &Store) {
         self.fingerprint = self.fingerprint.wrapping_add(next.fingerprint);
-        self.entries.extend(next.entries);
-        self.note_heads();
+        self.places.extend(next.places);
+        self.note_heads(store);
     }
 
-    fn note_heads(&mut self) {
+    fn note_heads(&mut self, store: &Store) {
         // The keys are in order, so what the first and the last one have in common is in all of them.
-        let ends = self.entries.first().zip(self.entries.last());
-        let equal =
-            |(first, last): (&Entry, &Entry)| first.key.iter().zip(&*last.key).take_while(|(a, b)| a == b).count();
-        self.common = ends.map_or(0, equal);
+        let [first, last] =
+            [self.places.first(), self.places.last()].map(|end| end.map_or(&[][..], |&place| &*store[place].key));
+        let common = first.iter().zip(last).take_while(|(a, b)| a == b).count();
+        self.common = Blob::new(&first[..common]);
         self.heads.clear();
-        self.heads.extend(self.entries.iter().map(|entry| head(&entry.key[self.common..])));
+        self.heads.extend(self.places.iter().map(|&place| head(&store[place].key[common..])));
     }
 }
 
 /// Numbers that are in the order of the bytes, where they differ.
 fn head(bytes: &[u8]) -> u64 {
-    let mut first = [0; 8];
     match bytes.first_chunk() {
-        Some(chunk) => first = *chunk,
-        None => first[..bytes.len()].copy_from_slice(bytes),
+        Some(chunk) => u64::from_be_bytes(*chunk),
+        None => bytes.iter().zip((0..8).rev()).fold(0, |head, (&byte, at)| head | u64::from(byte) << (8 * at)),
     }
-    u64::from_be_bytes(first)
 }
 
 #[cfg(test)]
 mod tests {
     use alloc::collections::BTreeSet;
 
-    use super::super::super::blob::Blob;
     use super::super::super::vector::{Dot, Writer};
-    use super::super::{FOREVER, Sibling, Stamp, Value};
+    use super::super::{Entry, FOREVER, Sibling, Stamp, Value};
     use super::*;
     use crate::rng::Rng;
 
@@ -120,33 +122,34 @@ mod tests {
     fn every_key_is_found_where_a_sorted_list_has_it() {
         let mut rng = Rng::new(11);
         for round in 0..200 {
-            let (mut block, mut plain) = (Block::default(), BTreeSet::new());
+            let (mut block, mut store, mut plain) = (Block::default(), Store::default(), BTreeSet::new());
             let prefix = vec![b'k'; rng.below(12) as usize];
             for _ in 0..100 {
                 let rest = (0..rng.below(14)).map(|_| [0, 1, b'k', 255][rng.below(4) as usize]);
                 let key: Vec<u8> = prefix.iter().copied().take(12 - round % 3).chain(rest).collect();
                 let keys: Vec<&Vec<u8>> = plain.iter().collect();
-                assert_eq!(block.find(&key), keys.binary_search(&&key), "{key:?} in {keys:?}");
-                match block.find(&key) {
+                assert_eq!(block.find(&key, &store), keys.binary_search(&&key), "{key:?} in {keys:?}");
+                match block.find(&key, &store) {
                     Ok(at) if rng.below(2) == 0 => {
                         block.remove(at);
                         plain.remove(&key);
                     }
                     Ok(_) => {}
                     Err(at) => {
-                        block.insert(at, entry(&key));
+                        block.insert(at, store.push(entry(&key)), &store);
                         plain.insert(key);
                     }
                 }
             }
             if let Some(half) = Some(plain.len() / 2).filter(|half| *half > 0) {
-                let upper = block.split_off(half);
+                let upper = block.split_off(half, &store);
                 for (at, key) in plain.iter().enumerate() {
-                    let found = if at < half { block.find(key) } else { upper.find(key).map(|at| at + half) };
+                    let found =
+                        if at < half { block.find(key, &store) } else { upper.find(key, &store).map(|at| at + half) };
                     assert_eq!(found, Ok(at));
                 }
-                block.append(upper);
-                plain.iter().enumerate().for_each(|(at, key)| assert_eq!(block.find(key), Ok(at)));
+                block.append(upper, &store);
+                plain.iter().enumerate().for_each(|(at, key)| assert_eq!(block.find(key, &store), Ok(at)));
             }
         }
     }

@@ -207,7 +207,7 @@ struct Changes {
 
 impl Changes {
     fn push(&mut self, key: &Blob) {
-        if !self.keys.back().is_some_and(|last| last.is_shared_with(key)) {
+        if self.keys.back() != Some(key) {
             if self.keys.len() == CHANGES_MAX {
                 self.keys.pop_front();
                 self.first += 1;

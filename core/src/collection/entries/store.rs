@@ -1,0 +1,92 @@
+//! Where entries lie: side by side without gaps, in no order.
+//!
+//! A new entry goes to the end, and the last one fills the place of one that is removed. So little memory is unused, and
+//! no entry moves when its block changes.
+
+use alloc::vec::Vec;
+use core::hint::black_box;
+use core::ops::{Index, IndexMut};
+
+use super::Entry;
+
+/// So many entries share an allocation.
+const CHUNK: usize = 256;
+
+/// Each time that the entries have grown by `STEP` bytes, the heap is made to grow by `ROOM`. glibc maps 128 KiB and more
+/// apart from the heap, and gives so much back when it is free.
+const STEP: usize = 64 << 10;
+const ROOM: usize = 120 << 10;
+
+/// The number of an entry in the store.
+pub type Place = u32;
+
+#[derive(Debug, Default)]
+pub struct Store {
+    /// None is empty, and all but the last are full.
+    chunks: Vec<Vec<Entry>>,
+    /// The most that the entries have taken, in steps.
+    steps: usize,
+}
+
+impl Store {
+    pub fn len(&self) -> usize {
+        self.chunks.last().map_or(0, |last| (self.chunks.len() - 1) * CHUNK + last.len())
+    }
+
+    pub fn push(&mut self, entry: Entry) -> Place {
+        let place = Place::try_from(self.len()).expect("so many entries would take 400 GB");
+        match self.chunks.last_mut() {
+            Some(last) if last.len() < CHUNK => last.push(entry),
+            before => {
+                // Most collections are small.
+                let mut chunk = Vec::with_capacity(if before.is_some() { CHUNK } else { 1 });
+                chunk.push(entry);
+                self.chunks.push(chunk);
+            }
+        }
+        place
+    }
+
+    /// The entry that moves when another one is removed.
+    pub fn last(&self) -> Option<&Entry> {
+        self.chunks.last()?.last()
+    }
+
+    /// Removes an entry. The last one takes its place.
+    pub fn remove(&mut self, place: Place) {
+        let Some(last) = self.chunks.last_mut().and_then(Vec::pop) else { return };
+        if self.chunks.pop_if(|chunk| chunk.is_empty()).is_some() {
+            self.chunks.shrink_to(2 * self.chunks.len());
+        }
+        if (place as usize) < self.len() {
+            self[place] = last;
+        }
+    }
+
+    /// The entries take so many bytes now.
+    ///
+    /// glibc grows the heap of a thread by what one allocation lacks, with a system call each time. For small values that is a call
+    /// for each page, which takes longer than filling the page. One large allocation makes room for many of them.
+    pub fn make_room(&mut self, bytes: usize) {
+        if bytes / STEP > self.steps {
+            self.steps = bytes / STEP;
+            drop(black_box(Vec::<u8>::with_capacity(ROOM)));
+        }
+    }
+}
+
+impl Index<Place> for Store {
+    type Output = Entry;
+
+    #[inline]
+    fn index(&self, place: Place) -> &Entry {
+        &self.chunks[place as usize / CHUNK][place as usize % CHUNK]
+    }
+}
+
+impl IndexMut<Place> for Store {
+    #[inline]
+    fn index_mut(&mut self, place: Place) -> &mut Entry {
+        &mut self.chunks[place as usize / CHUNK][place as usize % CHUNK]
+    }
+}
