@@ -447,7 +447,8 @@ impl Paths {
         let late = self.network.late.draw(rng);
         let waited = waited + late.unwrap_or_default();
         let mut link = link.unwrap_or(Link { used: leaves, last: [Instant::ZERO; 2], swallows: false });
-        arrives = (arrives + waited).max(link.last[way]);
+        // Packets that arrive in the same nanosecond would have any order.
+        arrives = (arrives + waited).max(link.last[way] + Duration::from_nanos(1));
         (link.used, link.last[way]) = (leaves.max(link.used), arrives);
         if to.is_some() {
             self.links.insert(key, link);
