@@ -184,7 +184,7 @@ impl Plumtree {
             born,
             links: Links::new(),
             shared: 0,
-            newest: Newest { message: None, at: born, by: Source::Gone },
+            newest: Newest::none(born),
             origins: BTreeMap::new(),
             past: GoneOrigins::default(),
             topics: Topics::default(),
@@ -307,7 +307,7 @@ impl Plumtree {
         let kept = KeptBroadcast { body, after, sent: now, at: 0, hops: 0, by: None, had: 0 };
         let ring = self.ring.is_used(now);
         if !own && !ring {
-            self.newest = Newest { message: Some((run, seq)), at: now, by: Source::Ourselves };
+            self.newest.note(cx, (run, seq), Source::Ourselves);
         }
         if ring {
             self.pass_by_ring(cx, members, (run, seq), &kept);
@@ -395,7 +395,7 @@ impl Plumtree {
                 // reason to cut the tree.
                 let only = origin.via.is_none_or(|via| along == Some(via));
                 if let Some(slot) = along.filter(|_| other || !only) {
-                    self.prune(cx, run, slot, way.own);
+                    self.prune(cx, (run, seq), slot, way.own);
                 }
                 return;
             }
@@ -418,7 +418,7 @@ impl Plumtree {
             }
             self.brought(cx, (run, seq), slot, way.own);
         } else if !way.lot && !way.own {
-            (self.newest.message, self.newest.at) = (Some((run, seq)), now);
+            self.newest.note(cx, (run, seq), Source::Gone);
             self.reattach(cx);
         }
         let body = Body::asking(gossip.topic, gossip.terms, gossip.data);

@@ -120,6 +120,26 @@ fn the_first_broadcasts_of_a_cluster_rarely_wait_for_announcements() {
     assert!(slow <= 10, "{slow} of 200 clusters");
 }
 
+/// Each member used to keep the link of the broadcast that it had got last. These links together were no tree.
+#[test]
+fn broadcasts_of_all_members_at_once_leave_a_tree_that_reaches_all() {
+    for n in [10, 50] {
+        let is_cut = |&seed: &u64| {
+            let (mut world, nodes) = formed(seed, n, &Config::new());
+            let delay = Delay::Exponential { least: Duration::from_micros(50), mean: Duration::from_micros(500) };
+            world.set_network(Network { delay, ..world.network() }).unwrap();
+            // The first one opens the links.
+            for senders in [&nodes[..1], &nodes[1..]] {
+                senders.iter().for_each(|&by| _ = world.broadcast(by, "", b"all at once").unwrap());
+                world.run_for(secs(1));
+            }
+            !needs_no_announcement(&mut world, nodes[0], &nodes)
+        };
+        let cut: Vec<u64> = (0..40).filter(is_cut).collect();
+        assert!(cut.is_empty(), "{n} members, seeds {cut:?}");
+    }
+}
+
 #[test]
 fn a_tree_that_has_formed_carries_each_message_once() {
     let (mut world, nodes) = formed(2, 100, &Config::new());

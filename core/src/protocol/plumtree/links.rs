@@ -6,11 +6,12 @@ use super::broadcast_window::KeptBroadcast;
 use super::flow::PushedNeighbour;
 use super::origins::Origin;
 use super::{Cx, Plumtree};
+use crate::config::Config;
 use crate::id::RunId;
 use crate::members::Members;
 use crate::outbox::{Destination, Via};
 use crate::rng::mix;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 use crate::wire::frame::{Frame, Graft, Ihave, Spans};
 
 /// How many neighbours there are at most: one bit for each.
@@ -21,13 +22,41 @@ pub const LINKS_MAX: usize = 16;
 /// can shorten a path, and only once all members have it, and then 1 makes the shallowest trees.
 const SHARED_THRESHOLD: u32 = 1;
 
-/// The newest broadcast of the shared tree.
+/// The newest broadcast of the shared tree. Only it makes links eager, and only its copies make them lazy.
+///
+/// Broadcasts that are under way at the same time arrive in another order at each member. So among those that arrive close together
+/// the highest origin counts as the newest, and all members shape the tree by the same one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Newest {
     /// Its origin and sequence.
     pub message: Option<(RunId, u64)>,
     pub at: Instant,
     pub by: Source,
+    /// When the last broadcast arrived, and whether that was long after the one before it.
+    last: Instant,
+    is_alone: bool,
+}
+
+impl Newest {
+    pub fn none(now: Instant) -> Newest {
+        Newest { message: None, at: now, by: Source::Gone, last: now, is_alone: true }
+    }
+
+    /// A broadcast of the shared tree has arrived.
+    pub fn note(&mut self, cx: &Cx<'_>, message: (RunId, u64), by: Source) {
+        let (now, close) = (cx.now.mono, to_reach_all(cx.config));
+        self.is_alone = self.message.is_none() || now.since(self.last) >= close;
+        self.last = now;
+        let is_cut_off = self.by == Source::Gone || by == Source::Gone;
+        if is_cut_off || now.since(self.at) >= close || Some(message) > self.message {
+            (self.message, self.at, self.by) = (Some(message), now, by);
+        }
+    }
+}
+
+/// After this time a broadcast has most likely reached all members.
+fn to_reach_all(config: &Config) -> Duration {
+    config.gossip_interval / 3
 }
 
 /// Where it came from: this node, a neighbour, or a neighbour that is gone.
@@ -110,8 +139,9 @@ impl Plumtree {
         }
     }
 
-    pub(super) fn prune(&mut self, cx: &mut Cx<'_>, run: RunId, slot: u8, own: bool) {
-        if self.is_held(slot, run, own) {
+    /// A second copy of a broadcast has come by that link.
+    pub(super) fn prune(&mut self, cx: &mut Cx<'_>, (run, seq): (RunId, u64), slot: u8, own: bool) {
+        if self.is_held(slot, run, own) || !own && self.newest.message != Some((run, seq)) {
             return;
         }
         let (Some(origin), Some(link)) = (self.origins.get_mut(&run), &self.links[slot as usize]) else { return };
@@ -130,7 +160,10 @@ impl Plumtree {
     /// about to.
     pub(super) fn brought(&mut self, cx: &mut Cx<'_>, (run, seq): (RunId, u64), slot: u8, own: bool) {
         if !own {
-            self.newest = Newest { message: Some((run, seq)), at: cx.now.mono, by: Source::Link(slot) };
+            self.newest.note(cx, (run, seq), Source::Link(slot));
+            if self.newest.message != Some((run, seq)) {
+                return;
+            }
         }
         let Some(origin) = self.origins.get_mut(&run) else { return };
         let lazy = lazy_in(&mut self.shared, origin, own);
@@ -177,8 +210,8 @@ impl Plumtree {
         // If two broadcasts each show a shorter path, each path may lead through the other. So all members shorten
         // paths for the same broadcast only, before it is the next one's turn. Then the tree stays connected.
         let is_newest = self.newest.message == Some((run, seq)) && self.newest.by == Source::Link(by);
-        let is_everywhere = cx.now.mono.since(self.newest.at) >= cx.config.gossip_interval / 3;
-        if !(own || is_newest && is_everywhere) {
+        let is_everywhere = cx.now.mono.since(self.newest.at) >= to_reach_all(cx.config);
+        if !(own || is_newest && is_everywhere && self.newest.is_alone) {
             return;
         }
         let (Some(old), Some(_)) = (&self.links[by as usize], &self.links[slot as usize]) else { return };

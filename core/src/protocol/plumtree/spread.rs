@@ -159,17 +159,22 @@ impl Plumtree {
         }
     }
 
-    /// A neighbour has made its link eager. If the newest broadcast of that tree came by while the GRAFT was on its way, it was
-    /// not pushed there, and now it would not be announced there either.
-    pub(super) fn push_late(&mut self, cx: &mut Cx<'_>, run: RunId, slot: u8, own: bool) {
-        let run = self.newest.message.filter(|_| !own).map_or(run, |(origin, _)| origin);
-        let (Some(origin), Some(link)) = (self.origins.get(&run), &self.links[slot as usize]) else { return };
-        let Some((_, seq)) = origin.news else { return };
-        if let Some(kept) = self.window.get_mut(run, seq).filter(|kept| kept.had >> slot & 1 == 0) {
-            kept.had |= 1 << slot;
-            self.counts.answered += 1;
-            let way = Way { repair: true, own, ..Way::default() };
-            cx.out.send(link.to, &Frame::Gossip(origin.gossip(cx.config, cx.now.mono, (run, seq), kept, way)));
+    /// A neighbour has made its link eager. If broadcasts of that tree came by while the GRAFT was on its way, they were not
+    /// pushed there, and now they would not be announced there either. The last one of each origin follows now.
+    pub(super) fn push_late(&mut self, cx: &mut Cx<'_>, of: RunId, slot: u8, own: bool) {
+        let Some(link) = &self.links[slot as usize] else { return };
+        for &run in if own { core::slice::from_ref(&of) } else { &self.fresh } {
+            if cx.out.is_half_full() {
+                return;
+            }
+            let Some(origin) = self.origins.get(&run).filter(|origin| own || origin.lazy.is_none()) else { continue };
+            let Some((_, seq)) = origin.news else { continue };
+            if let Some(kept) = self.window.get_mut(run, seq).filter(|kept| kept.had >> slot & 1 == 0) {
+                kept.had |= 1 << slot;
+                self.counts.answered += 1;
+                let way = Way { repair: true, own, ..Way::default() };
+                cx.out.send(link.to, &Frame::Gossip(origin.gossip(cx.config, cx.now.mono, (run, seq), kept, way)));
+            }
         }
     }
 
