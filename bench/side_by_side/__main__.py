@@ -88,7 +88,8 @@ def measure(results: Results, entrants: Entrants, works: list[Work], rounds: int
     progress, began, before = Progress(len(jobs)), time.monotonic(), results.minutes
     for at, job in enumerate(jobs):
         started = time.monotonic()
-        outcomes = job.without(results.hopeless(job.work.name)).run()
+        spared = {name: why for name, why in results.too_many(job.work.nodes()).items() if name in job.who}
+        outcomes = {**spared, **job.without(results.hopeless(job.work.name) | set(spared)).run()}
         for name, outcome in outcomes.items():
             results.add(job.work.name, name, outcome)
         results.minutes = before + (time.monotonic() - began) / 60

@@ -55,6 +55,7 @@ class Program:
                 configuration=configuration,
                 language=self.language,
                 detects=bool(about["detects"]),
+                keys=str(about.get("keys", "")),
                 **texts,
             )
             found[name] = (entrant, self.command)

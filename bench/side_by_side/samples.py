@@ -15,6 +15,9 @@ FORMAT = 1
 # The variant of a peer with protected traffic. Its default sends in clear, and is the same otherwise.
 SEALED = "sealed"
 
+# So begins the error of a work that an entrant was spared.
+NOT_TRIED = "not tried, because "
+
 Figures = dict[str, Optional[float]]
 AnyResults = TypeVar("AnyResults", bound="Results")
 
@@ -39,6 +42,7 @@ class Entrant:
     best_effort: str
     request: str
     detects: bool
+    keys: str = ""
 
 
 @dataclass
@@ -73,6 +77,18 @@ class Results:
         """The entrants that failed twice and never succeeded. Another attempt would take minutes."""
         failed = self.failures.get(work, {})
         return {name for name, why in failed.items() if len(why) > 1} - set(self.samples.get(work, {}))
+
+    def too_many(self, nodes: int) -> dict[str, str]:
+        """The entrants that never formed a cluster of so many nodes or fewer, each with what to report instead of waiting again."""
+        found = {}
+        for work, failed in self.failures.items():
+            kind, _, size = work.partition("-")
+            for name, why in failed.items():
+                # One node that lags may be bad luck, but not if none is ready.
+                none_ready = all(text.startswith("0 of ") for text in why) and name not in self.samples.get(work, {})
+                if kind == "join" and int(size) <= nodes and none_ready:
+                    found[name] = f"{NOT_TRIED}{size} of its nodes do not find each other"
+        return found
 
     def trials(self, work: str, entrant: str) -> int:
         return len(self.samples.get(work, {}).get(entrant, [])) + len(self.failures.get(work, {}).get(entrant, []))

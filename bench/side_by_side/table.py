@@ -7,7 +7,7 @@ import textwrap
 from dataclasses import replace
 from typing import Optional
 
-from samples import Entrant, Results, Summary, number
+from samples import NOT_TRIED, Entrant, Results, Summary, number
 from works import WORKS, Column, Table
 
 OURS = "bruit"
@@ -102,7 +102,7 @@ def failed(results: Results, table: Table) -> list[str]:
         for name, why in results.failures.get(work, {}).items():
             trials = results.trials(work, name)
             count = f"{len(why)} of {trials} trials failed" if trials > len(why) else "failed whenever it was tried"
-            told.append(f"{name}, {work}: {count}; {why[0]}")
+            told.append(f"{name}, {work}: " + (why[0] if why[0].startswith(NOT_TRIED) else f"{count}; {why[0]}"))
     return told
 
 

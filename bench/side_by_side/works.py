@@ -39,12 +39,16 @@ class Work:
         is_sealed = self.sealed and entrant.variant == SEALED and not (self.together or self.company)
         return (is_default or self.variants or is_sealed) and (not self.needs or bool(getattr(entrant, self.needs)))
 
+    def nodes(self) -> int:
+        """The size of its cluster; 0 if the command line does not say."""
+        return next((int(word.removeprefix("nodes=")) for word in self.words if word.startswith("nodes=")), 0)
+
     def in_full(self) -> Work:
         return replace(self, words=(*self.words, *self.full))
 
     def in_quick(self) -> Work:
-        """Leaves out what takes longest: variants, sealed broadcasts, which mostly wait for timers, and second trials."""
-        return replace(self, variants=False, sealed=self.needs != "broadcast", times=1)
+        """Leaves out what takes longest: most variants, sealed broadcasts, which wait for timers, and second trials."""
+        return replace(self, variants=self.needs == "keys", sealed=self.needs != "broadcast", times=1)
 
 
 def joins(nodes: int, quick: bool = True) -> Work:
@@ -92,6 +96,7 @@ WORKS = (
     Work("request", ("request", "bytes=256", "seconds=1.5"), needs="request"),
     Work("start", ("start",), company=True),
     Work("bulk", ("bulk", "nodes=3", "messages=100000", "seconds=8"), needs="broadcast", once=True),
+    Work("keys", ("keys", "nodes=10", "messages=10000", "bytes=100", "settle=0.5"), needs="keys", variants=True),
     deaths(50),
     deaths(100, quick=False),
     idles(10),
@@ -237,6 +242,16 @@ TABLES = (
             Column("request", "p50_us", "p50, µs", "request and reply"),
             Column("request", "p99_us", "p99, µs", "request and reply: one in a hundred"),
             Column("request", "cpu_us", "CPU each, µs", "request and reply: CPU"),
+        ),
+    ),
+    Table(
+        "Shared keys",
+        "Ten nodes write 10,000 keys by turns, with values of 100 bytes that do not compress. The time ends when each node has "
+        "all of them. In bruit any member may write any key; in chitchat each key belongs to its writer.",
+        (
+            Column("keys", "ms", "until all have all, ms", "10,000 keys to ten nodes"),
+            Column("keys", "cpu_ms", "CPU, ms", "10,000 keys to ten nodes: CPU"),
+            Column("keys", "wire_mb", "on the wire, MB", "10,000 keys to ten nodes: bytes on the wire"),
         ),
     ),
     Table(

@@ -146,6 +146,18 @@ def test_who_has_failed_twice_and_never_done_it_is_not_tried_again() -> None:
     assert table.failed(made, FLOOD)[1] == "other, flood: failed whenever it was tried; no result after 100 s"
 
 
+def test_who_cannot_form_a_cluster_is_spared_the_works_with_as_many_nodes() -> None:
+    made = results()
+    made.add("join-50", "lost", "0 of 50 were ready after 60 s; n1 listed 2")
+    made.add("join-50", "unlucky", "49 of 50 were ready after 60 s; n34 listed 48")
+    sizes = {work.name: work.nodes() for work in WORKS}
+    assert made.too_many(sizes["broadcast-10"]) == made.too_many(sizes["request"]) == {}
+    spared = made.too_many(sizes["idle-100"])
+    assert list(spared) == ["lost"]
+    made.add("flood", "lost", spared["lost"])
+    assert table.failed(made, FLOOD) == ["lost, flood: not tried, because 50 of its nodes do not find each other"]
+
+
 def test_the_page_says_who_is_absent_and_where_bruit_loses() -> None:
     made = Results("2026-11-22 10:00 UTC", {"processor": "two"}, 3, quick=True, note="Others used the machine.")
     made.entrants = {"bruit": entrant("bruit", sealed="AEAD"), "other": entrant("other")}

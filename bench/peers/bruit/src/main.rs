@@ -1,13 +1,13 @@
 //! bruit, with a key and the defaults of its `lan` profile.
 
 use std::process::ExitCode;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use bruit_core::config::Config;
 use bruit_core::engine::Sending;
 use bruit_core::message::ToAll;
-use bruit_core::runtime::{Node, Runtime, Wait};
+use bruit_core::runtime::{Collection, CollectionKind, Node, Runtime, Wait};
 use work::{About, Peer, Plan};
 
 /// Each node has one thread for sockets and one for callbacks.
@@ -18,6 +18,14 @@ const LONG: Wait = Wait::For(Duration::from_secs(20));
 struct Bruit {
     node: Node,
     name: String,
+    map: OnceLock<Collection>,
+}
+
+impl Bruit {
+    /// Only the work with keys opens it.
+    fn map(&self) -> &Collection {
+        self.map.get_or_init(|| self.node.collection(CollectionKind::Map, "bench").expect("the node runs"))
+    }
 }
 
 impl Peer for Bruit {
@@ -29,6 +37,7 @@ impl Peer for Bruit {
         reliable: "Node::send, reliable",
         best_effort: "Node::send, best effort",
         request: "Node::request",
+        keys: "Collection::put, into a map",
         detects: true,
         variants: &[("default", "profile lan")],
     };
@@ -46,7 +55,7 @@ impl Peer for Bruit {
         node.on_message("", Box::new(move |message| _ = heard.take(message.data()))).map_err(said)?;
         node.on_message("echo", Box::new(|question| _ = question.reply(question.data()))).map_err(said)?;
         node.start().map_err(said)?;
-        Ok(Bruit { node, name: plan.name })
+        Ok(Bruit { node, name: plan.name, map: OnceLock::new() })
     }
 
     fn address(&self) -> String {
@@ -68,6 +77,14 @@ impl Peer for Bruit {
 
     fn request(&self, to: &Bruit, data: &[u8]) {
         self.node.request(&to.name, "echo", data, LONG).expect("an answer");
+    }
+
+    fn put(&self, key: &str, value: &[u8]) {
+        self.map().put(key.as_bytes(), value, None).expect("there is room");
+    }
+
+    fn keys(&self) -> usize {
+        self.map().len()
     }
 }
 

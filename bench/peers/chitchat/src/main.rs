@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use chitchat::transport::UdpTransport;
-use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, ProtocolVersion, spawn_chitchat};
+use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, NodeState, ProtocolVersion, spawn_chitchat};
 use tokio::runtime::{Builder, Runtime};
 use work::{About, Peer, Plan, free_port};
 
@@ -23,8 +23,13 @@ impl Peer for Chitchat {
         reliable: "",
         best_effort: "",
         request: "",
+        keys: "a key of the writer's own state",
         detects: true,
-        variants: &[("default", "gossip every 1 s, phi 8"), ("fast", "gossip every 100 ms, phi 8")],
+        variants: &[
+            ("default", "gossip every 1 s, phi 8"),
+            ("fast", "gossip every 100 ms, phi 8"),
+            ("tuned", "gossip every 10 ms, phi 8"),
+        ],
     };
 
     fn start(plan: Plan) -> Result<Chitchat, String> {
@@ -32,7 +37,11 @@ impl Peer for Chitchat {
         let config = ChitchatConfig {
             chitchat_id: ChitchatId::new(plan.name, 0, address),
             cluster_id: "bench".into(),
-            gossip_interval: Duration::from_millis(if plan.variant == "fast" { 100 } else { 1000 }),
+            gossip_interval: Duration::from_millis(match &*plan.variant {
+                "tuned" => 10,
+                "fast" => 100,
+                _ => 1000,
+            }),
             listen_addr: address,
             seed_nodes: plan.seed.into_iter().collect(),
             failure_detector_config: Default::default(),
@@ -61,6 +70,19 @@ impl Peer for Chitchat {
     fn broadcast(&self, data: &[u8]) {
         let text = std::str::from_utf8(data).expect("messages are text");
         RUNTIME.block_on(self.0.with_chitchat(|chitchat| chitchat.self_node_state().set(&text[..16], text)));
+    }
+
+    fn put(&self, key: &str, value: &[u8]) {
+        let text = std::str::from_utf8(value).expect("values are text");
+        RUNTIME.block_on(self.0.with_chitchat(|chitchat| chitchat.self_node_state().set(key, text)));
+    }
+
+    /// Each new key raises its writer's version by one. Counting the keys would take long.
+    fn keys(&self) -> usize {
+        let versions = |chitchat: &mut chitchat::Chitchat| {
+            chitchat.node_states().values().map(NodeState::max_version).sum::<u64>()
+        };
+        RUNTIME.block_on(self.0.with_chitchat(versions)) as usize
     }
 }
 

@@ -64,6 +64,7 @@ impl Peer for Agent {
         reliable: "",
         best_effort: "",
         request: "",
+        keys: "",
         detects: true,
         variants: &[
             ("default", "Config::new_lan"),

@@ -39,6 +39,7 @@ impl Peer for IrohGossip {
         reliable: "",
         best_effort: "",
         request: "",
+        keys: "",
         detects: false,
         variants: &[("default", "no relay, no address lookup beyond the process, room for 65,536 events")],
     };

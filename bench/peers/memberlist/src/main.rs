@@ -45,6 +45,7 @@ impl Peer for Memberlist {
         reliable: "send_reliable: a TCP connection each",
         best_effort: "send: UDP",
         request: "",
+        keys: "",
         detects: true,
         variants: &[
             ("default", "Options::lan"),

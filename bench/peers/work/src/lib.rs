@@ -43,6 +43,8 @@ pub struct About {
     pub best_effort: &'static str,
     /// What is used as a request with a reply. Empty: the peer has none.
     pub request: &'static str,
+    /// What is used as a key that all members get. Empty: the peer has none.
+    pub keys: &'static str,
     /// Whether it reports dead members.
     pub detects: bool,
     /// The name of each variant, and what it changes. The first one is the configuration that the peer's documentation begins
@@ -77,6 +79,16 @@ pub trait Peer: Send + Sync + Sized + 'static {
     fn request(&self, _to: &Self, _data: &[u8]) {
         unreachable!("ABOUT says that there is none")
     }
+
+    /// Writes a key that all members get.
+    fn put(&self, _key: &str, _value: &[u8]) {
+        unreachable!("ABOUT says that there is none")
+    }
+
+    /// How many keys the node has, of all writers.
+    fn keys(&self) -> usize {
+        unreachable!("ABOUT says that there is none")
+    }
 }
 
 pub fn main<P: Peer>() -> ExitCode {
@@ -96,6 +108,7 @@ pub fn main<P: Peer>() -> ExitCode {
         "bulk" => works::bulk::<P>(&options),
         "direct" => works::direct::<P>(&options),
         "request" => works::request::<P>(&options),
+        "keys" => works::keys::<P>(&options),
         "idle" => works::idle::<P>(&options),
         other => Err(format!("no work is called {other:?}")),
     };

@@ -31,6 +31,7 @@ pub fn about(about: &About) -> String {
         ("reliable", about.reliable),
         ("best_effort", about.best_effort),
         ("request", about.request),
+        ("keys", about.keys),
     ]
     .iter()
     .map(|(key, text)| format!("{}: {}", quoted(key), quoted(text)))

@@ -4,6 +4,7 @@ mod broadcast;
 mod detect;
 mod direct;
 mod idle;
+mod keys;
 
 use crate::cluster::Cluster;
 use crate::{Figures, Options, Peer, Usage};
@@ -12,6 +13,7 @@ pub use broadcast::{broadcast, bulk};
 pub use detect::detect;
 pub use direct::{direct, request};
 pub use idle::idle;
+pub use keys::keys;
 
 /// Starts all nodes at once, with one seed, and waits until each node lists all nodes.
 pub fn join<P: Peer>(options: &Options) -> Result<String, String> {
