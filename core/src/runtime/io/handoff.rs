@@ -163,7 +163,7 @@ impl<N: Driven> Handoff<N> {
 
     /// Waits until `look` finds something. Meanwhile this thread runs the event loop if that is faster, and otherwise it
     /// calls `sleep`. The argument of `look` says whether a signal handler has run on this thread. A thread that makes
-    /// something available must call [`Handoff::call`] afterwards.
+    /// something available must do so through [`Handoff::call`].
     pub(crate) fn attend<T>(
         &self,
         awaited: Awaited,
@@ -243,12 +243,14 @@ impl<N: Driven> Handoff<N> {
         self.ours.notify_one();
     }
 
-    /// What a thread may wait for has arrived. Returns true if a guest on another thread waits for it while it runs the
-    /// event loop, and must check now.
-    pub(crate) fn call(&self, awaited: Awaited) -> bool {
-        let mut state = self.state.lock();
-        state.called |= state.asked == Some(awaited);
-        matches!(state.holder, Holder::Guest(thread, what) if what == awaited && thread != spawn::current())
+    /// What a thread may wait for has arrived, and `wake` ends its sleep. Returns true if a guest on another thread waits for it
+    /// while it runs the event loop, and must check now.
+    pub(crate) fn call(&self, awaited: Awaited, wake: impl FnOnce()) -> bool {
+        // The thread may handle its input and sleep again before `wake` returns. Then it must not get the loop, because nobody
+        // would run it. So the call is noted first, and the thread takes it back when it asks again.
+        self.state.lock().note_call(awaited);
+        wake();
+        matches!(self.state.lock().holder, Holder::Guest(thread, what) if what == awaited && thread != spawn::current())
     }
 
     /// Calls `f` with the driver if no thread has the event loop. False otherwise. `f` must not panic. It runs without the lock,
@@ -325,6 +327,10 @@ impl<N> State<N> {
             Holder::Ours => (self.asked, self.called) = (Some(awaited), false),
             Holder::Free { .. } | Holder::Guest(..) | Holder::Over => {}
         }
+    }
+
+    fn note_call(&mut self, awaited: Awaited) {
+        self.called |= self.asked == Some(awaited);
     }
 
     /// A guest did not come back in time.
@@ -436,7 +442,7 @@ mod tests {
         let threads = b.threads().unwrap();
         thread::scope(|scope| {
             let server = scope.spawn(|| {
-                while !threads.handoff.while_free(|_| !threads.handoff.call(Awaited::Callbacks)) {
+                while !threads.handoff.while_free(|_| !threads.handoff.call(Awaited::Callbacks, || ())) {
                     b.wait(LONG).unwrap();
                     b.dispatch(0).unwrap();
                 }
@@ -446,6 +452,18 @@ mod tests {
                 let _ = a.request("b", "echo", b"?", Wait::For(Duration::from_millis(200)));
             }
         });
+    }
+
+    /// On one core a woken thread often runs at once. The loop used to be given to it afterwards, and stood still for PATIENCE.
+    #[test]
+    fn a_thread_that_sleeps_again_before_its_call_has_ended_does_not_get_the_loop() {
+        let handoff = Handoff::<crate::runtime::node::Shared>::new();
+        let ask = || handoff.state.lock().ask(Awaited::Callbacks);
+        ask();
+        handoff.call(Awaited::Callbacks, ask);
+        assert!(!handoff.state.lock().called);
+        handoff.call(Awaited::Callbacks, || ());
+        assert!(handoff.state.lock().called);
     }
 
     #[test]

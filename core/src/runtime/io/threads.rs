@@ -106,11 +106,16 @@ impl<N: Driven> Threads<N> {
         self.asleep.write(slot, node) || self.handoff.while_free(|driver| driver.write_for(slot, node))
     }
 
-    /// To be called when something has arrived for which a thread may wait in [`Threads::attend`].
-    pub(crate) fn call(&self, awaited: Awaited) {
-        if self.handoff.call(awaited) {
+    /// To be called when something has arrived for which a thread may wait in [`Threads::attend`]. `wake` ends its sleep.
+    pub(crate) fn call(&self, awaited: Awaited, wake: impl FnOnce()) {
+        if self.handoff.call(awaited, wake) {
             self.channel.poller.notify();
         }
+    }
+
+    /// Has the callbacks of a node called.
+    pub(crate) fn post(&self, node: &Arc<N>) {
+        self.call(Awaited::Callbacks, || self.dispatcher.post(node));
     }
 
     /// Lets a thread check its condition that waits while it runs the event loop.

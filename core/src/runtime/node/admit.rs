@@ -9,7 +9,6 @@ use super::{Node, Shared, Wake};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::runtime::app::callbacks::{JoinFn, Pass};
-use crate::runtime::io::handoff::Awaited;
 use crate::runtime::os::lock::Mutex;
 use crate::runtime::types::NodeState;
 use crate::view::Member;
@@ -89,10 +88,7 @@ impl Shared {
         if self.is_manual {
             return self.poke_reader();
         }
-        self.with_threads(|threads| {
-            threads.dispatcher.post(self);
-            threads.call(Awaited::Callbacks);
-        });
+        self.with_threads(|threads| threads.post(self));
     }
 
     /// Called on the thread that runs handlers.

@@ -57,9 +57,16 @@ impl Shared {
     /// Called after the inbox has received something: a reader that drives the sockets during its wait has to check the
     /// inbox. No item is missed: the inbox's lock orders the new item before this look at the number of readers, and
     /// orders a reader's entry in that number before its look into the inbox. So one of the two sides sees the other.
-    pub(super) fn call_readers(&self) {
-        if self.readers.load(SeqCst) > 0 {
-            self.with_threads(|threads| threads.call(self.items()));
+    fn call_readers(&self, wake: impl FnOnce()) {
+        if self.readers.load(SeqCst) > 0 { self.call_waiter(self.items(), wake) } else { wake() }
+    }
+
+    /// What a thread waits for in [`Shared::attend`] has arrived. `wake` ends its sleep.
+    pub(super) fn call_waiter(&self, awaited: Awaited, wake: impl FnOnce()) {
+        let threads = self.control.lock().threads.clone();
+        match threads {
+            Some(threads) => threads.call(awaited, wake),
+            None => wake(),
         }
     }
 
@@ -73,8 +80,7 @@ impl Shared {
     }
 
     pub(super) fn poke_reader(&self) {
-        self.inbox.poke();
-        self.call_readers();
+        self.call_waiter(self.items(), || self.inbox.poke());
     }
 
     // --- events ---
@@ -111,8 +117,7 @@ impl Shared {
     /// Called after the lock: wakes the readers of queues that received something.
     pub(super) fn announce(self: &Arc<Self>) {
         if self.is_manual {
-            self.inbox.announce();
-            self.call_readers();
+            self.call_readers(|| self.inbox.announce());
         } else if !self.inbox.is_empty() {
             self.post();
         }
@@ -145,10 +150,7 @@ impl Shared {
 
     fn post(self: &Arc<Self>) {
         if !self.io.posted.load(Acquire) {
-            self.with_threads(|threads| {
-                threads.dispatcher.post(self);
-                threads.call(Awaited::Callbacks);
-            });
+            self.with_threads(|threads| threads.post(self));
         }
     }
 

@@ -293,8 +293,7 @@ impl Shared {
                 Wake::Settled(waiter, answer) => _ = waiter.try_send(answer),
                 Wake::Judges => self.call_judges(),
                 Wake::Replied(thread, waiter, answer) => {
-                    let _ = waiter.try_send(answer);
-                    self.with_threads(|threads| threads.call(Awaited::Answer(thread)));
+                    self.call_waiter(Awaited::Answer(thread), || _ = waiter.try_send(answer));
                 }
                 Wake::Writable(waiter) | Wake::Agreed(waiter) => _ = waiter.try_send(()),
                 Wake::Reader(inbox) => inbox.announce(),
