@@ -183,7 +183,9 @@ impl Engine {
             Frame::Neighbor { record: Some(record), .. } | Frame::NeighborReply { record: Some(record), .. } => record,
             _ => return true,
         };
-        let trusts = !self.identities.unproven.contains(&record.run) && self.may_have_its_name(record);
+        // Others refuse this node while they list its earlier run with a higher epoch, so it has to learn of that.
+        let is_own_past = matches!(frame, Frame::Record(_)) && self.is_own_earlier_run(record);
+        let trusts = !self.identities.unproven.contains(&record.run) && (is_own_past || self.may_have_its_name(record));
         if !trusts {
             self.counters.identities_refused += 1;
             if let Frame::Join { .. } = frame {
@@ -193,6 +195,13 @@ impl Engine {
             }
         }
         trusts
+    }
+
+    /// Whether this node's identity has signed the record in an earlier run.
+    pub(super) fn is_own_earlier_run(&self, record: &Record<'_>) -> bool {
+        let me = self.members.local();
+        let both = Statement::of(&me.metadata.traits()).zip(Statement::of(&record.traits));
+        *me.name == *record.name && both.is_some_and(|(own, its)| its.public == own.public && its.start < own.start)
     }
 
     fn may_have_its_name(&self, record: &Record<'_>) -> bool {

@@ -541,8 +541,8 @@ impl Engine {
         if (record.epoch, record.run) < (me.epoch, me.run) {
             return;
         }
-        if me.is_at(record.addr) {
-            // Only this node is at this address now, so the other run is over.
+        if me.is_at(record.addr) || self.is_own_earlier_run(&record) {
+            // Only this node is at this address now, or its identity has started again. So the other run is over.
             return self.raise_epoch_above(now, record.epoch);
         }
         let at = Destination { addr: record.addr, run: Some(record.run), via: Via::Datagram };

@@ -173,3 +173,15 @@ fn what_a_member_says_itself_reaches_all_also_through_members_without_identities
         assert!(nodes.iter().all(|&i| refused(&world, i) == 0), "seed {seed}");
     }
 }
+
+/// Swarm seed 93001280. A seed gets no WELCOME that tells it the epoch of its earlier run, and it refused that run's record as revived.
+#[test]
+fn a_seed_that_restarts_after_its_clock_was_set_back_is_listed_again() {
+    let mut world = World::new(1);
+    let nodes = world.cluster(2, &with_identity());
+    world.run_until(secs(30), |w| w.all_list(&nodes, 2)).expect("they find each other");
+    world.step_wall(nodes[0], -4_000_000);
+    world.restart(nodes[0], None);
+    let run = world.run_id(nodes[0]);
+    world.run_until(secs(30), |w| w.engine(nodes[1]).is_member(run) && w.agree()).expect("the new run is listed");
+}
