@@ -15,7 +15,7 @@ use super::handoff::{Awaited, Handoff};
 use super::sockets::Sockets;
 use crate::error::Result;
 use crate::runtime::os::lock::{Condvar, Mutex};
-use crate::runtime::os::{descriptors, spawn};
+use crate::runtime::os::spawn;
 
 pub(crate) struct Threads<N> {
     channel: Arc<Channel<N>>,
@@ -36,7 +36,6 @@ struct Living {
 
 impl<N: Driven> Threads<N> {
     pub(crate) fn start() -> io::Result<Arc<Threads<N>>> {
-        descriptors::reserve();
         let threads = Arc::new(Threads {
             channel: Arc::new(Channel::new()?),
             asleep: Asleep::new(),

@@ -126,7 +126,7 @@ use super::io::driven::IoState;
 use super::io::sockets::Sockets;
 use super::os::fork::{self, Born, forked};
 use super::os::lock::{Condvar, Mutex};
-use super::os::{clock, spawn};
+use super::os::{clock, descriptors, spawn};
 use super::stats::{Stats, Tally};
 use super::types::{Adopt, NodeState, Wait};
 use crate::config::{self, Config};
@@ -223,6 +223,8 @@ impl Node {
         }
         config.validate()?;
         fork::install();
+        // Now, because the Python package starts a thread before the node starts.
+        descriptors::reserve();
         let runtime = runtime.map_or_else(|| Arc::new(Inner::new(false)), |r| r.inner());
         if runtime.is_elsewhere() {
             return Err(forked());
