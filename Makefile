@@ -212,9 +212,12 @@ lint-crates:
 	if [ -d "$${CARGO_HOME:-$$HOME/.cargo}/advisory-dbs" ]; then $(DENY) --offline check advisories; \
 	else echo 'note: `$(BIN)/cargo-deny fetch` was never run: crates are not compared with the known vulnerabilities'; fi
 
+# With these glibc asks for huge pages, and a large simulated cluster runs much faster: docs/SIMULATOR.md.
+HUGE_PAGES = GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.mmap_threshold=33554432
+
 # The optimised build runs ten times as fast.
 sim: tools
-	@$(CARGO) run --quiet --release --package bruit-core --features sim --example sim -- $(ARGS)
+	@$(HUGE_PAGES) $(CARGO) run --quiet --release --package bruit-core --features sim --example sim -- $(ARGS)
 
 # Benchmarks use the optimised library and wheel, like users.
 build/bench/callbacks build/bench/collections: build/bench/%: bench/%.c include/bruit.h $(RELEASED)
@@ -252,7 +255,7 @@ bench-servers: tools
 	@PYTHONPATH=bench/side_by_side $(PYTHON) bench/servers $(ARGS)
 
 # These run in the simulator, so every machine gets the same figures. BRUIT_UPDATE=1 accepts new ones.
-PAPERS = $(CARGO) bench --quiet --package bruit-core --features bruit-core/sim --bench papers
+PAPERS = $(HUGE_PAGES) $(CARGO) bench --quiet --package bruit-core --features bruit-core/sim --bench papers
 
 papers: tools
 	$(SAY) 'the experiments of the papers, short'
