@@ -118,8 +118,8 @@ pub type bruit_entry_fn = Option<unsafe extern "C" fn(entry: *const bruit_entry,
 ///
 /// \param kind BRUIT_DATA_MAP, BRUIT_DATA_SET, BRUIT_DATA_COUNTER, BRUIT_DATA_LOG, BRUIT_DATA_AGREED or BRUIT_DATA_TEXT.
 /// \param name 1 to 255 bytes without control characters.
-/// \param config its option "collection_bytes" limits the memory of this collection. NULL: the option of the node. If this
-///         node has the collection open already, the option of the first opening stays. With the option "window" a counter
+/// \param config its options "collection_bytes" and "collection_own_bytes" limit the memory of this collection. NULL: those of the
+///         node. If this node has the collection open already, those of the first opening stay. With the option "window" a counter
 ///         has only what was added in this time, as rate limits need it: each addition counts for at least the window, and
 ///         for at most a tenth of it longer. Counters with different windows count for themselves, also if they have the
 ///         same name. BRUIT_DATA_LOG: "keep_time", "keep_bytes", "keep_events", "keep_of_topic" and "keep_of_member" say which events stay, and
@@ -192,8 +192,8 @@ pub extern "C" fn bruit_data_close(data: *mut bruit_data) -> c_int {
 /// \param key_len bytes of `key`, or BRUIT_TEXT.
 /// \param value at most 256 KiB. For a set NULL, with a `len` of 0.
 /// \param len bytes of `value`, or BRUIT_TEXT.
-/// \return BRUIT_OK; BRUIT_E_TOO_BIG; BRUIT_E_LIMIT: the key is new, and the collection takes the memory of the option
-///         "collection_bytes"; BRUIT_E_UNSUPPORTED: a set has no values, and a counter has bruit_data_add();
+/// \return BRUIT_OK; BRUIT_E_TOO_BIG; BRUIT_E_LIMIT: the write needs more memory than the option "collection_bytes" or
+///         "collection_own_bytes" allows; BRUIT_E_UNSUPPORTED: a set has no values, and a counter has bruit_data_add();
 ///         BRUIT_E_STATE: the node does not run. After an error nothing has changed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_put(

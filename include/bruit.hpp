@@ -2378,7 +2378,8 @@ private:
     rate(const node &at, const std::string &name, const config &with) : collection(at, BRUIT_DATA_COUNTER, name, &with) {}
     static config options(const node &at, std::chrono::milliseconds window) {
         config made;
-        made.set("window", std::to_string(window.count()) + "ms").set("collection_bytes", at.get("collection_bytes"));
+        made.set("window", std::to_string(window.count()) + "ms");
+        for (const char *limit : {"collection_bytes", "collection_own_bytes"}) made.set(limit, at.get(limit));
         return made;
     }
 };

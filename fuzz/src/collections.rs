@@ -69,6 +69,7 @@ impl World {
             name: name(i),
             window: self.window,
             bytes_max: 1 << 20,
+            own_bytes_max: 0,
             patience: 100 * MS,
             compare_soon: 500 * MS,
             compare_every: 10_000 * MS,

@@ -115,7 +115,9 @@ impl Collection {
         };
         let mut options = Config::new();
         options.window = window.unwrap_or_default();
-        options.set("collection_bytes", &node.get("collection_bytes").or_raise()?).or_raise()?;
+        for limit in ["collection_bytes", "collection_own_bytes"] {
+            options.set(limit, &node.get(limit).or_raise()?).or_raise()?;
+        }
         let collection = Some(node.collection_with(kind, name, Some(&options)).or_raise()?);
         Ok(Collection(
             Arc::new(Opened { collection, is_closed: AtomicBool::new(false), owner: owner.clone() }),

@@ -8,7 +8,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::blob::Blob;
-use super::entries::Value;
+use super::entries::{ENTRY_WEIGHT, Value};
 use super::replica::{Kind, Replica};
 use super::write::plus;
 use crate::error::{Code, Error, Result};
@@ -51,7 +51,7 @@ impl<'a> Write<'a> {
 /// The changes that the writes checked so far will make.
 #[derive(Default)]
 struct Planned<'a> {
-    /// Of new keys and their values.
+    /// Of their entries, as if all were new.
     bytes: usize,
     /// This writer's parts of a counter.
     parts: BTreeMap<&'a [u8], i64>,
@@ -126,9 +126,7 @@ impl Replica {
         }
         if !is_deletion {
             self.must_fit(key, value, planned.bytes)?;
-            if self.entries.get(key).is_none() {
-                planned.bytes += key.len() + value;
-            }
+            planned.bytes += ENTRY_WEIGHT + key.len() + value;
         }
         if_version.map_or(Ok(()), |version| self.must_have(now, key, version))
     }

@@ -19,7 +19,7 @@ use store::{Place, Store};
 
 use super::blob::Blob;
 use super::clock::Stamp;
-use super::vector::Dot;
+use super::vector::{Dot, Writer};
 use crate::time::Instant;
 
 /// The memory of an entry besides its key and value, if both are too long to lie in the entry itself.
@@ -168,10 +168,18 @@ pub struct Entries {
     store: Store,
     blocks: Blocks,
     bytes: usize,
+    /// The replica's own writer, and the memory of its values.
+    own: Option<Writer>,
+    own_bytes: usize,
     fingerprint: u64,
 }
 
 impl Entries {
+    /// The entries of the replica with that writer.
+    pub fn of(own: Writer) -> Entries {
+        Entries { own: Some(own), ..Entries::default() }
+    }
+
     /// How many keys there are.
     pub fn len(&self) -> usize {
         self.store.len()
@@ -184,6 +192,11 @@ impl Entries {
     /// The memory that all entries take, about.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The same for the values of the replica's own writer, each with its key.
+    pub fn own_bytes(&self) -> usize {
+        self.own_bytes
     }
 
     /// Of all dots.
@@ -217,6 +230,10 @@ impl Entries {
         let block = &mut self.blocks[number];
         let (mut fingerprint, mut removed, mut highest) = (0u64, 0, Stamp::default());
         let (mut added, mut emptied) = (0, None);
+        let own_weight = |sibling: &Sibling| match Some(sibling.dot.writer) == self.own {
+            true => ENTRY_WEIGHT + key.len() + sibling.value.size(),
+            false => 0,
+        };
         let shared = match block.find(key, &self.store) {
             Ok(at) => {
                 let entry = &mut self.store[block.places()[at]];
@@ -227,6 +244,7 @@ impl Entries {
                         on_gone(sibling);
                         fingerprint = fingerprint.wrapping_sub(sibling.dot.mark());
                         removed += sibling.value.size();
+                        self.own_bytes -= own_weight(sibling);
                         highest = highest.max(sibling.stamp);
                     }
                     is_gone
@@ -243,6 +261,7 @@ impl Entries {
                 if let Some(new) = &new {
                     fingerprint = fingerprint.wrapping_add(new.dot.mark());
                     added = new.value.size();
+                    self.own_bytes += own_weight(new);
                 }
                 match (first_is_gone, new) {
                     (false, None) => {}
@@ -262,6 +281,7 @@ impl Entries {
                 let first = new(highest)?;
                 fingerprint = first.dot.mark();
                 added = key.len() + first.value.size() + ENTRY_WEIGHT;
+                self.own_bytes += own_weight(&first);
                 let shared = Blob::new(key);
                 let place = self.store.push(Entry { key: shared.clone(), first, others: None });
                 block.insert(at, place, &self.store);
@@ -297,6 +317,9 @@ impl Entries {
         let before = first.value.size();
         change(first);
         self.bytes = self.bytes + first.value.size() - before;
+        if Some(first.dot.writer) == self.own {
+            self.own_bytes = self.own_bytes + first.value.size() - before;
+        }
     }
 
     /// The entries after a key; `None`: all.
@@ -372,7 +395,6 @@ impl Entries {
 mod tests {
     use alloc::collections::BTreeMap;
 
-    use super::super::vector::Writer;
     use super::*;
     use crate::rng::Rng;
 
@@ -394,6 +416,9 @@ mod tests {
         assert_eq!((entries.fingerprint(), entries.fingerprint_of(None, None)), (fingerprint, fingerprint));
         let bytes = |e: &&Entry| ENTRY_WEIGHT + e.key.len() + e.siblings().map(|s| s.value.size()).sum::<usize>();
         assert_eq!(entries.bytes(), all.iter().map(bytes).sum::<usize>());
+        let own =
+            all.iter().flat_map(|e| e.siblings().filter(|s| Some(s.dot.writer) == entries.own).map(|s| (&e.key, s)));
+        assert_eq!(entries.own_bytes(), own.map(|(key, s)| ENTRY_WEIGHT + key.len() + s.value.size()).sum::<usize>());
         for (start, block) in entries.blocks.onward(b"") {
             assert!(
                 block.len() < blocks::BLOCK_MAX && block.places().iter().all(|&at| entries.store[at].key >= *start)
@@ -405,7 +430,7 @@ mod tests {
 
     #[test]
     fn any_history_of_writes_and_removals_leaves_what_a_plain_map_would_have() {
-        let (mut rng, mut entries, mut plain) = (Rng::new(3), Entries::default(), BTreeMap::new());
+        let (mut rng, mut entries, mut plain) = (Rng::new(3), Entries::of(Writer::new(1).unwrap()), BTreeMap::new());
         for seq in 1..20_000 {
             let number = rng.below(3_000);
             // Short keys, and long ones that begin alike.
@@ -415,7 +440,7 @@ mod tests {
                 entries.replace(key.as_bytes(), true, Replaced::All, |_| {}, |_| None);
                 plain.remove(&key);
             } else {
-                put(&mut entries, &key, sibling(1, seq, 0));
+                put(&mut entries, &key, sibling(1 + seq % 2, seq, 0));
                 plain.insert(key, seq);
             }
             if seq % 1_000 == 0 {

@@ -59,6 +59,8 @@ pub struct Settings {
     pub window: Duration,
     /// The memory that the entries may take before writes are refused.
     pub bytes_max: usize,
+    /// The same for the values of this opening; 0: only `bytes_max` counts.
+    pub own_bytes_max: usize,
     /// How long broadcasts may be on their way before this replica asks for what it misses.
     pub patience: Duration,
     /// How soon after a change replicas compare, and how often without one.
@@ -163,7 +165,7 @@ impl Replica {
         let names = BTreeMap::from([(settings.writer, settings.name.clone())]);
         Replica {
             rng: Rng::new(seed),
-            entries: Entries::default(),
+            entries: Entries::of(settings.writer),
             text: Text::default(),
             known: Knowledge::default(),
             clock: HybridClock::default(),

@@ -140,7 +140,7 @@ impl Replica {
         Err(Error::new(Code::Unsupported, text))
     }
 
-    /// `more`: bytes that other writes take before this one.
+    /// `more`: bytes that other writes take before this one. A write that needs no more memory than what it replaces is always allowed.
     pub(super) fn must_fit(&self, key: &[u8], value: usize, more: usize) -> Result<()> {
         if key.len() > KEY_MAX {
             let text = format!("the key has {} bytes, at most {KEY_MAX} are possible; nothing changed", key.len());
@@ -150,12 +150,30 @@ impl Replica {
             let text = format!("the value has {value} bytes, at most {VALUE_MAX} are possible; nothing changed");
             return Err(Error::new(Code::TooBig, text));
         }
-        let (bytes, max) = (self.entries.bytes() + more, self.settings.bytes_max);
-        if bytes + key.len() + value > max && self.entries.get(key).is_none() {
-            let text = format!("the collection takes {bytes} bytes of {max} (collection_bytes); nothing changed");
-            return Err(Error::new(Code::Limit, text));
+        let there =
+            || self.entries.get(key).into_iter().flat_map(Entry::siblings).filter(|old| old.value.size() >= value);
+        let is_own = |old: &Sibling| old.dot.writer == self.settings.writer;
+        let needed = more + key.len() + value;
+        self.must_have_room(needed).or_else(|full| there().next().map(drop).ok_or(full))?;
+        self.must_have_own_room(needed).or_else(|full| there().any(is_own).then_some(()).ok_or(full))
+    }
+
+    pub(super) fn must_have_room(&self, needed: usize) -> Result<()> {
+        let (bytes, max) = (self.entries.bytes(), self.settings.bytes_max);
+        if bytes + needed <= max {
+            return Ok(());
         }
-        Ok(())
+        let text = format!("the collection takes {bytes} bytes of {max} (collection_bytes); nothing changed");
+        Err(Error::new(Code::Limit, text))
+    }
+
+    pub(super) fn must_have_own_room(&self, needed: usize) -> Result<()> {
+        let (bytes, max) = (self.entries.own_bytes(), self.settings.own_bytes_max);
+        if max == 0 || bytes + needed <= max {
+            return Ok(());
+        }
+        let text = format!("what this node wrote takes {bytes} bytes of {max} (collection_own_bytes); nothing changed");
+        Err(Error::new(Code::Limit, text))
     }
 
     /// The value that this replica wrote last at a key, if nobody else can have seen it. It may change and keep its dot.

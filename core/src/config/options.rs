@@ -351,8 +351,10 @@ group "Messages" {
 group "Shared collections" {
     /// The directory in which this node keeps its maps, sets and counters, so that they survive a restart of all members. It is created if it does not exist. Each node needs its own. If it is empty, collections are in memory only.
     data_dir: String as Path = "", from "chosen: most data that members share is worth nothing after all of them have ended";
-    /// How much memory the entries of one map, set or counter may take. Beyond that, this node refuses new keys with E_LIMIT. It still takes what other members write.
+    /// How much memory the entries of one map, set or counter may take. Beyond that, this node refuses new keys and larger values with E_LIMIT. It still takes what other members write.
     collection_bytes: usize as Size = "1GiB", in "1MiB" to "1024GiB", from "chosen by feel: about four million keys with values of 100 bytes";
+    /// How much of that memory the values may take that this node has written since it opened the collection. Beyond that, it refuses to write more with E_LIMIT, so one member cannot use up the room of all. 0: only `collection_bytes` counts.
+    collection_own_bytes: usize as Size = "0", in "0" to "1024GiB", from "chosen: in many clusters one member writes nearly everything";
     /// How long an addition to a counter counts; 0: for ever. This is an option of the one counter that is opened with it, and not of a node. Members share the counter if they open it with the same window.
     window: Duration as Time = "0", in "0" to "8784h", from "chosen: most counters keep their sums";
 }

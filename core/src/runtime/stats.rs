@@ -83,6 +83,7 @@ runtime_counters! {
     collections: "shared collections open now",
     collection_keys: "keys of all open collections, now",
     collection_bytes: "memory that the entries of all open collections take, about, now",
+    collection_writes_refused: "writes to collections refused with E_LIMIT: see collection_bytes and collection_own_bytes",
     collection_deltas: "messages with writes of other members to collections received",
     collection_deltas_dropped: "such messages dropped because too many waited for others; a comparison brings their writes later",
     collection_messages_bad: "messages for collections that were damaged or did not fit the kind of the collection",

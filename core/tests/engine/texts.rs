@@ -27,6 +27,7 @@ fn replica(id: u64, page: usize) -> Replica {
         name: NodeName::new(&format!("n{id}")).unwrap(),
         window: Duration::ZERO,
         bytes_max: 1 << 30,
+        own_bytes_max: 0,
         patience: 100 * MS,
         compare_soon: 500 * MS,
         compare_every: 10_000 * MS,

@@ -61,3 +61,35 @@ fn a_full_collection_refuses_new_keys_and_still_takes_what_others_write() {
     assert!(nodes[0].stat("collection_bytes") <= 1 << 20);
     assert_eq!((nodes[0].stat("collections"), nodes[0].stat("collection_keys")), (1, count as u64));
 }
+
+#[test]
+fn values_do_not_grow_beyond_the_limit_of_their_collection() {
+    let nodes = cluster(1, |config| set(config, "collection_bytes", "1MiB"));
+    let map = &open(&nodes)[0];
+    (0..100).for_each(|n| _ = map.put(&[n], b"small", None).unwrap());
+    let grown = (0..100).take_while(|&n| map.put(&[n], &[7; 100_000], None).is_ok()).count();
+    assert_eq!((grown, nodes[0].stat("collection_writes_refused")), (10, 1));
+    assert_eq!(map.get(&[10]).unwrap().unwrap().value.as_deref(), Some(&b"small"[..]));
+    map.put(&[0], &[8; 100_000], None).expect("it is as large as before");
+}
+
+#[test]
+fn a_member_that_has_used_up_its_share_leaves_room_for_the_others() {
+    let nodes = cluster(2, |config| {
+        calm(config);
+        set(config, "collection_own_bytes", "100KiB");
+    });
+    let maps = open(&nodes);
+    let put = |by: usize, key: u8| maps[by].put(&[key], &[7; 10_000], None);
+    (0..10).for_each(|key| _ = put(0, key).unwrap());
+    let error = put(0, 10).unwrap_err();
+    assert!(error.code == Code::Limit && error.text.contains("collection_own_bytes"), "{error}");
+    assert_eq!((maps[0].len(), nodes[0].stat("collection_writes_refused")), (10, 1));
+    maps[0].wait(0, Copies::Others(1), LONG).unwrap();
+
+    // A value that the other member replaces counts there from then on.
+    maps[1].wait(put(1, 0).unwrap(), Copies::Others(1), LONG).unwrap();
+    put(0, 10).unwrap();
+    assert_eq!(put(0, 0).unwrap_err().code, Code::Limit);
+    put(0, 1).expect("it replaces a value of its own");
+}

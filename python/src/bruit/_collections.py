@@ -247,8 +247,8 @@ class MapBase(_native.Map, Shared[bytes, W], MutableMapping[str, bytes]):
             this node's copy only. Another member may write at the same time, and then the later write wins.
 
         `ChangedError`: the key has another version here. `TooBigError`: the key has more than 4 KiB, or the value more than
-        256 KiB. `LimitError`: the option `collection_bytes` is reached. `StateError`: the node or the collection is closed. After
-        these errors nothing has changed.
+        256 KiB. `LimitError`: the option `collection_bytes` or `collection_own_bytes` is reached.
+        `StateError`: the node or the collection is closed. After these errors nothing has changed.
         """
         return self._wrote(self._put(key, value, lifetime(ttl), if_local_version))
 

@@ -20,6 +20,7 @@ class Options(TypedDict, total=False):
     broadcast_window: Union[int, str]
     buddy: Union[bool, str]
     collection_bytes: Union[int, str]
+    collection_own_bytes: Union[int, str]
     compress_min: Union[int, str]
     data_dir: Union[str, PathLike[str]]
     derive_rate: Union[int, str]

@@ -28,11 +28,9 @@ impl Replica {
     pub fn insert_text(&mut self, now: Now, at: usize, text: &str) -> Result<u64> {
         self.must_be(Kind::Text, "characters")?;
         self.must_reach(at, "at")?;
-        let (bytes, max) = (self.entries.bytes(), self.settings.bytes_max);
-        if bytes + text.len() + text.len() / SPAN_MAX * ENTRY_WEIGHT > max {
-            let text = format!("the collection takes {bytes} bytes of {max} (collection_bytes); nothing changed");
-            return Err(Error::new(Code::Limit, text));
-        }
+        let needed = text.len() + text.len() / SPAN_MAX * ENTRY_WEIGHT;
+        self.must_have_room(needed)?;
+        self.must_have_own_room(needed)?;
         let known = self.text.touched().len();
         self.text.insert(self.settings.writer, at, text);
         self.write_spans(now, known);

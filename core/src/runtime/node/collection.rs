@@ -60,6 +60,18 @@ impl Handle {
         if self.is_closed.load(SeqCst) { Err(Error::new(Code::State, "the collection is closed")) } else { Ok(()) }
     }
 
+    /// Has `f` write to the collection, and sends that.
+    fn write<T>(&self, f: impl FnOnce(&Opened) -> Result<T>) -> Result<T> {
+        self.check()?;
+        let written = f(&self.opened);
+        match &written {
+            Ok(_) => self.node.send_writes_soon(&self.opened),
+            Err(e) if e.code == Code::Limit => _ = self.node.tally.collection_writes_refused.fetch_add(1, Relaxed),
+            Err(_) => {}
+        }
+        written
+    }
+
     fn close(&self) {
         if !self.is_closed.swap(true, SeqCst) {
             self.opened.stop_waiting_through(self.id());
@@ -150,10 +162,10 @@ impl Node {
         self.collection_with(kind, name, None)
     }
 
-    /// The same with options for this collection. `collection_bytes`: if this node has the collection open already, that
-    /// of the first opening stays. `window`: a counter sums up only what was added in this time, as rate limits need it. An
-    /// addition counts for at least the window, and for at most a tenth of it longer. Counters with different windows count
-    /// for themselves, also if they have the same name. `E_INVALID` for a window of another kind.
+    /// The same with options for this collection. `collection_bytes` and `collection_own_bytes`: if this node has the collection open
+    /// already, those of the first opening stay. `window`: a counter sums up only what was added in this time, as rate limits
+    /// need it. An addition counts for at least the window, and for at most a tenth of it longer. Counters with different windows
+    /// count for themselves, also if they have the same name. `E_INVALID` for a window of another kind.
     pub fn collection_with(&self, kind: Kind, name: &str, options: Option<&Config>) -> Result<Collection> {
         let node = self.shared().clone();
         node.check()?;
@@ -191,8 +203,8 @@ impl Collection {
     /// Returns the number of the write, for [`Collection::wait`].
     ///
     /// Errors, after which nothing has changed: `E_UNSUPPORTED` for another kind; `E_TOO_BIG` for a key of more than 4
-    /// KiB or a value of more than 256 KiB; `E_LIMIT` if the collection would need more than `collection_bytes`;
-    /// `E_STATE` if the node is not running.
+    /// KiB or a value of more than 256 KiB; `E_LIMIT` if the collection would need more than `collection_bytes` or
+    /// `collection_own_bytes`; `E_STATE` if the node is not running.
     pub fn put(&self, key: &[u8], value: &[u8], life: Option<Duration>) -> Result<u64> {
         self.write([key], |replica, _| replica.put(clock::now(), key, value, life))
     }
@@ -238,11 +250,7 @@ impl Collection {
         keys: impl IntoIterator<Item = &'a [u8]>,
         f: impl FnOnce(&mut Replica, &mut Vec<Blob>) -> Result<T>,
     ) -> Result<T> {
-        let Handle { node, opened, .. } = &*self.0;
-        self.0.check()?;
-        let written = opened.write(keys, f)?;
-        node.send_writes_soon(opened);
-        Ok(written)
+        self.0.write(|opened| opened.write(keys, f))
     }
 
     /// Returns when that many members have the write, and all earlier writes of this node. Write 0 stands for the last

@@ -437,7 +437,7 @@ impl Shared {
         }
     }
 
-    /// `options`: the configuration from which `collection_bytes` is taken, if not from the node's.
+    /// `options`: the configuration from which the limits are taken, if not from the node's.
     pub(super) fn open_collection(
         self: &Arc<Self>,
         kind: Kind,
@@ -480,6 +480,7 @@ impl Shared {
             name: self.name(),
             window,
             bytes_max: options.unwrap_or(&config).collection_bytes,
+            own_bytes_max: options.unwrap_or(&config).collection_own_bytes,
             patience: config.gossip_interval * 2,
             compare_soon: config.gossip_interval * 10,
             compare_every: config.sync_interval,

@@ -33,6 +33,7 @@ impl World {
             name: node.name.clone(),
             window: Duration::ZERO,
             bytes_max: config.collection_bytes,
+            own_bytes_max: config.collection_own_bytes,
             patience: config.gossip_interval * 2,
             compare_soon: config.gossip_interval * 10,
             compare_every: config.sync_interval,

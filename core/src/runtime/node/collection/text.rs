@@ -61,7 +61,7 @@ impl SharedText {
     /// Inserts characters after the first `at` ones. Returns the number of the write, for [`SharedText::wait`].
     ///
     /// Errors, after which nothing has changed: `E_INVALID` if the text is shorter; `E_LIMIT` if the collection would
-    /// need more than `collection_bytes`; `E_STATE` if the node is not running.
+    /// need more than `collection_bytes` or `collection_own_bytes`; `E_STATE` if the node is not running.
     pub fn insert(&self, at: usize, text: &str) -> Result<u64> {
         let insert = |replica: &mut Replica| replica.insert_text(clock::now(), at, text);
         self.edit(insert, || Edit { at, deleted: 0, inserted: text.into() })
@@ -75,10 +75,7 @@ impl SharedText {
 
     fn edit(&self, f: impl FnOnce(&mut Replica) -> Result<u64>, edit: impl FnOnce() -> Edit) -> Result<u64> {
         let Collection(handle) = &self.0;
-        handle.check()?;
-        let written = handle.opened.edit(f, edit)?;
-        handle.node.send_writes_soon(&handle.opened);
-        Ok(written)
+        handle.write(|opened| opened.edit(f, edit))
     }
 
     /// As [`Collection::wait`].
