@@ -42,6 +42,9 @@ pub(super) const UNANSWERED_MAX: usize = 1 << 16;
 /// that long. LEFT has reached them all the same, by stream. Chosen.
 const FAREWELL_ROUNDS: u32 = 5;
 
+/// A farewell repeats unconfirmed broadcasts at 2 MB/s at most. On a narrow line more would only fill the queues. Chosen.
+const HANDED_EACH_MICROSECOND: u64 = 2;
+
 /// What has to be finished before this node leaves.
 #[derive(Debug, Default)]
 pub(super) struct Leave {
@@ -259,7 +262,6 @@ impl Engine {
         if now.mono < *again {
             return;
         }
-        *again = now.mono + pace;
         let mut to = [None; DRAW_FEW];
         let mut n = 0;
         self.members.draw(
@@ -271,11 +273,19 @@ impl Engine {
                 n += 1;
             },
         );
+        let (me, unconfirmed, mut handed) = (self.members.local().run, self.unconfirmed_broadcasts(now, out), 0);
         for to in to.into_iter().flatten() {
-            self.send_left(now, to, out);
-            if is_urgent {
-                self.send_left(now, Destination { via: Via::Stream, ..to }, out);
+            let by_stream = Destination { via: Via::Stream, ..to };
+            if unconfirmed.is_empty() {
+                self.send_left(now, to, out);
             }
+            if is_urgent || !unconfirmed.is_empty() {
+                handed += self.tree.hand_over(cx!(self, now, out), me, &unconfirmed, by_stream);
+                self.send_left(now, by_stream, out);
+            }
+        }
+        if let Life::Leaving { again, .. } = &mut self.life {
+            *again = now.mono + pace.max(Duration::from_micros(handed as u64 / HANDED_EACH_MICROSECOND));
         }
     }
 
@@ -286,13 +296,7 @@ impl Engine {
         self.tree.unconfirmed(cx!(self, now, out), me)
     }
 
-    fn send_left(&mut self, now: Now, mut to: Destination, out: &mut Outbox) {
-        let unconfirmed = self.unconfirmed_broadcasts(now, out);
-        if !unconfirmed.is_empty() {
-            to.via = Via::Stream;
-            let me = self.members.local().run;
-            self.tree.hand_over(cx!(self, now, out), me, &unconfirmed, to);
-        }
+    fn send_left(&mut self, now: Now, to: Destination, out: &mut Outbox) {
         let left = self.entry_frames.status(now.mono, self.members.local(), core::iter::empty());
         out.send(to, &left);
         self.probe.send_ping(cx!(self, now, out), &self.members, to);

@@ -582,3 +582,16 @@ fn a_member_learns_what_nobody_keeps_any_more_though_much_is_kept() {
     let packets = world.traffic().all_packets() - before;
     assert!(packets < 500, "{packets} packets in ten seconds");
 }
+
+/// Swarm seed 93003986. Each round of a farewell sent all unconfirmed broadcasts again, and the later rounds sent them twice.
+#[test]
+fn a_farewell_without_answers_repeats_its_broadcasts_slowly() {
+    let (mut world, nodes) = formed_with(1, 4, &Config::new());
+    world.part(&nodes[..1], &nodes[1..]);
+    (0..16).for_each(|_| _ = world.broadcast(nodes[0], "", &[7; 15_000]).unwrap());
+    let (_, before) = world.sent_by(nodes[0]);
+    world.call(nodes[0], |engine, now, out| engine.leave(now, secs(2), out)).unwrap();
+    world.run_for(secs(2));
+    let sent = world.sent_by(nodes[0]).1 - before;
+    assert!((1_000_000..5_000_000).contains(&sent), "{sent} bytes");
+}

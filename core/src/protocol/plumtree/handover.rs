@@ -45,13 +45,16 @@ impl Plumtree {
         (self.window.low(me)..=self.window.high(me)).filter(is_open).collect()
     }
 
-    /// Sends these broadcasts of this node to a member, which passes them on.
-    pub fn hand_over(&mut self, cx: &mut Cx<'_>, me: RunId, unconfirmed: &[u64], to: Destination) {
-        let Some(origin) = self.origins.get(&me) else { return };
+    /// Sends these broadcasts of this node to a member, which passes them on. Returns how many bytes they have.
+    pub fn hand_over(&mut self, cx: &mut Cx<'_>, me: RunId, unconfirmed: &[u64], to: Destination) -> usize {
+        let Some(origin) = self.origins.get(&me) else { return 0 };
+        let mut bytes = 0;
         for &seq in unconfirmed {
             let Some(kept) = self.window.get(me, seq) else { continue };
             let way = Way { lot: true, ..Way::default() };
             cx.out.send(to, &Frame::Gossip(origin.gossip(cx.config, cx.now.mono, (me, seq), kept, way)));
+            bytes += kept.body.len();
         }
+        bytes
     }
 }
