@@ -79,7 +79,7 @@ class Results:
         return {name for name, why in failed.items() if len(why) > 1} - set(self.samples.get(work, {}))
 
     def too_many(self, nodes: int) -> dict[str, str]:
-        """The entrants that never formed a cluster of so many nodes or fewer, each with what to report instead of waiting again."""
+        """The entrants that never formed a cluster of so many nodes or fewer, each with what to report instead."""
         found = {}
         for work, failed in self.failures.items():
             kind, _, size = work.partition("-")
