@@ -184,7 +184,7 @@ impl Engine {
             _ => return true,
         };
         // Others refuse this node while they list its earlier run with a higher epoch, so it has to learn of that.
-        let is_own_past = matches!(frame, Frame::Record(_)) && self.is_own_earlier_run(record);
+        let is_own_past = matches!(frame, Frame::Record(_)) && self.order_of_own_runs(record) == Some(Ordering::Less);
         let trusts = !self.identities.unproven.contains(&record.run) && (is_own_past || self.may_have_its_name(record));
         if !trusts {
             self.counters.identities_refused += 1;
@@ -197,11 +197,11 @@ impl Engine {
         trusts
     }
 
-    /// Whether this node's identity has signed the record in an earlier run.
-    pub(super) fn is_own_earlier_run(&self, record: &Record<'_>) -> bool {
+    /// Whether the record's run has started before or after this one. `None` unless it has this node's name and identity.
+    pub(super) fn order_of_own_runs(&self, record: &Record<'_>) -> Option<Ordering> {
         let me = self.members.local();
-        let both = Statement::of(&me.metadata.traits()).zip(Statement::of(&record.traits));
-        *me.name == *record.name && both.is_some_and(|(own, its)| its.public == own.public && its.start < own.start)
+        let (own, its) = Statement::of(&me.metadata.traits()).zip(Statement::of(&record.traits))?;
+        (*me.name == *record.name && its.public == own.public).then(|| its.start.cmp(&own.start))
     }
 
     fn may_have_its_name(&self, record: &Record<'_>) -> bool {

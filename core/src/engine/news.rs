@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::iter;
 
 use super::application_view::Warning;
@@ -541,7 +542,8 @@ impl Engine {
         if (record.epoch, record.run) < (me.epoch, me.run) {
             return;
         }
-        if me.is_at(record.addr) || self.is_own_earlier_run(&record) {
+        let started = self.order_of_own_runs(&record);
+        if me.is_at(record.addr) || started == Some(Ordering::Less) {
             // Only this node is at this address now, or its identity has started again. So the other run is over.
             return self.raise_epoch_above(now, record.epoch);
         }
@@ -550,8 +552,9 @@ impl Engine {
         let patience = self.probe.longest(&self.config) + suspicion::timeout(&self.config, self.members.live_len(), 0);
         match self.dispute_name(now, record.run, at, patience, out) {
             HolderStatus::Ping | HolderStatus::Waiting => {}
-            HolderStatus::Silent => self.raise_epoch_above(now, record.epoch),
-            HolderStatus::Answered => self.lose_name(now, record, out),
+            // After a later run of an identity the members accept no earlier one, whatever its epoch is.
+            HolderStatus::Silent if started != Some(Ordering::Greater) => self.raise_epoch_above(now, record.epoch),
+            HolderStatus::Silent | HolderStatus::Answered => self.lose_name(now, record, out),
         }
     }
 

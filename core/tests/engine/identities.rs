@@ -185,3 +185,19 @@ fn a_seed_that_restarts_after_its_clock_was_set_back_is_listed_again() {
     let run = world.run_id(nodes[0]);
     world.run_until(secs(30), |w| w.engine(nodes[1]).is_member(run) && w.agree()).expect("the new run is listed");
 }
+
+/// Swarm seed 93007091. The earlier run took a higher epoch and went on as a member, though no other member accepted it.
+#[test]
+fn a_run_that_a_later_one_of_its_identity_has_replaced_is_told_so_also_if_that_one_is_gone() {
+    let (mut world, _) = formed(1);
+    world.pause(VICTIM);
+    let mut config = with_identity();
+    config.seeds = vec![world.address(0).to_string()];
+    let later = world.add("n3", config);
+    let run = world.run_id(later);
+    world.run_until(secs(30), |w| HONEST.iter().all(|&i| w.engine(i).is_member(run))).expect("it takes the name");
+    world.kill(later);
+    world.resume(VICTIM);
+    let is_told = |w: &mut World| w.events(VICTIM).iter().any(|(_, event)| event.kind == EventKind::Conflict);
+    world.run_until(secs(60), is_told).expect("CONFLICT");
+}
