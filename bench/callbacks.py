@@ -26,7 +26,8 @@ def measure() -> float:
         if heard == MESSAGES:
             is_over.set()
 
-    with bruit.Node("self", bind="127.0.0.1:0") as node:
+    # All messages wait in the inbox, and one topic gets only a part of it.
+    with bruit.Node("self", bind="127.0.0.1:0", inbox_bytes="256MiB") as node:
         node.on_message(hear)
         data = bytes(256)
         for _ in range(MESSAGES):
