@@ -338,7 +338,7 @@ impl Entries {
         first.into_iter().chain(blocks).flatten().map(|&place| &self.store[place])
     }
 
-    /// What is left of a block without its first entries.
+    /// Skips the places at the beginning whose keys are `is_before`.
     fn without<'a>(&self, places: &'a [Place], is_before: impl Fn(&[u8]) -> bool) -> &'a [Place] {
         &places[places.partition_point(|&place| is_before(&self.store[place].key))..]
     }

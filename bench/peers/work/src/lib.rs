@@ -43,7 +43,7 @@ pub struct About {
     pub best_effort: &'static str,
     /// What is used as a request with a reply. Empty: the peer has none.
     pub request: &'static str,
-    /// What is used as a key that all members get. Empty: the peer has none.
+    /// The call that writes a shared key. Empty: the peer has none.
     pub keys: &'static str,
     /// Whether it reports dead members.
     pub detects: bool,

@@ -15,7 +15,7 @@ pub struct Block {
     places: Vec<Place>,
     /// Of each entry, eight bytes of the key as a number.
     heads: Vec<u64>,
-    /// What all keys begin with. The heads follow it.
+    /// The common prefix of all keys. The heads follow it.
     common: Blob,
 }
 

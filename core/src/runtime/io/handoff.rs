@@ -243,7 +243,7 @@ impl<N: Driven> Handoff<N> {
         self.ours.notify_one();
     }
 
-    /// What a thread may wait for has arrived, and `wake` ends its sleep. Returns true if a guest on another thread waits for it
+    /// Reports that the awaited input has arrived. `wake` wakes its thread. Returns true if a guest on another thread waits for it
     /// while it runs the event loop, and must check now.
     pub(crate) fn call(&self, awaited: Awaited, wake: impl FnOnce()) -> bool {
         // The thread may handle its input and sleep again before `wake` returns. Then it must not get the loop, because nobody

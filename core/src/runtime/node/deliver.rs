@@ -61,7 +61,7 @@ impl Shared {
         if self.readers.load(SeqCst) > 0 { self.call_waiter(self.items(), wake) } else { wake() }
     }
 
-    /// What a thread waits for in [`Shared::attend`] has arrived. `wake` ends its sleep.
+    /// Tells a thread in [`Shared::attend`] that its input has arrived. `wake` ends its sleep.
     pub(super) fn call_waiter(&self, awaited: Awaited, wake: impl FnOnce()) {
         let threads = self.control.lock().threads.clone();
         match threads {
