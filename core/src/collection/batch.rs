@@ -8,8 +8,9 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::blob::Blob;
-use super::entries::{ENTRY_WEIGHT, Value};
+use super::entries::Value;
 use super::replica::{Kind, Replica};
+use super::room::Growth;
 use super::write::plus;
 use crate::error::{Code, Error, Result};
 use crate::time::{Duration, Now};
@@ -51,8 +52,9 @@ impl<'a> Write<'a> {
 /// The changes that the writes checked so far will make.
 #[derive(Default)]
 struct Planned<'a> {
-    /// Of their entries, as if all were new.
-    bytes: usize,
+    growth: Growth,
+    /// The length of the longest value for each key.
+    longest: BTreeMap<&'a [u8], usize>,
     /// This writer's parts of a counter.
     parts: BTreeMap<&'a [u8], i64>,
 }
@@ -124,9 +126,11 @@ impl Replica {
             let text = "only a value of a map and an element of a set can have a lifetime; nothing changed";
             return Err(Error::new(Code::Unsupported, text));
         }
-        if !is_deletion {
-            self.must_fit(key, value, planned.bytes)?;
-            planned.bytes += ENTRY_WEIGHT + key.len() + value;
+        if !is_deletion && planned.longest.get(key).is_none_or(|&longest| longest < value) {
+            self.must_fit(key, value, planned.growth)?;
+            let Growth { all, own } = self.growth(key, value);
+            planned.growth = Growth { all: planned.growth.all + all, own: planned.growth.own + own };
+            planned.longest.insert(key, value);
         }
         if_version.map_or(Ok(()), |version| self.must_have(now, key, version))
     }

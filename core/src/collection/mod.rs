@@ -5,6 +5,7 @@
 //! | [`metadata`] | keys and values of one member, which only it writes |
 //! | [`replica`] | one member's copy of a collection, and reading it |
 //! | [`write`] | own writes, and how they leave |
+//! | [`room`] | whether they fit |
 //! | [`apply`] | what other members write |
 //! | [`window`] | counters that count only the last second, or another span of time |
 //! | [`expiry`] | hiding and deleting values with a lifetime |
@@ -37,6 +38,7 @@ pub mod newcomers;
 pub mod partners;
 pub mod repair;
 pub mod replica;
+pub mod room;
 pub mod saved;
 pub mod text;
 pub mod vector;

@@ -9,8 +9,9 @@ use alloc::vec::Vec;
 use super::blob::Blob;
 use super::entries::{Entries, Entry, FOREVER, Replaced, Sibling, Value};
 use super::expiry::forget_lifetime;
-use super::messages::{DeltaWriter, KEY_MAX, VALUE_MAX};
+use super::messages::DeltaWriter;
 use super::replica::{Kind, Letter, Replica, Settings, stored};
+use super::room::Growth;
 use super::vector::Dot;
 use crate::error::{Code, Error, Result};
 use crate::time::{Duration, Instant, Now};
@@ -39,14 +40,14 @@ impl Replica {
     /// [`Replica::wait`]. `E_TOO_BIG`, `E_LIMIT`, `E_UNSUPPORTED`: nothing changed.
     pub fn put(&mut self, now: Now, key: &[u8], value: &[u8], life: Option<Duration>) -> Result<u64> {
         self.must_be(Kind::Map, "a value")?;
-        self.must_fit(key, value.len(), 0)?;
+        self.must_fit(key, value.len(), Growth::default())?;
         Ok(self.put_value(now, key, life, || Value::Bytes(Blob::new(value))))
     }
 
     /// Adds an element to a set.
     pub fn insert(&mut self, now: Now, element: &[u8], life: Option<Duration>) -> Result<u64> {
         self.must_be(Kind::Set, "an element")?;
-        self.must_fit(element, 0, 0)?;
+        self.must_fit(element, 0, Growth::default())?;
         Ok(self.put_value(now, element, life, || Value::Number(0)))
     }
 
@@ -90,7 +91,7 @@ impl Replica {
         self.must_be(Kind::Counter, "a number")?;
         let (own, before) = self.own_part(now.mono, key);
         if own.is_none() {
-            self.must_fit(key, 0, 0)?;
+            self.must_fit(key, 0, Growth::default())?;
         }
         Ok(self.set_own_part(now, key, own, plus(before, number)?))
     }
@@ -138,42 +139,6 @@ impl Replica {
         let text =
             "a counter's key cannot be deleted, because additions would be lost; add the negative; nothing changed";
         Err(Error::new(Code::Unsupported, text))
-    }
-
-    /// `more`: bytes that other writes take before this one. A write that needs no more memory than what it replaces is always allowed.
-    pub(super) fn must_fit(&self, key: &[u8], value: usize, more: usize) -> Result<()> {
-        if key.len() > KEY_MAX {
-            let text = format!("the key has {} bytes, at most {KEY_MAX} are possible; nothing changed", key.len());
-            return Err(Error::new(Code::TooBig, text));
-        }
-        if value > VALUE_MAX {
-            let text = format!("the value has {value} bytes, at most {VALUE_MAX} are possible; nothing changed");
-            return Err(Error::new(Code::TooBig, text));
-        }
-        let there =
-            || self.entries.get(key).into_iter().flat_map(Entry::siblings).filter(|old| old.value.size() >= value);
-        let is_own = |old: &Sibling| old.dot.writer == self.settings.writer;
-        let needed = more + key.len() + value;
-        self.must_have_room(needed).or_else(|full| there().next().map(drop).ok_or(full))?;
-        self.must_have_own_room(needed).or_else(|full| there().any(is_own).then_some(()).ok_or(full))
-    }
-
-    pub(super) fn must_have_room(&self, needed: usize) -> Result<()> {
-        let (bytes, max) = (self.entries.bytes(), self.settings.bytes_max);
-        if bytes + needed <= max {
-            return Ok(());
-        }
-        let text = format!("the collection takes {bytes} bytes of {max} (collection_bytes); nothing changed");
-        Err(Error::new(Code::Limit, text))
-    }
-
-    pub(super) fn must_have_own_room(&self, needed: usize) -> Result<()> {
-        let (bytes, max) = (self.entries.own_bytes(), self.settings.own_bytes_max);
-        if max == 0 || bytes + needed <= max {
-            return Ok(());
-        }
-        let text = format!("what this node wrote takes {bytes} bytes of {max} (collection_own_bytes); nothing changed");
-        Err(Error::new(Code::Limit, text))
     }
 
     /// The value that this replica wrote last at a key, if nobody else can have seen it. It may change and keep its dot.

@@ -3,7 +3,7 @@
 use crate::support::{LIMIT, Witness, calm, cluster, config, eventually, set};
 use bruit_core::collection::messages::{KEY_MAX, VALUE_MAX};
 use bruit_core::error::Code;
-use bruit_core::runtime::{Collection, CollectionKind, Copies, Wait};
+use bruit_core::runtime::{Collection, CollectionKind, Copies, Operation, Wait, Write};
 
 const LONG: Wait = Wait::For(LIMIT);
 
@@ -92,4 +92,21 @@ fn a_member_that_has_used_up_its_share_leaves_room_for_the_others() {
     put(0, 10).unwrap();
     assert_eq!(put(0, 0).unwrap_err().code, Code::Limit);
     put(0, 1).expect("it replaces a value of its own");
+}
+
+#[test]
+fn a_batch_needs_room_only_for_what_it_adds() {
+    for option in ["collection_bytes", "collection_own_bytes"] {
+        let nodes = cluster(1, |config| set(config, option, "1MiB"));
+        let (map, large) = (&open(&nodes)[0], vec![7; 100_000]);
+        let keys: Vec<[u8; 1]> = (0..11).map(|n| [n]).collect();
+        let puts: Vec<Write> = keys.iter().map(|key| Write::new(key, Operation::Put(&large))).collect();
+        map.write_all(&[puts[0]; 20]).expect("one value stays");
+        map.write_all(&puts[..9]).unwrap();
+        map.write_all(&puts[..10]).expect("nine of them replace values of their size");
+        map.delete(&keys[9]).unwrap();
+        let error = map.write_all(&puts).unwrap_err();
+        assert!(error.text.starts_with("writes[10]: ") && error.text.contains(option), "{error}");
+        assert_eq!(map.len(), 9);
+    }
 }
