@@ -31,18 +31,23 @@ impl Block {
     /// Where a key is in this block, or where it would be.
     #[inline]
     pub fn find(&self, key: &[u8], store: &Store) -> Result<usize, usize> {
-        let Some(rest) = key.strip_prefix(&*self.common) else {
+        let Some(rest) = after(&self.common, key) else {
             return Err(if *key < *self.common { 0 } else { self.len() });
         };
         let head = head(rest);
         let start = self.heads.partition_point(|other| *other < head);
         let len = self.heads[start..].iter().take_while(|other| **other == head).count();
-        let found = self.places[start..start + len].binary_search_by(|&place| (*store[place].key).cmp(key));
+        // Up to here these keys are the same. If one of two ends before that, the lengths decide.
+        let same = self.common.len() + size_of_val(&head);
+        let found = self.places[start..start + len].binary_search_by(|&place| {
+            let other = &*store[place].key;
+            if other.len().min(key.len()) <= same { other.len().cmp(&key.len()) } else { other.cmp(key) }
+        });
         found.map(|at| start + at).map_err(|at| start + at)
     }
 
     pub fn insert(&mut self, at: usize, place: Place, store: &Store) {
-        let rest = store[place].key.strip_prefix(&*self.common);
+        let rest = after(&self.common, &store[place].key);
         self.heads.insert(at, rest.map_or(0, head));
         self.places.insert(at, place);
         // A block that grows may have more in common than when it was empty.
@@ -94,11 +99,20 @@ impl Block {
     }
 }
 
+/// `key` without its prefix. For a few bytes a loop is faster than the call that `strip_prefix` makes.
+#[inline]
+fn after<'a>(prefix: &[u8], key: &'a [u8]) -> Option<&'a [u8]> {
+    let (start, rest) = key.split_at_checked(prefix.len())?;
+    let is_same = if prefix.len() <= 8 { start.iter().zip(prefix).all(|(a, b)| a == b) } else { start == prefix };
+    is_same.then_some(rest)
+}
+
 /// Numbers that are in the order of the bytes, where they differ.
+#[inline]
 fn head(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
         Some(chunk) => u64::from_be_bytes(*chunk),
-        None => bytes.iter().zip((0..8).rev()).fold(0, |head, (&byte, at)| head | u64::from(byte) << (8 * at)),
+        None => bytes.iter().enumerate().fold(0, |head, (at, &byte)| head | u64::from(byte) << (56 - 8 * at)),
     }
 }
 
