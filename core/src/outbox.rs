@@ -238,8 +238,13 @@ impl Outbox {
     }
 
     pub fn is_empty(&self) -> bool {
-        let has_data = !self.data.is_empty() || self.wake;
-        self.used == 0 && !self.has_news() && !has_data && self.resolve.is_empty() && !self.interfaces
+        self.used == 0 && !self.has_more_than_packets()
+    }
+
+    /// Whether there is news, data for collections, or a question for the system.
+    #[inline]
+    pub fn has_more_than_packets(&self) -> bool {
+        self.has_news() || !self.data.is_empty() || self.wake || !self.resolve.is_empty() || self.interfaces
     }
 
     /// Whether there is anything for the application, besides the data of collections.

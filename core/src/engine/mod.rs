@@ -545,11 +545,11 @@ impl Engine {
     /// Where the turn for a packet of `sender` reads first, outside the engine itself. Without a sender: the next tick. The simulator
     /// loads these places into the processor's cache in advance.
     #[cfg(feature = "sim")]
-    pub fn first_reads(&self, sender: Option<RunId>) -> [*const u8; 3] {
+    pub fn first_reads(&self, sender: Option<RunId>) -> [*const u8; 4] {
         let (flights, next) = self.probe.first_reads(&self.members);
-        let local = self.members.slot(self.members.me().slot);
+        let local = self.members.slot(self.members.me().slot).map_or(flights, |local| (&raw const *local).cast());
         let place = sender.map_or(next, |run| self.members.cell_of(run));
-        [flights, place, local.map_or(flights, |local| (&raw const *local).cast())]
+        [flights, place, local, local.wrapping_add(size_of::<members::Entry>() - 1)]
     }
 
     /// The slot of the table that this turn most likely reads then. Only the places of `first_reads` are read to find it.

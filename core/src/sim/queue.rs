@@ -26,7 +26,10 @@ const BUCKET_BITS: u32 = 12;
 const BUCKETS: usize = 1 << BUCKET_BITS;
 
 /// If no more entries than this are due, the next bucket is sorted in advance. So [`Queue::peek`] usually sees that far.
-pub const SORTED: usize = 10;
+pub const SORTED: usize = 48;
+
+/// It is looked for among so many buckets.
+const NEAR: u64 = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
@@ -160,16 +163,16 @@ impl<T: Copy> Queue<T> {
         false
     }
 
-    /// Sorts the next bucket of the window in behind the entries that are due.
+    /// Sorts the next bucket of the window in behind the entries that are due, if it is near.
     fn open_ahead(&mut self) {
-        if self.cursor < self.window_end() && !self.buckets[(self.cursor + 1) as usize % BUCKETS].is_empty() {
-            self.cursor += 1;
-            let bucket = &mut self.buckets[self.cursor as usize % BUCKETS];
-            self.soon -= bucket.len();
-            bucket.sort_unstable_by(|(a, _), (b, _)| b.cmp(a));
-            bucket.append(&mut self.due);
-            core::mem::swap(&mut self.due, bucket);
-        }
+        let mut near = self.cursor + 1..=self.window_end().min(self.cursor + NEAR);
+        let Some(next) = near.find(|&b| !self.buckets[b as usize % BUCKETS].is_empty()) else { return };
+        self.cursor = next;
+        let bucket = &mut self.buckets[next as usize % BUCKETS];
+        self.soon -= bucket.len();
+        bucket.sort_unstable_by(|(a, _), (b, _)| b.cmp(a));
+        bucket.append(&mut self.due);
+        core::mem::swap(&mut self.due, bucket);
     }
 
     /// The last bucket of the cursor's window.

@@ -32,6 +32,7 @@ pub use self::machine::Clock;
 use self::machine::{Machine, Node};
 use self::packets::Parcel;
 pub use self::packets::PendingPacket;
+use self::prefetch::Prefetcher;
 pub use self::seen::{Fates, KINDS, Traffic};
 use super::faulty_network::{Loss, Network, Paths};
 use super::queue::Queue;
@@ -143,7 +144,8 @@ pub struct World {
     breaking: BTreeSet<(NodeIndex, RunId)>,
     ties: u64,
     /// Kept between turns for its memory.
-    out: Option<Outbox>,
+    out: Option<Box<Outbox>>,
+    prefetcher: Prefetcher,
     runs: u64,
     published: Published,
     traffic: Traffic,
@@ -201,7 +203,8 @@ impl World {
             recorded: VecDeque::new(),
             breaking: BTreeSet::new(),
             ties: 0,
-            out: Some(Outbox::new(1400)),
+            out: None,
+            prefetcher: Prefetcher::default(),
             runs: 0,
             published: Published::default(),
             traffic: Traffic::default(),

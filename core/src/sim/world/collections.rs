@@ -19,6 +19,12 @@ pub(super) struct Collections {
     version: Option<u64>,
 }
 
+impl Collections {
+    pub fn is_any_open(&self) -> bool {
+        !self.replicas.is_empty()
+    }
+}
+
 impl World {
     /// Opens a collection at node `i`. All nodes that open the same number share it.
     pub fn open_collection(&mut self, i: NodeIndex, id: CollectionId, kind: Kind) -> Result<()> {

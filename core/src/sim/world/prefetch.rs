@@ -1,76 +1,173 @@
 //! Loads what the next steps will read into the processor's cache.
 //!
-//! The engines of a thousand nodes fit in no cache, and a step that waits for each of its fifty lines takes five times as long as its
-//! instructions. The queue knows the next steps. So each step passes four stages before its turn comes, and each stage reads only what
-//! the one before has loaded.
+//! The engines of a thousand nodes fit in no cache, and a step that waits for each of its seventy lines takes several times as long as
+//! its instructions. The queue knows the next steps. So each step passes some stages before its turn comes, and each stage reads only
+//! what the one before has loaded.
+//!
+//! Two things make the processor wait even for a prefetch. One is a page that is not in its TLB. It looks for several at once, so the
+//! single lines of a batch of steps are asked for together. The other is a full queue of misses, so nodes are loaded in pieces.
 
-use core::mem::size_of;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::{mem, ptr};
 
 use super::machine::Node;
-use super::{Entry, World, index};
+use super::packets::Parcel;
+use super::{Entry, NodeIndex, World, index};
 use crate::id::RunId;
 use crate::sim::queue::SORTED;
 
-/// How many steps before its turn an entry passes each stage. Memory answers in less time than two steps take.
-const PARCEL: usize = SORTED - 1;
-const NODE: usize = 6;
-const INDEX: usize = 4;
-const MEMBER: usize = 2;
+/// So many steps pass a stage together.
+const BATCH: usize = 8;
+
+/// How many steps before their turns they begin with the stages.
+const AHEAD: usize = 5 * BATCH;
+const _: () = assert!(AHEAD + BATCH <= SORTED);
 
 /// Fewer engines stay in the cache.
 const NODES_MIN: usize = 200;
 
 const LINE: usize = 64;
+const PIECE: usize = 22 * LINE;
+const PAGE: usize = 4096;
 
-impl World {
-    pub(super) fn prefetch(&self) {
-        if self.nodes.len() < NODES_MIN {
-            return;
-        }
-        match self.queue.peek(PARCEL) {
-            Some(Entry::Arrival(parcel)) => load(&self.parcels[parcel as usize]),
-            Some(Entry::Timer(i)) => load(&self.nodes[i as usize].deadline),
-            _ => {}
-        }
-        if let Some((node, _)) = self.reader(NODE) {
-            load(node);
-        }
-        if let Some((node, sender)) = self.reader(INDEX) {
-            node.engine.first_reads(sender).into_iter().for_each(load_line);
-        }
-        if let Some(entry) = self.reader(MEMBER).and_then(|(node, sender)| node.engine.entry_read(sender)) {
-            load(entry);
+#[derive(Default)]
+pub(super) struct Prefetcher {
+    /// The stages that the next batch passes, and memory for the batch after it.
+    stages: [Vec<Stage>; 2],
+    /// Addresses that this batch asks for.
+    lines: Vec<usize>,
+    /// The addresses of pieces of nodes that are yet to be loaded.
+    pieces: VecDeque<usize>,
+}
+
+/// A run is the sender of a packet. Without one the node has a tick.
+#[derive(Clone, Copy)]
+enum Stage {
+    /// Finds the receiver of a parcel.
+    Parcel(u32),
+    /// Finds out whether a timer is still needed.
+    Timer(NodeIndex),
+    /// Loads what the engine reads first outside itself.
+    Index(NodeIndex, Option<RunId>),
+    /// Loads the entry of the sender, or of the member that is pinged next.
+    Member(NodeIndex, Option<RunId>),
+    /// Loads what the network reads of that member's node.
+    Receiver(NodeIndex),
+}
+
+impl Prefetcher {
+    /// To be called every few hundred instructions.
+    #[inline]
+    pub fn go_on(&mut self) {
+        if let Some(piece) = self.pieces.pop_front() {
+            (0..PIECE / LINE).for_each(|line| load_line(piece + line * LINE));
         }
     }
 
-    /// The node whose engine has a turn after that many steps, and the sender of its packet.
-    fn reader(&self, steps: usize) -> Option<(&Node, Option<RunId>)> {
-        match self.queue.peek(steps)? {
-            // Most timers were set for an answer that has arrived since.
-            Entry::Timer(i) => Some((&self.nodes[i as usize], None))
-                .filter(|(node, _)| node.deadline.is_some() && node.deadline <= node.timer),
-            Entry::Arrival(parcel) => {
-                let parcel = &self.parcels[parcel as usize];
-                load_line(parcel.bytes.as_ptr());
-                Some((self.nodes.get(index(parcel.to)?)?, Some(parcel.sender)))
+    /// Asks for a value of up to two lines.
+    fn want<T>(&mut self, value: &T) {
+        let start = ptr::from_ref(value).addr();
+        self.lines.push(start);
+        if start % LINE + size_of::<T>() > LINE {
+            self.lines.push(start + size_of::<T>() - 1);
+        }
+    }
+
+    fn want_node(&mut self, node: &Node) {
+        let whole = node.as_range();
+        self.lines.extend(whole.clone().step_by(PAGE).chain([whole.end - 1]));
+        self.pieces.extend(whole.step_by(PIECE));
+    }
+
+    /// Returns the stage that follows.
+    fn pass(&mut self, stage: Stage, nodes: &[Node], parcels: &[Parcel]) -> Option<Stage> {
+        match stage {
+            Stage::Parcel(parcel) => {
+                let Parcel { bytes, to, sender, .. } = &parcels[parcel as usize];
+                self.lines.push(bytes.as_ptr().addr());
+                let i = index(*to)?;
+                self.want_node(nodes.get(i)?);
+                Some(Stage::Index(i, Some(*sender)))
             }
-            Entry::Ready(_) | Entry::Plan(_) => None,
+            Stage::Timer(i) => {
+                // Most timers were set for an answer that has arrived since.
+                let node = Some(&nodes[i]).filter(|node| node.deadline.is_some() && node.deadline <= node.timer)?;
+                self.want_node(node);
+                Some(Stage::Index(i, None))
+            }
+            Stage::Index(i, sender) => {
+                self.lines.extend(nodes[i].engine.first_reads(sender).map(<*const u8>::addr));
+                Some(Stage::Member(i, sender))
+            }
+            Stage::Member(i, sender) => {
+                self.want(nodes[i].engine.entry_read(sender)?);
+                sender.is_none().then_some(Stage::Receiver(i))
+            }
+            Stage::Receiver(i) => {
+                let target = nodes[i].engine.entry_read(None)?.as_ref()?;
+                let Node { up, addr, config, .. } = nodes.get(index(target.addr())?)?;
+                self.want(up);
+                self.want(addr);
+                self.want(config);
+                None
+            }
         }
     }
 }
 
-fn load<T>(value: &T) {
-    let start = (&raw const *value).cast::<u8>();
-    (0..size_of::<T>()).step_by(LINE).chain([size_of::<T>() - 1]).for_each(|at| load_line(start.wrapping_add(at)));
+impl Node {
+    fn as_range(&self) -> core::ops::Range<usize> {
+        let start = ptr::from_ref(self).addr();
+        start..start + size_of::<Node>()
+    }
+}
+
+impl World {
+    #[inline]
+    pub(super) fn prefetch(&mut self) {
+        if self.nodes.len() >= NODES_MIN && self.steps.is_multiple_of(BATCH as u64) {
+            self.prefetch_batch();
+        }
+        self.prefetcher.go_on();
+    }
+
+    fn prefetch_batch(&mut self) {
+        let World { prefetcher, nodes, parcels, queue, .. } = self;
+        while !prefetcher.pieces.is_empty() {
+            prefetcher.go_on();
+        }
+        let [mut due, mut next] = mem::take(&mut prefetcher.stages);
+        next.extend(due.drain(..).filter_map(|stage| prefetcher.pass(stage, nodes, parcels)));
+        for entry in (AHEAD..AHEAD + BATCH).map_while(|steps| queue.peek(steps)) {
+            match entry {
+                Entry::Arrival(parcel) => {
+                    prefetcher.want(&parcels[parcel as usize]);
+                    next.push(Stage::Parcel(parcel));
+                }
+                Entry::Timer(i) => {
+                    let Node { deadline, timer, busy, up, .. } = &nodes[i as usize];
+                    prefetcher.want(deadline);
+                    prefetcher.want(timer);
+                    prefetcher.want(busy);
+                    prefetcher.want(up);
+                    next.push(Stage::Timer(i as usize));
+                }
+                Entry::Ready(_) | Entry::Plan(_) => {}
+            }
+        }
+        prefetcher.stages = [next, due];
+        prefetcher.lines.drain(..).for_each(load_line);
+    }
 }
 
 /// Other processors run the same steps without it.
 #[allow(unsafe_code)]
 #[cfg_attr(not(target_arch = "x86_64"), expect(unused_variables))]
-fn load_line(at: *const u8) {
+fn load_line(address: usize) {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: a prefetch reads nothing and cannot fault, whatever the address is. Every x86_64 processor has the instruction.
     unsafe {
-        core::arch::x86_64::_mm_prefetch::<{ core::arch::x86_64::_MM_HINT_T1 }>(at.cast());
+        core::arch::x86_64::_mm_prefetch::<{ core::arch::x86_64::_MM_HINT_T1 }>(ptr::without_provenance(address));
     }
 }

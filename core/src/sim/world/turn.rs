@@ -1,5 +1,6 @@
 //! The turns of an engine: when it has one, and what happens to its output.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::machine::{Machine, Node};
@@ -57,22 +58,41 @@ impl World {
     /// Makes one call into an engine, and handles its output.
     pub(super) fn turn(&mut self, i: NodeIndex, call: impl FnOnce(&mut Engine, Now, &mut Outbox)) {
         let now = self.nodes[i].clock.now(self.now);
-        let mut out = self.out.take().unwrap_or_else(|| Outbox::new(0));
+        let mut out = self.out.take().unwrap_or_else(|| Box::new(Outbox::new(0)));
         out.clear();
         out.set_datagram_max(self.nodes[i].config.max_datagram);
+        self.prefetcher.go_on();
         call(&mut self.nodes[i].engine, now, &mut out);
-        self.read_messages(i, now, &mut out);
+        self.prefetcher.go_on();
+        if out.has_more_than_packets() || !out.hang_up.is_empty() || self.nodes[i].collections.is_any_open() {
+            self.hand_over(i, now, &mut out);
+        }
+        for p in 0..out.len() {
+            let to = out.destination(p);
+            let via = if self.nodes[i].config.transport == Transport::Tcp { Via::Stream } else { to.via };
+            self.send(i, Destination { via, ..to }, &out.packets()[p].buf);
+        }
+        self.out = Some(out);
+        self.prefetcher.go_on();
+        self.set_deadline(i);
+        self.prefetcher.go_on();
+    }
+
+    /// Does what a driver and an application do with the output of a turn, except for sending the packets.
+    #[inline(never)]
+    fn hand_over(&mut self, i: NodeIndex, now: Now, out: &mut Outbox) {
+        self.read_messages(i, now, out);
         let resolve = core::mem::take(&mut out.resolve);
         for seed in resolve {
             let name = &self.nodes[i].engine.seeds()[seed];
             let addrs: Vec<_> = self.names.get(name).cloned().unwrap_or_else(|| name.parse().into_iter().collect());
-            self.nodes[i].engine.handle(now, Input::Resolved { seed, addrs: &addrs }, &mut out);
+            self.nodes[i].engine.handle(now, Input::Resolved { seed, addrs: &addrs }, out);
         }
         if core::mem::take(&mut out.interfaces) {
             let here = [self.nodes[i].addr.ip()];
-            self.nodes[i].engine.handle(now, Input::Interfaces { addrs: &here }, &mut out);
+            self.nodes[i].engine.handle(now, Input::Interfaces { addrs: &here }, out);
         }
-        self.serve_collections(i, now, &mut out);
+        self.serve_collections(i, now, out);
         for event in out.events.drain(..) {
             self.trace = mix(self.trace ^ event.kind as u64 ^ event.view.rotate_left(17) ^ self.now.as_nanos());
             if let Some(watcher) = &mut self.watcher {
@@ -120,13 +140,6 @@ impl World {
         for run in out.hang_up.drain(..) {
             self.hang_up(i, run);
         }
-        for p in 0..out.len() {
-            let to = out.destination(p);
-            let via = if self.nodes[i].config.transport == Transport::Tcp { Via::Stream } else { to.via };
-            self.send(i, Destination { via, ..to }, &out.packets()[p].buf);
-        }
-        self.out = Some(out);
-        self.set_deadline(i);
     }
 
     /// The application reads its messages at once. It answers requests and queries with their own data.
