@@ -6,12 +6,15 @@
 //! `gossip_flush`, one datagram each, and then to as many each `gossip_interval`, until it was sent often enough.
 //! Receiving it again changes nothing. A byte budget bounds all of this.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+
+use hashbrown::HashTable;
 
 use crate::config::Config;
 use crate::gossip_schedule::{self, GossipSchedule};
 use crate::id::Peer;
+use crate::rng::mix;
 #[cfg(feature = "sim")]
 use crate::time::Duration;
 use crate::time::{Instant, nanos};
@@ -64,6 +67,11 @@ impl Rumor {
     pub fn of_forgotten(mark: u32) -> Rumor {
         Rumor { about: Peer { slot: mark, generation: 0 }, aspect: Aspect::Forgotten }
     }
+
+    /// It needs no key, because this node chooses the slots.
+    fn hash(self) -> u64 {
+        mix(u64::from(self.about.slot) << 32 | u64::from(self.about.generation) << 8 | self.aspect as u64)
+    }
 }
 
 /// The result of adding a rumor to a packet.
@@ -78,7 +86,24 @@ pub enum AddResult {
 }
 
 /// A rumor that is or was to be sent, and the number of its start.
-type Waiting = (Rumor, u32);
+/// Its fields are flat, because then it takes a quarter less memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Waiting {
+    slot: u32,
+    generation: u16,
+    aspect: Aspect,
+    start: u32,
+}
+
+impl Waiting {
+    fn rumor(&self) -> Rumor {
+        Rumor { about: Peer { slot: self.slot, generation: self.generation }, aspect: self.aspect }
+    }
+
+    fn is_in(&self, current: &HashTable<Waiting>) -> bool {
+        current.find(self.rumor().hash(), |other| other == self).is_some()
+    }
+}
 
 /// The rumors. If thousands of members die at once, each survivor spreads each death, so sending one costs a single
 /// look-up.
@@ -90,7 +115,7 @@ pub struct Rumors {
     /// How many rumors are in all queues.
     queued: usize,
     /// The latest start of each rumor. Earlier ones do not count.
-    current: BTreeMap<Rumor, u32>,
+    current: HashTable<Waiting>,
     next_start: u32,
     /// How many members were new since there last was no rumor.
     new_members: u32,
@@ -118,8 +143,10 @@ impl Rumors {
             self.sweep();
         }
         self.next_start = self.next_start.wrapping_add(1);
-        self.current.insert(rumor, self.next_start);
-        self.queue(0, (rumor, self.next_start));
+        let Rumor { about: Peer { slot, generation }, aspect } = rumor;
+        let waiting = Waiting { slot, generation, aspect, start: self.next_start };
+        self.current.insert_unique(rumor.hash(), waiting, |other| other.rumor().hash());
+        self.queue(0, waiting);
         self.gossip_schedule.on_news(now, config);
     }
 
@@ -133,9 +160,12 @@ impl Rumors {
 
     /// The rumor is outdated, or another one says the same.
     pub fn stop(&mut self, rumor: Rumor) {
-        if self.current.remove(&rumor).is_some() && self.current.is_empty() {
+        let Ok(found) = self.current.find_entry(rumor.hash(), |other| other.rumor() == rumor) else { return };
+        found.remove();
+        if self.current.is_empty() {
             // This also frees their memory, which is much after many joins or deaths.
             self.queues.clear();
+            self.current = HashTable::new();
             (self.queued, self.new_members) = (0, 0);
         }
     }
@@ -152,7 +182,7 @@ impl Rumors {
     /// Removes outdated rumors.
     fn sweep(&mut self) {
         let Rumors { queues, current, .. } = self;
-        queues.iter_mut().for_each(|queue| queue.retain(|(rumor, start)| current.get(rumor) == Some(start)));
+        queues.iter_mut().for_each(|queue| queue.retain(|waiting| waiting.is_in(current)));
         self.queued = queues.iter().map(VecDeque::len).sum();
     }
 
@@ -220,10 +250,10 @@ impl Rumors {
             for _ in 0..here {
                 let Some(waiting) = self.queues.get_mut(sent).and_then(VecDeque::pop_front) else { break };
                 self.queued -= 1;
-                let (rumor, start) = waiting;
-                if self.current.get(&rumor) != Some(&start) {
+                if !waiting.is_in(&self.current) {
                     continue;
                 }
+                let rumor = waiting.rumor();
                 match add(rumor) {
                     AddResult::Outdated => self.stop(rumor),
                     AddResult::NotForReceiver => aside.push(waiting),
@@ -253,10 +283,10 @@ impl Rumors {
 
     /// Drops the oldest of the rumors that were sent most often.
     fn drop_one(&mut self) {
-        while let Some((rumor, start)) = self.queues.iter_mut().rev().find_map(VecDeque::pop_front) {
+        while let Some(waiting) = self.queues.iter_mut().rev().find_map(VecDeque::pop_front) {
             self.queued -= 1;
-            if self.current.get(&rumor) == Some(&start) {
-                return self.stop(rumor);
+            if waiting.is_in(&self.current) {
+                return self.stop(waiting.rumor());
             }
         }
     }
