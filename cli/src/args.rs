@@ -7,11 +7,55 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::commands::{COMMON, Command, Opt};
 use crate::{Failure, Result, WRONG};
 
 /// A hundred years. A longer time may not fit when it is added to a clock.
 const TIME_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+pub struct Command {
+    pub name: &'static str,
+    /// Another name, such as the one that Serf has for it.
+    pub also: &'static str,
+    /// The plain words behind it.
+    pub words: &'static str,
+    pub about: &'static str,
+    pub options: &'static [Opt],
+    pub example: &'static str,
+    pub run: fn(&Args) -> Result<u8>,
+}
+
+pub struct Opt {
+    pub name: &'static str,
+    pub also: &'static str,
+    /// The name of its value in the help. Empty if it takes no value.
+    pub value: &'static str,
+    pub about: &'static str,
+}
+
+impl Opt {
+    pub fn is_called(&self, name: &str) -> bool {
+        self.name == name || !name.is_empty() && self.also == name
+    }
+}
+
+pub const fn opt(name: &'static str, value: &'static str, about: &'static str) -> Opt {
+    Opt { name, also: "", value, about }
+}
+
+/// The options that all commands have.
+pub const COMMON: &[Opt] = &[
+    Opt {
+        name: "address",
+        also: "rpc-addr",
+        value: "HOST:PORT",
+        about: "the program to ask (BRUIT_ADDRESS); by default 127.0.0.1:18946",
+    },
+    opt("key-file", "FILE", "a file with the cluster's key, or several (BRUIT_KEY_FILE)"),
+    opt("cluster", "LABEL", "the cluster's label, if it has one (BRUIT_CLUSTER)"),
+    opt("config", "FILE", "the configuration of the program: it has address, keys and label"),
+    opt("format", "text|json", "text for people, or JSON"),
+    Opt { name: "help", also: "h", value: "", about: "what the command does" },
+];
 
 #[derive(Debug, Default)]
 pub struct Args {

@@ -1,54 +1,9 @@
 //! All commands in one table. Help, completion, the manual and the tests of docs/CLI.md are made from it.
 
-use crate::args::{Args, place_of_command};
+use crate::args::{Args, COMMON, Command, Opt, opt, place_of_command};
 use crate::output::{columns, line};
 use crate::{Failure, Result, WELL, WRONG};
 use crate::{agent, completion, doctor, keys, lock, manual, members, messages, report, shared, sim, top, why};
-
-pub struct Command {
-    pub name: &'static str,
-    /// Another name, such as the one that Serf has for it.
-    pub also: &'static str,
-    /// The plain words behind it.
-    pub words: &'static str,
-    pub about: &'static str,
-    pub options: &'static [Opt],
-    pub example: &'static str,
-    run: fn(&Args) -> Result<u8>,
-}
-
-pub struct Opt {
-    pub name: &'static str,
-    pub also: &'static str,
-    /// The name of its value in the help. Empty if it takes no value.
-    pub value: &'static str,
-    pub about: &'static str,
-}
-
-impl Opt {
-    pub fn is_called(&self, name: &str) -> bool {
-        self.name == name || !name.is_empty() && self.also == name
-    }
-}
-
-const fn opt(name: &'static str, value: &'static str, about: &'static str) -> Opt {
-    Opt { name, also: "", value, about }
-}
-
-/// The options that all commands have.
-pub const COMMON: &[Opt] = &[
-    Opt {
-        name: "address",
-        also: "rpc-addr",
-        value: "HOST:PORT",
-        about: "the program to ask (BRUIT_ADDRESS); by default 127.0.0.1:18946",
-    },
-    opt("key-file", "FILE", "a file with the cluster's key, or several (BRUIT_KEY_FILE)"),
-    opt("cluster", "LABEL", "the cluster's label, if it has one (BRUIT_CLUSTER)"),
-    opt("config", "FILE", "the configuration of the program: it has address, keys and label"),
-    opt("format", "text|json", "text for people, or JSON"),
-    Opt { name: "help", also: "h", value: "", about: "what the command does" },
-];
 
 const TIMEOUT: Opt = opt("timeout", "TIME", "how long to wait, such as 500ms or 10s");
 const COUNT: Opt = opt("count", "N", "end after so many lines");

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use crate::args::Args;
-use crate::commands::{COMMANDS, COMMON, Command};
+use crate::args::{Args, COMMON, Command};
+use crate::commands::COMMANDS;
 use crate::{Failure, Result, WELL, WRONG, output};
 
 pub fn completion(args: &Args) -> Result<u8> {

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use crate::args::Args;
-use crate::commands::{COMMANDS, COMMON, Opt};
+use crate::args::{Args, COMMON, Opt};
+use crate::commands::COMMANDS;
 use crate::{Result, WELL, output};
 
 pub fn manual(args: &Args) -> Result<u8> {
