@@ -30,6 +30,11 @@ def test_wrong_words_have_their_exit_code():
     assert (done.returncode, "no such command" in done.stderr) == (2, True)
 
 
+def test_a_word_that_is_no_text_is_refused_like_other_wrong_words() -> None:
+    done = run("event", os.fsdecode(b"\xff"))
+    assert (done.returncode, "a word is not UTF-8" in done.stderr) == (2, True), done.stderr
+
+
 def test_top_follows_keys_and_leaves_the_terminal_as_it_was() -> None:
     screen, terminal = os.openpty()
     fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("4H", 24, 100, 0, 0))
