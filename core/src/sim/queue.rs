@@ -16,6 +16,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::mem;
 
 use crate::time::Instant;
 
@@ -43,6 +44,8 @@ pub struct Queue<T> {
     /// The absolute number of the bucket that was sorted last.
     cursor: u64,
     buckets: Vec<Vec<(Key, T)>>,
+    /// The memory of buckets that were emptied. The last one is used first, because it is still in the cache.
+    spare: Vec<Vec<(Key, T)>>,
     /// How many entries `buckets` has.
     soon: usize,
     /// The entries of later windows.
@@ -64,6 +67,7 @@ impl<T: Copy> Default for Queue<T> {
             due: Vec::new(),
             cursor: 0,
             buckets: (0..BUCKETS).map(|_| Vec::new()).collect(),
+            spare: Vec::new(),
             soon: 0,
             later: BTreeMap::new(),
             len: 0,
@@ -84,8 +88,7 @@ impl<T: Copy> Queue<T> {
             let place = self.due.partition_point(|(k, _)| *k > key);
             self.due.insert(place, (key, what));
         } else if window(b) == window(self.cursor) {
-            self.buckets[b as usize % BUCKETS].push((key, what));
-            self.soon += 1;
+            self.add_to_bucket(key, what);
         } else {
             self.later.entry(window(b)).or_default().push((key, what));
         }
@@ -144,35 +147,46 @@ impl<T: Copy> Queue<T> {
                 return false;
             };
             for (key, what) in self.later.remove(&next).expect("it was just seen") {
-                self.buckets[bucket(key.at) as usize % BUCKETS].push((key, what));
-                self.soon += 1;
+                self.add_to_bucket(key, what);
             }
             self.cursor = (next << BUCKET_BITS).saturating_sub(1);
         }
         // Bucket numbers continue from one window to the next.
         while self.cursor < last {
             self.cursor += 1;
-            let bucket = &mut self.buckets[self.cursor as usize % BUCKETS];
-            if !bucket.is_empty() {
-                self.soon -= bucket.len();
-                core::mem::swap(&mut self.due, bucket);
-                self.due.sort_unstable_by(|(a, _), (b, _)| b.cmp(a));
+            if !self.buckets[self.cursor as usize % BUCKETS].is_empty() {
+                self.open();
                 return true;
             }
         }
         false
     }
 
-    /// Sorts the next bucket of the window in behind the entries that are due, if it is near.
+    /// Opens the next bucket of the window that is not empty, if it is near.
     fn open_ahead(&mut self) {
         let mut near = self.cursor + 1..=self.window_end().min(self.cursor + NEAR);
-        let Some(next) = near.find(|&b| !self.buckets[b as usize % BUCKETS].is_empty()) else { return };
-        self.cursor = next;
-        let bucket = &mut self.buckets[next as usize % BUCKETS];
+        if let Some(next) = near.find(|&b| !self.buckets[b as usize % BUCKETS].is_empty()) {
+            self.cursor = next;
+            self.open();
+        }
+    }
+
+    /// Sorts the cursor's bucket in behind the entries that are due.
+    fn open(&mut self) {
+        let mut bucket = mem::take(&mut self.buckets[self.cursor as usize % BUCKETS]);
         self.soon -= bucket.len();
         bucket.sort_unstable_by(|(a, _), (b, _)| b.cmp(a));
         bucket.append(&mut self.due);
-        core::mem::swap(&mut self.due, bucket);
+        self.spare.push(mem::replace(&mut self.due, bucket));
+    }
+
+    fn add_to_bucket(&mut self, key: Key, what: T) {
+        let bucket = &mut self.buckets[bucket(key.at) as usize % BUCKETS];
+        if bucket.capacity() == 0 {
+            *bucket = self.spare.pop().unwrap_or_default();
+        }
+        bucket.push((key, what));
+        self.soon += 1;
     }
 
     /// The last bucket of the cursor's window.
