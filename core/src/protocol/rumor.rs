@@ -85,8 +85,7 @@ pub enum AddResult {
     Outdated,
 }
 
-/// A rumor that is or was to be sent, and the number of its start.
-/// Its fields are flat, because then it takes a quarter less memory.
+/// A rumor that is or was to be sent, and the number of its start. With a [`Rumor`] as a field it would have 16 bytes instead of 12.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Waiting {
     slot: u32,

@@ -29,8 +29,8 @@ const BUCKETS: usize = 1 << BUCKET_BITS;
 /// If no more entries than this are due, the next bucket is sorted in advance. So [`Queue::peek`] usually sees that far.
 pub const SORTED: usize = 48;
 
-/// It is looked for among so many buckets.
-const NEAR: u64 = 64;
+/// At most so many buckets are sorted in advance. A new entry for one of them is inserted in order, which is slow in a flood.
+const ADVANCE_MAX: u64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
@@ -162,11 +162,11 @@ impl<T: Copy> Queue<T> {
         false
     }
 
-    /// Opens the next bucket of the window that is not empty, if it is near.
+    /// Opens the next bucket of the window before its turn.
     fn open_ahead(&mut self) {
-        let mut near = self.cursor + 1..=self.window_end().min(self.cursor + NEAR);
-        if let Some(next) = near.find(|&b| !self.buckets[b as usize % BUCKETS].is_empty()) {
-            self.cursor = next;
+        let last = self.due.last().map_or(0, |(next, _)| bucket(next.at) + ADVANCE_MAX).min(self.window_end());
+        if self.cursor < last && !self.buckets[(self.cursor + 1) as usize % BUCKETS].is_empty() {
+            self.cursor += 1;
             self.open();
         }
     }

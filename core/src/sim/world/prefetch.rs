@@ -17,12 +17,13 @@ use super::{Entry, NodeIndex, World, index};
 use crate::id::RunId;
 use crate::sim::queue::SORTED;
 
-/// So many steps pass a stage together.
-const BATCH: usize = 8;
+/// So many steps pass a stage together, at most. The fewer nodes there are, the fewer steps are known in advance.
+const BATCH_MAX: usize = 8;
+const NODES_PER_STEP: usize = 500;
 
-/// How many steps before their turns they begin with the stages.
-const AHEAD: usize = 5 * BATCH;
-const _: () = assert!(AHEAD + BATCH <= SORTED);
+/// How many batches before their turns steps begin with the stages.
+const AHEAD: usize = 5;
+const _: () = assert!((AHEAD + 1) * BATCH_MAX <= SORTED);
 
 /// Fewer engines stay in the cache.
 const NODES_MIN: usize = 200;
@@ -33,6 +34,8 @@ const PAGE: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct Prefetcher {
+    /// The step at which the next batch is due.
+    next: u64,
     /// The stages that the next batch passes, and memory for the batch after it.
     stages: [Vec<Stage>; 2],
     /// Addresses that this batch asks for.
@@ -75,7 +78,8 @@ impl Prefetcher {
     }
 
     fn want_node(&mut self, node: &Node) {
-        let whole = node.as_range();
+        let start = ptr::from_ref(node).addr();
+        let whole = start..start + size_of::<Node>();
         self.lines.extend(whole.clone().step_by(PAGE).chain([whole.end - 1]));
         self.pieces.extend(whole.step_by(PIECE));
     }
@@ -116,30 +120,25 @@ impl Prefetcher {
     }
 }
 
-impl Node {
-    fn as_range(&self) -> core::ops::Range<usize> {
-        let start = ptr::from_ref(self).addr();
-        start..start + size_of::<Node>()
-    }
-}
-
 impl World {
     #[inline]
     pub(super) fn prefetch(&mut self) {
-        if self.nodes.len() >= NODES_MIN && self.steps.is_multiple_of(BATCH as u64) {
+        if self.nodes.len() >= NODES_MIN && self.steps >= self.prefetcher.next {
             self.prefetch_batch();
         }
         self.prefetcher.go_on();
     }
 
     fn prefetch_batch(&mut self) {
-        let World { prefetcher, nodes, parcels, queue, .. } = self;
+        let World { prefetcher, nodes, parcels, queue, steps, .. } = self;
+        let batch = nodes.len().div_ceil(NODES_PER_STEP).min(BATCH_MAX);
+        prefetcher.next = *steps + batch as u64;
         while !prefetcher.pieces.is_empty() {
             prefetcher.go_on();
         }
         let [mut due, mut next] = mem::take(&mut prefetcher.stages);
         next.extend(due.drain(..).filter_map(|stage| prefetcher.pass(stage, nodes, parcels)));
-        for entry in (AHEAD..AHEAD + BATCH).map_while(|steps| queue.peek(steps)) {
+        for entry in (AHEAD * batch..(AHEAD + 1) * batch).map_while(|places| queue.peek(places)) {
             match entry {
                 Entry::Arrival(parcel) => {
                     prefetcher.want(&parcels[parcel as usize]);
