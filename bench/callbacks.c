@@ -69,6 +69,8 @@ static double measure(const char *dispatch) {
     OK(bruit_config_set(config, "name", "self"));
     OK(bruit_config_set(config, "bind", "127.0.0.1:0"));
     OK(bruit_config_set(config, "dispatch", dispatch));
+    /* All messages wait in the inbox, and one topic gets only a part of it. */
+    OK(bruit_config_set(config, "inbox_bytes", "256MiB"));
     OK(bruit_node_new(config, &node));
     OK(bruit_config_free(config));
     OK(bruit_node_on_message(node, "", hear, NULL, NULL, NULL));

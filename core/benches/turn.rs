@@ -112,8 +112,9 @@ fn crowd(nodes: usize, members: usize) {
         others: "",
     }
     .print();
-    let (ping, mut out, mut best) =
-        (frame(&Frame::Ping { seq: 1, beat: 5, fingerprint: 1 }), Outbox::new(DATAGRAM), f64::MAX);
+    let ping_to = |engine: &Engine| frame(&Frame::Ping { seq: 1, beat: 5, fingerprint: engine.fingerprint() });
+    let pings: Vec<Vec<u8>> = engines.iter().map(ping_to).collect();
+    let (mut out, mut best) = (Outbox::new(DATAGRAM), f64::MAX);
     for round in 0..ROUNDS {
         let turns = 250 * nodes;
         let start = cpu_ns();
@@ -121,7 +122,7 @@ fn crowd(nodes: usize, members: usize) {
             out.clear();
             let run = runs[(i * 7919 + round) % members];
             let from: SocketAddr = ([10, 1, 0, 1], 7000).into();
-            let packet = Inbound { from, run, stranger: false, via: Via::Datagram, frames: &ping };
+            let packet = Inbound { from, run, stranger: false, via: Via::Datagram, frames: &pings[i % nodes] };
             engines[i % nodes].handle(at(1), Input::Packet(packet), &mut out);
             black_box(&out);
         }
@@ -160,7 +161,8 @@ fn record(name: &str, run: RunId, i: usize) -> Record<'_> {
 
 fn turn(machine: &Machine, members: usize) {
     let mut bench = Bench::new(members);
-    let ping = frame(&Frame::Ping { seq: 1, beat: 5, fingerprint: 1 });
+    // With another fingerprint, each ping would be a reason to compare tables.
+    let ping = frame(&Frame::Ping { seq: 1, beat: 5, fingerprint: bench.engine.fingerprint() });
     // From members far apart in the table, one after another.
     let (ns, allocations) = bench.measure(250_000, 1, |i| (i * 7919, &ping));
     assert_eq!(bench.out.packets().len(), 1, "an ACK");
