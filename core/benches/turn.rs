@@ -120,8 +120,8 @@ fn crowd(nodes: usize, members: usize) {
         let start = cpu_ns();
         for i in 0..turns {
             out.clear();
-            let run = runs[(i * 7919 + round) % members];
-            let from: SocketAddr = ([10, 1, 0, 1], 7000).into();
+            let sender = (i * 7919 + round) % members;
+            let (from, run) = (address(sender), runs[sender]);
             let packet = Inbound { from, run, stranger: false, via: Via::Datagram, frames: &pings[i % nodes] };
             engines[i % nodes].handle(at(1), Input::Packet(packet), &mut out);
             black_box(&out);
@@ -143,13 +143,17 @@ fn runs(n: usize) -> Vec<RunId> {
     (0..n as u64).map(|i| RunId::new(mix(i + 5) | 1).expect("not zero")).collect()
 }
 
+fn address(i: usize) -> SocketAddr {
+    ([10, 1, (i / 250) as u8, (i % 250) as u8 + 1], 7000).into()
+}
+
 fn record(name: &str, run: RunId, i: usize) -> Record<'_> {
     Record {
         name,
         run,
         epoch: Epoch(1_700_000_000_000 + i as u64),
         incarnation: Incarnation(0),
-        addr: ([10, 1, (i / 250) as u8, (i % 250) as u8 + 1], 7000).into(),
+        addr: address(i),
         protocol: 2,
         traits: Traits::default(),
         app_version: 0,
@@ -254,8 +258,8 @@ impl Bench {
 
     fn receive(&mut self, sender: usize, frames: &[u8]) {
         self.out.clear();
-        let run = self.runs[sender % self.runs.len()];
-        let from: SocketAddr = ([10, 1, 0, 1], 7000).into();
+        let sender = sender % self.runs.len();
+        let (from, run) = (address(sender), self.runs[sender]);
         let packet = Inbound { from, run, stranger: false, via: Via::Datagram, frames };
         self.engine.handle(at(self.now), Input::Packet(packet), &mut self.out);
     }
