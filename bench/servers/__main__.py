@@ -86,7 +86,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, help="for each work in each round, rather than 5, or 2 with --quick")
     everyone = ",".join([*SYSTEMS, DISK])
     parser.add_argument("--only", default=everyone, help="some of them, with commas between: %(default)s; this writes no page")
-    parser.add_argument("--name", help="of the result file; servers- and today's date where not given")
+    parser.add_argument("--name", help="of the result file; servers- and today's date where not given, with -some after --only")
     parser.add_argument("--note", default="", help="what a reader should know about this run")
     parser.add_argument("--page", metavar="FILE", type=pathlib.Path, help="measure nothing: write the page from that result file")
     options = parser.parse_args()
@@ -99,7 +99,9 @@ def main() -> int:
         parser.error(f"no system is called {unknown[0]}; there are {everyone}")
     now = datetime.datetime.now(datetime.timezone.utc)
     rounds, seconds = options.rounds or (2 if options.quick else 5), options.seconds or (2.0 if options.quick else 5.0)
-    path = RESULTS / f"{options.name or now.strftime('servers-%Y-%m-%d')}.json"
+    # A run of some systems must not replace the file from which the page was made.
+    name = options.name or now.strftime("servers-%Y-%m-%d") + ("" if options.only == everyone else "-some")
+    path = RESULTS / f"{name}.json"
     try:
         found = {"bruit": build()}
         if set(wanted) - {"bruit", DISK}:
