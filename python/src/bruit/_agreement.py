@@ -194,7 +194,7 @@ class AgreedKeys(Agreed):
         """Write a value. Returns the new version of the key.
 
         if_version: write only if the key still has this `AgreedEntry.version`, or 0: if nobody has written or holds it.
-        timeout: None: wait for ever. 0: do not wait, and return 0.
+        timeout: None: wait for ever. 0: do not wait, and return 0. Unacknowledged writes can commit in any order.
 
         `ChangedError`: the key has another version. `TooBigError`: the key has more than 1 KiB, or both have more than 16 KiB.
         `LimitError`: the voters keep no more. `StateError`: the node does not run, or the option `quorum` names no voters. After
@@ -220,7 +220,7 @@ class AgreedKeys(Agreed):
 
             keys.write({"from": "70", "to": "30"}, if_versions={"from": 7, "to": 9})
 
-        The errors are those of `put`.
+        The commit is atomic, but a read of a member's copy can see part of it. The errors are those of `put`.
         """
         return self._native.write(native_writes(changes, if_versions), seconds(timeout, "timeout")).wait_result()
 
@@ -409,7 +409,7 @@ class Lock(LockBase):
     def acquire(self, timeout: Optional[Duration] = None) -> int:
         """Wait for the lock, and return its `fence`. Unlike that of a `threading.Lock`, this never returns without the lock.
 
-        timeout: None: wait for ever. 0: do not wait for other holders.
+        timeout: None: wait for ever, whatever timeout the lock was created with. 0: do not wait for other holders.
 
         `TimeoutError`: others hold it. `NoQuorumError`: too few voters can be reached. `StateError`: the node does not run, the
         option `quorum` names no voters, or this object holds the lock already. This node claims nothing then.
@@ -636,7 +636,8 @@ class Election(ElectionBase):
                 else: pause()
 
     In the ``with`` block this node is a candidate. The one that came first leads until it withdraws, leaves or is gone, as with a
-    `Lock`. A leader that was cut off from the voters stops leading after the option `quorum_lease`, and is a candidate again.
+    `Lock`. A leader that was cut off from the voters stops leading after the option `quorum_lease`. It becomes a candidate again
+    when you read `state` or `is_leader`, or iterate over `watch`; `check` alone keeps raising `LostError`.
 
     With `tags` or `may_lead` the member is a candidate only while its metadata allows it. Otherwise it still learns who leads. A
     leader that may not lead any more gives the lead back at once, and `check` raises `LostError`.

@@ -164,7 +164,7 @@ class EventLogBase:
         """Read the events that the members keep, and then end: ``events = list(orders.read())``.
 
         If this member has just opened the log, the reader first waits for what the others have. The arguments are those of
-        `follow`.
+        `follow`. With `one_order` it ends at the last ordered event, which can precede an acknowledged append.
         """
         return LogReader(self._node, self._log, self._log.read(topic, position, own, True), None, timeout)
 

@@ -525,7 +525,8 @@ class NodeBase:
             restart = node.configure(probe_interval="2s", probe_timeout="1s", seeds=["10.0.0.1"])
 
         Returns the names of the options that take effect only after a restart. Options that are not given stay as they are.
-        `seeds`, `keys` and `meta` replace all earlier seeds, keys and metadata.
+        `seeds`, `keys` and `meta` replace all earlier seeds, keys and metadata. A new `websocket_token` or `proxy` password
+        also needs a restart, but is not returned.
         """
         given = dict(options)
         _check_options(given)
@@ -1455,7 +1456,8 @@ class Node(NodeBase):
         Which events stay, if not all: those of the last `keep_time`, or so many `keep_bytes` or `keep_events`, or the newest
         `keep_of_topic` of each topic, or `keep_of_member` of each member. `one_order`: readers get all events in one order, which
         is the same at all members that set this; it needs a majority of the members that vote. These arguments count when the log
-        is opened. Without any of them the node's options of these names hold.
+        is opened. Without any of them the node's options of these names hold; with any of them, none of those is inherited.
+        docs/LOG.md has the limits of retention and of `one_order`.
 
         rules: who may read and write which topics, the same at all members. Each topic stands for all that begin with it, and has
             two lists of names: ``rules={"salary": ("hr-*,boss", "hr-*")}``. A name that ends with ``*`` stands for all that begin
@@ -1546,8 +1548,9 @@ class Node(NodeBase):
 
             report()
 
-        The function gets the fence as its first argument. The call returns what the function returns, or None if another member
-        still runs it after `timeout`. Errors are those of `Lock`.
+        The function gets the fence as its first argument. The call returns what the function returns, or None if the lock was
+        not granted within `timeout`: another member holds it, or the voters started less than `quorum_lease` ago. In the second
+        case nobody may have run the function. Errors are those of `Lock`.
 
         A member that calls later runs the function again. ``examples/python/run_once.py`` shows how to remember what is done.
         """

@@ -7,7 +7,7 @@
         print((await node.request("b", b"2+3", topic="sum")).data)
 
 No call blocks the event loop. Events, messages and answers reach the loop through one descriptor that it watches, without a
-thread in between.
+thread in between. Other waits, such as `settled`, locks and agreed writes, each occupy a thread.
 `_iterators.py` has the streams that ``async for`` reads, and `_arrivals.py` watches the descriptor.
 
 Cancelling is safe everywhere:

@@ -9,7 +9,8 @@
             ...
 
 With the option `quorum` a lock decides who runs the job, and a majority remembers that it is done. If the process that runs it
-dies, another one begins it again. A job that raises an exception is logged, and its next time comes.
+dies, another one begins it again. A job that raises an exception is logged, and its next time comes. A run is skipped if no
+member has the job when it is due. Stopping a node releases the lock without waiting for a running job.
 
 Without voters the ring of members decides (`Node.ring`). That needs no names of members, so it suits the workers of a web server.
 But while members come or go, and in a partition, a job may run twice, or be left out once.
@@ -49,7 +50,8 @@ def every(
         also be a coroutine function, which runs in the event loop of the node.
     interval: counts from 1970 in UTC, at all members alike: ``"1h"`` is each full hour, ``"1d"`` each midnight.
     at: so much later: ``every(node, "1h", at="5m")`` is five minutes past each hour.
-    name: the name of the job at all members. None: the module and the name of the function.
+    name: the name of the job at all members. None: the module and the name of the function. Jobs created in a loop need
+        distinct names: with voters, only one job of each name runs.
     tags: which members have the job, as for `Node.ring`. Without voters one of these runs it, so leave this out only if all
         members have the job.
 

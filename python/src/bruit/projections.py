@@ -102,7 +102,8 @@ class Projection(Generic[S]):
     version: of `start` and `apply`. A snapshot of another version is not used: the state is computed anew.
 
     A snapshot has the state together with the events that are in it, and replaces the one before as a whole. So after a crash no
-    event counts twice and none is left out. A snapshot also fits another member's copy of the log.
+    event counts twice and none is left out. A snapshot also fits another member's copy of the log. Discard it when you
+    restore the log from an older backup, or events can be skipped.
 
     The state must be what JSON can have, unless `dump` and `load` turn it into that and back.
     """
@@ -139,7 +140,7 @@ class Projection(Generic[S]):
     position: Optional[int]
     """Where `EventLog.follow` goes on."""
     missing: int
-    """How many events were never applied, because no member kept them any more."""
+    """How many events were never applied, because no member kept them any more. With `one_order`, internal records count too."""
 
     def rebuild(self) -> None:
         """Forget the state. `catch_up` computes it again, from the events that are kept."""
@@ -171,7 +172,7 @@ class Projection(Generic[S]):
         return True
 
     def catch_up(self, timeout: Optional[Duration] = None) -> Projection[S]:
-        """Apply all events that the members keep, and return this object. `timeout`: stop after this time without an event."""
+        """Apply the events of `EventLog.read`, and return this object. `timeout`: stop after this time without an event."""
         for event in self._log.read(position=self.position, timeout=timeout):
             self.take(event)
         return self
