@@ -182,6 +182,8 @@ test-compat: $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'Python tests of earlier versions'
 	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0.1/python/tests
 	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0.1/python/tests/typed_sample.py
+	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0d3d937/python/tests
+	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0d3d937/python/tests/typed_sample.py
 
 test-docs: $(LIB) $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'examples in README.md and docs/'

@@ -1,0 +1,77 @@
+/* Services share one log of orders. A shop adds them, and others read each order once, in the order in which the shop wrote.
+ *
+ *     ./orders shop 127.0.0.1:18946 /tmp/shop                      reads orders from its input, one a line
+ *     ./orders billing 127.0.0.1:0 /tmp/billing 127.0.0.1:18946    in another terminal
+ *     ./orders stock 127.0.0.1:0 /tmp/stock 127.0.0.1:18946        in a third one
+ *
+ * Stop billing, type more orders, and start it again: it goes on with the first order that it has not handled. Its name is all that it
+ * needs for that, because the log and the place of each reader are in its folder. */
+#include <bruit.h>
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+struct service {
+    const char *name;
+    bruit_data *orders;
+};
+
+static void check(int rc, const char *what) {
+    if (rc < 0) {
+        fprintf(stderr, "%s: %s: %s\n", what, bruit_err_name(rc), bruit_last_error());
+        exit(1);
+    }
+}
+
+static bruit_node *start(const char *name, const char *bind, const char *folder, const char *seed) {
+    bruit_config *config;
+    bruit_node *node;
+    check(bruit_config_new(&config), "config");
+    check(bruit_config_set(config, "name", name), "name");
+    check(bruit_config_set(config, "bind", bind), "bind");
+    check(bruit_config_set(config, "data_dir", folder), "data_dir");
+    check(bruit_config_set(config, "profile", "local"), "profile");
+    if (seed != NULL)
+        check(bruit_config_add_seed(config, seed), "seed");
+    check(bruit_node_new(config, &node), "new");
+    check(bruit_config_free(config), "config");
+    check(bruit_node_start(node), "start");
+    return node;
+}
+
+static void on_order(const bruit_entry *order, void *user) {
+    struct service *service = user;
+    if (order->kind == BRUIT_ENTRY_GAP) {
+        printf("%s has missed orders\n", service->name);
+    } else if (order->kind == BRUIT_ENTRY_PUT) {
+        /* Here a service does its work, and then says so. If the process dies in between, the order comes again. */
+        check(bruit_data_done(service->orders, service->name, order->position), "done");
+        printf("%s has handled %s of %s\n", service->name, (const char *)order->value, order->member);
+    }
+}
+
+int main(int argc, char **argv) {
+    char line[256], address[64];
+    if (argc != 4 && argc != 5) {
+        fprintf(stderr, "usage: orders NAME HOST:PORT FOLDER [SEED]\n");
+        return 2;
+    }
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    struct service service = {argv[1], NULL};
+    bruit_node *node = start(argv[1], argv[2], argv[3], argv[4]); /* the last argument is followed by a NULL */
+    check(bruit_node_settled(node, 10000), "settled");
+    check(bruit_data_open(node, BRUIT_DATA_LOG, "orders", NULL, &service.orders), "open");
+    if (strcmp(service.name, "shop") != 0)
+        check(bruit_data_follow(service.orders, service.name, "order", BRUIT_TEXT, on_order, &service, NULL, NULL), "follow");
+    check(bruit_node_address(node, address, sizeof address, NULL), "address");
+    printf("%s is at %s\n", service.name, address);
+    while (fgets(line, sizeof line, stdin) != NULL) {
+        line[strcspn(line, "\n")] = '\0';
+        check(bruit_data_put(service.orders, "order", BRUIT_TEXT, line, BRUIT_TEXT), "put");
+        printf("%s is written\n", line);
+    }
+    check(bruit_data_close(service.orders), "close");
+    bruit_node_leave(node, 2000);
+    return bruit_node_free(node) < 0;
+}

@@ -1,0 +1,72 @@
+// Who is online? Every user is an element of a set that all members share. It expires after three seconds, and is renewed
+// every second. So a user is gone soon after the program, the machine or the network fails.
+//
+//     ./presence ann 127.0.0.1:0                       prints: ann is at 127.0.0.1:40123
+//     ./presence ben 127.0.0.1:0 127.0.0.1:40123       in another terminal
+//
+// An empty line lists who is online. The end of the input logs out.
+#include <bruit.hpp>
+
+#include <iostream>
+#include <poll.h>
+#include <set>
+#include <unistd.h>
+
+using namespace std::chrono_literals;
+
+static void stay_online(const std::string &name, const std::string &bind, const std::vector<std::string> &seeds) {
+    bruit::config config;
+    config.set("name", name).set("bind", bind).set("dispatch", "manual");
+    for (const std::string &seed : seeds)
+        config.seed(seed);
+    bruit::node node(config);
+    node.start();
+    std::cout << name << " is at " << node.address() << std::endl;
+
+    bruit::set online(node, "online");
+    std::set<std::string> known; // each renewal is reported, but only the first one is news
+    online.watch("", [&](const bruit::entry &entry) {
+        const std::string user(entry.key());
+        if (entry.kind() == BRUIT_ENTRY_PUT && known.insert(user).second)
+            std::cout << user << " is online" << std::endl;
+        else if (entry.kind() == BRUIT_ENTRY_GONE && known.erase(user) > 0)
+            std::cout << user << " is gone" << std::endl;
+    });
+
+    // One thread does everything: it renews, reports, and reads its input.
+    pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {node.event_fd(), POLLIN, 0}};
+    for (auto renew = std::chrono::steady_clock::now();;) {
+        if (std::chrono::steady_clock::now() >= renew) {
+            online.insert(name, 3s);
+            renew = std::chrono::steady_clock::now() + 1s;
+        }
+        if (poll(fds, 2, 100) <= 0)
+            continue;
+        if (fds[1].revents)
+            node.dispatch();
+        if (fds[0].revents) {
+            char ignored[256];
+            if (read(STDIN_FILENO, ignored, sizeof ignored) <= 0)
+                break;
+            std::cout << "online:";
+            for (std::string_view user : online)
+                std::cout << ' ' << user;
+            std::cout << std::endl;
+        }
+    }
+    online.erase(name);
+    node.leave(2s); // first everything that was written reaches the others
+}
+
+int main(int argc, char **argv) {
+    if (argc < 3) {
+        std::cerr << "usage: presence NAME HOST:PORT [SEED...]\n";
+        return 2;
+    }
+    try {
+        stay_online(argv[1], argv[2], {argv + 3, argv + argc});
+    } catch (const bruit::error &e) {
+        std::cerr << e.what() << '\n';
+        return 1;
+    }
+}

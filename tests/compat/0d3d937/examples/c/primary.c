@@ -1,0 +1,159 @@
+/* One process writes to a store, and others stand by. If the writer ends, hangs or is cut off, another one takes over.
+ *
+ *     ./primary store 127.0.0.1:18946 log.txt     the store, which appends lines to a file
+ *     ./primary ann 127.0.0.1:18946               in another terminal: ann leads, and writes
+ *     ./primary ben 127.0.0.1:18946               in a third one: ben stands by. Now stop ann: Ctrl-C, Ctrl-Z or kill -9
+ *
+ * A writer that was stopped for a while still believes that it leads, until it looks. So each write carries the fence of the lock, and
+ * the store refuses lower ones than it has seen.
+ *
+ * The store alone votes on who holds the lock, because without it there is nothing to write to. If your store is something else, let
+ * three or five members vote: then the lock works as long as a majority of them runs. */
+#define _POSIX_C_SOURCE 200809L
+#include <bruit.h>
+
+#include <inttypes.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+static volatile sig_atomic_t ends;
+
+static void on_signal(int number) {
+    (void)number;
+    ends = 1;
+}
+
+static void check(int rc, const char *what) {
+    if (rc < 0) {
+        fprintf(stderr, "%s: %s: %s\n", what, bruit_err_name(rc), bruit_last_error());
+        exit(1);
+    }
+}
+
+static void pause_briefly(void) {
+    const struct timespec time = {0, 200000000};
+    nanosleep(&time, NULL);
+}
+
+static bruit_node *start(const char *name, const char *bind, bruit_message_fn on_write, void *user) {
+    bruit_config *config;
+    bruit_node *node;
+    check(bruit_config_new(&config), "config");
+    check(bruit_config_set(config, "name", name), "name");
+    check(bruit_config_set(config, "bind", bind), "bind");
+    check(bruit_config_set(config, "profile", "local"), "profile");
+    check(bruit_config_set(config, "quorum", "store"), "quorum");
+    check(bruit_config_set(config, "quorum_lease", "2s"), "lease"); /* how long a silent writer keeps the lock */
+    check(bruit_node_new(config, &node), "new");
+    check(bruit_config_free(config), "config");
+    if (on_write != NULL)
+        check(bruit_node_on_message(node, "write", on_write, user, NULL, NULL), "listen");
+    check(bruit_node_start(node), "start");
+    return node;
+}
+
+struct store {
+    FILE *file;
+    uint64_t fence; /* the highest that was ever seen. Each line begins with its own, so a restart finds it again */
+};
+
+/* A request is "FENCE TEXT". */
+static void on_write(const bruit_message *message, void *user) {
+    struct store *store = user;
+    char line[256], refusal[64];
+    if (message->len >= sizeof line) {
+        bruit_message_fail(message, BRUIT_E_TOO_BIG, "expected at most 255 bytes");
+        return;
+    }
+    memcpy(line, message->data, message->len);
+    line[message->len] = '\0';
+    uint64_t fence = strtoull(line, NULL, 10);
+    if (fence < store->fence) {
+        snprintf(refusal, sizeof refusal, "a writer with fence %" PRIu64 " was here", store->fence);
+        bruit_message_fail(message, BRUIT_E_LOST, refusal);
+        return;
+    }
+    store->fence = fence;
+    if (fprintf(store->file, "%s\n", line) < 0 || fflush(store->file) != 0)
+        bruit_message_fail(message, BRUIT_E_IO, "the file cannot be written");
+    else
+        bruit_message_reply(message, "", 0);
+}
+
+static int run_store(const char *bind, const char *path) {
+    struct store store = {fopen(path, "a+"), 0};
+    char line[256], address[64];
+    if (store.file == NULL) {
+        perror(path);
+        return 1;
+    }
+    while (fgets(line, sizeof line, store.file) != NULL)
+        store.fence = strtoull(line, NULL, 10);
+    bruit_node *node = start("store", bind, on_write, &store);
+    check(bruit_node_address(node, address, sizeof address, NULL), "address");
+    printf("store is at %s\n", address);
+    while (!ends)
+        pause_briefly();
+    bruit_node_leave(node, 2000);
+    check(bruit_node_free(node), "free");
+    return fclose(store.file) != 0;
+}
+
+/* Writes as long as this process leads. */
+static void lead(bruit_node *node, bruit_data *locks, const char *name, uint64_t fence) {
+    char line[256];
+    printf("%s leads with fence %" PRIu64 "\n", name, fence);
+    for (int n = 1; !ends && bruit_data_check(locks, "writer", BRUIT_TEXT, fence) == BRUIT_OK; n++) {
+        bruit_message *reply;
+        int len = snprintf(line, sizeof line, "%" PRIu64 " %s writes line %d", fence, name, n);
+        int rc = bruit_node_request(node, "store", "write", line, (size_t)len, 1000, &reply);
+        if (rc == BRUIT_OK) {
+            bruit_message_unref(reply);
+            printf("%s has written line %d\n", name, n);
+        } else {
+            printf("%s: line %d is not written: %s\n", name, n, bruit_last_error());
+        }
+        pause_briefly();
+    }
+    /* If the lock is lost already, there is nothing to give back. */
+    bruit_data_release(locks, "writer", BRUIT_TEXT, fence, 2000);
+    printf("%s does not lead any more\n", name);
+}
+
+static int run_writer(const char *name, const char *seed) {
+    bruit_node *node = start(name, "127.0.0.1:0", NULL, NULL);
+    bruit_data *locks;
+    uint64_t fence;
+    check(bruit_node_join(node, &seed, 1, 5000), "join");
+    check(bruit_data_open(node, BRUIT_DATA_AGREED, "locks", NULL, &locks), "open");
+    printf("%s stands by\n", name);
+    while (!ends) {
+        /* Half a second, so that a signal is noticed soon. */
+        int rc = bruit_data_claim(locks, "writer", BRUIT_TEXT, 500, &fence);
+        if (rc == BRUIT_OK)
+            lead(node, locks, name, fence);
+        else if (rc != BRUIT_E_TIMEOUT && rc != BRUIT_E_NO_QUORUM)
+            check(rc, "claim");
+    }
+    check(bruit_data_close(locks), "close");
+    bruit_node_leave(node, 2000);
+    return bruit_node_free(node) < 0;
+}
+
+int main(int argc, char **argv) {
+    struct sigaction action;
+    memset(&action, 0, sizeof action);
+    action.sa_handler = on_signal;
+    sigaction(SIGINT, &action, NULL);
+    sigaction(SIGTERM, &action, NULL);
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    if (argc == 4 && strcmp(argv[1], "store") == 0)
+        return run_store(argv[2], argv[3]);
+    if (argc == 3)
+        return run_writer(argv[1], argv[2]);
+    fprintf(stderr, "usage: primary store HOST:PORT FILE | primary NAME SEED\n");
+    return 2;
+}

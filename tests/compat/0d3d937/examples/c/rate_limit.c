@@ -1,0 +1,127 @@
+/* Three replicas of a service serve 100 requests a second together, however the clients spread among them.
+ *
+ *     ./rate_limit [SECONDS]           5, unless you say otherwise
+ *
+ * Here the replicas are threads of one program, each with a node of its own. In a real service each is a process. */
+#define _POSIX_C_SOURCE 200809L
+#include <bruit.h>
+
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#define REPLICAS 3
+#define LIMIT 100 /* requests in each second, of all replicas together */
+
+struct replica {
+    bruit_node *node;
+    bruit_data *served; /* how many requests all replicas have served in the last second */
+    double until;
+    long own, requests;
+};
+
+static void check(int rc, const char *what) {
+    if (rc < 0) {
+        fprintf(stderr, "%s: %s: %s\n", what, bruit_err_name(rc), bruit_last_error());
+        exit(1);
+    }
+}
+
+static double now(void) {
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    return (double)time.tv_sec + (double)time.tv_nsec / 1e9;
+}
+
+/* Reads the sum from this replica's own copy, so it needs no network. */
+static int64_t served_by_all(const struct replica *r) {
+    const bruit_entry *entry;
+    int64_t sum = 0; /* if there was no request in the last second */
+    int found = bruit_data_get(r->served, "api", BRUIT_TEXT, &entry);
+    check(found, "get");
+    if (found) {
+        sum = entry->number;
+        bruit_entry_unref(entry);
+    }
+    return sum;
+}
+
+/* The other replicas learn of a request some milliseconds later. So together they may serve a few more than LIMIT. */
+static int may_serve(struct replica *r) {
+    if (served_by_all(r) >= LIMIT)
+        return 0;
+    check(bruit_data_add(r->served, "api", BRUIT_TEXT, 1), "add");
+    return 1;
+}
+
+/* Clients that send far more than is allowed. */
+static void *serve(void *user) {
+    struct replica *r = user;
+    const struct timespec pause = {0, 2000000};
+    for (; now() < r->until; r->requests++) {
+        r->own += may_serve(r);
+        nanosleep(&pause, NULL);
+    }
+    return NULL;
+}
+
+static void start(struct replica *r, int number, const char *seed) {
+    char name[16];
+    bruit_config *config;
+    snprintf(name, sizeof name, "replica%d", number);
+    check(bruit_config_new(&config), "config");
+    check(bruit_config_set(config, "name", name), "name");
+    check(bruit_config_set(config, "bind", "127.0.0.1:0"), "bind");
+    check(bruit_config_set(config, "profile", "local"), "profile");
+    if (seed != NULL)
+        check(bruit_config_add_seed(config, seed), "seed");
+    check(bruit_node_new(config, &r->node), "new");
+    check(bruit_config_free(config), "config");
+    check(bruit_node_start(r->node), "start");
+    check(bruit_node_settled(r->node, 10000), "settled"); /* it knows the others now */
+
+    /* A counter with a window forgets what was added before. */
+    check(bruit_config_new(&config), "config");
+    check(bruit_config_set(config, "window", "1s"), "window");
+    check(bruit_data_open(r->node, BRUIT_DATA_COUNTER, "served", config, &r->served), "open");
+    check(bruit_config_free(config), "config");
+}
+
+int main(int argc, char **argv) {
+    struct replica replicas[REPLICAS];
+    pthread_t threads[REPLICAS];
+    char seed[64];
+    double seconds = argc > 1 ? atof(argv[1]) : 5;
+    if (seconds <= 0) {
+        fprintf(stderr, "usage: rate_limit [SECONDS]\n");
+        return 2;
+    }
+    memset(replicas, 0, sizeof replicas);
+    for (int n = 0; n < REPLICAS; n++) {
+        start(&replicas[n], n + 1, n > 0 ? seed : NULL);
+        if (n == 0)
+            check(bruit_node_address(replicas[0].node, seed, sizeof seed, NULL), "address");
+    }
+
+    double began = now();
+    for (int n = 0; n < REPLICAS; n++) {
+        replicas[n].until = began + seconds;
+        if (pthread_create(&threads[n], NULL, serve, &replicas[n]) != 0)
+            return 1;
+    }
+    long own = 0;
+    for (int n = 0; n < REPLICAS; n++) {
+        pthread_join(threads[n], NULL);
+        printf("replica%d served %ld of %ld requests\n", n + 1, replicas[n].own, replicas[n].requests);
+        own += replicas[n].own;
+    }
+    double took = now() - began;
+    printf("together %ld in %.1f s: %.1f a second, where %d are allowed\n", own, took, (double)own / took, LIMIT);
+    for (int n = 0; n < REPLICAS; n++) {
+        check(bruit_data_close(replicas[n].served), "close");
+        check(bruit_node_free(replicas[n].node), "free");
+    }
+    return 0;
+}

@@ -1,0 +1,43 @@
+"""A chat with a history: whoever comes later reads what was said before, and nobody gets a line twice.
+
+python chat_history.py ann 127.0.0.1:7001
+python chat_history.py bob 127.0.0.1:7002 127.0.0.1:7001
+"""
+
+import asyncio
+import sys
+import time
+
+import bruit.aio
+
+
+def show(event):
+    """Print a line. An answer never comes before the line that it answers."""
+    if event.missing:
+        print("* some lines are missing here", flush=True)
+    said = time.strftime("%H:%M", time.localtime(event.created))
+    print(f"{event.member}: {event.data.decode()}  ({said})", flush=True)
+
+
+async def lines():
+    """The lines that the user types."""
+    loop = asyncio.get_running_loop()
+    while line := await loop.run_in_executor(None, sys.stdin.readline):
+        yield line.strip()
+
+
+async def main(name, bind, *seeds):
+    async with bruit.aio.Node(name, bind=bind, seeds=seeds) as node:
+        await node.settled(timeout=10)
+        print(f"* {name} at {node.address}", flush=True)
+        chat = node.log("chat")
+        # First what was said before, and then what the others say.
+        chat.on_event(show)
+        async for line in lines():
+            await chat.append(line.encode())
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 3:
+        sys.exit(__doc__)
+    asyncio.run(main(*sys.argv[1:]))

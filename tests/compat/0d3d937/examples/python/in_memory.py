@@ -1,0 +1,53 @@
+"""A cluster without a network: the program carries the packets of its nodes, and can cut and heal their connection.
+
+python in_memory.py
+
+Tests of a program can do the same. Over a serial line or a message bus, `send` writes the packet there, and the other side calls
+`deliver`.
+"""
+
+import contextlib
+
+import bruit
+
+
+class Memory:
+    """Connects nodes of this process. Nobody listens at their addresses, which only tell them apart."""
+
+    def __init__(self):
+        self.nodes = {}
+        self.is_cut = False
+
+    def node(self, name, **options):
+        address = f"127.1.0.{len(self.nodes) + 1}:1"
+
+        def send(to, packet):
+            receiver = self.nodes.get(to)
+            if receiver is not None and not self.is_cut:
+                with contextlib.suppress(bruit.StateError):  # It has left, so the packet is lost.
+                    receiver.deliver(address, packet)
+
+        node = bruit.Node(
+            name, bind="127.0.0.1:0", advertise=address, seeds="127.1.0.1:1", profile="local", send=send, **options
+        )
+        self.nodes[address] = node
+        return node
+
+
+def main():
+    memory = Memory()
+    a = memory.node("a")
+    events = a.events()
+    with a, memory.node("b"):
+        next(event for event in events if isinstance(event, bruit.MemberJoined))
+        print("b has joined")
+        memory.is_cut = True
+        next(event for event in events if isinstance(event, bruit.MemberDead))
+        print("b is out of reach")
+        memory.is_cut = False
+        next(event for event in events if isinstance(event, bruit.MemberRecovered))
+        print("b is back")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,136 @@
+"""Locks, elections and agreed keys in an event loop: what waits is a coroutine, and can be cancelled."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import bruit
+import bruit.aio
+import pytest
+
+VOTE = {"quorum": "a,b,c", "quorum_lease": "2s", "bind": "127.0.0.1:0", "profile": "local"}
+
+
+@contextlib.asynccontextmanager
+async def three():
+    """Three voters that know each other."""
+    async with (
+        bruit.aio.Node("a", **VOTE) as a,
+        bruit.aio.Node("b", seeds=[a.address], **VOTE) as b,
+        bruit.aio.Node("c", seeds=[a.address], **VOTE) as c,
+    ):
+        await asyncio.gather(*(node.wait_for(3, timeout=20) for node in (a, b, c)))
+        yield a, b, c
+
+
+def test_locks_and_keys():
+    async def main():
+        async with three() as (a, b, c):
+            async with a.lock("nightly", timeout=20) as lock:
+                assert lock.check() == lock.fence
+                with pytest.raises(bruit.TimeoutError):
+                    await b.lock("nightly").acquire(timeout=0.1)
+                with pytest.raises(bruit.TimeoutError):
+                    await b.lock("nightly").acquire(timeout=0)
+                # One that was cancelled does not get the lock later, so the next one does.
+                cancelled = asyncio.ensure_future(b.lock("nightly").acquire())
+                await asyncio.sleep(0)
+                following = asyncio.ensure_future(c.lock("nightly").acquire())
+                cancelled.cancel()
+                with pytest.raises(asyncio.CancelledError):
+                    await cancelled
+                fence = lock.fence
+            assert await asyncio.wait_for(following, 20) > fence
+
+            keys = a.agreed("config")
+            version = await keys.put("k", b"1", if_version=0, timeout=20)
+            with pytest.raises(bruit.ChangedError):
+                await b.agreed("config").put("k", b"2", if_version=0)
+            other = await b.agreed("config").refresh()
+            assert other["k"] == b"1" and other.entry("k").version == version
+            async with other.watch(timeout=20) as changes:
+                assert (await changes.__anext__()).key == "k"
+                await keys.delete("k")
+                assert (await changes.__anext__()).value is None
+            async with keys.lock("k", timeout=20):
+                assert (await other.refresh()).entry("k").holders.keys() == {"a"}
+
+    asyncio.run(main())
+
+
+def test_a_member_stands_only_while_its_metadata_says_so():
+    async def main():
+        async with three() as (a, b, _):
+            elections = [node.election("databases", tags="role=db") for node in (a, b)]
+            async with elections[0], elections[1]:
+                for node, election in ((a, elections[0]), (b, elections[1])):
+                    node.meta["role"] = "db"
+                    async for state in election.watch(timeout=20):
+                        if state.is_me:
+                            break
+                    assert state.is_me
+                    del node.meta["role"]
+                    async for state in election.watch(timeout=20):
+                        if not state.is_me:
+                            break
+                    assert not state.is_me
+
+    asyncio.run(main())
+
+
+def test_elections_and_a_function_that_only_one_runs():
+    async def main():
+        async with three() as (a, b, _):
+            async with a.election("scheduler") as first:
+                async for state in first.watch(timeout=20):
+                    if state.is_me:
+                        break
+                async with b.election("scheduler") as second:
+                    async for state in second.watch(timeout=20):
+                        if state.leader == "a":
+                            break
+                    assert not state.is_me and [state async for state in first.watch(timeout=0)] == [first.state]
+                    while True:
+                        # Until its claim has arrived, it is no candidate.
+                        with contextlib.suppress(bruit.NotFoundError):
+                            await first.hand_over("b")
+                            break
+                    async for state in second.watch(timeout=20):
+                        if state.is_me:
+                            break
+                    assert state.leader == "b" and state.fence == second.check()
+
+            runs, go = [], asyncio.Event()
+
+            @a.only_one("job", timeout=20)
+            async def slow(fence):
+                runs.append(fence)
+                await go.wait()
+                return "done"
+
+            @b.only_one("job")
+            async def skipped(fence):
+                pytest.fail("two members run it")
+
+            running = asyncio.ensure_future(slow())
+            while not runs:
+                await asyncio.sleep(0.001)
+            assert await skipped() is None
+            go.set()
+            assert await running == "done"
+
+    asyncio.run(main())
+
+
+def test_a_node_that_stops_while_it_waits_wakes_its_tasks():
+    async def main():
+        async with three() as (a, b, _):
+            async with a.lock("nightly", timeout=20):
+                waiting = asyncio.ensure_future(b.lock("nightly").acquire())
+                await asyncio.sleep(0)
+                await b.stop()
+                with pytest.raises((bruit.CanceledError, bruit.StateError)):
+                    await asyncio.wait_for(waiting, 20)
+
+    asyncio.run(main())

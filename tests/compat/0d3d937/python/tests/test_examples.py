@@ -1,0 +1,140 @@
+"""The programs in examples/python work as they describe."""
+
+from __future__ import annotations
+
+import json
+import os
+import pathlib
+import socket
+import subprocess
+import sys
+import urllib.request
+
+import pytest
+from conftest import WARNINGS, Script, until
+
+EXAMPLES = pathlib.Path(__file__).parents[2] / "examples" / "python"
+
+
+class Example(Script):
+    """An example in a process of its own, with its input and output."""
+
+    def __init__(self, name: str, *args: str) -> None:
+        self.process = subprocess.Popen(
+            [sys.executable, *WARNINGS, str(EXAMPLES / name), *args],
+            # Without a buffer `print` writes a line in pieces, and lines of two threads get mixed.
+            env={**os.environ, "PYTHONUNBUFFERED": ""},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        self.lines = []
+
+    def type(self, line: str) -> None:
+        assert self.process.stdin is not None
+        print(line, file=self.process.stdin, flush=True)
+
+
+@pytest.fixture
+def example():
+    started = []
+
+    def start(name, *args):
+        started.append(Example(name, *args))
+        return started[-1]
+
+    yield start
+    for one in started:
+        one.process.kill()
+        one.process.communicate()
+
+
+def test_copy_files(example, tmp_path):
+    (kept := tmp_path / "kept").mkdir()
+    (large := tmp_path / "large").write_bytes(bytes(range(256)) * 20_000)
+    (empty := tmp_path / "empty").touch()
+    keeper = example("copy_files.py", "keep", str(kept), "127.0.0.1:0")
+    send = example("copy_files.py", "send", keeper.expect("keeper at"), str(large), str(empty))
+    for file in (large, empty):
+        assert send.expect(str(file)) == "kept"
+        assert (kept / file.name).read_bytes() == file.read_bytes()
+    assert send.finish()[0] == 0
+    assert {path.name for path in kept.iterdir()} == {"large", "empty"}
+
+
+def test_flags(example):
+    first = example("flags.py", "127.0.0.1:0")
+    address = first.expect("").split()[2].rstrip(",")
+    first.type("dark=on")
+    assert first.expect("dark is on, says ")
+    second = example("flags.py", "127.0.0.1:0", address)
+    assert second.expect("").endswith("flags: ['dark']"), "a new worker has the flags before it begins"
+    second.expect("dark is on")
+    second.type("beta=on 60")
+    first.expect("beta is on")
+    first.type("dark=")
+    second.expect("dark is gone")
+    for worker in (second, first):
+        worker.process.stdin.close()
+        worker.process.stdin = None
+        assert worker.finish()[0] == 0
+
+
+def test_run_once(example):
+    workers, seeds = [], []
+    for name in "abc":
+        workers.append(example("run_once.py", name, "127.0.0.1:0", *seeds))
+        seeds = [workers[0].expect("a at ")] if not seeds else seeds
+    for worker in workers:
+        worker.type("2026-01-01")
+    results = [worker.expect("report of 2026-01-01, number ") for worker in workers]
+    assert len(set(results)) == 1, "one worker ran it, and the others have its result"
+    for worker in workers:
+        worker.process.stdin.close()
+        worker.process.stdin = None
+    for worker in workers:
+        assert worker.finish()[0] == 0
+
+
+def test_chat_history(example):
+    ann = example("chat_history.py", "ann", "127.0.0.1:0")
+    address = ann.expect("* ann at ")
+    ann.type("hello, grüezi")
+    ann.expect("ann: hello, grüezi")
+    bob = example("chat_history.py", "bob", "127.0.0.1:0", address)
+    bob.expect("ann: hello, grüezi")
+    bob.type("good morning")
+    ann.expect("bob: good morning")
+    for one in (bob, ann):
+        one.process.stdin.close()
+        one.process.stdin = None
+        assert one.finish()[0] == 0
+
+
+def test_sqlite_log(example, tmp_path):
+    for text in ("hello", "again"):
+        done = example("sqlite_log.py", str(tmp_path / "events.db"), text)
+        assert done.finish()[:2] == (0, f"{text}\n")
+
+
+def test_event_sourcing(example, tmp_path):
+    first = example("event_sourcing.py", "a", "127.0.0.1:0", str(tmp_path / "a.json"))
+    address = first.expect("a at ").split(",")[0]
+    first.type("ann 50")
+    first.expect("balances: {'ann': 50}")
+    second = example("event_sourcing.py", "b", "127.0.0.1:0", str(tmp_path / "b.json"), address)
+    assert second.expect("b at ").endswith("balances: {'ann': 50}")
+    second.type("ann -20")
+    second.expect("balances: {'ann': 30}")
+    second.process.stdin.close()
+    second.process.stdin = None
+    assert second.finish()[0] == 0
+    first.type("bob 5")
+    first.expect("balances: {'ann': 30, 'bob': 5}")
+    again = example("event_sourcing.py", "b", "127.0.0.1:0", str(tmp_path / "b.json"), address)
+    assert again.expect("b at ").endswith("balances: {'ann': 30, 'bob': 5}"), "no event counts twice"
+
+
+def test_in_memory(example):
+    assert example("in_memory.py").succeed(60).splitlines() == ["b has joined", "b is out of reach", "b is back"]

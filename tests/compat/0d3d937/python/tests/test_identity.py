@@ -1,0 +1,39 @@
+"""Identities: a name belongs to whoever has its file."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import bruit
+import pytest
+
+
+def test_members_with_identities_and_an_authority(tmp_path: Path) -> None:
+    authority = bruit.identity(tmp_path / "authority")
+    assert len(authority) == 64 and bruit.identity(tmp_path / "authority") == authority
+    key = bruit.generate_key()
+
+    def member(name: str, seeds: list[str]) -> bruit.Node:
+        bruit.certify(tmp_path / "authority", tmp_path / name, name=name, cluster="shop", lifetime="1h")
+        return bruit.Node(
+            name,
+            bind="127.0.0.1:0",
+            cluster="shop",
+            keys=[key],
+            seeds=seeds,
+            identity=tmp_path / name,
+            identity_authority=authority,
+        )
+
+    with member("a", []) as a, member("b", [a.address]) as b:
+        b.wait_for(lambda members: "a" in members, timeout=30)
+        a.on_message("double", lambda message: message.reply(message.data * 2))
+        assert b.request("a", b"x", topic="double", timeout=30).data == b"xx"
+
+
+def test_a_file_that_others_can_read_is_refused(tmp_path: Path) -> None:
+    bruit.identity(tmp_path / "a")
+    os.chmod(tmp_path / "a", 0o644)
+    with pytest.raises(bruit.AuthError, match="chmod 600"):
+        bruit.identity(tmp_path / "a")
