@@ -158,6 +158,7 @@ pub struct Replica {
     pub(super) circle: Circle,
     pub(super) repair: Repair,
     pub(super) counts: Counts,
+    pub(super) attachment: Vec<u8>,
 }
 
 impl Replica {
@@ -181,6 +182,7 @@ impl Replica {
             circle: Circle::new(settings.id, settings.writer, settings.patience),
             repair: Repair::default(),
             counts: Counts::default(),
+            attachment: Vec::new(),
             settings,
         }
     }
@@ -254,6 +256,16 @@ impl Replica {
 
     pub fn counts(&self) -> Counts {
         self.counts
+    }
+
+    /// An opaque record that is saved and loaded with the entries, and never replicated. Empty if there is none.
+    pub fn attachment(&self) -> &[u8] {
+        &self.attachment
+    }
+
+    /// Replaces the attachment. It may have up to 4 MiB.
+    pub fn set_attachment(&mut self, attachment: Vec<u8>) {
+        self.attachment = attachment;
     }
 
     // --- what comes ---

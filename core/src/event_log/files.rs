@@ -27,6 +27,9 @@ pub trait Files: Send + Sync {
     /// Removes a file. Whoever has opened it can still read it.
     fn remove(&self, name: &str) -> Stored<()>;
 
+    /// Lets another store open the directory. Afterwards files can still be read, but not changed.
+    fn close(&self) {}
+
     /// Does some work while the caller continues: on a thread, where there are threads.
     fn aside(&self, work: Box<dyn FnOnce() + Send>);
 }

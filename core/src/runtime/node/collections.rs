@@ -487,6 +487,7 @@ impl Shared {
             page: PAGE,
             range: RANGE,
         };
+        self.warn_of_ignored_data_dir(name, options);
         let mut replica = Replica::new(settings, seed);
         let saved = self.load_collection(&config.data_dir, kind, &full_name, &mut replica)?;
         self.call(|live, out, now| live.engine.open_collections(now, &all, out))??;
@@ -564,7 +565,7 @@ impl Shared {
             let mut disk = self.collections.disk.lock();
             match &*disk {
                 Some(disk) => disk.clone(),
-                None => disk.insert(Disk::open(dir, Arc::downgrade(self))?).clone(),
+                None => disk.insert(Disk::open(dir, self.data_dir.share()?, Arc::downgrade(self))?).clone(),
             }
         };
         let (saved, problem) = Saved::open(&disk, kind, name, replica)?;

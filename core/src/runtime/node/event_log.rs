@@ -10,7 +10,6 @@ pub use activity::ActivityReader;
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::hash::Hasher;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::*};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -44,7 +43,6 @@ use crate::runtime::os::clock;
 use crate::runtime::os::lock::Mutex;
 use crate::runtime::os::random::random;
 use crate::runtime::store::memory::Memory;
-use crate::runtime::store::segments::Segments;
 use crate::runtime::types::{NodeState, Wait};
 use crate::time::Duration;
 
@@ -150,7 +148,7 @@ impl Node {
     ///
     /// `E_STATE` if the node is not running; `E_INVALID` for an invalid name or if `max_message` is below 1 MiB;
     /// `E_UNSUPPORTED` with `membership = partial`; `E_LIMIT` for more than 1024 logs and collections; `E_IO` if the store
-    /// cannot be opened.
+    /// cannot be opened; `E_BUSY` if another node owns the `data_dir`.
     pub fn log(&self, name: &str) -> Result<EventLog> {
         self.log_with(name, None, None)
     }
@@ -190,18 +188,6 @@ fn keep(config: &Config, is_in_memory: bool) -> Keep {
         of_topic: limit(config.keep_of_topic),
         of_member: limit(config.keep_of_member),
     }
-}
-
-/// On disk if the node has a directory for its data.
-fn own_store(data_dir: &str, name: &str) -> Result<Arc<dyn Store>> {
-    if data_dir.is_empty() {
-        return Ok(Arc::new(Memory::default()));
-    }
-    // A name may have characters that are not allowed in file names. They are replaced, and a checksum keeps the names distinct.
-    let plain: String =
-        name.chars().map(|c| if c.is_ascii_alphanumeric() || "-_".contains(c) { c } else { '_' }).take(64).collect();
-    let directory = Path::new(data_dir).join(format!("log-{plain}-{:08x}", crc32fast::hash(name.as_bytes())));
-    Ok(Arc::new(Segments::open(&directory).map_err(|e| io(&e))?))
 }
 
 impl Shared {
@@ -249,7 +235,13 @@ impl Shared {
         if options.unwrap_or(&config).one_order {
             self.can_order()?;
         }
-        let store = store.map_or_else(|| own_store(&config.data_dir, name), Ok)?;
+        let ownership = self.data_dir.share()?;
+        let store: Arc<dyn Store> = match store {
+            Some(store) => store,
+            None if is_in_memory => Arc::new(Memory::default()),
+            None => ownership.open_log(&config.data_dir, name)?,
+        };
+        self.warn_of_ignored_data_dir(name, options);
         let mut log = Log::open(settings, &*store, at, seed).map_err(|e| io(&e))?;
         log.limit_access(access);
         let is_ordered = options.unwrap_or(&config).one_order;

@@ -21,8 +21,8 @@ use zeroize::Zeroizing;
 
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
-use crate::runtime::os::clock;
 use crate::runtime::os::random::random;
+use crate::runtime::os::{clock, durable};
 use crate::time::Duration;
 use crate::wire::identity::{Certificate, Identity};
 
@@ -142,7 +142,7 @@ impl IdentityFile {
         let written = written.and_then(|mut file| {
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
-            fs::rename(&new, &self.path)
+            durable::rename(new.as_ref(), &self.path)
         });
         written.inspect_err(|_| _ = fs::remove_file(&new))
     }

@@ -38,9 +38,10 @@ impl Shared {
         let config = self.config.lock().clone();
         // Children of a fork must not use the random name that their parent generated.
         let is_drawn_anew = config.name.is_empty() && std::process::id() != self.maker;
-        let mut websockets = None;
+        let (mut websockets, mut without_data_dir) = (None, None);
         let name = if is_drawn_anew { automatic_name() } else { Ok(self.first_name.clone()) };
         let opened = name.and_then(|name| {
+            without_data_dir = self.data_dir.lock_at_start(&config.data_dir)?;
             let keys = self.keys.lock().clone();
             let look_up = |host: String, port, done| self.look_up(host, port, done);
             let opened = open::open(&config, keys, self.adopt, &name, &look_up)?;
@@ -49,6 +50,7 @@ impl Shared {
         });
         let begun = self.begin(opened)?;
         websockets.into_iter().for_each(|listener| self.listen_for_websockets(listener));
+        without_data_dir.into_iter().for_each(|text| self.warn(text));
         if let Some(why) = begun.open_to_all {
             let text =
                 format!("{why}: anybody who can reach this node can join the cluster, read messages and forge them");
@@ -74,6 +76,7 @@ impl Shared {
     fn begin(self: &Arc<Self>, opened: Result<(NodeName, Opened)>) -> Result<Begun> {
         let mut control = self.control.lock();
         if control.phase == (Phase::Starting { stop: true }) {
+            self.data_dir.release();
             control.phase = Phase::Stopped;
             self.changed.notify_all();
             return Err(Error::new(Code::Canceled, "the node was stopped while it started"));
@@ -92,6 +95,9 @@ impl Shared {
             }
             begun
         });
+        if begun.is_err() {
+            self.data_dir.unlock();
+        }
         control.phase = if begun.is_ok() { Phase::Live } else { Phase::New };
         begun
     }
@@ -180,6 +186,8 @@ impl Shared {
         };
         self.close_websockets();
         self.callbacks.close();
+        // The threads that flush collections and logs keep the directory locked until they are done.
+        self.data_dir.release();
         self.close_collections();
         self.meta_watches.close();
         self.close_logs();

@@ -14,6 +14,7 @@ use std::thread::JoinHandle;
 use std::time::Instant as Clock;
 
 use super::collections::{ConfirmedFn, ExchangedFn, Exchanging, HandleId, LAST_WRITES, LOOK_AGAIN, too_many};
+use super::data_dir::Ownership;
 use super::{Live, Shared};
 use crate::collection::messages::{self, CollectionId};
 use crate::collection::partners::Choice;
@@ -280,8 +281,8 @@ impl Shared {
         let mut thread = logs.thread.lock();
         if thread.is_none() {
             // A node is stopped when its last handle is dropped, and then the thread ends.
-            let node = self.clone();
-            let started = spawn::spawn("bruit-log", move || run(&node));
+            let (node, ownership) = (self.clone(), self.data_dir.share()?);
+            let started = spawn::spawn("bruit-log", move || run(&node, ownership));
             *thread = Some(started.map_err(|e| Error::io("cannot start a thread", &e))?);
         }
         drop(thread);
@@ -304,6 +305,7 @@ impl Shared {
         self.logs.open.lock().remove(&log.id);
         self.keep_log_counts(log);
         log.close();
+        self.data_dir.close_log(&log.name);
         let rest = self.announced();
         // A node that has stopped need not tell other members; then this call fails.
         let _ = self.call(|live, out, now| live.engine.open_logs(now, &rest, out));
@@ -512,7 +514,7 @@ impl Shared {
                 }
             }
         }
-        let failure = inner.log.failure().filter(|_| was_well).map(str::to_owned);
+        let failure = inner.log.failure().filter(|_| was_well && !log.is_closed.load(Acquire)).map(str::to_owned);
         drop(inner);
         failure.into_iter().for_each(|failure| {
             self.warn(format!("log {:?}: {failure}; nothing is added until it is opened again", log.name));
@@ -551,6 +553,8 @@ impl Shared {
                     has_news |= out.has_news;
                     exchanged.append(&mut out.exchanged);
                 }
+                // The store of a closed log refuses changes.
+                Err(_) if log.is_closed.load(Acquire) => {}
                 Err(error) => self.warn(format!("log {:?}: {error}", log.name)),
             }
         }
@@ -757,7 +761,7 @@ impl Shared {
 }
 
 /// The thread of a node's logs.
-fn run(node: &Arc<Shared>) {
+fn run(node: &Arc<Shared>, ownership: Arc<Ownership>) {
     let mut next = None;
     loop {
         let (arrived, is_last) = node.logs.next_work(next);
@@ -765,6 +769,7 @@ fn run(node: &Arc<Shared>) {
         if is_last {
             // A program may end without closing its logs.
             node.open_logs().iter().for_each(|log| node.keep_places(log));
+            drop(ownership);
             node.logs.work.lock().has_ended = true;
             node.logs.wanted.notify_all();
             return;

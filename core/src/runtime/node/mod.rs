@@ -38,6 +38,7 @@
 //! | `history` | listeners that first get the broadcasts that are still kept |
 //! | `validate` | the application accepts or rejects broadcasts |
 //! | `collection`, `collections` | maps, sets, counters and texts that members share: the handle, and the work behind it |
+//! | `data_dir` | the node's exclusive ownership of its directory |
 //! | `saving` | collections on disk |
 //! | `remember` | addresses of members in a file, for the next start |
 //! | `event_log`, `logs` | event logs: the handle and its readers, and the thread that works for them |
@@ -65,6 +66,7 @@ mod carried;
 mod collection;
 mod collections;
 mod configure;
+mod data_dir;
 mod deadlock;
 mod deliver;
 mod dial;
@@ -144,6 +146,7 @@ pub use agreed::{AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Claimed};
 pub use collection::{Change, Collection, DataEntry, EntryView, SharedText, Watch};
 use collections::Collections;
 pub use collections::Position;
+use data_dir::DataDir;
 use dial::Dials;
 pub use dial::check_connection;
 pub use election::{AgreedChange, Leader};
@@ -233,7 +236,7 @@ impl Node {
     }
 
     /// Opens the sockets, starts the threads, and begins to join the seeds, which it never stops trying. After an error
-    /// the node is still NEW. A stopped node cannot start again: `E_STATE`.
+    /// the node is still NEW. A stopped node cannot start again: `E_STATE`. `E_BUSY`: another process uses the `data_dir`.
     pub fn start(&self) -> Result<()> {
         #[cfg(feature = "http")]
         let has_opened = self.shared().open_http()?;
@@ -467,6 +470,7 @@ pub(crate) struct Shared {
     readers: AtomicUsize,
     queues: Mutex<Queues>,
     late_listeners: LateListeners,
+    data_dir: DataDir,
     collections: Collections,
     meta_watches: MetaWatches,
     gossip_watches: GossipWatches,
@@ -586,6 +590,7 @@ impl Shared {
             readers: AtomicUsize::new(0),
             queues: Mutex::default(),
             late_listeners: LateListeners::default(),
+            data_dir: DataDir::default(),
             collections: Collections::default(),
             meta_watches: MetaWatches::default(),
             gossip_watches: GossipWatches::default(),

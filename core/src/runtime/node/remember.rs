@@ -8,7 +8,7 @@
 //! A thread writes the file when other members are listed, and as a whole: a new file replaces the old one. A file that
 //! cannot be read is kept aside under another name. No fault of the file keeps the node from working.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use super::Shared;
 use crate::config::{Config, REMEMBERED};
 use crate::runtime::os::lock::{Condvar, Mutex};
 use crate::runtime::os::record_file::{self, Damage, RecordFile};
-use crate::runtime::os::{clock, spawn};
+use crate::runtime::os::{clock, durable, spawn};
 use crate::time::Duration;
 use crate::view::{MemberState, View};
 
@@ -236,7 +236,7 @@ impl Place {
     fn keep_aside(&self) -> io::Result<PathBuf> {
         let aside = (1..).map(|n| with_end(&self.path, &format!(".aside{n}"))).find(|path| !path.exists());
         let aside = aside.expect("there are more numbers than files");
-        fs::rename(&self.path, &aside).map(|()| aside)
+        durable::rename(&self.path, &aside).map(|()| aside)
     }
 
     /// Replaces the file. After a crash there is either the old one or the new one.
@@ -248,9 +248,7 @@ impl Place {
         let mut file = File::create(&new)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
-        fs::rename(&new, &self.path)?;
-        let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(dir)?.sync_all()
+        durable::rename(&new, &self.path)
     }
 }
 

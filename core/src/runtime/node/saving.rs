@@ -9,7 +9,7 @@
 //! was synced. Missing data comes from the other members. If the disk fails, the collection continues in memory, and
 //! the application gets a WARNING event. As soon as the disk works again, the whole collection is written.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -17,13 +17,14 @@ use std::thread::JoinHandle;
 use std::time::Instant as Clock;
 
 use super::Shared;
+use super::data_dir::{Ownership, file_stem};
 use crate::collection::replica::{Kind, Replica};
 use crate::collection::saved::Place;
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::runtime::os::lock::{Condvar, Mutex};
 use crate::runtime::os::record_file::{self, Damage, RECORD_MAX, RecordFile};
-use crate::runtime::os::{clock, spawn};
+use crate::runtime::os::{clock, durable, spawn};
 use crate::time::{Duration, Now};
 
 /// The version of the format. docs/ABI.md names the commit that introduced each one.
@@ -83,8 +84,6 @@ struct Written {
 /// The directory of a node, and the thread that writes there.
 pub(super) struct Disk {
     dir: PathBuf,
-    /// Held as long as the node uses the directory.
-    lock: Mutex<Option<File>>,
     wanted: Mutex<Wanted>,
     changed: Condvar,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -101,24 +100,11 @@ struct Wanted {
 impl Disk {
     /// Opens the directory, and starts the writing thread. `E_IO` if the directory cannot be created or written,
     /// `E_BUSY` if another node uses it.
-    pub fn open(dir: &str, node: Weak<Shared>) -> Result<Arc<Disk>> {
-        let dir = PathBuf::from(dir);
-        let failed = |what: &str, e: &io::Error| Error::io(format!("data_dir {}: {what}", dir.display()), e);
-        fs::create_dir_all(&dir).map_err(|e| failed("cannot make the directory", &e))?;
-        let lock = File::create(dir.join("lock")).map_err(|e| failed("cannot write there", &e))?;
-        if !record_file::lock(&lock) {
-            let text = format!("data_dir {} is in use by another node; give each node its own", dir.display());
-            return Err(Error::new(Code::Busy, text));
-        }
-        let disk = Arc::new(Disk {
-            dir,
-            lock: Mutex::new(Some(lock)),
-            wanted: Mutex::default(),
-            changed: Condvar::new(),
-            thread: Mutex::new(None),
-        });
+    pub fn open(dir: &str, ownership: Arc<Ownership>, node: Weak<Shared>) -> Result<Arc<Disk>> {
+        let dir = ownership.directory(dir)?;
+        let disk = Arc::new(Disk { dir, wanted: Mutex::default(), changed: Condvar::new(), thread: Mutex::new(None) });
         let own = disk.clone();
-        let thread = spawn::spawn("bruit-disk", move || own.run(&node));
+        let thread = spawn::spawn("bruit-disk", move || own.run(&node, ownership));
         *disk.thread.lock() = Some(thread.map_err(|e| Error::io("cannot start a thread", &e))?);
         Ok(disk)
     }
@@ -131,7 +117,7 @@ impl Disk {
         }
     }
 
-    fn run(&self, node: &Weak<Shared>) {
+    fn run(&self, node: &Weak<Shared>, ownership: Arc<Ownership>) {
         loop {
             let last = {
                 let mut wanted = self.wanted.lock();
@@ -148,7 +134,7 @@ impl Disk {
                 node.save_collections();
             }
             if is_over {
-                *self.lock.lock() = None;
+                drop(ownership);
                 let mut wanted = self.wanted.lock();
                 wanted.has_ended = true;
                 let closed_again = wanted.last.take();
@@ -192,7 +178,7 @@ impl Saved {
     /// Errors, after which the file is unchanged: `E_UNSUPPORTED` for a file of a later version of bruit, `E_CORRUPT`
     /// if the file is not that of a collection, `E_IO`.
     pub fn open(disk: &Arc<Disk>, kind: Kind, name: &str, replica: &mut Replica) -> Result<(Saved, Option<String>)> {
-        let path = disk.dir.join(file_name(kind, name));
+        let path = disk.dir.join(format!("{}-{}.bruit", kind.name(), file_stem(name)));
         let mut head = vec![HEAD, FORMAT, kind as u8];
         head.extend_from_slice(name.as_bytes());
         let (file, problem) = match path.exists() {
@@ -294,21 +280,10 @@ impl Saved {
         waiting.records.clear();
         drop(waiting);
         file.sync()?;
-        fs::rename(&new_path, &self.path)?;
-        // The new name of the file is on disk only after the directory was synced, too.
-        File::open(&self.disk.dir)?.sync_all()?;
+        durable::rename(&new_path, &self.path)?;
         *written = Written { whole: file.len(), file: Some(file), retry_at: None };
         Ok(true)
     }
-}
-
-/// A collection's name may have characters that are not allowed in file names. They are replaced, and a hash keeps the
-/// file names distinct.
-fn file_name(kind: Kind, name: &str) -> String {
-    let plain: String =
-        name.chars().map(|c| if c.is_ascii_alphanumeric() || "-_".contains(c) { c } else { '_' }).collect();
-    let short = &plain[..plain.len().min(64)];
-    format!("{}-{short}-{:08x}.bruit", kind.name(), crc32fast::hash(name.as_bytes()))
 }
 
 fn load(path: &Path, head: &[u8], replica: &mut Replica) -> Result<(Option<RecordFile>, Option<String>)> {

@@ -7,7 +7,8 @@
 //! number of forks that the fork handler has counted. The id alone is not enough: the first process of a container has
 //! the id 1, and so has a child in a process namespace of its own.
 //!
-//! The fork handler closes the sockets. Otherwise a child that never calls exec would keep the parent's port in use.
+//! The fork handler closes the sockets and lock files. Otherwise a child that never calls exec would keep the parent's
+//! port in use and its `data_dir` locked.
 //! Handles that are dropped in the child leak their contents: their descriptors are closed already, and the numbers may
 //! belong to other files by then.
 
@@ -136,7 +137,7 @@ fn entry(fd: i32) -> Option<u64> {
     Some((fd as u64 + 1) << 32 | Inode::of(fd)?.number() & u64::from(u32::MAX))
 }
 
-/// A socket that is closed in forked children.
+/// A socket or lock file that is closed in forked children.
 #[derive(Debug)]
 pub(crate) struct Listed<T: AsRawFd> {
     socket: Owned<T>,
@@ -160,6 +161,14 @@ impl<T: AsRawFd> Listed<T> {
     /// Whether the descriptor still stands for this socket, so the program has not closed it.
     pub(crate) fn is_ours(&self) -> bool {
         self.socket.is_ours()
+    }
+
+    /// Whether another listed descriptor of this process stands for the same file.
+    pub(crate) fn is_listed_twice(&self) -> bool {
+        let own = self.socket.as_raw_fd();
+        let Some(inode) = Inode::of(own) else { return false };
+        let mut listed = LISTED.iter().map(|slot| (slot.load(Acquire) >> 32) as i32 - 1);
+        listed.any(|fd| fd >= 0 && fd != own && Inode::of(fd) == Some(inode))
     }
 }
 

@@ -23,6 +23,8 @@
 //! | `fork` | what happens in a forked child |
 //! | `random` | random bytes |
 //! | `record_file` | a file of records with checksums |
+//! | `durable` | directories and renames that survive a power failure |
+//! | `file_lock` | an exclusive lock on a directory |
 //! | `descriptors` | descriptors that the program may have closed, and room for new ones |
 
 pub(crate) mod address;
@@ -36,6 +38,9 @@ pub(crate) mod command;
 pub(crate) mod descriptors;
 #[cfg(feature = "discovery")]
 pub(crate) mod dns;
+pub(crate) mod durable;
+#[allow(unsafe_code)]
+pub(crate) mod file_lock;
 #[allow(unsafe_code)]
 pub(crate) mod fork;
 #[allow(unsafe_code)]
@@ -47,7 +52,6 @@ pub(crate) mod mdns;
 pub(crate) mod poll;
 pub(crate) mod proxy;
 pub(crate) mod random;
-#[allow(unsafe_code)]
 pub(crate) mod record_file;
 #[allow(unsafe_code)]
 pub(crate) mod resolver;

@@ -6,7 +6,6 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::fd::AsRawFd;
 use std::path::Path;
 
 const MAGIC: [u8; 4] = [0xb5, b'r', b'u', b'\n'];
@@ -21,12 +20,6 @@ const CHUNK: usize = 1 << 20;
 pub(crate) struct RecordFile {
     file: File,
     len: u64,
-}
-
-/// Locks a file for this process until the file is closed. False: another process has locked it.
-pub(crate) fn lock(file: &File) -> bool {
-    // SAFETY: the descriptor is open as long as `file` is borrowed.
-    unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) == 0 }
 }
 
 /// The parts of a file that could not be read.

@@ -4,45 +4,57 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::event_log::files::{File, Files};
 use crate::event_log::store::{StoreError, Stored};
-use crate::runtime::os::record_file;
-use crate::runtime::os::spawn;
+use crate::runtime::os::file_lock::{FileLock, LockError};
+use crate::runtime::os::{durable, spawn};
 
 /// How many zeros are written at once.
 const ZEROS: usize = 1 << 20;
 
 pub(crate) struct Directory {
     path: PathBuf,
-    /// Keeps other stores out as long as it is open.
-    _lock: fs::File,
+    lock: Lock,
 }
 
 struct OpenFile {
     file: fs::File,
     path: PathBuf,
+    lock: Lock,
+}
+
+/// Keeps other stores out. Every change of the directory or its files holds it, so none happens once it is released.
+#[derive(Clone)]
+struct Lock(Arc<RwLock<Option<FileLock>>>);
+
+impl Lock {
+    fn change<T>(&self, what: &str, path: &Path, change: impl FnOnce() -> io::Result<T>) -> Stored<T> {
+        match &*self.0.read().unwrap_or_else(PoisonError::into_inner) {
+            Some(_) => change().map_err(|e| failed(what, path, &e)),
+            None => Err(StoreError(format!("cannot {what} {}: the store is closed", path.display()))),
+        }
+    }
 }
 
 impl Directory {
-    /// Makes the directory if there is none, and locks it.
+    /// Creates the directory if there is none, and locks it.
     pub fn open(path: &Path) -> Stored<Directory> {
-        fs::create_dir_all(path).map_err(|e| failed("make the directory", path, &e))?;
-        let lock = path.join("lock");
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(&lock);
-        let file = file.map_err(|e| failed("open", &lock, &e))?;
-        if !record_file::lock(&file) {
-            let text =
-                format!("{} is in use by another store or process; give each log its own directory", path.display());
-            return Err(StoreError(text));
-        }
-        Ok(Directory { path: path.into(), _lock: file })
+        let path = std::path::absolute(path).map_err(|e| failed("find", path, &e))?;
+        durable::create_dir_all(&path).map_err(|e| failed("make the directory", &path, &e))?;
+        let lock = FileLock::acquire(&path).map_err(|cause| match cause {
+            LockError::Io(e) => failed("lock", &path, &e),
+            LockError::HeldByOtherProcess | LockError::HeldByThisProcess => StoreError(format!(
+                "{} is in use by another store or process; give each log its own directory",
+                path.display()
+            )),
+        })?;
+        Ok(Directory { path, lock: Lock(Arc::new(RwLock::new(Some(lock)))) })
     }
 
-    /// Returns when the names of the files are on disk.
-    fn sync(&self) -> Stored<()> {
-        fs::File::open(&self.path).and_then(|dir| dir.sync_all()).map_err(|e| failed("sync", &self.path, &e))
+    fn file(&self, file: fs::File, path: PathBuf) -> Arc<dyn File> {
+        Arc::new(OpenFile { file, path, lock: self.lock.clone() })
     }
 }
 
@@ -56,7 +68,7 @@ impl Files for Directory {
     fn open(&self, name: &str) -> Stored<Option<Arc<dyn File>>> {
         let path = self.path.join(name);
         match OpenOptions::new().read(true).write(true).open(&path) {
-            Ok(file) => Ok(Some(Arc::new(OpenFile { file, path }))),
+            Ok(file) => Ok(Some(self.file(file, path))),
             Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
             Err(e) => Err(failed("open", &path, &e)),
         }
@@ -74,31 +86,29 @@ impl Files for Directory {
                 at += part.len() as u64;
             }
             file.sync_all()?;
+            durable::sync_parent(&path)?;
             Ok(file)
         };
-        let made = make().map_err(|e| failed("make", &path, &e)).and_then(|file| self.sync().map(|()| file));
-        match made {
-            Ok(file) => Ok(Arc::new(OpenFile { file, path })),
-            Err(e) => {
-                // Its room is needed for other things.
-                let _ = fs::remove_file(&path);
-                Err(e)
-            }
-        }
+        // After an error the file is removed, because its room is needed for other things.
+        let file = self.lock.change("make", &path, || make().inspect_err(|_| _ = fs::remove_file(&path)))?;
+        Ok(self.file(file, path))
     }
 
     fn rename(&self, from: &str, to: &str) -> Stored<()> {
         let path = self.path.join(from);
-        fs::rename(&path, self.path.join(to)).map_err(|e| failed("rename", &path, &e))?;
-        self.sync()
+        self.lock.change("rename", &path, || durable::rename(&path, &self.path.join(to)))
     }
 
     fn remove(&self, name: &str) -> Stored<()> {
         let path = self.path.join(name);
-        match fs::remove_file(&path) {
-            Err(e) if e.kind() != ErrorKind::NotFound => Err(failed("remove", &path, &e)),
-            _ => self.sync(),
-        }
+        self.lock.change("remove", &path, || match fs::remove_file(&path) {
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
+            _ => durable::sync_parent(&path),
+        })
+    }
+
+    fn close(&self) {
+        *self.lock.0.write().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     fn aside(&self, work: Box<dyn FnOnce() + Send>) {
@@ -126,7 +136,7 @@ impl File for OpenFile {
     }
 
     fn write_at(&self, at: u64, bytes: &[u8]) -> Stored<()> {
-        self.file.write_all_at(bytes, at).map_err(|e| failed("write", &self.path, &e))
+        self.lock.change("write", &self.path, || self.file.write_all_at(bytes, at))
     }
 
     fn sync(&self) -> Stored<()> {

@@ -120,6 +120,20 @@ impl Segments {
         Ok(store)
     }
 
+    /// Unlocks the directory, after a write in progress has finished. Afterwards the store can be read, but not changed.
+    pub(crate) fn close(&self) {
+        let mut writing = self.writing.lock();
+        if let Some(Prepared { file, .. }) = writing.next.take() {
+            let _ = file.recv();
+        }
+        let has_failed = writing.failure.is_some();
+        if let Some(mut tail) = writing.tail.take().filter(|_| !has_failed) {
+            // Without the mark the next opening takes a little longer.
+            let _ = tail.close();
+        }
+        self.files.close();
+    }
+
     fn content(&self) -> MutexGuard<'_, Content> {
         self.content.lock()
     }
@@ -341,14 +355,6 @@ impl Store for Segments {
 
 impl Drop for Segments {
     fn drop(&mut self) {
-        let mut writing = self.writing.lock();
-        if let Some(Prepared { file, .. }) = writing.next.take() {
-            let _ = file.recv();
-        }
-        let has_failed = writing.failure.is_some();
-        if let Some(tail) = writing.tail.as_mut().filter(|_| !has_failed) {
-            // Without the mark the next opening takes a little longer.
-            let _ = tail.close();
-        }
+        self.close();
     }
 }
