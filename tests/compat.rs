@@ -1,10 +1,12 @@
-//! Tests that programs of earlier versions still work. `tests/compat/0.1` has the header, the C tests and the examples
-//! of version 0.1, unchanged. They are compiled with the header of that version, and run with the present library.
+//! Tests that programs of earlier versions still work. Each directory in `tests/compat` has the headers, C tests and
+//! examples of one release. They are compiled with the headers of that release, and run with the present library.
 //! (`make test-compat` does the same with the Python tests.) If a test fails here, the library has broken its promise:
 //! correct the library, and never the kept programs. See docs/ABI.md.
 
 #[path = "support/c.rs"]
 mod c;
+#[path = "compat/release_0d3d937.rs"]
+mod release_0d3d937;
 #[path = "compat/0.1/rust.rs"]
 mod rust;
 
@@ -17,6 +19,9 @@ use std::{env, fs, thread};
 use c::{Link, Process, compiler, root, run, say};
 
 const VERSION: &str = "0.1";
+
+/// All frozen releases, for the checks that apply to each of them alike.
+const RELEASES: [&str; 2] = [VERSION, release_0d3d937::RELEASE];
 
 /// Longer than any test takes, also on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -47,8 +52,9 @@ fn the_cxx_tests_of_an_earlier_version_pass() {
 fn sources_of_an_earlier_version_compile_with_the_header_of_today() {
     let cc = compiler("CC", &["cc", "gcc", "clang"]).expect("a C compiler is needed");
     let cxx = compiler("CXX", &["c++", "g++"]);
-    for folder in ["tests/c", "examples/c"] {
-        for entry in fs::read_dir(tree().join(folder)).unwrap() {
+    let folders = RELEASES.map(|release| ["tests/c", "examples/c"].map(|folder| c::of_version(release).join(folder)));
+    for folder in folders.as_flattened() {
+        for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
             let (compiler, standard) = match (path.extension().and_then(|end| end.to_str()), &cxx) {
                 (Some("c"), _) => (&cc, "-std=c11"),
@@ -64,14 +70,16 @@ fn sources_of_an_earlier_version_compile_with_the_header_of_today() {
 /// Checks the offset of each field and the value of each constant.
 #[test]
 fn fields_and_constants_are_where_they_were() {
-    // Sizes may be larger, because structs may have grown at their ends.
-    let layout = fs::read_to_string(tree().join("tests/c/abi_layout.c")).unwrap();
-    let grown = layout.replace("sizeof(type) == (size)", "sizeof(type) >= (size)");
-    assert_ne!(layout, grown);
-    let file = c::out().join("layout-0.1.c");
-    fs::write(&file, grown).unwrap();
-    let cc = compiler("CC", &["cc", "gcc", "clang"]).expect("a C compiler is needed");
-    run(cc, &["-std=c11", "-fsyntax-only", &c::include(), file.to_str().unwrap()]).passed();
+    for release in RELEASES {
+        // Sizes may be larger, because structs may have grown at their ends.
+        let layout = fs::read_to_string(c::of_version(release).join("tests/c/abi_layout.c")).unwrap();
+        let grown = layout.replace("sizeof(type) == (size)", "sizeof(type) >= (size)");
+        assert_ne!(layout, grown);
+        let file = c::out().join(format!("layout-{release}.c"));
+        fs::write(&file, grown).unwrap();
+        let cc = compiler("CC", &["cc", "gcc", "clang"]).expect("a C compiler is needed");
+        run(cc, &["-std=c11", "-fsyntax-only", &c::include(), file.to_str().unwrap()]).passed();
+    }
 }
 
 #[test]
@@ -391,10 +399,13 @@ fn abidiff_finds_no_change_but_additions() {
         let cc = compiler("CC", &["cc", "gcc", "clang"]).expect("a C compiler is needed");
         c::compile_in(tree, &cc, name, &[source.to_str().unwrap()], Link::Not, &["-w", "-shared", "-fPIC"])
     };
-    let (before, now) = (described(&tree(), VERSION), described(root(), "now"));
-    let growth = root().join("tests/compat/growth.abignore");
-    let growth = ["--no-added-syms", "--suppressions", growth.to_str().unwrap()];
-    run("abidiff", &[&growth[..], &[before.to_str().unwrap(), now.to_str().unwrap()]].concat()).passed();
+    let now = described(root(), "now");
+    for (release, growth) in RELEASES.into_iter().zip(["growth.abignore", "0d3d937/growth.abignore"]) {
+        let before = described(&c::of_version(release), release);
+        let growth = root().join("tests/compat").join(growth);
+        let growth = ["--no-added-syms", "--suppressions", growth.to_str().unwrap()];
+        run("abidiff", &[&growth[..], &[before.to_str().unwrap(), now.to_str().unwrap()]].concat()).passed();
+    }
 }
 
 /// These tests check memory and timing, not structs.

@@ -1,0 +1,7 @@
+//! The CLI tests of release 0d3d937 pass with today's CLI. See tests/compat/0d3d937/README.md.
+
+#![allow(unused_imports, deprecated, clippy::all, reason = "frozen programs cannot follow new lints")]
+
+#[rustfmt::skip]
+#[path = "../../tests/compat/0d3d937/cli/tests/commands.rs"]
+mod commands;
