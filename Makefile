@@ -15,6 +15,7 @@ INCLUDEDIR ?= $(PREFIX)/include
 DESTDIR    ?=
 
 MINUTES ?= 30
+SEED ?= 1
 SEEDS ?= 400
 FIRST ?= 0
 
@@ -36,7 +37,7 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test test-wheel test-released test-rust test-core test-c test-counts test-python test-compat test-docs test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test test-wheel test-released test-rust test-core test-c test-counts test-python test-compat test-docs test-faults test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo       five processes in C and Python find each other, lose one and get it back; under a minute'
@@ -52,6 +53,7 @@ help:
 	@echo 'make soak       false deaths on a busy machine, MINUTES=$(MINUTES)'
 	@echo "make sim        simulated clusters: ARGS='nodes=100 loss=0.1 kill=3 trials=20', or files such as examples/sim/crash.scn"
 	@echo 'make swarm      random clusters with random faults, and the rules that must hold: SEEDS=$(SEEDS) FIRST=$(FIRST); docs/SWARM.md'
+	@echo 'make faults     real processes under crashes, restarts and partitions, checked for safety: MINUTES=$(MINUTES) SEED=$(SEED); docs/TESTING.md'
 	@echo "make fuzz       libFuzzer searches for bytes and calls that do harm: 90 minutes, or ARGS='--minutes 1 decoders'; docs/TESTING.md"
 	@echo 'make sanitizers the C tests with ASan and TSan in the library; make miri: the wire format under Miri'
 	@echo 'make install    library, headers, pkg-config and CMake files to DESTDIR=$(DESTDIR) PREFIX=$(PREFIX)'
@@ -124,6 +126,7 @@ test-wheel: tools
 	@$(MAKE) --no-print-directory test-compat
 	@$(MAKE) --no-print-directory test-docs
 	@$(MAKE) --no-print-directory demo
+	@$(MAKE) --no-print-directory test-faults
 	@nice $(MAKE) --no-print-directory test-install
 
 test-released: tools
@@ -141,6 +144,7 @@ quick-python: $(VENV)/wheel $(VENV)/tested-with
 
 fmt: tools $(VENV)/tested-with
 	@$(CARGO) fmt --all
+	@$(CARGO) fmt $(LINEARIZABLE)
 	@$(BIN)/ruff check --fix --quiet demo bench fuzz packaging tests python examples
 
 doc: tools
@@ -189,6 +193,12 @@ test-docs: $(LIB) $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'examples in README.md and docs/'
 	$(BIN)/python tests/docs.py
 
+# The unit tests of the checks, and one trial of about a minute with the most important faults.
+test-faults: $(VENV)/wheel $(VENV)/tested-with linearizable
+	$(SAY) 'faults in a cluster of real processes'
+	$(BIN)/python -m pytest -q tests/faults
+	$(FAULTS) --seed 1 --steps reset,pause+kill-one,slow-reader,short-lives,start-cut-off,reset-voters,drop+restart-all,kill-all
+
 test-install: tools
 	@$(MAKE) --no-print-directory release PROFILE=plain
 	$(SAY) 'the installed library: pkg-config, static, shared, CMake'
@@ -198,19 +208,24 @@ lint: tools $(VENV)/tested-with $(VENV)/wheel
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --features bruit-core/sim --quiet -- -D warnings
 	$(CARGO) check --quiet --package bruit-core --no-default-features
+	$(CARGO) fmt $(LINEARIZABLE) --check
+	$(CARGO) clippy $(LINEARIZABLE) --target-dir target/faults --quiet -- -D warnings
 	$(BIN)/ruff check demo bench fuzz packaging tests python examples
 	@$(MAKE) --no-print-directory lint-crates
 	cd python && ../$(BIN)/mypy src
-	$(BIN)/mypy --strict --cache-dir build/mypy fuzz/guided.py tests/sanitizers.py
+	$(BIN)/mypy --strict --cache-dir build/mypy fuzz/guided.py tests/sanitizers.py tests/faults
 	cd bench/side_by_side && ../../$(BIN)/mypy --strict . ../peers/python/work.py
 	cd bench/servers && MYPYPATH=../side_by_side ../../$(BIN)/mypy --strict .
 
 # Licences, sources and unwanted crates: deny.toml. The database of known vulnerabilities is at GitHub, and is used if it was fetched.
+# The linearizability checker is checked for this machine only: a dependency of its dependencies names tokio for WebAssembly.
 DENY = $(BIN)/cargo-deny
 lint-crates:
 	@if [ ! -x $(BIN)/cargo-deny ]; then \
 	  echo 'note: there is no cargo-deny for this machine: licences and sources of crates are not checked'; exit 0; fi; \
 	echo '$(DENY) check bans licenses sources'; $(DENY) check --hide-inclusion-graph bans licenses sources || exit 1; \
+	$(DENY) $(LINEARIZABLE) --target "$$($(CARGO) -vV | sed -n 's/^host: //p')" \
+	  check --hide-inclusion-graph --allow license-exception-not-encountered bans licenses sources || exit 1; \
 	if [ -d "$${CARGO_HOME:-$$HOME/.cargo}/advisory-dbs" ]; then $(DENY) --offline check advisories; \
 	else echo 'note: `$(BIN)/cargo-deny fetch` was never run: crates are not compared with the known vulnerabilities'; fi
 
@@ -297,6 +312,15 @@ swarm: tools
 	  release=$$(target/release/examples/swarm --seeds 40 --first $(FIRST) --hash) && \
 	  if [ "$$debug" = "$$release" ]; then echo "debug and release agree on 40 seeds: $$debug"; \
 	  else echo "debug and release differ on 40 seeds: $$debug, $$release"; exit 1; fi
+
+LINEARIZABLE = --manifest-path tests/faults/linearizable/Cargo.toml
+FAULTS = PYTHONPATH=tests $(BIN)/python -m faults
+
+faults: $(VENV)/wheel linearizable
+	@$(FAULTS) --seed $(SEED) --minutes $(MINUTES) $(ARGS)
+
+linearizable: tools
+	@nice $(CARGO) build --quiet $(LINEARIZABLE) --target-dir target/faults
 
 fuzz: tools
 	$(PYTHON) fuzz/guided.py $(ARGS)

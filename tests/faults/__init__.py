@@ -1,0 +1,16 @@
+"""`make faults`: a black-box fault test in the manner of Jepsen, with real processes and the public API alone.
+
+    __main__   the command line: runs one trial per seed until the time is up
+    trial      one cluster from start to finish: fault, heal, recover, check, repeat
+    nemesis    the faults, and the schedule that a seed selects
+    recovery   waits until a healed cluster works again and its replicas have converged
+    cluster    starts, stops and signals members, and records what that may legitimately cost
+    machines   network and PID namespaces, and the firewall between them
+    member     the program that each member runs
+    workloads  what members do with locks, agreed keys, maps and logs
+    history    the records that all of them write
+    checks/    one guarantee per file, as a pure function of the history
+
+Only `member` and `workloads` import bruit, so the members can run any build. docs/TESTING.md describes the options and the
+checks.
+"""

@@ -1,0 +1,122 @@
+"""Injects faults into clusters of real processes and checks their histories. See docs/TESTING.md."""
+
+from __future__ import annotations
+
+import argparse
+import math
+import os
+import shlex
+import shutil
+import signal
+import sys
+import time
+from collections import Counter
+from pathlib import Path
+
+from . import trial
+from .checks import coverage
+from .checks.keys import CHECKER
+from .machines import why_no_namespaces
+from .nemesis import FAULTS, Step
+
+FINDINGS_SHOWN = 3
+
+
+def main() -> int:
+    arguments = parse()
+    # Unwind, so that the members are killed.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    settings = settle(arguments)
+    deadline = time.monotonic() + 60 * arguments.minutes
+    totals: Counter[str] = Counter()
+    seed = arguments.seed
+    while True:
+        # The first trial always runs to its end, so that a seed can be repeated.
+        outcome = trial.run(settings, seed, math.inf if seed == arguments.seed else deadline)
+        if outcome.findings:
+            report(arguments, seed, outcome)
+            return 1
+        totals.update(coverage.count(outcome.history), steps=outcome.steps, inconclusive=int(outcome.is_inconclusive))
+        if not arguments.keep and not outcome.is_inconclusive:
+            shutil.rmtree(outcome.directory)
+        if time.monotonic() >= deadline:
+            break
+        seed += 1
+    print(f"seeds {arguments.seed} to {seed}: " + ", ".join(f"{number} {what}" for what, number in totals.items()))
+    findings = coverage.check(totals)
+    print("\n".join(f"FAILED, {finding.kind}: {finding.detail}" for finding in findings) or "no findings")
+    return 1 if findings else 0
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="faults", description=__doc__, epilog=f"faults: {', '.join(FAULTS)}")
+    parser.add_argument("--seed", type=int, default=1, help="the seed of the first trial; later trials count up")
+    parser.add_argument("--minutes", type=float, default=0, help="how long to run; 0: one trial")
+    parser.add_argument("--steps", type=steps, help="these steps instead of the seed's, such as kill-one,drop+restart-all")
+    parser.add_argument("--python", type=interpreter, help="the interpreter whose bruit is tested (default: this one)")
+    parser.add_argument("--previous", type=interpreter, help="an interpreter with an earlier release, for two of the members")
+    parser.add_argument("--loopback", action="store_true", help="use no namespaces, as without root")
+    parser.add_argument("--patience", type=float, default=90, help="the seconds that recovery may take")
+    parser.add_argument("--output", type=Path, default=Path("build/faults"), help="where histories, logs and data are written")
+    parser.add_argument("--keep", action="store_true", help="keep the output of trials that pass")
+    return parser.parse_args()
+
+
+def steps(text: str) -> list[Step]:
+    parsed = [tuple(step.split("+")) for step in text.split(",")]
+    for step in parsed:
+        if unknown := [name for name in step if name not in FAULTS]:
+            raise argparse.ArgumentTypeError(f"there is no fault {unknown[0]!r}; --help lists them")
+        if len(step) > 2 or len(step) == 2 and (not FAULTS[step[0]].lasts or FAULTS[step[1]].needs_responsive_voters):
+            raise argparse.ArgumentTypeError(f"{'+'.join(step)} is not a valid pair; docs/TESTING.md says which faults combine")
+    return parsed
+
+
+def interpreter(name: str) -> str:
+    if (path := shutil.which(name)) is None:
+        raise argparse.ArgumentTypeError(f"{name} is not an executable")
+    # Resolving symbolic links would leave the virtual environment.
+    return os.path.abspath(path)
+
+
+def settle(arguments: argparse.Namespace) -> trial.Settings:
+    """Find out what this machine can run, and say what is skipped."""
+    if not CHECKER.exists():
+        sys.exit(f"the linearizability checker {CHECKER} is missing; `make faults` builds it")
+    obstacle = "--loopback was given" if arguments.loopback else why_no_namespaces()
+    settings = trial.Settings(
+        python=arguments.python or sys.executable,
+        previous=arguments.previous,
+        output=arguments.output.absolute(),
+        patience=arguments.patience,
+        has_namespaces=obstacle is None,
+        steps=arguments.steps,
+    )
+    if obstacle:
+        skipped = ", ".join(name for name, fault in FAULTS.items() if fault.needs_firewall)
+        print(f"note: {obstacle}. Members run on 127.0.0.1, and these faults are skipped: {skipped}")
+    if settings.previous:
+        skipped = ", ".join(name for name, fault in FAULTS.items() if fault.defeats_previous)
+        print(f"note: the previous release does not withstand these faults, so they are skipped: {skipped}")
+    return settings
+
+
+def report(arguments: argparse.Namespace, seed: int, outcome: trial.Outcome) -> None:
+    print(f"\nFAILED with seed {seed}")
+    for kind in dict.fromkeys(finding.kind for finding in outcome.findings):
+        details = [finding.detail for finding in outcome.findings if finding.kind == kind]
+        for detail in details[:FINDINGS_SHOWN]:
+            print(f"  {kind}: {detail}")
+        if len(details) > FINDINGS_SHOWN:
+            print(f"  {kind}: and {len(details) - FINDINGS_SHOWN} more")
+    options = ["--loopback"] if arguments.loopback else []
+    for name in "python", "previous":
+        options += [f"--{name}", getattr(arguments, name)] if getattr(arguments, name) else []
+    if arguments.steps:
+        options += ["--steps", ",".join("+".join(step) for step in arguments.steps)]
+    print(f"repeat: make faults SEED={seed} MINUTES=0" + (f" ARGS={shlex.quote(shlex.join(options))}" if options else ""))
+    print(f"history, logs and data: {outcome.directory}")
+
+
+if __name__ == "__main__":
+    sys.exit(main())

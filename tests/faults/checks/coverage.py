@@ -1,0 +1,39 @@
+"""A run that did next to nothing proves nothing, and fails."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from ..history import Finding, History
+from . import locks
+
+# For each step. A healthy run has several times as many. Chosen: one for each member.
+MINIMUM = 5
+REQUIRED = ("grants", "key reads", "key writes", "map acknowledgements", "log acknowledgements", "events followed")
+
+
+def count(history: History) -> dict[str, int]:
+    spans = [span for record in history["feed_read"] for span in record["spans"]]
+    return {
+        "processes": len(history["started"]),
+        "grants": len(locks.grants(history)),
+        "key reads": len(history["key_read"]),
+        "key writes": len(history["key_written"]),
+        "map acknowledgements": len(history["map_acked"]),
+        "log acknowledgements": len(history["log_acked"]),
+        "graceful exits": len(history["left"]),
+        "events followed": sum(last - first + 1 for _, first, last, _ in spans),
+        "reported gaps": sum(missing != 0 for *_, missing in spans),
+    }
+
+
+def check(totals: Mapping[str, int]) -> list[Finding]:
+    steps = totals["steps"]
+    # The start-up is a step, too.
+    if steps < 2:
+        return [Finding("vacuous run", "no fault was injected and checked")]
+    return [
+        Finding("vacuous run", f"{totals[what]} {what} in {steps} steps; expected at least {MINIMUM * steps}")
+        for what in REQUIRED
+        if totals[what] < MINIMUM * steps
+    ]

@@ -1,0 +1,141 @@
+"""One run of a member: `python -m faults.member SETTINGS`.
+
+It starts a node and its workloads, and then executes commands: one JSON list per line of standard input, each answered by one
+line of standard output. The first line reports that the node has started. The process ends with its standard input.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import os
+import sys
+import threading
+import time
+import traceback
+from pathlib import Path
+from typing import Any, Callable
+
+import bruit
+
+from .history import Recorder
+from .workloads import CALL_TIMEOUT, Workloads
+
+# A thread that wakes this late reports a stall. It is the shortest election timeout of the voters.
+STALL = 0.5
+LEAVE_TIMEOUT, STOP_TIMEOUT = 5.0, 60.0
+
+
+class Member:
+    """The public methods are the commands."""
+
+    def __init__(self, settings: dict[str, Any], record: Recorder) -> None:
+        self._record = record
+        self._node = bruit.Node(settings["member"], **settings["options"]).start()
+        self._workloads = Workloads(self._node, record, settings["run"], settings["seed"], settings["era"])
+        if settings["role"] == "script":
+            self.leave()
+        self._in_background(self._watch_for_stalls)
+        if settings["role"] == "worker":
+            for loop in self._workloads.all():
+                self._in_background(loop)
+
+    def status(self) -> dict[str, object]:
+        return {"voters": sorted(self._node.voters), "ready": self._node.is_ready_voter}
+
+    def alive(self) -> list[str]:
+        return [member.name for member in self._node.members().alive]
+
+    def contents(self) -> dict[str, object]:
+        return {"entries": self._workloads.entries(), "events": self._workloads.events()}
+
+    def begin_era(self, era: int) -> None:
+        self._workloads.era = era
+
+    def set_voters(self, names: list[str]) -> None:
+        self._node.set_voters(*names, timeout=5 * CALL_TIMEOUT)
+
+    def reset_voters(self, names: list[str]) -> None:
+        self._node.reset_voters(*names, timeout=5 * CALL_TIMEOUT)
+
+    def forget(self, names: list[str]) -> None:
+        for name in names:
+            # It is forgotten already, or not yet known to be dead.
+            with contextlib.suppress(bruit.NotFoundError, bruit.StateError):
+                self._node.forget(name)
+
+    def let_reader_run(self, may_run: bool) -> None:
+        gate = self._workloads.reader_may_run
+        gate.set() if may_run else gate.clear()
+
+    def flood_feed(self) -> None:
+        self._workloads.flood_feed()
+
+    def append_large_batches(self) -> None:
+        self._in_background(self._workloads.append_large_batches)
+
+    def leave(self) -> None:
+        """Exit gracefully, directly after a write that nobody waits for."""
+        self._workloads.write_once()
+        call, entries = time.monotonic(), self._workloads.entries()
+        self._record("leave_attempt")
+        self._workloads.leaving.set()
+        try:
+            self._node.leave(LEAVE_TIMEOUT)
+        except bruit.BruitError as error:
+            logging.warning("leave: %r", error)
+        else:
+            self._record("left", call=call)
+        self._node.stop(STOP_TIMEOUT)
+        self._record("stopped", entries=entries, call=call)
+        os._exit(0)
+
+    def _in_background(self, loop: Callable[[], None]) -> None:
+        threading.Thread(target=self._guarded, args=[loop], daemon=True).start()
+
+    def _guarded(self, loop: Callable[[], None]) -> None:
+        try:
+            loop()
+        except Exception as error:
+            is_closed = isinstance(error, (bruit.StateError, bruit.CanceledError)) and self._workloads.leaving.is_set()
+            if not is_closed:
+                traceback.print_exc()
+                self._record("crash", error=f"{loop.__name__}: {error!r}")
+
+    def _watch_for_stalls(self) -> None:
+        while True:
+            before = time.monotonic()
+            time.sleep(STALL / 4)
+            if (seconds := time.monotonic() - before) > STALL:
+                self._record("stall", seconds=seconds)
+
+
+class MonotonicFormatter(logging.Formatter):
+    """Stamps log lines with the clock of the history."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        return f"{record.created - time.time() + time.monotonic():.3f} {record.levelname} {super().format(record)}"
+
+
+def main() -> None:
+    settings = json.loads(sys.argv[1])
+    handler = logging.StreamHandler()
+    handler.setFormatter(MonotonicFormatter())
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
+    member = Member(settings, Recorder(Path(settings["history"]), settings["member"], settings["run"]))
+    print(json.dumps({"result": None}), flush=True)
+    for line in sys.stdin:
+        command, *arguments = json.loads(line)
+        try:
+            answer = {"result": getattr(member, command)(*arguments)}
+        except bruit.BruitError as error:
+            if command == "leave":
+                raise
+            answer = {"error": repr(error)}
+        print(json.dumps(answer), flush=True)
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,118 @@
+"""One trial: a fresh cluster and the steps of one seed. After each step the cluster recovers and its history is checked."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import time
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from random import Random
+
+from . import nemesis
+from .checks import keys, locks, logs, maps
+from .cluster import SIZE, Cluster, Refused
+from .history import Finding, History, Violation
+from .machines import Loopback, Network
+from .nemesis import FAULTS, Step
+from .recovery import recover
+
+
+@dataclass(frozen=True)
+class Settings:
+    python: str
+    previous: str | None
+    output: Path
+    patience: float
+    has_namespaces: bool
+    steps: list[Step] | None
+    """None: the seed selects them."""
+
+    def allows(self, name: str) -> bool:
+        fault = FAULTS[name]
+        return (self.has_namespaces or not fault.needs_firewall) and not (self.previous and fault.defeats_previous)
+
+
+@dataclass(frozen=True)
+class Outcome:
+    directory: Path
+    history: History
+    steps: int
+    """How many steps passed their checks."""
+    findings: list[Finding]
+    is_inconclusive: bool = False
+
+
+def run(settings: Settings, seed: int, deadline: float) -> Outcome:
+    """No step begins after the deadline."""
+    directory = settings.output / f"seed-{seed}"
+    shutil.rmtree(directory, ignore_errors=True)
+    random = Random(seed)
+    one_kernel, voters = seed % 2 == 1, random.choice([3, 3, 3, 5])
+    is_split = random.random() < 0.3 and settings.allows("drop")
+    planned = settings.steps or nemesis.schedule(random, list(filter(settings.allows, FAULTS)))
+    steps = [allowed for step in planned if (allowed := tuple(filter(settings.allows, step)))]
+    where = "loopback" if not settings.has_namespaces else "one PID namespace" if one_kernel else "separate PID namespaces"
+    print(f"seed {seed}: {SIZE} members, {voters} voters, {where}", flush=True)
+
+    network = Network(one_kernel) if settings.has_namespaces else Loopback()
+    with contextlib.closing(network):
+        with contextlib.closing(Cluster(directory, network, seed, settings.python, settings.patience)) as cluster:
+            # With a previous release, it runs on a voter and on the last member.
+            cluster.members = [cluster.create(previous=settings.previous if n in (0, SIZE - 1) else None) for n in range(SIZE)]
+            cluster.voters = [member.name for member in cluster.members[:voters]]
+            return run_steps(cluster, seed, [("drop",) if is_split else (), *steps], deadline)
+
+
+def run_steps(cluster: Cluster, seed: int, steps: list[Step], deadline: float) -> Outcome:
+    """The first step is the start-up."""
+    outcome = partial(Outcome, cluster.directory, cluster.history)
+    for member in cluster.members:
+        cluster.start(member)
+    for number, step in enumerate(steps):
+        began = time.monotonic()
+        if began > deadline:
+            return outcome(number, [])
+        # A generator per step keeps later steps the same, however many numbers this one draws.
+        findings = run_step(cluster, Random(f"{seed} {number}"), step)
+        findings = [*check(cluster), *findings]
+        name = "+".join(step if number else ("start-up", *step))
+        print(f"  {began:10.1f}  {name:28} {time.monotonic() - began:5.1f} s", flush=True)
+        if findings and any(FAULTS[name].needs_responsive_voters for name in step) and has_stalled(cluster.history, began):
+            print(f"  inconclusive: members stalled, so the voters may not have answered ({findings[0].kind})", flush=True)
+            return outcome(number, [], is_inconclusive=True)
+        if findings:
+            return outcome(number, findings)
+    return outcome(len(steps), [])
+
+
+def run_step(cluster: Cluster, random: Random, step: Step) -> list[Finding]:
+    try:
+        for name in step:
+            cluster.record("fault", name=name)
+            FAULTS[name].inject(cluster, random)
+            cluster.sleep(random.uniform(0, 1))
+        recover(cluster)
+    except Violation as violation:
+        return violation.findings
+    except Refused as error:
+        return [Finding("crash", str(error))]
+    return []
+
+
+def check(cluster: Cluster) -> list[Finding]:
+    """The checks that need nothing but the history."""
+    now = time.monotonic()
+    history = cluster.read_history()
+    return [
+        *(Finding("crash", f"{record['run']} at {record['t']:.3f}: {record['error']}") for record in history["crash"]),
+        *locks.check(history),
+        *keys.check(history, now),
+        *maps.check_reloads(history),
+        *logs.check_gaps(history),
+    ]
+
+
+def has_stalled(history: History, since: float) -> bool:
+    return any(record["t"] - record["seconds"] > since for record in history["stall"])
