@@ -48,6 +48,8 @@ pub struct Circle {
     asked_upto: u64,
     /// Somebody has waited since a question went with a write.
     is_awaited: bool,
+    /// The delta that is being sent carries a question.
+    is_asking_ahead: bool,
     /// Members that want to be told when this one has a writer's writes, and up to which.
     asked: BTreeMap<Writer, Vec<(u64, RunId)>>,
     asked_len: usize,
@@ -69,6 +71,7 @@ impl Circle {
             ask_at: None,
             asked_upto: 0,
             is_awaited: false,
+            is_asking_ahead: false,
             asked: BTreeMap::new(),
             asked_len: 0,
             partners: Partners::default(),
@@ -120,6 +123,8 @@ impl Circle {
         }
         self.last += 1;
         self.waits.insert(self.last, (seq, copies));
+        // An earlier question or its answer may have been lost, so every wait needs the retry timer.
+        self.ask_at.get_or_insert(now.mono + self.patience);
         if seq > self.asked_upto {
             self.ask(now, seq, letters);
         }
@@ -128,14 +133,16 @@ impl Circle {
 
     /// The questions that go with the own writes up to `seq`.
     pub fn ask_ahead(&mut self, now: Now, seq: u64, letters: &mut Vec<Letter>) {
-        if self.is_awaited {
+        self.is_asking_ahead |= core::mem::take(&mut self.is_awaited);
+        if self.is_asking_ahead {
             self.ask(now, seq, letters);
         }
     }
 
-    /// The writes up to `seq` have left, with their questions.
+    /// The writes up to `seq` have left, with the questions from [`Circle::ask_ahead`]. A wait that began between the two calls
+    /// added no question to them.
     pub fn sent(&mut self, seq: u64) {
-        if core::mem::take(&mut self.is_awaited) {
+        if core::mem::take(&mut self.is_asking_ahead) {
             self.asked_upto = seq;
         }
     }

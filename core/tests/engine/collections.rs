@@ -488,6 +488,60 @@ fn a_wait_ends_when_enough_replicas_have_the_write() {
     assert!(world.confirmed.contains_key(&(0, all)));
 }
 
+/// Three replicas. The first one has waited for a write, so its next delta carries a question.
+fn after_a_wait() -> World {
+    let mut world = World::new(3, Kind::Map, 3);
+    let seq = put(&mut world);
+    world.flush(0);
+    world.call(0, |replica, now, out| replica.wait(now, seq, Copies::Others(2), out));
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.confirmed.len(), 1);
+    world
+}
+
+fn put(world: &mut World) -> u64 {
+    world.call(0, |replica, now, _| replica.put(now, b"k", b"v", None).unwrap()).unwrap()
+}
+
+/// Takes the next delta of the first replica, as a node does before it broadcasts it. Returns the questions that go with it.
+fn take_delta(world: &mut World) -> Vec<Letter> {
+    let (_, last) = world.record(0).expect("a write is unsent");
+    world.call(0, |replica, now, _| replica.with_delta(now, last)).unwrap()
+}
+
+/// A node holds no lock while it broadcasts a delta, so another thread may begin to wait meanwhile. The delta then counted as
+/// asked about, though it carried no question, and a wait for it asked nobody.
+#[test]
+fn a_wait_asks_about_a_delta_that_left_without_a_question() {
+    let mut world = after_a_wait();
+    let first = put(&mut world);
+    assert_eq!(take_delta(&mut world).len(), 2);
+    world.flush(0);
+
+    let second = put(&mut world);
+    assert_eq!(take_delta(&mut world), []);
+    world.call(0, |replica, now, out| replica.wait(now, first, Copies::Others(2), out));
+    world.flush(0);
+
+    let (now, mut out) = (world.clock(0), Outcome::default());
+    world.nodes[0].replica.as_mut().unwrap().wait(now, second, Copies::Others(2), &mut out);
+    assert_eq!(out.letters.len(), 2, "both of the others are asked at once");
+}
+
+/// The retry timer of the lost questions had expired while nobody waited, and the wait did not set it again.
+#[test]
+fn a_wait_ends_though_the_questions_that_left_with_its_write_were_lost() {
+    let mut world = after_a_wait();
+    let seq = put(&mut world);
+    assert_eq!(take_delta(&mut world).len(), 2);
+    world.flush(0);
+    world.run_for(Duration::from_secs(2));
+
+    let id = world.call(0, |replica, now, out| replica.wait(now, seq, Copies::Others(2), out)).unwrap().unwrap();
+    world.run_for(Duration::from_secs(2));
+    assert!(world.confirmed.contains_key(&(0, id)));
+}
+
 #[test]
 fn replicas_that_exchange_have_the_same_and_know_how_much_went() {
     for kind in [Kind::Map, Kind::Set, Kind::Counter] {
