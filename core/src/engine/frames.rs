@@ -70,7 +70,7 @@ impl Engine {
     pub(super) fn packet(&mut self, now: Now, packet: Inbound<'_>, out: &mut Outbox) {
         self.counters.packets_in += 1;
         if self.identities.is_on()
-            && let Some(frames) = self.without_refused(&packet, out)
+            && let Some(frames) = self.without_refused(now, &packet, out)
         {
             return self.trusted(now, Inbound { frames: &frames, ..packet }, out);
         }

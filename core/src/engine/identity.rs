@@ -20,7 +20,7 @@ use crate::key_memory::{KeyBox, KeyMemory};
 use crate::members::Entry;
 use crate::outbox::{Destination, Outbox};
 use crate::time::Now;
-use crate::wire::frame::{Frame, Frames, Record, Traits};
+use crate::wire::frame::{Entries, Frame, Frames, Record, Traits};
 use crate::wire::identity::{Claim, Identity, Statement, run_key, signed_fields};
 
 /// What a node with the option `identity` knows.
@@ -39,6 +39,15 @@ struct OwnIdentity {
     serial: u32,
     /// What the last statement covers.
     fields: Vec<u8>,
+}
+
+/// Why a record is refused.
+#[derive(Clone, Copy)]
+enum Objection {
+    /// It does not prove that it comes from the identity that owns the name.
+    Unproven,
+    /// The listed member is a later start of the same identity.
+    Replaced { by: Peer },
 }
 
 impl Identities {
@@ -162,13 +171,13 @@ impl Engine {
 
     /// The frames of a packet without records that must not have their names. `None`: there are no such records.
     #[cold]
-    pub(super) fn without_refused(&mut self, packet: &Inbound<'_>, out: &mut Outbox) -> Option<Vec<u8>> {
+    pub(super) fn without_refused(&mut self, now: Now, packet: &Inbound<'_>, out: &mut Outbox) -> Option<Vec<u8>> {
         self.identities.has_forgery = false;
         let frames = Frames::parse(packet.frames).ok()?;
         let back = Destination { addr: packet.from, run: Some(packet.run), via: packet.via };
         let (mut trusted, mut all) = (Vec::new(), true);
         for frame in frames {
-            if self.trusts(back, &frame, out) {
+            if self.trusts(now, back, &frame, out) {
                 frame.write(&mut trusted);
             } else {
                 all = false;
@@ -177,24 +186,31 @@ impl Engine {
         (!all).then_some(trusted)
     }
 
-    fn trusts(&mut self, back: Destination, frame: &Frame<'_>, out: &mut Outbox) -> bool {
+    fn trusts(&mut self, now: Now, back: Destination, frame: &Frame<'_>, out: &mut Outbox) -> bool {
         let record = match frame {
             Frame::Record(record) | Frame::Join { record, .. } => record,
             Frame::Neighbor { record: Some(record), .. } | Frame::NeighborReply { record: Some(record), .. } => record,
             _ => return true,
         };
-        // Others refuse this node while they list its earlier run with a higher epoch, so it has to learn of that.
-        let is_own_past = matches!(frame, Frame::Record(_)) && self.order_of_own_runs(record) == Some(Ordering::Less);
-        let trusts = !self.identities.unproven.contains(&record.run) && (is_own_past || self.may_have_its_name(record));
-        if !trusts {
-            self.counters.identities_refused += 1;
-            if let Frame::Join { .. } = frame {
-                self.counters.joins_refused += 1;
-                let text = "the name belongs to another identity, or this one proves nothing";
-                out.send(back, &Frame::Refused { reason: REFUSED_IDENTITY, text });
-            }
+        let Some(objection) = self.objection(frame, record) else { return true };
+        self.counters.identities_refused += 1;
+        if let Frame::Join { .. } = frame {
+            self.counters.joins_refused += 1;
+            let text = match objection {
+                Objection::Unproven => "the name belongs to another identity, or this one proves nothing",
+                Objection::Replaced { .. } => "name in use: a later start of this identity has replaced this run",
+            };
+            out.send(back, &Frame::Refused { reason: REFUSED_IDENTITY, text });
         }
-        trusts
+        if let Objection::Replaced { by } = objection
+            && back.run == Some(record.run)
+            && let Some(later) = self.members.get(by)
+        {
+            // The sender may learn of the later run in no other way: nobody gossips the record of a dead member.
+            let later = self.entry_frames.record(now.mono, &self.config, later);
+            out.send(back, &Frame::Record(Record { state: Entries(&[]), ..later }));
+        }
+        false
     }
 
     /// Whether the record's run has started before or after this one. `None` unless it has this node's name and identity.
@@ -204,13 +220,24 @@ impl Engine {
         (*me.name == *record.name && its.public == own.public).then(|| its.start.cmp(&own.start))
     }
 
-    fn may_have_its_name(&self, record: &Record<'_>) -> bool {
-        let listed = self.members.find(record.run).or_else(|| self.members.find_name(record.name));
-        let Some(entry) = listed.and_then(|peer| self.members.get(peer)) else { return true };
-        let Some(known) = Statement::of(&entry.metadata.traits()) else { return true };
-        let Some(claimed) = Statement::of(&record.traits) else { return false };
-        // An earlier run stays an earlier one, whatever epoch somebody gives it.
-        let is_revived = entry.run != record.run && claimed.start <= known.start && record.epoch > entry.epoch;
-        claimed.public == known.public && !is_revived
+    /// Why the record in a frame must not have its name. `None`: it may.
+    fn objection(&self, frame: &Frame<'_>, record: &Record<'_>) -> Option<Objection> {
+        if self.identities.unproven.contains(&record.run) {
+            return Some(Objection::Unproven);
+        }
+        if matches!(frame, Frame::Record(_)) && self.order_of_own_runs(record) == Some(Ordering::Less) {
+            // Others refuse this node while they list its earlier run with a higher epoch, so it has to learn of that.
+            return None;
+        }
+        let peer = self.members.find(record.run).or_else(|| self.members.find_name(record.name))?;
+        let entry = self.members.get(peer)?;
+        let known = Statement::of(&entry.metadata.traits())?;
+        let Some(claimed) = Statement::of(&record.traits).filter(|claimed| claimed.public == known.public) else {
+            return Some(Objection::Unproven);
+        };
+        // An earlier run stays an earlier one, whatever epoch somebody gives it. An accepted JOIN would give it a higher one.
+        let would_win = record.epoch > entry.epoch || matches!(frame, Frame::Join { .. });
+        let is_earlier = entry.run != record.run && claimed.start <= known.start;
+        (is_earlier && would_win).then_some(Objection::Replaced { by: peer })
     }
 }

@@ -536,13 +536,17 @@ impl Engine {
     }
 
     /// The record of another run with this node's name. If that run is over, this node takes a higher epoch. If it is
-    /// alive and ahead, this node has lost the name.
+    /// alive and ahead, or is a later start of this node's identity, this node has lost the name.
     fn on_namesake(&mut self, now: Now, record: Record<'_>, out: &mut Outbox) {
+        let started = self.order_of_own_runs(&record);
+        if started == Some(Ordering::Greater) {
+            // A member that lists that run accepts no earlier one, whatever its epoch is and even if that run is dead.
+            return self.lose_name(now, record, out);
+        }
         let me = self.members.local();
         if (record.epoch, record.run) < (me.epoch, me.run) {
             return;
         }
-        let started = self.order_of_own_runs(&record);
         if me.is_at(record.addr) || started == Some(Ordering::Less) {
             // Only this node is at this address now, or its identity has started again. So the other run is over.
             return self.raise_epoch_above(now, record.epoch);
@@ -552,9 +556,8 @@ impl Engine {
         let patience = self.probe.longest(&self.config) + suspicion::timeout(&self.config, self.members.live_len(), 0);
         match self.dispute_name(now, record.run, at, patience, out) {
             HolderStatus::Ping | HolderStatus::Waiting => {}
-            // After a later run of an identity the members accept no earlier one, whatever its epoch is.
-            HolderStatus::Silent if started != Some(Ordering::Greater) => self.raise_epoch_above(now, record.epoch),
-            HolderStatus::Silent | HolderStatus::Answered => self.lose_name(now, record, out),
+            HolderStatus::Silent => self.raise_epoch_above(now, record.epoch),
+            HolderStatus::Answered => self.lose_name(now, record, out),
         }
     }
 

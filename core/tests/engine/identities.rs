@@ -201,3 +201,51 @@ fn a_run_that_a_later_one_of_its_identity_has_replaced_is_told_so_also_if_that_o
     let is_told = |w: &mut World| w.events(VICTIM).iter().any(|(_, event)| event.kind == EventKind::Conflict);
     world.run_until(secs(60), is_told).expect("CONFLICT");
 }
+
+fn has_conflict(world: &World, i: usize) -> bool {
+    world.events(i).iter().any(|(_, event)| event.kind == EventKind::Conflict)
+}
+
+/// Swarm seed 94005154. A JOIN gave the replaced run a higher epoch at one member, and all the others refused it for ever.
+#[test]
+fn a_replaced_run_that_joins_again_is_refused_and_told_so() {
+    let (mut world, _) = formed(1);
+    let earlier = world.run_id(VICTIM);
+    world.part(&[VICTIM], &[0, 1, 2, 4, 5, LIAR]);
+    let mut config = with_identity();
+    config.seeds = vec![world.address(0).to_string()];
+    let later = world.add("n3", config);
+    let run = world.run_id(later);
+    world.run_until(secs(30), |w| HONEST.iter().all(|&i| w.engine(i).is_member(run))).expect("it takes the name");
+    world.kill(later);
+    // From now on the earlier run pings nobody, so a JOIN is its only way back.
+    let is_alone = |w: &mut World| w.live(VICTIM) == 1 && w.live(0) == N - 1;
+    world.run_until(secs(300), is_alone).expect("each side declares the other dead");
+    world.heal();
+    let contact = [vec![world.address(0)]];
+    world.call(VICTIM, |engine, now, out| engine.join(now, &contact, out)).unwrap();
+    world.run_until(secs(5), |w| has_conflict(w, VICTIM)).expect("CONFLICT");
+    assert!(HONEST.iter().all(|&i| !world.engine(i).is_member(earlier)));
+}
+
+/// Epochs come from wall clocks, so a later start that never met the earlier run may have the lower epoch.
+#[test]
+fn a_replaced_run_is_told_so_also_if_its_epoch_is_the_higher_one() {
+    let mut world = World::new(1);
+    let [a, earlier, b, later] = ["a", "twin", "b", "twin"].map(|name| world.add(name, with_identity()));
+    world.step_wall(later, -4_000_000);
+    world.restart(later, None);
+    assert!(world.engine(later).local().epoch < world.engine(earlier).local().epoch);
+    let join = |world: &mut World, from, to| {
+        let contact = [vec![world.address(to)]];
+        world.call(from, |engine, now, out| engine.join(now, &contact, out)).unwrap();
+        world.run_for(secs(5));
+    };
+    join(&mut world, earlier, a);
+    join(&mut world, later, b);
+    world.kill(later);
+    world.run_until(secs(60), |w| w.live(b) == 1).expect("the later run is declared dead");
+    join(&mut world, a, b);
+    world.run_until(secs(30), |w| has_conflict(w, earlier)).expect("CONFLICT");
+    world.run_until(secs(60), |w| w.all_list(&[a, b], 2)).expect("the other two agree");
+}

@@ -6,6 +6,7 @@ use bruit_core::error::Code;
 use bruit_core::id::{Epoch, Incarnation, Version};
 use bruit_core::message::{Body, Chunk, ToAll};
 use bruit_core::outbox::{Completion, Streamed};
+use bruit_core::sim::swarm::{self, Action, Clocks, Heal, LastingFault, Plan, Sealing};
 use bruit_core::sim::{Loss, Network, World, world};
 use bruit_core::time::Duration;
 use bruit_core::view::{EventKind, MemberState};
@@ -594,4 +595,36 @@ fn a_farewell_without_answers_repeats_its_broadcasts_slowly() {
     world.run_for(secs(2));
     let sent = world.sent_by(nodes[0]).1 - before;
     assert!((1_000_000..5_000_000).contains(&sent), "{sent} bytes");
+}
+
+/// Swarm seed 94005154, shrunk. While n4 was cut off, a later start of its identity took the name, and was stopped. Then n4 called
+/// a member that it had lost. That member accepted the JOIN and gave n4 a higher epoch. All the others refused that record as a revived
+/// run, so they listed a live member as dead for ever, and nothing told n4.
+#[test]
+fn a_replaced_run_does_not_stay_alive_for_some_members_and_dead_for_others() {
+    use LastingFault::{HalfCut, LosesOut};
+    let plan = Plan {
+        seed: 94_005_154,
+        n: 6,
+        options: vec![("identity", "identity".into())],
+        exceptions: Vec::new(),
+        sealing: Sealing::None,
+        more_seeds: 0,
+        has_host_name: false,
+        clocks: Clocks::Right,
+        chaos: ms(23_952),
+        faults: Vec::new(),
+        actions: vec![
+            (ms(15_021), Action::Kill(5)),
+            (ms(18_780), Action::AddNamesake(4)),
+            (ms(18_780), Action::Partition(1 << 4)),
+        ],
+        heal: Heal::Core {
+            members: 0b11_1011,
+            lasting_faults: vec![HalfCut, HalfCut, LosesOut, LosesOut, HalfCut, LosesOut],
+        },
+    };
+    if let Some(violation) = swarm::run(&plan).violation {
+        panic!("{violation}");
+    }
 }
