@@ -6,7 +6,6 @@ line of standard output. The first line reports that the node has started. The p
 
 from __future__ import annotations
 
-import contextlib
 import json
 import logging
 import os
@@ -59,11 +58,17 @@ class Member:
     def reset_voters(self, names: list[str]) -> None:
         self._node.reset_voters(*names, timeout=5 * CALL_TIMEOUT)
 
-    def forget(self, names: list[str]) -> None:
+    def forget(self, names: list[str]) -> list[str]:
+        """Returns those that this member does not consider dead yet."""
+        alive = []
         for name in names:
-            # It is forgotten already, or not yet known to be dead.
-            with contextlib.suppress(bruit.NotFoundError, bruit.StateError):
+            try:
                 self._node.forget(name)
+            except bruit.NotFoundError:
+                pass
+            except bruit.StateError:
+                alive.append(name)
+        return alive
 
     def let_reader_run(self, may_run: bool) -> None:
         gate = self._workloads.reader_may_run

@@ -195,6 +195,12 @@ def replace_all(cluster: Cluster, random: Random) -> None:
     restart_all(cluster, random)
 
 
+def change_voters(cluster: Cluster, random: Random) -> None:
+    """The seats move to other members, and their number may change."""
+    names = [member.name for member in random.sample(cluster.members, random.choice([3, 3, 5]))]
+    set_voters(cluster, random.choice(cluster.running()), names)
+
+
 def join(cluster: Cluster) -> Member:
     newcomer = cluster.create()
     cluster.members.append(newcomer)
@@ -266,6 +272,7 @@ FAULTS = {
     "short-lives": Fault(short_lives),
     "slow-reader": Fault(slow_reader),
     "late-joiner": Fault(late_joiner),
+    "set-voters": Fault(change_voters),
     "replace-all": Fault(replace_all),
     "other-quorum": Fault(partial(other_quorum, cut_off=False), needs_responsive_voters=True, defeats_previous=True),
     "second-group": Fault(

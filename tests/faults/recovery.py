@@ -12,7 +12,7 @@ from typing import Callable
 
 from .checks import logs, maps
 from .checks.durability import Durability
-from .cluster import Cluster
+from .cluster import Cluster, Refused
 from .history import Finding, Violation
 
 # What each member has to do again, and the kind of record that shows it.
@@ -45,7 +45,10 @@ def eventually(cluster: Cluster, check: Callable[[], list[Finding]]) -> None:
     while True:
         # The last attempt begins after the deadline, in case this process was the slow one.
         is_last = time.monotonic() > deadline
-        findings = check()
+        try:
+            findings = check()
+        except Refused as error:
+            findings = [Finding("no recovery", str(error))]
         if not findings:
             return
         if is_last or cluster.read_history()["crash"]:
@@ -61,7 +64,8 @@ def obstacles(cluster: Cluster, healed: float) -> Iterator[Finding]:
         if idle := [member.name for member in cluster.members if member.name not in active]:
             yield Finding("no recovery", f"{', '.join(idle)}: has not {what} since all faults ended at {healed:.3f}")
     for member in cluster.members:
-        cluster.ask(member, "forget", cluster.dead)
+        if ghosts := cluster.ask(member, "forget", cluster.dead):
+            yield Finding("no recovery", f"{member.name} still lists {', '.join(ghosts)} as alive")
         status = cluster.ask(member, "status")
         if status["voters"] != sorted(cluster.voters):
             yield Finding("wrong voters", f"{member.name} lists the voters {status['voters']}, not {sorted(cluster.voters)}")
