@@ -32,8 +32,12 @@ const LOG_PREFIX: &str = "log-";
 /// The number of nodes in this process that are stopping and still own their directory.
 static STOPPING: AtomicUsize = AtomicUsize::new(0);
 
-/// The running node's share of the ownership. `None` once the node has begun to stop.
-pub(super) struct DataDir(Mutex<Option<Arc<Ownership>>>);
+pub(super) struct DataDir {
+    /// The running node's share. `None` once the node has begun to stop.
+    ownership: Mutex<Option<Arc<Ownership>>>,
+    /// The first failure of a last flush that no caller has been told yet.
+    unreported: Mutex<Option<Error>>,
+}
 
 #[derive(Default)]
 pub(super) struct Ownership {
@@ -48,14 +52,14 @@ pub(super) struct Ownership {
 
 impl Default for DataDir {
     fn default() -> DataDir {
-        DataDir(Mutex::new(Some(Arc::default())))
+        DataDir { ownership: Mutex::new(Some(Arc::default())), unreported: Mutex::new(None) }
     }
 }
 
 impl DataDir {
     /// Keeps the directory locked while the result lives. `E_STATE` once the node has begun to stop.
     pub fn share(&self) -> Result<Arc<Ownership>> {
-        self.0.lock().clone().ok_or_else(|| Error::new(Code::State, "the node is stopped"))
+        self.ownership.lock().clone().ok_or_else(|| Error::new(Code::State, "the node is stopped"))
     }
 
     /// Locks the directory for a starting node. Returns the text of a WARNING if the node has to start without it.
@@ -70,18 +74,28 @@ impl DataDir {
 
     /// Unlocks the directory after a failed start.
     pub fn unlock(&self) {
-        if let Some(ownership) = self.0.lock().as_mut() {
+        if let Some(ownership) = self.ownership.lock().as_mut() {
             *ownership = Arc::default();
         }
     }
 
     /// Gives up the node's own share when it begins to stop.
     pub fn release(&self) {
-        let ownership = self.0.lock().take();
+        let ownership = self.ownership.lock().take();
         if let Some(ownership) = ownership.filter(|ownership| ownership.is_locked.load(SeqCst)) {
             ownership.is_stopping.store(true, SeqCst);
             STOPPING.fetch_add(1, SeqCst);
         }
+    }
+
+    /// Keeps the error of a last flush that has no caller to return it to. `stop` returns the first one.
+    pub fn report_at_stop(&self, error: Error) {
+        self.unreported.lock().get_or_insert(error);
+    }
+
+    /// Returns that error once.
+    pub fn take_report(&self) -> Result<()> {
+        self.unreported.lock().take().map_or(Ok(()), Err)
     }
 
     /// Unlocks the directory of a log, if it has one here. Its remaining readers can still read.

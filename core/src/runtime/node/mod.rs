@@ -269,6 +269,9 @@ impl Node {
     /// Stops at once, without telling the cluster that the node leaves; a second call is harmless. After `Ok` no
     /// callback runs, their boxes are dropped and the threads have ended. `Wait::Now` only begins to stop, and is
     /// allowed everywhere: `E_TIMEOUT` if something is still ending.
+    ///
+    /// With `data_dir` it flushes collections and logs, and unlocks the directory. `E_IO`, returned once: the node has stopped, but
+    /// the file that the text names lacks the latest changes.
     pub fn stop(&self, wait: Wait) -> Result<()> {
         #[cfg(feature = "http")]
         let deadline = wait.deadline();
@@ -277,7 +280,7 @@ impl Node {
         if !self.shared().http.join(deadline) {
             return Err(Error::new(Code::Timeout, "the node is still stopping; stop it again to wait for it"));
         }
-        Ok(())
+        self.shared().data_dir.take_report()
     }
 
     /// Calls `stop(Wait::Forever)`; `E_DEADLOCK` in a callback of this node.

@@ -50,6 +50,8 @@ impl Directory {
                 path.display()
             )),
         })?;
+        // A process that was killed may have left new names that are not on disk yet.
+        durable::sync_parent(&path.join("lock")).map_err(|e| failed("sync", &path, &e))?;
         Ok(Directory { path, lock: Lock(Arc::new(RwLock::new(Some(lock)))) })
     }
 
