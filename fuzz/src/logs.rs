@@ -11,6 +11,7 @@ use bruit_core::collection::replica::{Letter, Mate};
 use bruit_core::collection::vector::Writer;
 use bruit_core::event_log::access::Access;
 use bruit_core::event_log::log::{Log, Outcome, Settings};
+use bruit_core::event_log::reader::Reader;
 use bruit_core::event_log::record::Record;
 use bruit_core::event_log::retention::Keep;
 use bruit_core::event_log::store::{Found, Store};
@@ -67,7 +68,11 @@ pub fn run(data: &[u8]) {
         }
         world.act(&mut script);
     }
-    for Member { store, .. } in &world.members {
+    for Member { log, store } in &world.members {
+        for is_ordered in [false, true] {
+            let mut reader = Reader::new(log, "", None, is_ordered);
+            while reader.fill(&log.extent(), &**store) == Ok(None) && reader.pop().is_some() {}
+        }
         let read = &mut |position, found: Found<'_>| {
             let Found::Record(record) = found else { panic!("record {position} is damaged") };
             Record::read(record).expect("a log keeps what it can read");
@@ -125,7 +130,7 @@ impl World {
         let Member { log, store } = &mut self.members[i];
         f(log, now, &mut out);
         while let Some(batch) = log.next_batch() {
-            store.append(batch.at, &batch.records()).expect("memory does not fail");
+            batch.write(&**store).expect("memory does not fail");
             log.batch_stored(now, batch, &mut out);
         }
         log.tidy(now, &mut out);
@@ -165,7 +170,7 @@ impl World {
                 let (topic, payload) = (["", "paid", "secret", script.text()][script.below(4)], script.part());
                 self.call(i, |log, now, _| {
                     if log.check(&[(topic, payload)]).is_ok() {
-                        log.append(now.wall, topic, payload);
+                        log.append_all(now.wall, &[(topic, payload); 3][..=payload.len() % 3]);
                     }
                 });
             }

@@ -358,11 +358,27 @@ pub struct LogReader {
     /// It ends when it has read all that the members kept when it began.
     to_end: bool,
     /// Held while events are taken from the log, which may need the disk. It has the gap before the next event.
-    taking: Mutex<i64>,
+    taking: Mutex<Gap>,
     ahead: Mutex<VecDeque<Ahead>>,
+    /// It has come to its end, or was closed itself.
     has_ended: AtomicBool,
     bell: Arc<Bell>,
     owner: Arc<Owner>,
+}
+
+/// Missing events that no event has reported yet.
+#[derive(Default)]
+struct Gap {
+    count: u64,
+    /// The reader's position was foreign, so there may be any number.
+    is_unknown: bool,
+}
+
+impl Gap {
+    /// As `LogEvent.missing` has it.
+    fn missing(self) -> i64 {
+        if self.is_unknown { -1 } else { i64::try_from(self.count).unwrap_or(i64::MAX) }
+    }
 }
 
 /// An event that was taken from the log, and not returned yet.
@@ -401,7 +417,7 @@ impl LogReader {
 
     /// Takes the next events from the log, as many as there are.
     fn take(&self) -> Result<(), Error> {
-        let mut missing = self.taking.lock().expect("no thread panics under this lock");
+        let mut gap = self.taking.lock().expect("no thread panics under this lock");
         let (mut taken, mut bytes) = (Vec::new(), 0);
         let mut failure = None;
         while !self.has_ended.load(Acquire) && taken.len() < AHEAD_EVENTS && bytes < AHEAD_BYTES {
@@ -411,13 +427,11 @@ impl LogReader {
                         bytes += event.data.len();
                         // No other thread reads on meanwhile.
                         let position = self.reader().place().into();
-                        taken.push(Ahead { event, missing: std::mem::take(&mut *missing), position });
+                        taken.push(Ahead { event, missing: std::mem::take(&mut *gap).missing(), position });
                     }
                 }
-                Ok(Some(LogNews::Gap(count))) => {
-                    let count = count.map_or(-1, |count| count as i64);
-                    *missing = if count < 0 || *missing < 0 { -1 } else { *missing + count };
-                }
+                Ok(Some(LogNews::Gap(Some(count)))) => gap.count = gap.count.saturating_add(count),
+                Ok(Some(LogNews::Gap(None))) => gap.is_unknown = true,
                 Ok(Some(LogNews::Ready)) if self.to_end => self.has_ended.store(true, Release),
                 Ok(Some(_)) => {}
                 Ok(None) => break,
@@ -449,6 +463,9 @@ impl Drop for LogReader {
         let reader = self.reader.take();
         if self.owner.is_forked() {
             std::mem::forget(reader);
+        } else {
+            // It may be the last to hold the log. Closing that waits for threads that may be calling a store written in Python.
+            let _ = Python::try_attach(|py| py.detach(|| drop(reader)));
         }
     }
 }
@@ -496,6 +513,31 @@ impl LogReader {
                 py.check_signals()?;
             }
         }
+    }
+
+    /// How many events are missing after the last one that was returned, and the position after them. `take`: no later event reports
+    /// them again.
+    fn trailing_gap(&self, py: Python<'_>, take: bool) -> PyResult<(u64, u64)> {
+        self.owner.check()?;
+        Ok(py.detach(|| {
+            let mut gap = self.taking.lock().expect("no thread panics under this lock");
+            let count = if self.ahead().is_empty() { gap.count } else { 0 };
+            gap.count -= if take { count } else { 0 };
+            (count, self.reader().place().into())
+        }))
+    }
+
+    /// Does the reader wait for the repair of a damaged record?
+    #[getter]
+    fn is_stalled(&self, py: Python<'_>) -> PyResult<bool> {
+        self.owner.check()?;
+        Ok(py.detach(|| self.reader().is_stalled()))
+    }
+
+    /// Has it read to the end, or was it closed itself? The end of the log or the node does not count.
+    #[getter]
+    fn is_finished(&self) -> bool {
+        self.has_ended.load(Acquire)
     }
 
     /// Ends the reader, and wakes those that wait for it.

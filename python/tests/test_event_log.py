@@ -134,7 +134,7 @@ def check_news(news):
         news.append_all([("", b"%d" % number) for number in range(1000)])
     until(lambda: len(news) < 10_000, 20)
     late = next(news.follow(position=first.position))
-    assert late.missing == -1 and late.number > 2
+    assert late.missing == late.number - 2 > 0
     assert len(list(news.read())) >= 1000
 
 

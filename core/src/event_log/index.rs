@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::record::{Record, read_vector, vector_bytes};
+use super::recovery::Mark;
 use super::retention::Keep;
 use super::store::{Found, Store, Stored};
 use crate::collection::messages::{list, read_dot, write_dot};
@@ -71,19 +72,32 @@ impl Span {
 }
 
 impl Index {
-    /// Reads what a store has. Returns how far each writer has come.
-    pub fn load(store: &dyn Store, span: u64) -> Stored<(Index, VersionVector)> {
-        let range = store.range();
-        let told = store.get(INDEX)?.and_then(|bytes| Index::read(&bytes).ok());
-        // A description of more than there is belongs to another state of the store.
-        let mut index =
-            told.filter(|told| told.spans.back().is_none_or(|last| last.end <= range.end)).unwrap_or_default();
-        let from = index.spans.back().map_or(range.start, |last| last.end);
+    /// The description that a store has kept. [`Index::complete`] adds the records after it.
+    pub fn load(store: &dyn Store) -> Stored<Index> {
+        let told = store.get(INDEX)?.and_then(|bytes| Index::read(&bytes).ok()).unwrap_or_default();
+        // A description of more than there is belongs to another state of the store, and has to be replaced soon.
+        let is_stale = told.end().is_some_and(|end| end > store.range().end);
+        Ok(if is_stale { Index { untold: usize::MAX / 2, ..Index::default() } } else { told })
+    }
+
+    /// Reads the further records before `until`. Returns how far each writer has come.
+    pub(super) fn complete(
+        &mut self,
+        store: &dyn Store,
+        until: u64,
+        checkpoint: &Mark,
+        span: u64,
+    ) -> Stored<VersionVector> {
+        let (index, range) = (self, store.range());
+        let from = index.end().unwrap_or(range.start);
         let mut known = index.floor.clone();
         index.spans.iter().flat_map(|span| &span.dots).for_each(|&dot| known.raise(dot));
         // Later events tell which event a damaged record had, so they have to be in the same span.
         let mut is_damaged = false;
         store.read(from, &mut |position, found| {
+            if position >= until {
+                return false;
+            }
             let (bytes, record) = match found {
                 Found::Record(bytes) => (bytes.len(), Record::read(bytes).unwrap_or(Record::Unknown)),
                 Found::Damaged => {
@@ -108,14 +122,42 @@ impl Index {
                     gap.iter().for_each(|&(first, last)| known.raise(Dot { seq: last, ..first }));
                     index.add(position, None, 0, bytes);
                 }
-                Record::Unknown => index.add(position, None, 0, bytes),
+                Record::Skipped(_) | Record::Unknown => index.add(position, None, 0, bytes),
             }
             if !is_damaged {
                 index.close_if_full(span);
             }
             true
         })?;
-        Ok((index, known))
+        // No later event names those of the last records.
+        if is_damaged && checkpoint.position <= range.end {
+            for dot in checkpoint.dots() {
+                if !known.covers(dot) {
+                    known.raise(dot);
+                    index.has(dot);
+                }
+            }
+        }
+        Ok(known)
+    }
+
+    /// The position after the last closed span.
+    pub fn end(&self) -> Option<u64> {
+        self.spans.back().map(|last| last.end)
+    }
+
+    /// The positions of each span, and whether all of them have a record.
+    pub fn extents(&self) -> impl Iterator<Item = (Range<u64>, bool)> {
+        let spans = self.spans.iter().chain([&self.open]).filter(|span| span.first < span.end);
+        spans.map(|span| (span.first..span.end, span.count == span.end - span.first))
+    }
+
+    /// The last event of each writer in the last two spans.
+    pub fn recent(&self) -> VersionVector {
+        let mut recent = VersionVector::default();
+        self.spans.back().iter().flat_map(|span| &span.dots).for_each(|&dot| recent.raise(dot));
+        self.writers.iter().for_each(|(&writer, &seq)| recent.raise(Dot { writer, seq }));
+        recent
     }
 
     fn read(bytes: &[u8]) -> Read<Index> {

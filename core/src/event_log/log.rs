@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! append ─┐
-//!         ├▶ queue ──next_batch──▶ the store writes ──batch_stored──▶ readers, and own events to the others
+//!         ├▶ queue ──next_batch──▶ Batch::write ──batch_stored──▶ readers, and own events to the others
 //! others ─┘
 //! ```
 //!
@@ -20,11 +20,15 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::access::{Access, Recipient};
+use super::batch::{Batch, Unfinished, WRITE_BYTES, What};
+use super::broken_rules::{Mutant, Rules};
 use super::index::Index;
 use super::mending::Mending;
 use super::messages::{self, Message};
 use super::pages::{Done, Job, Served};
-use super::record::{Event, Record, write_gap, write_removed};
+use super::positions::Positions;
+use super::record::{Event, Record, write_gap, write_removed, write_skipped};
+use super::recovery::{self, CHECKPOINT, Mark, Rollback};
 use super::repair::Repair;
 use super::retention::{Keep, LastOnes};
 use super::store::{Store, StoreError, Stored};
@@ -42,9 +46,6 @@ use crate::wire::cursor::Writer as Bytes;
 
 /// The largest payload, in bytes. All members have the same limit.
 pub const EVENT_MAX: usize = 256 << 10;
-
-/// A batch that the store writes at once has about this many bytes at most.
-const BATCH_BYTES: usize = 512 << 10;
 
 /// Events of others may wait for the disk up to this many bytes. Further ones are dropped, and fetched later.
 const QUEUE_MAX: usize = 8 << 20;
@@ -88,7 +89,7 @@ pub struct Outcome {
     pub confirmed: Vec<u64>,
     /// To be done with the store, without the log's lock.
     pub jobs: Vec<Job>,
-    /// Readers that stopped before a damaged record can go on.
+    /// Readers that stopped before a damaged record may be able to go on.
     pub has_news: bool,
     /// What members have fetched from each other.
     pub exchanged: Vec<Ended>,
@@ -108,56 +109,8 @@ pub struct Counts {
     pub pages: u64,
     pub gaps: u64,
     pub mended: u64,
-}
-
-/// Records for the store, which writes them at once.
-#[derive(Debug, Default)]
-pub struct Batch {
-    /// The position of the first.
-    pub at: u64,
-    bytes: Vec<u8>,
-    items: Vec<Item>,
-}
-
-#[derive(Debug)]
-struct Item {
-    end: usize,
-    what: What,
-}
-
-#[derive(Debug)]
-enum What {
-    /// When it was created, and the member that it came from; `None`: it is an own event.
-    Event(Dot, u64, Option<NodeName>),
-    Gap(Vec<(Dot, u64)>),
-}
-
-impl Batch {
-    pub fn records(&self) -> Vec<&[u8]> {
-        let mut start = 0;
-        let record = |item: &Item| &self.bytes[core::mem::replace(&mut start, item.end)..item.end];
-        self.items.iter().map(record).collect()
-    }
-
-    /// The records of events, each with the member that it came from; `None`: it is an own event.
-    pub fn events(&self) -> impl Iterator<Item = (&[u8], Option<&NodeName>)> {
-        let mut start = 0;
-        self.items.iter().filter_map(move |item| {
-            let record = &self.bytes[core::mem::replace(&mut start, item.end)..item.end];
-            if let What::Event(_, _, from) = &item.what { Some((record, from.as_ref())) } else { None }
-        })
-    }
-
-    fn emptied(mut self) -> Batch {
-        self.bytes.clear();
-        self.items.clear();
-        self
-    }
-
-    fn push(&mut self, what: What, write: impl FnOnce(&mut Bytes<'_>)) {
-        write(&mut Bytes(&mut self.bytes));
-        self.items.push(Item { end: self.bytes.len(), what });
-    }
+    /// Uncommitted records that the opening discarded.
+    pub rolled_back: u64,
 }
 
 #[derive(Debug)]
@@ -165,7 +118,7 @@ pub struct Log {
     pub(super) settings: Settings,
     pub(super) rng: Rng,
     pub circle: Circle,
-    /// What came in: it is on disk, or in the queue, or being written.
+    /// What came in: it is on disk, in the queue, being written, or part of an unfinished batch.
     pub(super) taken: VersionVector,
     /// What is on disk.
     pub(super) stored: VersionVector,
@@ -173,13 +126,21 @@ pub struct Log {
     /// The last batch that was written, without its records: the next one takes its memory.
     spare: Option<Batch>,
     pub(super) queued_bytes: usize,
-    /// The position after the last record on disk, and the one of the next.
-    end: u64,
+    unfinished: Unfinished,
+    pub(super) positions: Positions,
+    /// The position of the next record.
     next: u64,
+    /// The end when the log last got records before it was complete.
+    pub(super) caught_up_at: u64,
+    is_caught_up: bool,
+    /// The end at the last checkpoint.
+    checkpoint: u64,
+    /// The store has not confirmed the last list of positions.
+    are_positions_unsaved: bool,
     /// The end when [`Log::has_too_many`] last looked.
     looked_at: u64,
     pub(super) index: Index,
-    last_ones: LastOnes,
+    pub(super) last_ones: LastOnes,
     own: Own,
     /// Messages with own events that did not leave yet.
     outgoing: VecDeque<Vec<u8>>,
@@ -197,6 +158,7 @@ pub struct Log {
     pub(super) access: Option<Arc<Access>>,
     /// The last message that waits to leave has events that not all members may read.
     is_limited: bool,
+    pub(super) rules: Rules,
 }
 
 /// What the next own event has to say.
@@ -210,12 +172,32 @@ struct Own {
 }
 
 impl Log {
-    /// `at`: where the first record goes, if the store's next position is below it. It is random, so that a reader's place from
+    /// Opens a store, and rolls back what was not committed. If the store refuses that, the log can only be read ([`Log::failure`]).
+    ///
+    /// `at` is random: the first position of an empty store, and the source of the jump in any other. So a reader's place from
     /// another store, or from one that was restored from a backup, is recognized.
     pub fn open(settings: Settings, store: &dyn Store, at: u64, seed: u64) -> Stored<Log> {
-        let (mut index, known) = Index::load(store, settings.span)?;
-        let last_ones = LastOnes::load(store, &settings.keep, &mut index)?;
+        Log::open_under(Rules::default(), settings, store, at, seed)
+    }
+
+    /// The same for tests that break a rule.
+    pub fn open_under(rules: Rules, settings: Settings, store: &dyn Store, at: u64, seed: u64) -> Stored<Log> {
+        let mut index = Index::load(store)?;
+        let checkpoint: Mark = recovery::load(store, CHECKPOINT).unwrap_or_default();
+        let rollback = Rollback::find(store, checkpoint.position.max(index.end().unwrap_or(0)), rules)?;
         let end = store.range().end;
+        let until = rollback.first().unwrap_or(end);
+        let known = index.complete(store, until, &checkpoint, settings.span)?;
+        let mut positions = Positions::load(store, &index, &checkpoint, until)?;
+        if end < checkpoint.position {
+            positions.lose_tail(end, &checkpoint, &known);
+        }
+        positions.recount(&known);
+        let failure = rollback.run(store).err().map(|error| format!("cannot discard an unfinished batch: {error}"));
+        let last_ones = LastOnes::load(store, &settings.keep, &mut index, until)?;
+        if settings.keep.removes_single() {
+            positions.compact();
+        }
         Ok(Log {
             rng: Rng::new(seed),
             circle: Circle::new(settings.id, settings.writer, settings.patience),
@@ -224,8 +206,13 @@ impl Log {
             queue: VecDeque::new(),
             spare: None,
             queued_bytes: 0,
-            end,
-            next: end.max(at),
+            unfinished: Unfinished::default(),
+            next: positions.jump(end, at),
+            positions,
+            caught_up_at: 0,
+            is_caught_up: false,
+            checkpoint: checkpoint.position,
+            are_positions_unsaved: false,
             looked_at: 0,
             index,
             last_ones,
@@ -236,11 +223,12 @@ impl Log {
             waiting_bytes: 0,
             repair: Repair::default(),
             mending: Mending::default(),
-            counts: Counts::default(),
-            failure: None,
+            counts: Counts { rolled_back: rollback.records(), ..Counts::default() },
+            failure,
             is_observed: false,
             access: None,
             is_limited: false,
+            rules,
             settings,
         })
     }
@@ -285,9 +273,10 @@ impl Log {
         self.index.floor()
     }
 
-    /// The position of the first record that is kept, and the one after the last on disk.
+    /// The position of the first record that is kept, and the one after the last that is committed.
     pub fn range(&self) -> Range<u64> {
-        self.index.first().unwrap_or(self.end)..self.end
+        let end = self.positions.end();
+        self.index.first().unwrap_or(end)..end
     }
 
     // --- own events ---
@@ -322,6 +311,24 @@ impl Log {
 
     /// Adds an event to the queue, and returns its number among those of this writer. Call [`Log::check`] before.
     pub fn append(&mut self, wall: Wall, topic: &str, payload: &[u8]) -> u64 {
+        self.append_all(wall, &[(topic, payload)])
+    }
+
+    /// The same for an atomic batch. Returns the number of its last event, or 0 if it is empty.
+    pub fn append_all(&mut self, wall: Wall, events: &[(&str, &[u8])]) -> u64 {
+        if events.is_empty() {
+            return 0;
+        }
+        let mut batch = self.open_batch();
+        for (more, (topic, payload)) in (0..events.len() as u64).rev().zip(events) {
+            self.add_own(&mut batch, wall, (topic, payload), more);
+        }
+        self.queue.push_back(batch);
+        self.taken.raise(Dot { writer: self.settings.writer, seq: self.own.last });
+        self.own.last
+    }
+
+    fn add_own(&mut self, batch: &mut Batch, wall: Wall, (topic, payload): (&str, &[u8]), more: u64) {
         let dot = Dot { writer: self.settings.writer, seq: self.own.last + 1 };
         let own = &mut self.own;
         let says_all = own.last == 0 || own.seen.len() > SEEN_MAX || dot.seq - own.whole >= BACK_MAX;
@@ -336,26 +343,25 @@ impl Log {
         };
         own.last = dot.seq;
         let back = dot.seq - own.whole;
-        let author = self.settings.name.clone();
-        let event = Event { dot, created: wall.0, author: &author, topic, back, seen, payload };
-        self.queue(What::Event(dot, wall.0, None), |w| event.write(w));
-        self.taken.raise(dot);
-        dot.seq
+        let event = Event { dot, created: wall.0, author: &self.settings.name, topic, back, seen, payload, more };
+        self.queued_bytes += batch.push(What::Event(dot, wall.0, None), |w| event.write(w));
+    }
+
+    /// Takes the batch that the next records join out of the queue.
+    fn open_batch(&mut self) -> Batch {
+        let has_room = self.queue.back().is_some_and(|batch| batch.size() < WRITE_BYTES);
+        if has_room { self.queue.pop_back() } else { self.spare.take() }.unwrap_or_default()
     }
 
     fn queue(&mut self, what: What, write: impl FnOnce(&mut Bytes<'_>)) {
-        if self.queue.back().is_none_or(|batch| batch.bytes.len() >= BATCH_BYTES) {
-            self.queue.push_back(self.spare.take().unwrap_or_default());
-        }
-        let batch = self.queue.back_mut().expect("there is one now");
-        let before = batch.bytes.len();
-        batch.push(what, write);
-        self.queued_bytes += batch.bytes.len() - before;
+        let mut batch = self.open_batch();
+        self.queued_bytes += batch.push(what, write);
+        self.queue.push_back(batch);
     }
 
     // --- the store ---
 
-    /// The next records that the store has to write. One batch at a time: then [`Log::batch_stored`] or [`Log::fail`].
+    /// The next records that the store has to write. One batch at a time: [`Batch::write`], then [`Log::batch_stored`] or [`Log::fail`].
     pub fn next_batch(&mut self) -> Option<Batch> {
         if self.failure.is_some() {
             return None;
@@ -367,21 +373,24 @@ impl Log {
 
     /// A batch is on disk: readers can see it, and own events can leave.
     pub fn batch_stored(&mut self, now: Now, batch: Batch, out: &mut Outcome) {
-        self.next = batch.at + batch.items.len() as u64;
-        self.end = self.next;
-        self.queued_bytes -= batch.bytes.len();
+        self.next = batch.end();
+        self.queued_bytes -= batch.size();
+        if !self.is_caught_up {
+            self.is_caught_up = self.is_complete();
+            self.caught_up_at = if self.is_caught_up { self.caught_up_at } else { batch.end() };
+        }
         let (me, span) = (self.settings.writer, self.settings.span);
-        let mut start = 0;
         let mut last: Option<Dot> = None;
-        for (position, Item { end, what }) in (batch.at..).zip(&batch.items) {
-            let record = &batch.bytes[core::mem::replace(&mut start, *end)..*end];
+        for (position, (record, what)) in (batch.at..).zip(batch.iter()) {
             match what {
-                What::Gap(gap) => {
+                What::Note(gap) => {
                     self.index.note(position, None, 0, record.len(), span);
+                    self.positions.note(position, &Record::read(record).unwrap_or(Record::Unknown));
                     gap.iter().for_each(|&(first, last)| self.stored.raise(Dot { seq: last, ..first }));
                 }
                 &What::Event(dot, created, _) => {
                     self.index.note(position, Some(dot), created, record.len(), span);
+                    self.positions.event(position);
                     self.last_ones.note(position, record);
                     if dot.writer == me {
                         self.send_later(record);
@@ -394,6 +403,7 @@ impl Log {
             }
         }
         last.into_iter().for_each(|dot| self.is_stored(dot, out));
+        self.positions.recount(&self.stored);
         out.jobs.extend(self.index.untold().map(Job::KeepIndex));
         self.repair.expect_news(now.mono + self.settings.compare_soon);
         self.after_batch(now, out);
@@ -416,13 +426,13 @@ impl Log {
     pub fn fail(&mut self, error: &StoreError) {
         self.failure = Some(error.0.clone());
         (self.queue, self.queued_bytes) = (VecDeque::new(), 0);
-        self.taken = self.stored.clone();
+        (self.taken, self.unfinished) = (self.stored.clone(), Unfinished::default());
         (self.waiting, self.waiting_bytes) = (BTreeMap::new(), 0);
     }
 
     /// Whether so much waits for the store that it should be written before more is taken in.
     pub fn has_much(&self) -> bool {
-        self.queued_bytes >= BATCH_BYTES
+        self.queued_bytes >= WRITE_BYTES
     }
 
     pub fn failure(&self) -> Option<&str> {
@@ -434,33 +444,51 @@ impl Log {
         self.index.find(dot)
     }
 
-    /// Whether single events are removed, because there are enough later ones of their topic or member.
-    pub fn removes_single(&self) -> bool {
-        self.settings.keep.removes_single()
-    }
-
     /// Whether the limits were passed by an eighth since the last look. Old events have to go then, however soon that is.
     pub fn has_too_many(&mut self) -> bool {
-        if self.end - self.looked_at < self.settings.span {
+        if self.positions.end() - self.looked_at < self.settings.span {
             return false;
         }
-        self.looked_at = self.end;
+        self.looked_at = self.positions.end();
         let (events, bytes) = self.size();
         !self.settings.keep.has_room(events / 9 * 8, bytes / 9 * 8, 0)
     }
 
-    /// Looks for events that are not kept any longer.
+    /// Takes a checkpoint, and looks for events that are not kept any longer.
     pub fn tidy(&mut self, now: Now, out: &mut Outcome) {
         self.spare = None;
+        self.retry_reports(out);
+        if !self.repair.is_fetching() {
+            // The writer is gone, or repair brings the whole batch.
+            let limit = self.settings.compare_every * 2;
+            let expired = self.unfinished.expire(now.mono, |since| since + limit <= now.mono);
+            expired.into_iter().for_each(|before| self.taken.set(before));
+        }
         let surplus = self.last_ones.surplus();
+        surplus.iter().for_each(|gone| self.index.remove(gone.position, gone.bytes));
+        let cut = self.index.too_many(&self.settings.keep, now.wall);
+        cut.into_iter().for_each(|before| self.positions.cut(before));
+        // First, so that the store knows the positions of all records that it forgets.
+        self.checkpoint(out);
         if !surplus.is_empty() {
-            surplus.iter().for_each(|gone| self.index.remove(gone.position, gone.bytes));
             out.jobs.push(Job::Remove(surplus.iter().map(|gone| gone.position).collect()));
         }
-        if let Some(before) = self.index.too_many(&self.settings.keep, now.wall) {
+        if let Some(before) = cut {
             self.last_ones.cut(before);
             out.jobs.push(Job::Cut { before, index: self.index.cut(before) });
         }
+    }
+
+    /// Tells the store how far the log is committed, if that has changed. One checkpoint at a time: its job runs before the next call.
+    pub fn checkpoint(&mut self, out: &mut Outcome) {
+        let (end, is_changed) = (self.positions.end(), core::mem::take(&mut self.positions.is_changed));
+        if core::mem::replace(&mut self.checkpoint, end) == end && !is_changed {
+            return;
+        }
+        self.are_positions_unsaved |= is_changed;
+        let positions = self.are_positions_unsaved.then(|| recovery::encode(&self.positions));
+        out.jobs
+            .push(Job::Checkpoint { positions, checkpoint: recovery::encode(&Mark::new(end, &self.index.recent())) });
     }
 
     // --- sending own events ---
@@ -614,17 +642,65 @@ impl Log {
             self.counts.events_dropped += 1;
             return false;
         }
+        for &seen in &event.seen {
+            // Its writer has shown a part of that batch.
+            if seen.writer != event.dot.writer && self.unfinished.precedes(seen) {
+                self.commit_part(seen.writer);
+            }
+        }
+        // Its writer may not write this, or a member without the same rules has sent it.
+        let is_refused = Record::has_data(record) && !self.is_for_me(event);
+        self.counts.malformed += u64::from(is_refused);
+        self.counts.events_in += u64::from(Record::has_data(record) && !is_refused);
         let what = What::Event(event.dot, event.created, Some(from.clone()));
-        if Record::has_data(record) && !self.is_for_me(event) {
-            // Its writer may not write this, or a member without the same rules has sent it.
-            self.counts.malformed += 1;
-            self.queue(what, |w| event.write_withheld(w));
+        let write =
+            |w: &mut Bytes<'_>| if is_refused { event.write_withheld(w) } else { w.0.extend_from_slice(record) };
+        let writer = event.dot.writer;
+        let is_last = event.more == 0 || self.rules.lack(Mutant::StoresPartOfBatch);
+        if is_last && !self.unfinished.has(writer) {
+            self.queue(what, write);
         } else {
-            self.counts.events_in += u64::from(Record::has_data(record));
-            self.queue(what, |w| w.0.extend_from_slice(record));
+            self.unfinished.push(Dot { writer, seq: self.taken.get(writer) }, what, write);
+            if is_last {
+                let events = self.unfinished.take(writer).expect("an event was just added");
+                self.queue_all(events);
+            } else if self.unfinished.is_full() {
+                self.commit_part(writer);
+            }
         }
         self.taken.raise(event.dot);
         true
+    }
+
+    fn queue_all(&mut self, events: Batch) {
+        self.queued_bytes += events.size();
+        let mut batch = self.open_batch();
+        batch.extend(events);
+        self.queue.push_back(batch);
+    }
+
+    /// Stops waiting for the rest of a writer's batch.
+    fn commit_part(&mut self, writer: Writer) {
+        if let Some(mut events) = self.unfinished.take(writer) {
+            // Without this note, recovery would take the events for a torn batch.
+            events.push(What::Note(Vec::new()), |w| write_skipped(w, 0));
+            self.queue_all(events);
+        }
+    }
+
+    /// Commits the unfinished batches of which another member shows a part and no more. It is of an earlier version, or the batch was
+    /// too large to hold, and the two members could never agree otherwise.
+    pub(super) fn commit_parts_within(&mut self, theirs: &VersionVector) {
+        let is_shown = |start: &Dot| (start.seq + 1..=self.taken.get(start.writer)).contains(&theirs.get(start.writer));
+        let shown: Vec<Dot> = self.unfinished.starts().filter(is_shown).collect();
+        shown.into_iter().for_each(|start| self.commit_part(start.writer));
+    }
+
+    /// What came in, without unfinished batches.
+    pub(super) fn taken_whole(&self) -> VersionVector {
+        let mut whole = self.taken.clone();
+        self.unfinished.starts().for_each(|start| whole.set(start));
+        whole
     }
 
     /// Whether this member should have the data of an event.
@@ -638,14 +714,22 @@ impl Log {
         self.leave_out(gap, write_gap);
     }
 
-    /// The same for events that gave way to later ones. Readers miss nothing.
+    /// The same for events that gave way to later ones. Only readers that began before are told.
     pub(super) fn take_removed(&mut self, removed: Vec<(Dot, u64)>) {
         self.leave_out(removed, write_removed);
     }
 
+    /// The same for that many among the events that follow.
+    pub(super) fn take_skipped(&mut self, count: u64) {
+        if count > 0 && self.failure.is_none() {
+            self.queue(What::Note(Vec::new()), |w| write_skipped(w, count));
+        }
+    }
+
     fn leave_out(&mut self, events: Vec<(Dot, u64)>, write: impl FnOnce(&mut Bytes<'_>, &[(Dot, u64)])) {
+        events.iter().for_each(|(first, _)| self.commit_part(first.writer));
         events.iter().for_each(|&(first, last)| self.taken.raise(Dot { seq: last, ..first }));
-        self.queue(What::Gap(events.clone()), |w| write(w, &events));
+        self.queue(What::Note(events.clone()), |w| write(w, &events));
     }
 
     fn keep_waiting(&mut self, needed: Dot, from: &NodeName, records: &[u8]) {
@@ -681,6 +765,7 @@ impl Log {
     /// Takes what a job of this log came to.
     pub fn done(&mut self, now: Now, done: Done, out: &mut Outcome) {
         out.letters.extend(done.letter);
+        self.are_positions_unsaved &= !done.is_checkpointed;
         if let Some(Served { to, count, is_last }) = done.served {
             self.circle.has_served(now, to, count, is_last, &mut out.exchanged);
         }
@@ -704,6 +789,7 @@ impl Log {
     pub fn set_mates(&mut self, now: Now, mates: Vec<Mate>, out: &mut Outcome) {
         let had_live = self.circle.live().next().is_some();
         out.confirmed.extend(self.circle.set_mates(mates));
+        self.seek_again(now);
         if !had_live || self.circle.live().next().is_none() {
             self.meet_others(now, out);
         }

@@ -45,6 +45,7 @@ pub struct Mending {
 /// A stretch of records with a damaged one.
 #[derive(Debug)]
 pub struct Examined {
+    reported: u64,
     place: Range<u64>,
     before: VersionVector,
     last: Vec<Dot>,
@@ -71,7 +72,7 @@ impl Mending {
 impl Examined {
     pub fn new(index: &Index, position: u64) -> Option<Examined> {
         let (place, before, last) = index.around(position)?;
-        Some(Examined { place, before, last })
+        Some(Examined { reported: position, place, before, last })
     }
 
     pub fn run(self, store: &dyn Store) -> Stored<Damage> {
@@ -90,6 +91,13 @@ impl Examined {
             }
             true
         })?;
+        if !damage.positions.contains(&self.reported) {
+            // After wide damage, the positions that a store guesses depend on where the read begins.
+            store.read(self.reported, &mut |position, found| {
+                damage.positions.extend((position == self.reported && found == Found::Damaged).then_some(position));
+                false
+            })?;
+        }
         there.sort_unstable();
         for last in self.last {
             let mut next = self.before.get(last.writer) + 1;
@@ -169,6 +177,8 @@ impl Log {
         let new: Vec<u64> =
             damage.positions.into_iter().filter(|position| !mending.lost.contains_key(position)).collect();
         if new.is_empty() {
+            // The record was repaired or removed in the meantime.
+            out.has_news = true;
             return;
         }
         mending.sought.extend(new);
@@ -190,7 +200,8 @@ impl Log {
         let next = self.circle.draw(&mut self.rng, &self.mending.asked);
         let mending = &mut self.mending;
         let Some(to) = next else {
-            if self.circle.are_all(&mending.answered) {
+            let have_all_answered = self.circle.are_all(&mending.answered);
+            if have_all_answered {
                 mending.rounds += 1;
                 mending.answered.clear();
             }
@@ -198,7 +209,9 @@ impl Log {
                 return self.give_up(out);
             }
             mending.asked = mending.answered.clone();
-            mending.until = Some(now.mono + self.settings.compare_every);
+            // Readers are waiting. If a member is unreachable, its return ends the pause.
+            let pause = if have_all_answered { self.settings.compare_soon } else { self.settings.compare_every };
+            mending.until = Some(now.mono + pause);
             return;
         };
         mending.asked.push(to);
@@ -221,6 +234,16 @@ impl Log {
         }
         mending.until = None;
         out.has_news = true;
+    }
+
+    /// The members have changed, so another one may have the missing events, or there is nobody left to wait for.
+    pub(super) fn seek_again(&mut self, now: Now) {
+        self.mending.until = self.mending.until.map(|until| until.min(now.mono + self.settings.patience));
+    }
+
+    /// If the store failed while a damaged record was examined, its readers report it again.
+    pub(super) fn retry_reports(&mut self, out: &mut Outcome) {
+        out.has_news |= !core::mem::take(&mut self.mending.reported).is_empty();
     }
 
     pub(super) fn mending_tick(&mut self, now: Now, out: &mut Outcome) {

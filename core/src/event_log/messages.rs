@@ -70,6 +70,8 @@ pub struct Page<'a> {
     pub rules: u64,
     /// The sender is not complete yet: see [`newcomers`](crate::collection::newcomers).
     pub is_of_newcomer: bool,
+    /// The sender has never compacted events or fetched compacted ones. If an event is left out, its disk has lost it.
+    pub is_dense: bool,
 }
 
 /// Starts an EVENTS. Records follow, each by [`add`].
@@ -109,9 +111,9 @@ pub fn page(id: CollectionId, page: &Page<'_>) -> Vec<u8> {
     w.bytes(&vector_bytes(&page.floor));
     w.bytes(&vector_bytes(&page.known));
     w.bytes(page.records);
-    if page.rules != 0 || page.is_of_newcomer {
+    if page.rules != 0 || page.is_of_newcomer || page.is_dense {
         w.varint(page.rules);
-        w.byte(page.is_of_newcomer.into());
+        w.byte(u8::from(page.is_of_newcomer) | u8::from(page.is_dense) << 1);
     }
     bytes
 }
@@ -154,8 +156,20 @@ impl<'a> Message<'a> {
                 let (floor, known) = (vector(r)?, vector(r)?);
                 let records = r.bytes()?;
                 let rules = if r.is_empty() { 0 } else { r.varint()? };
-                let is_of_newcomer = !r.is_empty() && r.byte()? & 1 != 0;
-                Message::Page(Page { number, start, place, goes_on, floor, known, records, rules, is_of_newcomer })
+                let flags = if r.is_empty() { 0 } else { r.byte()? };
+                let (is_of_newcomer, is_dense) = (flags & 1 != 0, flags & 2 != 0);
+                Message::Page(Page {
+                    number,
+                    start,
+                    place,
+                    goes_on,
+                    floor,
+                    known,
+                    records,
+                    rules,
+                    is_of_newcomer,
+                    is_dense,
+                })
             }
             SEEK => Message::Seek(r.varint()?, list(r, read_dot)?),
             FOUND => Message::Found(r.varint()?, r.rest()),

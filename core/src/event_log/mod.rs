@@ -3,6 +3,10 @@
 //! | file | |
 //! |---|---|
 //! | [`log`] | one member's part: adding events, and taking in those of others |
+//! | [`batch`] | records that are committed together |
+//! | [`recovery`] | rolling back what a crash left uncommitted |
+//! | [`reader`] | what an application gets next: an event or a gap |
+//! | [`positions`] | which positions a copy has used, to count what a reader missed |
 //! | [`repair`] | finding out which events are missing, and fetching them |
 //! | [`mending`] | fetching damaged records again |
 //! | [`causality`] | which of two events came first |
@@ -15,8 +19,11 @@
 //! | [`index`] | where which events are |
 //! | [`store`] | what a store of records promises |
 //! | [`files`] | what a store on disk needs from a disk |
+//! | [`broken_rules`] | faults that tests plant, to show that they notice them |
 
 pub mod access;
+pub mod batch;
+pub mod broken_rules;
 pub mod causality;
 pub mod files;
 pub mod index;
@@ -24,7 +31,10 @@ pub mod log;
 pub mod mending;
 pub mod messages;
 pub mod pages;
+pub mod positions;
+pub mod reader;
 pub mod record;
+pub mod recovery;
 pub mod repair;
 pub mod retention;
 pub mod store;

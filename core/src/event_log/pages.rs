@@ -8,7 +8,9 @@ use super::access::Recipient;
 use super::index::keep;
 use super::mending::{Damage, Examined, mend};
 use super::messages::{self, Fetch, Page};
+use super::positions::POSITIONS;
 use super::record::{Record, write_gap};
+use super::recovery::CHECKPOINT;
 use super::store::{Found as Place, Store, Stored};
 use crate::collection::messages::CollectionId;
 use crate::collection::replica::Letter;
@@ -26,6 +28,11 @@ pub enum Job {
     Mend(Vec<Vec<u8>>, Vec<u64>),
     /// The description of the log, for the next opening.
     KeepIndex(Vec<u8>),
+    /// How far the log is committed, after the list of its positions if that has changed.
+    Checkpoint {
+        positions: Option<Vec<u8>>,
+        checkpoint: Vec<u8>,
+    },
     /// Events that are not kept any longer.
     Remove(Vec<u64>),
     Cut {
@@ -41,6 +48,10 @@ pub struct Wanted {
     pub fetch: Fetch,
     /// The first of them is not before this place; `None`: there are none.
     pub place: Option<u64>,
+    /// Records from here on are not committed.
+    pub end: u64,
+    /// See [`Page::is_dense`].
+    pub is_dense: bool,
     pub floor: VersionVector,
     pub known: VersionVector,
     /// This member is not complete yet.
@@ -80,6 +91,7 @@ pub struct Done {
     pub damaged: Option<u64>,
     pub examined: Option<Damage>,
     pub mended: Option<Vec<u64>>,
+    pub is_checkpointed: bool,
 }
 
 impl Job {
@@ -92,6 +104,11 @@ impl Job {
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),
             Job::Mend(records, positions) => done.mended = Some(mend(store, &records, &positions)?),
             Job::KeepIndex(index) => keep(store, &index)?,
+            Job::Checkpoint { positions, checkpoint } => {
+                positions.iter().try_for_each(|positions| store.set(POSITIONS, positions))?;
+                store.set(CHECKPOINT, &checkpoint)?;
+                done.is_checkpointed = true;
+            }
             Job::Remove(positions) => store.remove(&positions)?,
             Job::Cut { before, index } => {
                 // In this order, a crash in between leaves records that are cut again.
@@ -110,6 +127,9 @@ impl Wanted {
         let (mut records, mut count, mut next, mut damaged) = (Vec::new(), 0, 0, None);
         if let Some(place) = self.place {
             store.read(place, &mut |position, found| {
+                if position >= self.end {
+                    return false;
+                }
                 let record = match (found, self.lost.get(&position)) {
                     (Place::Record(record), _) => record,
                     (Place::Damaged, Some(gap)) => {
@@ -161,6 +181,7 @@ impl Wanted {
             records: &records,
             rules,
             is_of_newcomer: self.is_newcomer,
+            is_dense: self.is_dense,
         };
         let bytes = messages::page(id, &page);
         done.letter = Some(Letter { to, bytes, may_be_lost: false });

@@ -15,6 +15,10 @@ const EVENT: u8 = 1;
 const GAP: u8 = 2;
 const REMOVED: u8 = 3;
 const WITHHELD: u8 = 4;
+const SKIPPED: u8 = 5;
+
+/// The version of what may follow an event's data. Members that do not know it store and forward it unread.
+const TRAILER: u8 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record<'a> {
@@ -25,6 +29,9 @@ pub enum Record<'a> {
     Removed(Vec<(Dot, u64)>),
     /// An event without its data, which this member may not have (`access`).
     Withheld(Event<'a>),
+    /// How many events among the following ones another member had compacted away when this one fetched them. With 0 it only ends a
+    /// batch that was committed in part. It is never sent.
+    Skipped(u64),
     /// A later version's.
     Unknown,
 }
@@ -42,6 +49,8 @@ pub struct Event<'a> {
     /// What the writer had of others: the last event of each writer.
     pub seen: Vec<Dot>,
     pub payload: &'a [u8],
+    /// How many events of the same atomic batch follow it.
+    pub more: u64,
 }
 
 impl<'a> Event<'a> {
@@ -49,12 +58,21 @@ impl<'a> Event<'a> {
         w.byte(EVENT);
         self.write_parts(w);
         w.bytes(self.payload);
+        self.write_trailer(w);
     }
 
     pub fn write_withheld(&self, w: &mut Bytes<'_>) {
         w.byte(WITHHELD);
         self.write_parts(w);
         w.bytes(&[]);
+        self.write_trailer(w);
+    }
+
+    fn write_trailer(&self, w: &mut Bytes<'_>) {
+        if self.more > 0 {
+            w.byte(TRAILER);
+            w.varint(self.more);
+        }
     }
 
     fn write_parts(&self, w: &mut Bytes<'_>) {
@@ -73,7 +91,8 @@ impl<'a> Event<'a> {
         if dot.seq == 0 || back >= dot.seq || topic.len() > TOPIC_MAX {
             return Err(Malformed);
         }
-        Ok(Event { dot, created, author, topic, back, seen, payload })
+        let more = if r.byte() == Ok(TRAILER) { r.varint()? } else { 0 };
+        Ok(Event { dot, created, author, topic, back, seen, payload, more })
     }
 }
 
@@ -85,6 +104,11 @@ pub fn write_gap(w: &mut Bytes<'_>, gap: &[(Dot, u64)]) {
 pub fn write_removed(w: &mut Bytes<'_>, removed: &[(Dot, u64)]) {
     w.byte(REMOVED);
     write_ranges(w, removed);
+}
+
+pub fn write_skipped(w: &mut Bytes<'_>, count: u64) {
+    w.byte(SKIPPED);
+    w.varint(count);
 }
 
 fn write_ranges(w: &mut Bytes<'_>, ranges: &[(Dot, u64)]) {
@@ -111,8 +135,20 @@ impl<'a> Record<'a> {
             GAP => Record::Gap(read_ranges(r)?),
             REMOVED => Record::Removed(read_ranges(r)?),
             WITHHELD => Record::Withheld(Event::read(r)?),
+            SKIPPED => Record::Skipped(r.varint()?),
             _ => Record::Unknown,
         })
+    }
+
+    /// How many events it stands for.
+    pub fn events(&self) -> u64 {
+        match self {
+            Record::Gap(ranges) | Record::Removed(ranges) => {
+                ranges.iter().map(|(first, last)| last - first.seq + 1).fold(0, u64::saturating_add)
+            }
+            Record::Skipped(count) => *count,
+            Record::Event(_) | Record::Withheld(_) | Record::Unknown => 1,
+        }
     }
 
     /// Whether it is an event with its data.
@@ -158,6 +194,7 @@ mod tests {
             back: 12,
             seen: vec![dot(8, 5), dot(9, 1)],
             payload: b"data",
+            more: 0,
         };
         let gap = vec![(dot(7, 3), 9)];
         let mut all = [Vec::new(), Vec::new(), Vec::new()];
@@ -169,6 +206,10 @@ mod tests {
         assert_eq!(dots, [Some(dot(7, 300)), None, Some(dot(7, 300))]);
         let read: Vec<_> = all.iter().map(|bytes| Record::read(bytes).unwrap()).collect();
         let withheld = Event { payload: b"", ..event.clone() };
+        let (batched, mut longer) = (Event { more: 300, ..event.clone() }, Vec::new());
+        batched.write(&mut Bytes(&mut longer));
+        assert_eq!(Record::read(&longer), Ok(Record::Event(batched)));
+        assert_eq!(longer, [&all[0][..], &[1, 172, 2]].concat(), "an earlier version reads up to the trailer");
         assert_eq!(read, [Record::Event(event), Record::Gap(gap), Record::Withheld(withheld)]);
         // Stores have these bytes, and every later version reads them.
         assert_eq!(all[2][..9], [4, 7, 0, 0, 0, 0, 0, 0, 0]);

@@ -8,9 +8,10 @@
 //! Members may keep events for different times. One that no longer has what is asked for says so, and the next one is asked. If
 //! nobody has it, the member that keeps most sends the rest, and readers are told of the gap.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use super::broken_rules::Mutant;
 use super::log::{Log, Outcome};
 use super::messages::{self, Fetch, Message, Page};
 use super::pages::{Job, Sought, Wanted};
@@ -106,6 +107,10 @@ struct Fetching {
 }
 
 impl Repair {
+    pub fn is_fetching(&self) -> bool {
+        matches!(self.stage, Stage::Fetching(_))
+    }
+
     pub fn note_recent(&mut self, writer: Writer) {
         if self.recent.back() == Some(&writer) {
             return;
@@ -204,6 +209,7 @@ impl Log {
     pub(super) fn on_compare(&mut self, now: Now, from: RunId, compare: &Compare, out: &mut Outcome) {
         let theirs = compare.known.restore(&self.stored);
         if let Some(theirs) = &theirs {
+            self.commit_parts_within(theirs);
             if *theirs == self.stored {
                 self.repair.ahead = VersionVector::default();
                 return;
@@ -315,7 +321,7 @@ impl Log {
         }
         let missing: Vec<(Dot, u64)> = lacking(&self.taken, &page.floor).collect();
         let takes_gap = fetching.takes_gap;
-        let is_strange = self.access.as_ref().is_some_and(|access| access.fingerprint() != page.rules);
+        let is_strange = page.is_dense || self.access.as_ref().is_some_and(|access| access.fingerprint() != page.rules);
         if !missing.is_empty() && !takes_gap {
             let lost = missing.iter().fold(0u64, |sum, (first, last)| sum.saturating_add(last - first.seq + 1));
             let mut short = core::mem::take(&mut fetching.short);
@@ -323,12 +329,15 @@ impl Log {
             return self.ask_next(now, short, out);
         }
         if !missing.is_empty() {
-            if self.taken.iter().all(|dot| dot.writer == self.settings.writer) {
+            if !self.repair.is_complete && self.taken.iter().all(|dot| dot.writer == self.settings.writer) {
                 // Nothing was missed: the log begins with the first event that is still kept.
                 self.start_at(&page.floor, out);
             } else {
                 self.take_gap(missing);
             }
+        }
+        if !is_strange && !self.rules.lack(Mutant::ForgetsSkipped) {
+            self.take_skipped(self.left_out_of(page.records));
         }
         let before = self.counts.events_in;
         let taken = self.take_records(page.records, name, takes_gap, is_strange);
@@ -362,6 +371,7 @@ impl Log {
                 true => return self.seek_event(now, (from, 1), first, out),
             }
         }
+        self.commit_parts_within(&page.known);
         if let Some(dot) = self.repair.sought.filter(|&dot| !self.taken.covers(dot)) {
             // This member does not know of the event, so there are others to ask.
             return self.seek_event(now, (from, UNKNOWN), dot, out);
@@ -372,7 +382,7 @@ impl Log {
             false => Next::Complete,
         };
         if next == Next::Complete && !core::mem::replace(&mut self.repair.is_complete, true) {
-            (self.repair.fetched, self.repair.newcomers) = (self.taken.clone(), Newcomers::default());
+            (self.repair.fetched, self.repair.newcomers) = (self.taken_whole(), Newcomers::default());
         }
         self.take_all_waiting(now);
         self.repair.expect_news(now.mono + self.settings.compare_soon);
@@ -386,7 +396,8 @@ impl Log {
         }
     }
 
-    /// Takes in the records of a page. `is_strange`: its sender has other rules than this member, so what it left out may exist elsewhere.
+    /// Takes in the records of a page. `is_strange`: its sender has other rules than this member or does not compact, so what it left
+    /// out may exist elsewhere.
     fn take_records(&mut self, records: &[u8], from: &NodeName, mut takes_gap: bool, is_strange: bool) -> Taken {
         for record in messages::records(records) {
             let read = record.and_then(|record| Ok((record, Record::read(record)?)));
@@ -412,7 +423,9 @@ impl Log {
                     true
                 }
                 Ok((_, Record::Gap(gap))) => {
-                    let gap = self.unknown_part(gap);
+                    let mut gap = self.unknown_part(gap);
+                    // One note may name the events of several damaged records. The intact ones between them are still to come.
+                    gap.retain(|(first, _)| first.seq == self.taken.get(first.writer) + 1);
                     if let Some(&(first, last)) = gap.first() {
                         // Where not all may read everything, the sender may have asked only members without the right.
                         if self.access.is_some() && !core::mem::take(&mut takes_gap) {
@@ -492,7 +505,29 @@ impl Log {
     }
 
     fn unknown_part(&self, events: Vec<(Dot, u64)>) -> Vec<(Dot, u64)> {
-        events.into_iter().filter(|&(first, last)| !self.taken.covers(Dot { seq: last, ..first })).collect()
+        let unknown = |(first, last): (Dot, u64)| {
+            let seq = first.seq.max(self.taken.get(first.writer).saturating_add(1));
+            (seq <= last).then_some((Dot { seq, ..first }, last))
+        };
+        events.into_iter().filter_map(unknown).collect()
+    }
+
+    /// How many new events a page passes over without a note.
+    fn left_out_of(&self, records: &[u8]) -> u64 {
+        let (mut passed, mut count) = (BTreeMap::new(), 0u64);
+        let mut pass = |first: Dot, last: u64| {
+            let known = passed.entry(first.writer).or_insert_with(|| self.taken.get(first.writer));
+            count = count.saturating_add(first.seq.saturating_sub(*known).saturating_sub(1));
+            *known = last.max(*known);
+        };
+        for record in messages::records(records).flatten() {
+            if let Some(dot) = Record::dot(record) {
+                pass(dot, dot.seq);
+            } else if let Ok(Record::Gap(ranges) | Record::Removed(ranges)) = Record::read(record) {
+                ranges.into_iter().for_each(|(first, last)| pass(first, last));
+            }
+        }
+        count
     }
 
     fn start_at(&mut self, floor: &VersionVector, out: &mut Outcome) {
@@ -530,6 +565,8 @@ impl Log {
             to,
             fetch,
             place,
+            end: if self.rules.lack(Mutant::ServesUncommitted) { u64::MAX } else { self.range().end },
+            is_dense: self.positions.is_dense,
             floor,
             known,
             is_newcomer: !self.is_complete(),

@@ -126,13 +126,16 @@ impl Group {
 }
 
 impl LastOnes {
-    /// Reads the whole log, if there is a limit. The index then counts only the records that are there.
-    pub fn load(store: &dyn Store, keep: &Keep, index: &mut Index) -> Stored<LastOnes> {
+    /// Reads the whole log before `until`, if there is a limit. The index then counts only the records that are there.
+    pub fn load(store: &dyn Store, keep: &Keep, index: &mut Index, until: u64) -> Stored<LastOnes> {
         let (topics, members) = (Group::new(keep.of_topic), Group::new(keep.of_member));
         let mut last = LastOnes { is_used: keep.removes_single(), topics, members, ..LastOnes::default() };
         if last.is_used {
             index.count_anew();
             store.read(0, &mut |position, found| {
+                if position >= until {
+                    return false;
+                }
                 let record = if let Found::Record(record) = found { record } else { &[] };
                 index.count(position, record.len() as u64);
                 last.note(position, record);
@@ -185,6 +188,15 @@ impl LastOnes {
             self.surplus.push(whole.at);
             self.whole.remove(&dot);
         }
+    }
+
+    /// The positions of the events that have not been removed, in order.
+    pub fn kept(&self) -> Vec<u64> {
+        let others = self.whole.values().map(|whole| &whole.at).chain(&self.surplus).map(|at| at.position);
+        let mut kept: Vec<u64> = self.events.keys().copied().chain(others).collect();
+        kept.sort();
+        kept.dedup();
+        kept
     }
 
     /// The records that may go.

@@ -38,7 +38,8 @@ pub trait Store: Send + Sync {
 
     /// Adds records. The first gets the position `at`, which is not below the end of [`Store::range`], and may be above it.
     /// The others follow it. All of them are on disk when this returns. After an error none of them may be read, and the log
-    /// adds nothing more until it is opened again. Then, as after a crash, all of them may be there, or some of the first.
+    /// adds nothing more until it is opened again. Then, as after a crash, all of them may be there, or some of the first:
+    /// the log then removes the unfinished batch, so a store needs no transactions.
     fn append(&self, at: u64, records: &[&[u8]]) -> Stored<()>;
 
     /// Calls `f` with the records from a position on, in order, until it returns false or there are no more.

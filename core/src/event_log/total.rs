@@ -63,13 +63,21 @@ pub struct Known {
     pub seen: Vec<Dot>,
 }
 
+/// A cut that was left out, because some of its events are gone.
+#[derive(Clone, Copy, Debug)]
+pub struct LeftOut {
+    /// The number of its last event.
+    pub last: u64,
+    /// How many events with a `T` were there, and are dropped with it.
+    pub events: u64,
+}
+
 /// Puts the events of one member's log into the common order.
 ///
 /// Descriptions take part as well, because events may come after them. They have no `T`.
 #[derive(Debug)]
 pub struct Sorter<T> {
-    /// A cut was left out, because some of its events are gone: the number of its last one.
-    pub left_out: Option<u64>,
+    pub left_out: Option<LeftOut>,
     last: Cut,
     /// False until the first cut whose events are all there.
     has_begun: bool,
@@ -102,8 +110,10 @@ impl<T> Sorter<T> {
         let last = core::mem::replace(&mut self.last, cut);
         if !core::mem::replace(&mut self.has_begun, true) {
             // Some of its events may be gone, and the rest would come in another order than elsewhere.
-            self.left_out = Some(self.last.before + self.last.size);
             let covered = &self.last.covered;
+            let dropped = self.waiting.values().flatten().filter(|(known, _)| covered.covers(known.dot));
+            let events = dropped.filter(|(_, event)| event.is_some()).count() as u64;
+            self.left_out = Some(LeftOut { last: self.last.before + self.last.size, events });
             self.waiting.values_mut().for_each(|events| events.retain(|(known, _)| !covered.covers(known.dot)));
             return Vec::new();
         }
@@ -122,9 +132,14 @@ impl<T> Sorter<T> {
     /// Whose event comes next: the earliest of those that all other events come before which its writer had.
     fn next(&self, done: &VersionVector) -> Option<Writer> {
         let heads = self.waiting.iter().filter_map(|(&writer, events)| Some((writer, &events.front()?.0)));
+        // A predecessor that compaction has removed never comes.
+        let is_pending = |dot: Dot| {
+            let head = self.waiting.get(&dot.writer).and_then(VecDeque::front);
+            !done.covers(dot) && head.is_some_and(|(head, _)| head.dot.seq <= dot.seq)
+        };
         let is_next = |known: &Known| {
             self.last.covered.covers(known.dot)
-                && known.seen.iter().all(|&dot| done.covers(dot) || !self.last.covered.covers(dot))
+                && known.seen.iter().all(|&dot| !is_pending(dot) || !self.last.covered.covers(dot))
         };
         let next = heads.filter(|(_, known)| is_next(known)).min_by_key(|&(writer, known)| (known.created, writer));
         next.map(|(writer, _)| writer)

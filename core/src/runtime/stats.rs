@@ -97,6 +97,8 @@ runtime_counters! {
     event_log_pages: "pages of events fetched from other members, because this node had missed some",
     event_log_gaps: "gaps in event logs: no member keeps these events any more",
     event_log_mended: "damaged records of event logs that were fetched again from other members",
+    event_log_missed: "events that readers of event logs were told are missing, because of retention or damage",
+    event_log_rolled_back: "records of interrupted batches that event logs discarded when they were opened",
     bytes_in_rate: "bytes received a second, lately: over the last second or more",
     bytes_in_peak: "the highest bytes_in_rate so far",
     bytes_out_rate: "bytes sent a second, lately",

@@ -1,6 +1,9 @@
 //! Members of a log in a small world of its own: messages are late, lost and repeated, members restart, and the store is real
 //! or in memory. Whatever happens, all members end with the same events, each once, and in causal order.
 
+mod batches;
+mod readers;
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -13,6 +16,7 @@ use bruit_core::collection::replica::Mate;
 use bruit_core::collection::vector::{Dot, Writer};
 use bruit_core::error::Code;
 use bruit_core::event_log::access::Access;
+use bruit_core::event_log::broken_rules::{Mutant, Rules};
 use bruit_core::event_log::causality::compare;
 use bruit_core::event_log::log::{Log, Outcome, Settings};
 use bruit_core::event_log::messages::{self, Fetch, Message, Page};
@@ -121,10 +125,45 @@ struct World {
     names: BTreeMap<RunId, NodeName>,
     /// This member has a version that does not know withheld events.
     old: Option<&'static str>,
+    /// Of the members that join from now on.
+    rules: Rules,
+}
+
+type Verdict = Result<(), String>;
+
+/// An invariant holds in that many histories, and fails in one of them for each mutant.
+fn holds_and_catches(invariant: fn(u64, Rules) -> Verdict, histories: u64, mutants: &[Mutant]) {
+    let all = std::env::var("BRUIT_HISTORIES").map_or(histories, |text| text.parse().expect("a number"));
+    for seed in 0..all {
+        assert_eq!(invariant(seed, Rules::default()), Ok(()), "history {seed}");
+    }
+    for &mutant in mutants {
+        let is_caught = (0..histories).any(|seed| invariant(seed, Rules::without(Some(mutant))).is_err());
+        assert!(is_caught, "no history notices {mutant:?}");
+    }
+}
+
+fn settings(n: usize, writer: u64, keep: Keep) -> Settings {
+    Settings {
+        id: ID,
+        writer: Writer::new(writer).unwrap(),
+        name: NodeName::new(&format!("n{n}")).unwrap(),
+        patience: Duration::from_millis(100),
+        compare_soon: Duration::from_millis(500),
+        compare_every: Duration::from_secs(5),
+        page: 400,
+        pages: n as u64 % 4,
+        span: 10,
+        keep,
+    }
 }
 
 impl World {
     fn new(seed: u64, count: usize, keep: Keep) -> World {
+        World::under(Rules::default(), seed, count, keep)
+    }
+
+    fn under(rules: Rules, seed: u64, count: usize, keep: Keep) -> World {
         let mut world = World {
             now: Duration::from_secs(1),
             rng: Rng::new(seed),
@@ -141,6 +180,7 @@ impl World {
             access: Access::default(),
             names: BTreeMap::new(),
             old: None,
+            rules,
         };
         (0..count).for_each(|n| world.join(n, Arc::default()));
         world
@@ -152,21 +192,10 @@ impl World {
     }
 
     fn join(&mut self, n: usize, store: Arc<Disk>) {
-        let name = NodeName::new(&format!("n{n}")).unwrap();
         let [run, writer, at, seed] = [(); 4].map(|()| self.rng.next_u64() | 1);
-        let settings = Settings {
-            id: ID,
-            writer: Writer::new(writer).unwrap(),
-            name: name.clone(),
-            patience: Duration::from_millis(100),
-            compare_soon: Duration::from_millis(500),
-            compare_every: Duration::from_secs(5),
-            page: 400,
-            pages: n as u64 % 4,
-            span: 10,
-            keep: self.keep,
-        };
-        let mut log = Log::open(settings, &*store, at >> 8, seed).unwrap();
+        let settings = settings(n, writer, self.keep);
+        let name = settings.name.clone();
+        let mut log = Log::open_under(self.rules, settings, &*store, at >> 8, seed).unwrap();
         log.limit_access(self.access.clone());
         self.names.insert(RunId::new(run).unwrap(), name.clone());
         self.members.push(Member { name, run: RunId::new(run).unwrap(), log, store });
@@ -214,7 +243,7 @@ impl World {
         let (run, store) = (member.run, member.store.clone());
         f(&mut member.log, now, &mut out);
         while let Some(batch) = member.log.next_batch() {
-            store.append(batch.at, &batch.records()).unwrap();
+            batch.write(&*store).unwrap();
             member.log.batch_stored(now, batch, &mut out);
             if let Some(batch) = out.written.take() {
                 let seen = batch.events().map(|(record, from)| (at, Record::dot(record).unwrap(), from.cloned()));
@@ -248,13 +277,17 @@ impl World {
     }
 
     fn append(&mut self, at: usize, topic: &str) {
+        self.append_all(at, &[topic]);
+    }
+
+    /// Returns the last event of the batch.
+    fn append_all(&mut self, at: usize, topics: &[&str]) -> Dot {
         let payload = self.now.as_micros().to_le_bytes();
-        let mut dot = None;
-        self.act(at, |log, now, _| {
-            let seq = log.append(now.wall, topic, &payload);
-            dot = Some(Dot { writer: log.writer(), seq });
-        });
-        self.written.extend(dot);
+        let events: Vec<(&str, &[u8])> = topics.iter().map(|&topic| (topic, &payload[..])).collect();
+        let mut last = Dot { writer: self.members[at].log.writer(), seq: 0 };
+        self.act(at, |log, now, _| last.seq = log.append_all(now.wall, &events));
+        self.written.extend((0..topics.len() as u64).map(|back| Dot { seq: last.seq - back, ..last }));
+        last
     }
 
     fn run(&mut self, time: Duration) {
@@ -402,7 +435,7 @@ fn a_damaged_record_beside_a_gap_of_any_size_is_examined_at_once() {
     let (mut gap, mut event) = (Vec::new(), Vec::new());
     write_gap(&mut Bytes(&mut gap), &[(Dot { writer: liar, seq: 1 }, 1 << 61)]);
     let dot = Dot { writer: liar, seq: (1 << 61) + 1 };
-    Event { dot, created: 1, author: "n9", topic: "", back: 0, seen: Vec::new(), payload: b"" }
+    Event { dot, created: 1, author: "n9", topic: "", back: 0, seen: Vec::new(), payload: b"", more: 0 }
         .write(&mut Bytes(&mut event));
     store.append(5, &[&gap, &event, &event]).unwrap();
     store.damaged.lock().unwrap().extend([5, 7]);
@@ -448,7 +481,8 @@ fn old_events_go_and_who_was_away_learns_how_many_it_missed() {
         world.run(Duration::from_secs(30));
         let (events, last, missing) = kept(&world.members[2]);
         assert!((50..100).contains(&events.len()), "{}", events.len());
-        assert_eq!(missing, 0, "it had nothing, so its log begins later");
+        assert!(missing + events.len() as u64 <= 300);
+        assert_eq!(world.members[2].log.counts().gaps, 1, "it had the log open, so its readers have missed events");
         assert_eq!(last, kept(&world.members[0]).1);
 
         let away = world.members[2].run;
@@ -461,11 +495,12 @@ fn old_events_go_and_who_was_away_learns_how_many_it_missed() {
         world.run(Duration::from_secs(30));
         let (events, last, _) = kept(&world.members[2]);
         assert!((50..100).contains(&events.len()), "{}", events.len());
-        assert_eq!(world.members[2].log.counts().gaps, 1);
+        assert_eq!(world.members[2].log.counts().gaps, 2);
         assert_eq!(last, kept(&world.members[0]).1);
         world.join(3, Arc::default());
         world.run(Duration::from_secs(30));
         assert_eq!(kept(&world.members[3]).1, last);
+        assert_eq!(world.members[3].log.counts().gaps, 0, "a newcomer's log begins later");
     }
 }
 

@@ -14,7 +14,7 @@ from bruit._collections import Others, others_number
 from bruit._convert import Duration, seconds
 from bruit._iterators import Stream
 from bruit._message import Data, check_handler
-from bruit.errors import InvalidError
+from bruit.errors import CanceledError, InvalidError, LostError, TimeoutError  # noqa: A004
 
 if TYPE_CHECKING:
     from bruit._exchange import Exchange, LogActivity
@@ -42,10 +42,10 @@ class LogEvent:
     is_own: bool
     """True if this node has written it since it opened the log."""
     missing: int
-    """How many events are missing directly before this one, because no member keeps them any more.
+    """How many events are missing before this one, because retention has removed them or no member has an intact copy.
 
-    0: none. -1: nobody knows how many, because the reader was to go on at a position that this member's log does not have. Then
-    this is the first event that is kept, and the reader gets events again that it knows.
+    The count covers all topics, whatever the reader's filter. 0: none. -1: the number is unknown, because this member's log does
+    not have the reader's position. Then this is the first event that is kept, and the reader may get events again.
     """
     position: int
     """Where a reader goes on after this event. It is valid only for this member's copy of the log."""
@@ -77,18 +77,84 @@ EventHandler = Callable[[LogEvent], object]
 class LogReader(Stream[LogEvent]):
     """Reads an `EventLog`, with ``for`` or ``async for``.
 
-    Each event comes once, and never before an event that its writer had read. The iteration ends when the reader, the log or the
-    node is closed, or after `timeout` without an event. Cancelling an ``__anext__`` loses no event. `IoError`: the log cannot be
-    read.
+    Each event comes once, and never before an event that its writer had read. Missing events are counted in the `LogEvent.missing`
+    of the next one. At a damaged record the reader waits until the record is repaired, or no member turns out to have it.
+
+    `EventLog.follow` ends when the reader, the log or the node is closed, or after `timeout` without an event. `EventLog.read` ends
+    after the last event. Cancelling an ``__anext__`` loses no event. An iteration raises instead of ending early:
+
+    - `LostError`: the last events are missing, so no event can report them. `missing` and `position` of the error say how many, and
+      where to continue. `follow` with a `topic` or `own` leaves this to its next event.
+    - `TimeoutError`: `timeout` passed during a repair, or before `read` reached the end. You can iterate again.
+    - `CanceledError`: the log or the node was closed before `read` reached the end.
+    - `IoError`: the store cannot be read.
     """
 
     def __init__(
-        self, node: NodeBase, log: _native.EventLog, native: _native.LogReader, name: Optional[str], timeout: Optional[Duration]
+        self,
+        node: NodeBase,
+        log: _native.EventLog,
+        native: _native.LogReader,
+        name: Optional[str],
+        timeout: Optional[Duration],
+        *,
+        to_end: bool = False,
+        is_filtered: bool = False,
     ) -> None:
         self._log = log
         self._name = name
         self._native = native
+        self._to_end = to_end
+        self._is_filtered = is_filtered
+        self._is_closed = False
         super().__init__(node, timeout)
+
+    @property
+    def missing(self) -> int:
+        """How many events are missing after the last event that was returned. The next event reports them too."""
+        return self._native.trailing_gap(False)[0]
+
+    def close(self) -> None:
+        """End the reader. Threads and coroutines that wait for it return."""
+        self._is_closed = True
+        super().close()
+
+    def __next__(self) -> LogEvent:
+        event = self._next(self._timeout)
+        if event is None:
+            self._check_end()
+            raise StopIteration
+        return event
+
+    async def __anext__(self) -> LogEvent:
+        event = await self.anext(self._timeout)
+        if event is None:
+            self._check_end()
+            raise StopAsyncIteration
+        return event
+
+    def _check_end(self) -> None:
+        """Raise if ending the iteration here would hide events from the caller."""
+        native, log = self._native, f"log {self._log.name!r}"
+        if self._is_closed or (native.ended and not self._to_end):
+            return
+        if not native.is_finished:
+            if native.ended:
+                raise CanceledError(f"{log} was closed before read() reached its end")
+            if native.is_stalled:
+                raise TimeoutError(f"{log}: the next record is damaged, and its repair takes more than {self._timeout} s; wait longer")
+            if self._to_end:
+                raise TimeoutError(f"{log}: this member has not caught up with the others within {self._timeout} s; wait longer")
+            if self._is_filtered:
+                return
+        missing, position = native.trailing_gap(True)
+        if missing:
+            error = LostError(
+                f"{log}: the last {missing} events are missing, because retention removed them or no member has an intact copy; "
+                f"continue at position {position}"
+            )
+            error.missing, error.position = missing, position
+            raise error
 
     def _open(self, native: _native.Node) -> Any:
         return self._native
@@ -165,8 +231,10 @@ class EventLogBase:
 
         If this member has just opened the log, the reader first waits for what the others have. The arguments are those of
         `follow`. With `one_order` it ends at the last ordered event, which can precede an acknowledged append.
+
+        It never ends early in silence: `LogReader` lists the errors. In particular, `timeout` raises `TimeoutError`.
         """
-        return LogReader(self._node, self._log, self._log.read(topic, position, own, True), None, timeout)
+        return LogReader(self._node, self._log, self._log.read(topic, position, own, True), None, timeout, to_end=True)
 
     def follow(
         self,
@@ -187,9 +255,10 @@ class EventLogBase:
             has a `data_dir`. Each member has its own readers. None: begin with the first event that is kept.
         topic: only events whose topic begins with this.
         position: go on after an event with this `LogEvent.position`, instead of a name. If the log does not have that position,
-            the reader begins with the first event that is kept, and the event's `LogEvent.missing` is -1.
+            the reader begins with the first event that is kept, and the event's `LogEvent.missing` is -1. If retention has passed
+            the position, `missing` says by how many events.
         own: True: only events of this node. False: only those of others.
-        timeout: the iteration ends after this time without an event. None: never.
+        timeout: the iteration ends after this time without an event, or raises as `LogReader` says. None: never.
         """
         if reader is None:
             native = self._log.read(topic, position, own, False)
@@ -197,7 +266,7 @@ class EventLogBase:
             native = self._log.follow(reader, topic, own)
         else:
             raise InvalidError("follow: expected either a reader's name or a position, not both; the name has a position")
-        return LogReader(self._node, self._log, native, reader, timeout)
+        return LogReader(self._node, self._log, native, reader, timeout, is_filtered=bool(topic) or own is not None)
 
     def compare(self, a: LogEvent, b: LogEvent) -> Literal["before", "after", "concurrent", "equal"]:
         """Which of two events of this log came first.

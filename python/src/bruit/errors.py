@@ -280,6 +280,10 @@ class LostError(BruitError, LookupError):
 
     code = -27
     name = "E_LOST"
+    missing: int
+    """From a `LogReader`: how many events are missing after its last one."""
+    position: int
+    """From a `LogReader`: the position after those events."""
 
 
 class Refuse(Exception):

@@ -29,7 +29,7 @@ from typing import Any, Callable, Generic, Optional, Protocol, TypeVar, Union
 from bruit._convert import Duration
 from bruit._eventlog import EventLogBase, LogEvent
 from bruit._message import Data
-from bruit.errors import CorruptError, InvalidError, UnsupportedError
+from bruit.errors import CorruptError, InvalidError, LostError, UnsupportedError
 from bruit.typed import JSON, Codec, Types
 
 __all__ = ["Projection", "TypedLog"]
@@ -102,8 +102,7 @@ class Projection(Generic[S]):
     version: of `start` and `apply`. A snapshot of another version is not used: the state is computed anew.
 
     A snapshot has the state together with the events that are in it, and replaces the one before as a whole. So after a crash no
-    event counts twice and none is left out. A snapshot also fits another member's copy of the log. Discard it when you
-    restore the log from an older backup, or events can be skipped.
+    event counts twice and none is left out. A snapshot also fits another member's copy of the log.
 
     The state must be what JSON can have, unless `dump` and `load` turn it into that and back.
     """
@@ -149,6 +148,8 @@ class Projection(Generic[S]):
         self.missing = 0
         # How many events of each writer have been applied. Readers get them in order.
         self._applied: dict[str, int] = {}
+        # Events that gaps have reported, and that no later event of their writer has identified yet.
+        self._unidentified = 0
         self._unsaved = 0
 
     def take(self, event: LogEvent) -> bool:
@@ -163,7 +164,7 @@ class Projection(Generic[S]):
         changed = self._apply(self.state, event)
         if changed is not None:
             self.state = changed
-        self.missing += event.number - applied - 1
+        self._count_missing(max(event.missing, 0), event.number - applied - 1)
         self._applied[event.writer] = event.number
         self.position = event.position
         self._unsaved += 1
@@ -171,17 +172,44 @@ class Projection(Generic[S]):
             self.save()
         return True
 
+    def _count_missing(self, reported: int, skipped: int) -> None:
+        """Count each event once, whether a gap reports it or the numbers of its writer skip it."""
+        unidentified = max(self._unidentified + reported - skipped, 0)
+        self.missing += skipped + unidentified - self._unidentified
+        self._unidentified = unidentified
+
+    def _pass_gap(self, gap: LostError) -> None:
+        self._count_missing(gap.missing, 0)
+        self.position = gap.position
+
     def catch_up(self, timeout: Optional[Duration] = None) -> Projection[S]:
-        """Apply the events of `EventLog.read`, and return this object. `timeout`: stop after this time without an event."""
-        for event in self._log.read(position=self.position, timeout=timeout):
-            self.take(event)
-        return self
+        """Apply the events of `EventLog.read`, and return this object. Events that are gone count in `missing`.
+
+        `TimeoutError`: no event came for `timeout`, and there may be more. The events so far are applied.
+        """
+        events = self._log.read(position=self.position, timeout=timeout)
+        while True:
+            try:
+                event = next(events)
+            except StopIteration:
+                return self
+            except LostError as gap:
+                self._pass_gap(gap)
+            else:
+                self.take(event)
 
     async def acatch_up(self, timeout: Optional[Duration] = None) -> Projection[S]:
         """As `catch_up`, for coroutines."""
-        async for event in self._log.read(position=self.position, timeout=timeout):
-            self.take(event)
-        return self
+        events = self._log.read(position=self.position, timeout=timeout)
+        while True:
+            try:
+                event = await events.__anext__()
+            except StopAsyncIteration:
+                return self
+            except LostError as gap:
+                self._pass_gap(gap)
+            else:
+                self.take(event)
 
     def snapshot(self) -> str:
         """The state and the events that are in it, as JSON text for `restore`: to keep it in a database, or to send it.
@@ -193,6 +221,8 @@ class Projection(Generic[S]):
         if self._dump is None and json.loads(text) != state:
             raise TypeError("state: JSON would change it; pass dump= and load=, or use lists, and str as keys")
         rest = {"version": self._version, "position": self.position, "missing": self.missing, "applied": self._applied}
+        if self._unidentified:
+            rest["unidentified"] = self._unidentified
         return f'{json.dumps(rest)[:-1]}, "state": {text}}}'
 
     def restore(self, snapshot: str) -> bool:
@@ -206,9 +236,11 @@ class Projection(Generic[S]):
                 return False
             state: Any = found["state"] if self._load is None else self._load(found["state"])
             position, missing, applied = found["position"], int(found["missing"]), dict(found["applied"])
+            unidentified = int(found.get("unidentified", 0))
         except (ValueError, TypeError, LookupError) as error:
             raise CorruptError(f"this is no snapshot of a projection: {type(error).__name__}: {error}") from error
         self.state, self.position, self.missing, self._applied, self._unsaved = state, position, missing, applied, 0
+        self._unidentified = unidentified
         return True
 
     def save(self) -> None:

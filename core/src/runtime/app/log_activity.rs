@@ -8,29 +8,14 @@ use std::sync::Arc;
 use super::watch::{ReadyFn, WatchQueue};
 use crate::collection::blob::Blob;
 use crate::collection::exchange::{Ended, Exchange};
-use crate::collection::vector::Dot;
 use crate::error::Error;
-use crate::event_log::log::Batch;
+use crate::event_log::batch::Batch;
+pub use crate::event_log::reader::LogEvent;
 use crate::event_log::record::Record;
 use crate::event_log::total::CUT_TOPIC;
 use crate::id::NodeName;
 use crate::runtime::os::clock;
 use crate::runtime::os::lock::Mutex;
-
-/// One event of a log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct LogEvent {
-    pub topic: Blob,
-    pub data: Blob,
-    /// The member that wrote it.
-    pub member: NodeName,
-    pub is_own: bool,
-    /// When it was written, in milliseconds since 1970, by the clock of that member.
-    pub created: u64,
-    /// Names the event: the same at all members, and never used twice.
-    pub dot: Dot,
-}
 
 /// An observer's queue has at most this many items, and about this many bytes of events.
 const ITEMS_MAX: usize = 8192;

@@ -1,26 +1,26 @@
 //! Handles of event logs, and their readers.
 //!
-//! `order` puts events into one order for all members, and `activity` tells observers what happens.
+//! `reader` drives readers, `order` puts events into one order for all members, and `activity` tells observers what happens.
 
 mod activity;
 mod order;
+mod reader;
 
 pub use activity::ActivityReader;
+pub use reader::LogReader;
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
 use std::hash::Hasher;
 use std::sync::atomic::{AtomicBool, Ordering::*};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use siphasher::sip::SipHasher13;
 
-use super::bell::Bell;
+use self::reader::Cursor;
 use super::collections::{HandleId, await_exchange};
 use super::logs::OpenLog;
 use super::{Node, Shared, receive};
-use crate::collection::blob::Blob;
 use crate::collection::circle::Copies;
 use crate::collection::exchange::Exchange;
 use crate::collection::messages::CollectionId;
@@ -32,15 +32,11 @@ use crate::error::{Code, Error, Result};
 use crate::event_log::access::Access;
 use crate::event_log::causality::compare;
 use crate::event_log::log::{Log, Settings};
-use crate::event_log::record::Record;
+pub use crate::event_log::reader::{LogEvent, LogNews};
 use crate::event_log::retention::Keep;
-use crate::event_log::store::{Found, Store, StoreError};
-use crate::event_log::total::{CUT_TOPIC, Cut, Known, Sorter};
+use crate::event_log::store::{Store, StoreError};
 use crate::id::NodeName;
-pub use crate::runtime::app::log_activity::LogEvent;
-use crate::runtime::app::watch::{ReadyFn, WatchQueue};
 use crate::runtime::os::clock;
-use crate::runtime::os::lock::Mutex;
 use crate::runtime::os::random::random;
 use crate::runtime::store::memory::Memory;
 use crate::runtime::types::{NodeState, Wait};
@@ -55,10 +51,6 @@ const SPAN: u64 = 4096;
 
 /// How much a log in memory keeps if no option says anything.
 const MEMORY_BYTES: u64 = 256 << 20;
-
-/// How many events a reader takes from the store at once, and how many bytes.
-const READ_EVENTS: usize = 512;
-const READ_BYTES: usize = 256 << 10;
 
 /// An event log that members share by name. It is closed when its last handle is closed or dropped.
 ///
@@ -76,7 +68,8 @@ struct Handle {
 impl Drop for Handle {
     fn drop(&mut self) {
         if !self.node.is_elsewhere() {
-            self.close();
+            // Nobody is left to return the error to.
+            self.close().unwrap_or_else(|error| self.node.warn(error.text));
         }
     }
 }
@@ -100,25 +93,14 @@ impl Handle {
         }
     }
 
-    fn close(&self) {
-        if !self.is_closed.swap(true, SeqCst) {
-            self.log.stop_waiting_through(self.id());
-            self.node.callbacks.remove_watches(self.id().0);
-            self.node.close_log(&self.log);
+    fn close(&self) -> Result<()> {
+        if self.is_closed.swap(true, SeqCst) {
+            return Ok(());
         }
+        self.log.stop_waiting_through(self.id());
+        self.node.callbacks.remove_watches(self.id().0);
+        self.node.close_log(&self.log)
     }
-}
-
-/// What a reader gets.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum LogNews {
-    Event(LogEvent),
-    /// The reader has got all events that the members kept when it began.
-    Ready,
-    /// Events are missing here: how many, if that is known. No member keeps them any more, or the place from which the
-    /// reader was to go on is not one of this log.
-    Gap(Option<u64>),
 }
 
 /// Where a reader goes on. It is a number of this member's copy of the log; with `one_order` the number of an event, the same at all
@@ -242,7 +224,9 @@ impl Shared {
             None => ownership.open_log(&config.data_dir, name)?,
         };
         self.warn_of_ignored_data_dir(name, options);
-        let mut log = Log::open(settings, &*store, at, seed).map_err(|e| io(&e))?;
+        // Far above the numbers of a total order, and with room for the jumps of later openings.
+        let mut log = Log::open(settings, &*store, at >> 2 | 1 << 62, seed).map_err(|e| io(&e))?;
+        self.warn_of_recovery(name, &log);
         log.limit_access(access);
         let is_ordered = options.unwrap_or(&config).one_order;
         let log = self.add_log(OpenLog::new(log, name, store, page, is_ordered))?;
@@ -250,6 +234,21 @@ impl Shared {
             self.order(&log)?;
         }
         Ok((self.clone(), log))
+    }
+
+    fn warn_of_recovery(self: &Arc<Self>, name: &str, log: &Log) {
+        match (log.failure(), log.counts().rolled_back) {
+            (Some(failure), _) => {
+                self.warn(format!("log {name:?}: {failure}; nothing is added until it is opened again"))
+            }
+            (None, 0) => {}
+            (None, count) => {
+                self.tally.event_log_rolled_back.fetch_add(count, Relaxed);
+                self.warn(format!(
+                    "log {name:?}: discarded {count} records of a batch that a crash or an error had interrupted"
+                ));
+            }
+        }
     }
 }
 
@@ -270,10 +269,11 @@ impl EventLog {
     }
 
     /// Closes this handle and its clones, and ends their handlers. The last handle closes the log. Closing twice does nothing.
+    ///
+    /// `E_IO`: the log is closed, but the store did not take the places of its named readers. They get some events again.
     pub fn close(&self) -> Result<()> {
         self.0.node.check()?;
-        self.0.close();
-        Ok(())
+        self.0.close()
     }
 
     /// Adds an event, and returns its number when it is in the store. [`EventLog::wait`] tells when others have it.
@@ -286,7 +286,8 @@ impl EventLog {
     }
 
     /// Adds several events in this order, each with its topic, and returns the number of the last one. It is much faster than
-    /// one after another. If one of them is refused, none is added.
+    /// one after another. The batch is atomic: after an error or a crash the log has all of its events or none. Other members show
+    /// it only when they have all of it, within the limits in docs/LOG.md.
     pub fn append_all(&self, events: &[(&str, &[u8])]) -> Result<u64> {
         self.0.check()?;
         self.0.node.append(&self.0.log, events)
@@ -407,10 +408,7 @@ impl EventLog {
     /// Reads the events whose topic begins with `prefix`, from a place on; `None`: from the first that is kept.
     pub fn read(&self, prefix: &str, from: Option<Place>) -> Result<LogReader> {
         self.0.check()?;
-        let (bell, ready) = Bell::new();
-        let cursor = Cursor::new(&self.0, prefix, from, ready);
-        let queue = cursor.queue.clone();
-        Ok(LogReader { handle: self.0.clone(), queue, cursor: Mutex::new(cursor), bell })
+        Ok(LogReader::new(&self.0, prefix, from))
     }
 
     /// The same for a named reader, which goes on where [`EventLog::done`] said.
@@ -433,8 +431,7 @@ impl EventLog {
         // The handle may be closing, and wait for the handler that calls this.
         self.0.node.check_log(&self.0.log)?;
         check_reader(reader)?;
-        self.0.log.set_place(reader, place.0);
-        Ok(())
+        self.0.log.set_place(reader, place.0)
     }
 
     /// Reports events to a handler, each with the place after it. [`Node::unsubscribe`] and [`EventLog::close`] end it.
@@ -450,7 +447,7 @@ impl EventLog {
                 node.queue_watch(number);
             }
         };
-        let mut cursor = Cursor::idle(&self.0, prefix, from, Box::new(ready));
+        let mut cursor = Cursor::new(&self.0, prefix, from, Box::new(ready));
         let (queue, log, weak) = (cursor.queue.clone(), self.0.log.clone(), Arc::downgrade(node));
         let own = queue.clone();
         let next = move || {
@@ -488,242 +485,3 @@ fn check_reader(reader: &str) -> Result<()> {
 
 /// A handler of events. It gets each with the place after it.
 type NewsFn = Box<dyn FnMut(LogNews, Place) + Send>;
-
-/// Goes through a log.
-struct Cursor {
-    node: Weak<Shared>,
-    log: Arc<OpenLog>,
-    queue: Arc<WatchQueue>,
-    me: Writer,
-    prefix: String,
-    /// All before it was read from the store.
-    place: u64,
-    read: VecDeque<(LogNews, u64)>,
-    /// All before it was handed out.
-    last: u64,
-    is_ready: bool,
-    /// With the common order: events that wait for their turn. Places are the numbers of events then.
-    sorter: Option<Sorter<LogEvent>>,
-}
-
-impl Drop for Cursor {
-    fn drop(&mut self) {
-        self.log.remove_reader(&self.queue);
-    }
-}
-
-impl Cursor {
-    fn new(handle: &Handle, prefix: &str, from: Option<Place>, ready: ReadyFn) -> Cursor {
-        let cursor = Cursor::idle(handle, prefix, from, ready);
-        cursor.log.add_reader(&cursor.queue);
-        cursor
-    }
-
-    /// It is told nothing yet.
-    fn idle(handle: &Handle, prefix: &str, from: Option<Place>, ready: ReadyFn) -> Cursor {
-        let (log, queue) = (handle.log.clone(), Arc::new(WatchQueue::new(b"", ready)));
-        let (range, me) = log.read(|log| (log.range(), log.writer()));
-        let mut read = VecDeque::new();
-        let after = from.filter(|_| log.is_ordered);
-        let place = match from.filter(|_| !log.is_ordered) {
-            Some(Place(place)) if is_place(&log, place, &range) => place,
-            Some(_) => {
-                read.push_back((LogNews::Gap(None), range.start));
-                range.start
-            }
-            None => range.start,
-        };
-        let node = Arc::downgrade(&handle.node);
-        let is_ordered = log.is_ordered;
-        let (prefix, sorter) = (prefix.into(), None);
-        let mut cursor = Cursor { node, log, queue, me, prefix, place, read, last: place, is_ready: false, sorter };
-        if is_ordered {
-            cursor.begin_order(after);
-        }
-        cursor
-    }
-
-    fn next(&mut self) -> Result<Option<(LogNews, Place)>> {
-        if self.read.is_empty() {
-            // In this order, or events that come in between would be behind READY.
-            let is_complete = !self.is_ready && self.log.read(Log::is_complete);
-            self.fill().map_err(|e| io(&e))?;
-            if self.read.is_empty() && is_complete {
-                self.is_ready = true;
-                let place = if self.sorter.is_none() { self.place } else { self.last };
-                return Ok(Some((LogNews::Ready, Place(place))));
-            }
-        }
-        let next = self.read.pop_front();
-        match &next {
-            Some((_, place)) => self.last = *place,
-            None if self.sorter.is_none() => self.last = self.place,
-            None => {}
-        }
-        Ok(next.map(|(news, place)| (news, Place(place))))
-    }
-
-    /// Reads on in the store, until something is found.
-    fn fill(&mut self) -> std::result::Result<(), StoreError> {
-        let end = self.log.read(|log| log.range().end);
-        while self.read.is_empty() && self.place < end {
-            let (mut bytes, mut place, mut damaged) = (0, self.place, None);
-            let (me, prefix, read, after) = (self.me, &*self.prefix, &mut self.read, self.last);
-            let sorter = &mut self.sorter;
-            let (mut topic, mut member) = (Blob::new(b""), None::<NodeName>);
-            self.log.store.read(self.place, &mut |position, found| {
-                if position >= end || read.len() >= READ_EVENTS || bytes >= READ_BYTES {
-                    return false;
-                }
-                place = position + 1;
-                let record = match found {
-                    Found::Record(record) => record,
-                    Found::Damaged => {
-                        (damaged, place) = (Some(position), position);
-                        return false;
-                    }
-                };
-                bytes += record.len();
-                match Record::read(record) {
-                    Ok(Record::Event(event)) if event.topic == CUT_TOPIC => {
-                        let cut = sorter.as_mut().and_then(|sorter| Some(sorter.cut(Cut::read(event.payload).ok()?)));
-                        let left_out = sorter.as_mut().and_then(|sorter| {
-                            sorter.take(Known { dot: event.dot, created: event.created, seen: event.seen }, None);
-                            sorter.left_out.take()
-                        });
-                        read.extend(left_out.filter(|&last| last > after).map(|last| (LogNews::Gap(None), last)));
-                        let sorted = cut.into_iter().flatten().filter(|(number, _)| *number > after);
-                        let wanted = sorted.filter(|(_, event)| is_wanted(&event.topic, prefix));
-                        read.extend(wanted.map(|(number, event)| (LogNews::Event(event), number)));
-                    }
-                    Ok(Record::Event(event)) if sorter.is_some() || is_wanted(event.topic.as_bytes(), prefix) => {
-                        if *topic != *event.topic.as_bytes() {
-                            topic = Blob::new(event.topic.as_bytes());
-                        }
-                        let name = member.take().filter(|name| **name == *event.author);
-                        let name = name.or_else(|| NodeName::new(event.author).ok());
-                        let Some(name) = name else { return true };
-                        member = Some(name.clone());
-                        let made = LogEvent {
-                            topic: topic.clone(),
-                            data: Blob::new(event.payload),
-                            member: name,
-                            is_own: event.dot.writer == me,
-                            created: event.created,
-                            dot: event.dot,
-                        };
-                        let known = Known { dot: event.dot, created: event.created, seen: event.seen };
-                        match sorter {
-                            Some(sorter) => sorter.take(known, Some(made)),
-                            None => read.push_back((LogNews::Event(made), place)),
-                        }
-                    }
-                    Ok(Record::Withheld(event)) => {
-                        // It has its place in the common order.
-                        let known = Known { dot: event.dot, created: event.created, seen: event.seen };
-                        sorter.iter_mut().for_each(|sorter| sorter.take(known.clone(), None));
-                    }
-                    Ok(Record::Gap(gap)) => {
-                        let count = gap.iter().map(|(first, last)| last - first.seq + 1).sum();
-                        let place = sorter.as_mut().map_or(place, |sorter| {
-                            sorter.skip();
-                            after
-                        });
-                        read.push_back((LogNews::Gap(Some(count)), place));
-                    }
-                    _ => {}
-                }
-                true
-            })?;
-            // Positions are left out where the log was opened again.
-            self.place = if place == self.place && damaged.is_none() { end } else { place };
-            if let (Some(position), true) = (damaged, self.read.is_empty()) {
-                let node = self.node.upgrade();
-                if !node.is_some_and(|node| node.is_lost(&self.log, position)) {
-                    // It is being fetched from other members, and the reader is told when it is there.
-                    break;
-                }
-                self.place = position + 1;
-                self.read.push_back((LogNews::Gap(Some(1)), self.place));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// An empty prefix is not compared: `memcmp` then gets the address of no text, and reads there with a mask. On processors with AVX-512 that
-/// takes longer than all else that a reader does with an event.
-fn is_wanted(topic: &[u8], prefix: &str) -> bool {
-    prefix.is_empty() || topic.starts_with(prefix.as_bytes())
-}
-
-/// Whether a place is one of this log: it lies behind one of its records, or at its beginning.
-fn is_place(log: &OpenLog, place: u64, range: &std::ops::Range<u64>) -> bool {
-    // The event before a place may have given way to a later one of its topic.
-    if place == range.start || log.read(Log::removes_single) && range.contains(&place) {
-        return true;
-    }
-    let mut is_there = false;
-    let look = |position, _: Found<'_>| {
-        is_there = position + 1 == place;
-        false
-    };
-    let mut look = look;
-    place > range.start && place <= range.end && log.store.read(place - 1, &mut look).is_ok() && is_there
-}
-
-/// Reads events on a thread of the application.
-pub struct LogReader {
-    handle: Arc<Handle>,
-    queue: Arc<WatchQueue>,
-    cursor: Mutex<Cursor>,
-    bell: Bell,
-}
-
-impl LogReader {
-    pub fn try_next(&self) -> Result<Option<LogNews>> {
-        let mut cursor = self.cursor.lock();
-        loop {
-            let looks_again = cursor.read.is_empty();
-            if looks_again {
-                cursor.queue.pop();
-            }
-            if let Some((news, _)) = cursor.next()? {
-                // There may be more. The queue has this note until there is not.
-                if looks_again {
-                    cursor.queue.note_news();
-                }
-                return Ok(Some(news));
-            }
-            // Only a queue that was found empty calls its reader again.
-            if cursor.queue.waiting() == 0 {
-                return Ok(None);
-            }
-        }
-    }
-
-    /// The next event; `None` at the end of `wait`. `E_CANCELED`: the log was closed.
-    pub fn next(&self, wait: Wait) -> Result<Option<LogNews>> {
-        self.bell.wait(&self.handle.node, &self.queue, wait, || self.try_next())
-    }
-
-    /// Calls `f` now, whenever an event comes after [`LogReader::try_next`] has found none, and when the log is closed. `f` must
-    /// not wait.
-    pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
-        self.bell.on_ring(&self.queue, f);
-    }
-
-    /// Ends the reader, and wakes the thread that waits for it.
-    pub fn close(&self) {
-        self.queue.close();
-    }
-
-    pub fn is_closed(&self) -> bool {
-        self.queue.is_closed()
-    }
-
-    /// The place after all that was read.
-    pub fn place(&self) -> Place {
-        Place(self.cursor.lock().last)
-    }
-}

@@ -91,10 +91,19 @@ pub(super) struct OpenLog {
     /// It was told which members have it open. A log may be opened while the thread tells the others.
     knows_members: AtomicBool,
     inner: Mutex<Inner>,
+    /// Held while places and checkpoints are written, so that an older one never replaces a newer one.
+    flushing: Mutex<Flushing>,
     /// A batch is on disk, events have left, or the log has ended.
     moved: Condvar,
     sent_at: AtomicU64,
     tidy_at: AtomicU64,
+}
+
+#[derive(Default)]
+struct Flushing {
+    /// The store refused the last places, and a warning has said so.
+    is_failing: bool,
+    is_over: bool,
 }
 
 pub(super) struct Inner {
@@ -109,6 +118,8 @@ pub(super) struct Inner {
     waits: BTreeMap<u64, (HandleId, ConfirmedFn)>,
     /// Where readers go on, by name. True: the store does not have it yet.
     places: BTreeMap<String, (u64, bool)>,
+    /// The last flush has begun.
+    are_places_final: bool,
     exchanges: Exchanging,
     observers: Vec<Arc<Observer>>,
 }
@@ -132,9 +143,11 @@ impl OpenLog {
                 is_complete: false,
                 waits: BTreeMap::new(),
                 places: BTreeMap::new(),
+                are_places_final: false,
                 exchanges: Exchanging::default(),
                 observers: Vec::new(),
             }),
+            flushing: Mutex::default(),
             moved: Condvar::new(),
             sent_at: AtomicU64::new(0),
             tidy_at: AtomicU64::new(0),
@@ -219,16 +232,33 @@ impl OpenLog {
         Ok(bytes.and_then(|bytes| Some(u64::from_le_bytes(bytes.try_into().ok()?))))
     }
 
-    pub fn set_place(&self, reader: &str, place: u64) {
-        self.inner.lock().places.insert(reader.into(), (place, true));
+    pub fn set_place(&self, reader: &str, place: u64) -> Result<()> {
+        let mut inner = self.inner.lock();
+        if inner.are_places_final {
+            return Err(Error::new(Code::State, "the log is closed; nothing changed"));
+        }
+        inner.places.insert(reader.into(), (place, true));
+        Ok(())
     }
 
-    fn keep_places(&self) -> std::result::Result<(), StoreError> {
-        let new = |(reader, &mut (place, ref mut is_new)): (&String, &mut (u64, bool))| {
-            std::mem::take(is_new).then(|| (reader.clone(), place))
-        };
-        let places: Vec<_> = self.inner.lock().places.iter_mut().filter_map(new).collect();
-        places.iter().try_for_each(|(reader, place)| self.store.set(&place_name(reader), &place.to_le_bytes()))
+    /// Writes the places that the store lacks. One that fails is tried again by the next call.
+    fn keep_places(&self) -> Result<()> {
+        let new = |(reader, &(place, is_new)): (&String, &(u64, bool))| is_new.then(|| (reader.clone(), place));
+        let places: Vec<_> = self.inner.lock().places.iter().filter_map(new).collect();
+        let mut result = Ok(());
+        for (reader, place) in places {
+            match self.store.set(&place_name(&reader), &place.to_le_bytes()) {
+                Ok(()) => _ = self.inner.lock().places.entry(reader).and_modify(|now| now.1 = now.0 != place),
+                Err(error) => {
+                    let text = format!(
+                        "log {:?}: the position of reader {reader:?} is not saved ({error}); after a restart it gets events again",
+                        self.name
+                    );
+                    result = result.and(Err(Error::new(Code::Io, text)));
+                }
+            }
+        }
+        result
     }
 
     /// Ends all readers and waits.
@@ -294,14 +324,15 @@ impl Shared {
         self.open_logs().iter().map(|log| (log.id, log.read(Log::writer))).collect()
     }
 
-    pub(super) fn close_log(self: &Arc<Self>, log: &Arc<OpenLog>) {
+    /// The log is closed even after an error, which is that of [`Shared::flush_log`].
+    pub(super) fn close_log(self: &Arc<Self>, log: &Arc<OpenLog>) -> Result<()> {
         let _opening = self.logs.opening.lock();
         if log.handles.fetch_sub(1, AcqRel) > 1 {
-            return;
+            return Ok(());
         }
         self.write_events(log);
         self.send_last_events(log, Clock::now() + LAST_WRITES);
-        self.keep_places(log);
+        let flushed = self.flush_log(log);
         self.logs.open.lock().remove(&log.id);
         self.keep_log_counts(log);
         log.close();
@@ -309,11 +340,23 @@ impl Shared {
         let rest = self.announced();
         // A node that has stopped need not tell other members; then this call fails.
         let _ = self.call(|live, out, now| live.engine.open_logs(now, &rest, out));
+        flushed
     }
 
-    fn keep_places(self: &Arc<Self>, log: &OpenLog) {
-        let problem = log.keep_places().err();
-        problem.into_iter().for_each(|problem| self.warn(format!("log {:?}: {problem}", log.name)));
+    /// Writes the last checkpoint and the places of readers. Only these can be lost: `E_IO`. A second call does nothing.
+    fn flush_log(self: &Arc<Self>, log: &OpenLog) -> Result<()> {
+        let mut flushing = log.flushing.lock();
+        if std::mem::replace(&mut flushing.is_over, true) {
+            return Ok(());
+        }
+        let mut out = Outcome::default();
+        {
+            let mut inner = log.inner.lock();
+            inner.are_places_final = true;
+            inner.log.checkpoint(&mut out);
+        }
+        self.follow(log, out);
+        log.keep_places()
     }
 
     /// Adds the counters of open and closed logs.
@@ -445,15 +488,12 @@ impl Shared {
             log.moved.wait(&mut inner);
         }
         inner.log.check(&[])?;
-        let mut last = 0;
-        for (topic, payload) in events {
-            last = inner.log.append(wall, topic, payload);
-        }
+        let last = inner.log.append_all(wall, events);
         let writer = inner.log.writer();
         let mut written = Vec::new();
         while inner.log.known().get(writer) < last {
             if let Some(failure) = inner.log.failure() {
-                let text = format!("{failure}; the events may be stored or not, and others do not get them");
+                let text = format!("{failure}; no reader and no other member gets the events");
                 return Err(Error::new(Code::Io, text));
             }
             inner = self.write_next(log, inner, &mut written).unwrap_or_else(|mut inner| {
@@ -480,7 +520,7 @@ impl Shared {
         let Some(batch) = inner.log.next_batch() else { return Err(inner) };
         inner.is_writing = true;
         drop(inner);
-        let result = log.store.append(batch.at, &batch.records());
+        let result = batch.write(&*log.store);
         let mut inner = log.inner.lock();
         inner.is_writing = false;
         match result {
@@ -732,10 +772,15 @@ impl Shared {
         (next < never).then_some(next)
     }
 
-    /// Writes the places of readers, and gives up old events.
+    /// Writes the places of readers and a checkpoint, and gives up old events.
     fn tidy(self: &Arc<Self>, log: &OpenLog) {
-        if let Err(error) = log.keep_places() {
-            self.warn(format!("log {:?}: {error}", log.name));
+        let mut flushing = log.flushing.lock();
+        if flushing.is_over {
+            return;
+        }
+        let error = log.keep_places().err();
+        if !std::mem::replace(&mut flushing.is_failing, error.is_some()) {
+            error.into_iter().for_each(|error| self.warn(error.text));
         }
         let mut out = Outcome::default();
         log.inner.lock().log.tidy(clock::now(), &mut out);
@@ -768,7 +813,10 @@ fn run(node: &Arc<Shared>, ownership: Arc<Ownership>) {
         next = node.work_on_logs(arrived);
         if is_last {
             // A program may end without closing its logs.
-            node.open_logs().iter().for_each(|log| node.keep_places(log));
+            for error in node.open_logs().iter().filter_map(|log| node.flush_log(log).err()) {
+                node.warn(error.text.to_string());
+                node.data_dir.report_at_stop(error);
+            }
             drop(ownership);
             node.logs.work.lock().has_ended = true;
             node.logs.wanted.notify_all();

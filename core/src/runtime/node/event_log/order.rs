@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, bounded};
 
-use super::{Cursor, Place};
 use crate::collection::circle::Copies;
 use crate::collection::replica::Letter;
 use crate::collection::vector::{Dot, VersionVector, Writer};
 use crate::error::{Code, Error, Result};
 use crate::event_log::log::Log;
-use crate::event_log::total::{CUT_TOPIC, Cut, Sorter};
+use crate::event_log::total::{CUT_TOPIC, Cut};
 use crate::runtime::app::watch::WatchQueue;
 use crate::runtime::node::collections::HandleId;
 use crate::runtime::node::logs::OpenLog;
@@ -33,14 +32,6 @@ const ATTEMPT: Wait = Wait::For(Duration::from_secs(5));
 
 /// How often the thread looks whether it is still wanted, if nothing happens.
 const LOOK: Duration = Duration::from_millis(500);
-
-impl Cursor {
-    /// From now on it gets the events in the common order. `after`: the number of the last one that it has had.
-    pub(super) fn begin_order(&mut self, after: Option<Place>) {
-        let is_whole = self.log.read(|log| log.floor().is_empty());
-        (self.sorter, self.last) = (Some(Sorter::new(is_whole)), after.map_or(0, u64::from));
-    }
-}
 
 impl Shared {
     /// `E_STATE` if no members vote.

@@ -1,0 +1,43 @@
+//! Rules that a simulated log can be made to break, so that tests show that they would notice.
+//!
+//! Only a build with the feature `sim` can break one, and no node that runs on sockets does.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// Recovery keeps the part of a batch that reached the store before a crash.
+    KeepsTornBatch,
+    /// Recovery keeps a batch whose append returned an error.
+    KeepsFailedBatch,
+    /// Pages include records that are in the store but not committed.
+    ServesUncommitted,
+    /// The events of another member's batch are stored as they arrive.
+    StoresPartOfBatch,
+    /// A reader takes a damaged record for the end of the log.
+    EndsAtDamage,
+    /// A reader passes over positions that the store no longer has.
+    SkipsHoles,
+    /// Events that the sender of a page has compacted away leave no note.
+    ForgetsSkipped,
+}
+
+/// The rules that are kept: all, except the one that a test breaks.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Rules {
+    #[cfg(feature = "sim")]
+    broken: Option<Mutant>,
+}
+
+impl Rules {
+    #[cfg(feature = "sim")]
+    pub fn without(broken: Option<Mutant>) -> Rules {
+        Rules { broken }
+    }
+
+    #[inline]
+    pub fn lack(self, mutant: Mutant) -> bool {
+        #[cfg(feature = "sim")]
+        return self.broken == Some(mutant);
+        #[cfg(not(feature = "sim"))]
+        return mutant as u8 == u8::MAX;
+    }
+}
