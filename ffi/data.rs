@@ -165,16 +165,19 @@ pub unsafe extern "C" fn bruit_data_open(
 /// making. If another thread waits in bruit_data_wait() with this handle, it gets BRUIT_E_CANCELED. What the handle
 /// holds by bruit_data_claim() is given back, and a thread that waits in that function gets BRUIT_E_CANCELED.
 ///
-/// \return BRUIT_OK; BRUIT_E_HANDLE.
+/// \return BRUIT_OK; BRUIT_E_HANDLE; BRUIT_E_IO: the handle is closed, but its file in "data_dir" lacks the latest
+///         changes, and bruit_last_error() names it.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_data_close(data: *mut bruit_data) -> c_int {
     guard(|| {
-        match &*shared_of(data)? {
+        let closed = match &*shared_of(data)? {
             Shared::Gossiped(collection) => collection.close(),
             Shared::Log(log) => log.close(),
             Shared::Agreed(keys) => keys.close(),
-        }?;
-        SHARED.remove(data.addr()).map(|_| 0)
+        };
+        let flushed = crate::error::unless_refused(closed)?;
+        SHARED.remove(data.addr())?;
+        flushed.map(|()| 0)
     })
 }
 

@@ -292,6 +292,15 @@ fn described(code: c_int) -> Option<&'static bruit_err_desc> {
     TABLE.0.iter().find(|desc| desc.code == code)
 }
 
+/// Separates the errors of a call that closes something. The outer one refused the call, so the handle stays valid. The inner one is
+/// a failed last flush, after which the handle has to be freed.
+pub(crate) fn unless_refused(closed: Result<()>) -> Result<Result<()>> {
+    match closed {
+        Err(error) if error.code != Code::Io => Err(error),
+        flushed => Ok(flushed),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -81,7 +81,8 @@ pub unsafe extern "C" fn bruit_node_new(config: *const bruit_config, out: *mut *
 /// fails, the node is still BRUIT_NODE_NEW, and can be started again.
 ///
 /// \return BRUIT_OK; BRUIT_E_IO: bruit_last_errno() tells EADDRINUSE from EACCES; BRUIT_E_ADDRESS: "bind" or
-///         "advertise" does not resolve; BRUIT_E_STATE: the node was started before.
+///         "advertise" does not resolve; BRUIT_E_STATE: the node was started before; BRUIT_E_BUSY: another
+///         process uses the "data_dir".
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_start(node: *mut bruit_node) -> c_int {
     guard(|| {
@@ -167,7 +168,8 @@ pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> 
 ///         node has stopped.
 /// \return BRUIT_OK: the node has stopped, no callback runs any more, and the user data is freed; BRUIT_E_TIMEOUT: the
 ///         node is still stopping, and no further callback starts: call again to wait; BRUIT_E_DEADLOCK: called with a
-///         timeout in a callback of this node.
+///         timeout in a callback of this node; BRUIT_E_IO, returned once: the node has stopped as with BRUIT_OK, but a
+///         file in "data_dir" lacks the latest changes, and bruit_last_error() names it.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_stop(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
     guard(|| node_of(node)?.stop(wait(timeout_ms)?).map(|()| 0))
@@ -177,12 +179,13 @@ pub extern "C" fn bruit_node_stop(node: *mut bruit_node, timeout_ms: c_int) -> c
 /// BRUIT_E_HANDLE.
 ///
 /// \return BRUIT_OK; BRUIT_E_DEADLOCK: called in a callback of this node, and nothing has happened: use
-///         bruit_node_release() there.
+///         bruit_node_release() there; BRUIT_E_IO: as for bruit_node_stop(), and the node is freed.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_free(node: *mut bruit_node) -> c_int {
     guard(|| {
-        node_of(node)?.free()?;
-        NODES.remove(node.addr()).map(|_| 0)
+        let flushed = crate::error::unless_refused(node_of(node)?.free())?;
+        NODES.remove(node.addr())?;
+        flushed.map(|()| 0)
     })
 }
 

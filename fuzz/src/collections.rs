@@ -4,9 +4,9 @@
 
 use bruit_core::collection::batch::{Operation, Write};
 use bruit_core::collection::circle::Copies;
-use bruit_core::collection::messages::CollectionId;
+use bruit_core::collection::journal::{FORMAT, Journal, Loader, Progress};
+use bruit_core::collection::messages::{self, CollectionId};
 use bruit_core::collection::replica::{Kind, Letter, Mate, Outcome, Replica, Settings};
-use bruit_core::collection::saved::Place;
 use bruit_core::collection::vector::Writer;
 use bruit_core::id::{NodeName, RunId};
 use bruit_core::time::{Duration, Instant, Now, Wall};
@@ -153,24 +153,28 @@ impl World {
     /// The replica is saved. Its file is damaged, and another run reads it.
     fn restart(&mut self, i: usize, script: &mut Script<'_>) {
         self.flush(i);
-        let (now, mut place, mut pages) = (self.now(), Place::default(), Vec::new());
-        while let Some((mut page, is_last)) = self.replicas[i].save(now, &mut place) {
-            script.alter(&mut page);
-            pages.push(page);
-            if is_last {
-                break;
+        let (now, mut records) = (self.now(), Vec::new());
+        let format = if script.byte() % 2 == 0 { FORMAT } else { 1 };
+        if format == FORMAT {
+            let mut journal = Journal::start(&mut self.replicas[i]);
+            while journal.write(&mut self.replicas[i], now, &mut records) == Progress::Partial {}
+        } else {
+            // Format 1 has messages as they travel, behind the kind of the record, a time and a name.
+            for (.., bytes) in self.mail.iter().filter(|mail| mail.1 == i).take(8) {
+                let about: &[u8] = if messages::is_delta(bytes) {
+                    b"\x03\0\0\0\0\0\0\0\0\x01\0n"
+                } else {
+                    b"\x02\0\0\0\0\0\0\0\0\0\0"
+                };
+                records.push([about, bytes].concat());
             }
         }
-        let mut replica = self.replica(i);
-        let (mut place, mut after) = (Place::default(), None);
-        for page in &pages {
-            replica.load_page(now, MS * script.byte().into(), after.as_deref(), page, &mut place);
-            after = place.after().map(<[u8]>::to_vec);
+        let (mut replica, mut loader) = (self.replica(i), Loader::new(format));
+        for record in &mut records {
+            script.alter(record);
+            loader.read(&mut replica, now, record);
         }
-        for (from, _, bytes) in self.mail.iter().filter(|mail| mail.1 == i).take(3) {
-            replica.load_delta(now, MS, &name(*from), bytes);
-        }
-        replica.end_load(now);
+        loader.finish(&mut replica);
         self.replicas[i] = replica;
         self.meet();
     }

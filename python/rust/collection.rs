@@ -169,12 +169,13 @@ impl Collection {
         self.0.is_closed()
     }
 
-    fn _close(&self, py: Python<'_>) {
-        if !self.0.is_closed.swap(true, AcqRel) {
-            // An error means that this is a forked child: the collection is its parent's.
-            let collection = self.0.collection.as_ref().expect("there until dropped");
-            let _ = py.detach(|| collection.close());
+    fn _close(&self, py: Python<'_>) -> PyResult<()> {
+        // In a forked child the collection is the parent's.
+        if self.0.is_closed.swap(true, AcqRel) || self.0.owner.is_forked() {
+            return Ok(());
         }
+        let collection = self.0.collection.as_ref().expect("there until dropped");
+        py.detach(|| collection.close()).or_raise()
     }
 
     /// The keys with a prefix, in the order of their bytes.

@@ -65,6 +65,13 @@ impl Replica {
     }
 
     pub(super) fn apply_all_waiting(&mut self, now: Now, out: &mut Outcome) {
+        // A delta that waits for an orphan is never woken, but a catch-up may have brought its writes.
+        self.waiting.retain(|(needed, _), waiting| {
+            let is_obsolete = !self.known.common().covers(*needed)
+                && matches!(Message::read(&waiting.delta), Ok(Some(Message::Delta(delta))) if delta.last <= self.known.get(delta.writer));
+            self.waiting_bytes -= if is_obsolete { waiting.delta.len() } else { 0 };
+            !is_obsolete
+        });
         let writers: Vec<Writer> = self.waiting.keys().map(|(dot, _)| dot.writer).collect();
         writers.into_iter().for_each(|writer| self.apply_waiting(now, writer, out));
     }
@@ -88,9 +95,12 @@ impl Replica {
         if delta.first > known + 1 {
             return Some(Dot { writer, seq: delta.first - 1 });
         }
-        let is_known = |dot: &&Dot| dot.writer == writer || self.known.common().covers(**dot);
-        if let Some(&needed) = delta.writes.iter().flat_map(|write| &write.replaced).find(|dot| !is_known(dot)) {
-            return Some(needed);
+        for write in &delta.writes {
+            let is_known =
+                |dot: Dot| dot.writer == writer || self.known.common().covers(dot) || self.has_seen(write.key, dot);
+            if let Some(&needed) = write.replaced.iter().find(|&&dot| !is_known(dot)) {
+                return Some(needed);
+            }
         }
         for write in &delta.writes {
             // Where another replica's entries were taken over, the write may be among them, or what replaced it.
@@ -99,6 +109,10 @@ impl Replica {
             }
             let dot = Dot { writer, seq: write.seq };
             let new = write.stored.map(|stored| sibling(dot, &stored, self.settings.window, now.mono));
+            if self.orphans.are_expected() {
+                self.merge_among_orphans(now, write.key, &write.replaced, new, out);
+                continue;
+            }
             let until = new.as_ref().map_or(FOREVER, |new| new.until);
             let on_gone = |gone: &Sibling| forget_lifetime(&mut self.lifetimes, gone);
             let replaced = Replaced::These(&write.replaced);
@@ -124,15 +138,28 @@ impl Replica {
 
     /// Takes over a value from another replica's page.
     pub(super) fn take_over(&mut self, now: Now, key: &[u8], gone: &[Dot], new: Vec<Sibling>, out: &mut Outcome) {
+        if self.orphans.are_expected() {
+            return self.merge_among_orphans(now, key, gone, new, out);
+        }
         if !gone.is_empty() {
             let on_gone = |gone: &Sibling| forget_lifetime(&mut self.lifetimes, gone);
             self.entries.replace(key, false, Replaced::These(gone), on_gone, |_| None);
         }
-        for sibling in new {
-            self.expires(sibling.until, sibling.dot, key);
-            self.clock.see(sibling.stamp, now.wall);
-            self.entries.replace(key, false, Replaced::These(&[]), |_| {}, |_| Some(sibling));
-        }
+        new.into_iter().for_each(|sibling| self.add_sibling(now, key, sibling));
         out.changed.push(Blob::new(key));
+    }
+
+    /// Gives a key the values that the journal has for it.
+    pub(super) fn restore_entry(&mut self, now: Now, key: &[u8], values: Vec<Sibling>) {
+        let on_gone = |gone: &Sibling| forget_lifetime(&mut self.lifetimes, gone);
+        self.entries.replace(key, false, Replaced::All, on_gone, |_| None);
+        values.into_iter().for_each(|sibling| self.add_sibling(now, key, sibling));
+    }
+
+    #[inline]
+    pub(super) fn add_sibling(&mut self, now: Now, key: &[u8], sibling: Sibling) {
+        self.expires(sibling.until, sibling.dot, key);
+        self.clock.see(sibling.stamp, now.wall);
+        self.entries.replace(key, false, Replaced::These(&[]), |_| {}, |_| Some(sibling));
     }
 }

@@ -11,6 +11,7 @@ mod blocks;
 mod store;
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::iter;
 
@@ -24,6 +25,10 @@ use crate::time::Instant;
 
 /// The memory of an entry besides its key and value, if both are too long to lie in the entry itself.
 pub const ENTRY_WEIGHT: usize = 160;
+
+/// How many more keys than there are entries may wait for the journal. Only deleted keys can exceed this, and only while the disk
+/// stalls. Then the list is dropped, and the journal starts a new file.
+const CHANGES_BEYOND_ENTRIES: usize = 1 << 20;
 
 /// Never ends.
 pub const FOREVER: Instant = Instant::from_nanos(u64::MAX);
@@ -172,6 +177,8 @@ pub struct Entries {
     own: Option<Writer>,
     own_bytes: usize,
     fingerprint: u64,
+    /// The keys that have changed since the journal took them. `None`: changes are not tracked.
+    changes: Option<BTreeSet<Blob>>,
 }
 
 impl Entries {
@@ -296,7 +303,35 @@ impl Entries {
             Some(at) => self.remove(number, at),
             None => self.blocks.grew(number, &self.store),
         }
+        self.note_change(&shared);
         Some(shared)
+    }
+
+    /// Starts to track changed keys for the journal, and forgets those tracked so far.
+    pub(super) fn track_changes(&mut self) {
+        self.changes = Some(BTreeSet::new());
+    }
+
+    /// How many keys have changed; `None` if that is not known.
+    pub(super) fn changes(&self) -> Option<usize> {
+        self.changes.as_ref().map(BTreeSet::len)
+    }
+
+    pub(super) fn pop_change(&mut self) -> Option<Blob> {
+        self.changes.as_mut()?.pop_first()
+    }
+
+    #[inline]
+    pub(super) fn note_change(&mut self, key: &Blob) {
+        if self.changes.is_some() {
+            self.insert_change(key.clone());
+        }
+    }
+
+    #[inline(never)]
+    fn insert_change(&mut self, key: Blob) {
+        let most = self.len() + CHANGES_BEYOND_ENTRIES;
+        self.changes.take_if(|changes| changes.insert(key) && changes.len() > most);
     }
 
     /// Removes an entry that has no value left.
@@ -313,7 +348,11 @@ impl Entries {
     /// Changes the value that this replica wrote last, where nobody else has seen it: it keeps its dot.
     pub fn change_first(&mut self, key: &[u8], change: impl FnOnce(&mut Sibling)) {
         let Some((number, at)) = self.find(key) else { return };
-        let first = &mut self.store[self.blocks[number].places()[at]].first;
+        let place = self.blocks[number].places()[at];
+        if self.changes.is_some() {
+            self.insert_change(self.store[place].key.clone());
+        }
+        let first = &mut self.store[place].first;
         let before = first.value.size();
         change(first);
         self.bytes = self.bytes + first.value.size() - before;

@@ -17,7 +17,7 @@ use super::vector::{Dot, VersionVector, Writer};
 /// seen again until the deletion has come here as well.
 const PARTS_MAX: usize = 64;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Knowledge {
     /// Holds for all keys.
     common: VersionVector,
@@ -25,7 +25,7 @@ pub struct Knowledge {
     parts: Vec<Part>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Part {
     upto: Option<Blob>,
     known: VersionVector,
@@ -59,9 +59,6 @@ impl Knowledge {
 
     /// The keys after one, up to and with another, are as at a replica with this vector, or further.
     pub fn learn(&mut self, after: Option<&[u8]>, upto: Option<&[u8]>, theirs: &VersionVector) {
-        if self.parts.len() > PARTS_MAX {
-            self.parts.clear();
-        }
         if self.parts.is_empty() {
             self.parts.push(Part { upto: None, known: self.common.clone() });
         }
@@ -69,6 +66,39 @@ impl Knowledge {
         let end = upto.map_or(self.parts.len(), |key| self.split(key));
         self.parts[first..end].iter_mut().for_each(|part| part.known.join(theirs));
         self.unite();
+    }
+
+    /// Forgets all parts if there are too many. Returns whether it did: then entries may be beyond the vector.
+    pub fn limit_parts(&mut self) -> bool {
+        let has_too_many = self.parts.len() > PARTS_MAX;
+        if has_too_many {
+            self.parts.clear();
+        }
+        has_too_many
+    }
+
+    /// The last key and the vector of each part.
+    pub fn ranges(&self) -> impl Iterator<Item = (Option<&[u8]>, &VersionVector)> {
+        self.parts.iter().map(|part| (part.upto.as_deref(), &part.known))
+    }
+
+    /// Raises the common vector, and replaces the parts: each has its last key, and the dots by which it is ahead. Returns false, and
+    /// changes nothing, unless the keys ascend and the last part reaches the end.
+    pub fn restore(&mut self, common: &[Dot], parts: Vec<(Option<Blob>, Vec<Dot>)>) -> bool {
+        let is_in_order = parts.split_last().is_none_or(|((end, _), rest)| {
+            end.is_none() && rest.iter().all(|(upto, _)| upto.is_some()) && rest.is_sorted_by(|a, b| a.0 < b.0)
+        });
+        if !is_in_order {
+            return false;
+        }
+        common.iter().for_each(|&dot| self.common.raise(dot));
+        let part = |(upto, ahead): (Option<Blob>, Vec<Dot>)| {
+            let mut known = self.common.clone();
+            ahead.into_iter().for_each(|dot| known.raise(dot));
+            Part { upto, known }
+        };
+        self.parts = parts.into_iter().map(part).collect();
+        true
     }
 
     /// Parts side by side that know the same are one.

@@ -447,7 +447,7 @@ pub fn have(id: CollectionId, dot: Dot) -> Vec<u8> {
     bytes
 }
 
-/// Whether it is a delta, which replicas keep on disk.
+/// Whether it is a delta.
 pub fn is_delta(bytes: &[u8]) -> bool {
     bytes.get(8) == Some(&DELTA)
 }

@@ -17,7 +17,8 @@
 //! | [`partners`] | which of them is asked next |
 //! | [`newcomers`] | whom a new replica asks, if others are new as well |
 //! | [`exchange`] | comparing with one of them at once, and what came of it |
-//! | [`saved`] | a replica on disk |
+//! | [`journal`] | the records that keep a replica on disk |
+//! | [`orphans`] | values beyond the version vector, from files with holes |
 //! | [`messages`] | what replicas send each other |
 //! | [`entries`], [`knowledge`] | what a replica has, and which writes it knows |
 //! | [`vector`], [`clock`], [`blob`] | dots and version vectors, stamps, shared bytes |
@@ -30,16 +31,17 @@ pub mod clock;
 pub mod entries;
 pub mod exchange;
 pub mod expiry;
+pub mod journal;
 pub mod knowledge;
 pub mod messages;
 pub mod metadata;
 pub mod nested;
 pub mod newcomers;
+pub mod orphans;
 pub mod partners;
 pub mod repair;
 pub mod replica;
 pub mod room;
-pub mod saved;
 pub mod text;
 pub mod vector;
 pub mod window;

@@ -168,6 +168,7 @@ impl Replica {
         }
         let every = self.settings.compare_every;
         self.known.settle();
+        self.tidy_orphans();
         self.repair.compare_at = None;
         let Some(to) = self.draw() else { return };
         // Not all replicas at the same time.
@@ -230,12 +231,20 @@ impl Replica {
 
     /// All entries are as at a replica that knows this.
     fn know_as_much(&mut self, now: Now, theirs: &VersionVector, out: &mut Outcome) {
-        self.known.learn(None, None, theirs);
+        self.learn_range(None, None, theirs);
         self.known.settle();
         self.after_repair(now, out);
     }
 
+    fn learn_range(&mut self, after: Option<&[u8]>, upto: Option<&[u8]>, theirs: &VersionVector) {
+        if self.known.limit_parts() {
+            self.orphans.expect();
+        }
+        self.known.learn(after, upto, theirs);
+    }
+
     fn after_repair(&mut self, now: Now, out: &mut Outcome) {
+        self.tidy_orphans();
         self.apply_all_waiting(now, out);
         let known = &self.known;
         self.circle.answer_all(|writer| known.get(writer), &mut out.letters);
@@ -393,7 +402,7 @@ impl Replica {
                 values = rest;
                 self.take_range(now, (after.as_deref(), upto), of_range, theirs, out);
             }
-            self.known.learn(after.as_deref(), upto, theirs);
+            self.learn_range(after.as_deref(), upto, theirs);
             after = upto.map(Blob::new);
             if after.is_none() {
                 return (None, End::Reached);
@@ -442,6 +451,7 @@ impl Replica {
         }
         for (key, gone, new) in changes.into_iter().filter(|(_, gone, new)| !gone.is_empty() || !new.is_empty()) {
             self.counts.taken_over += (gone.len() + new.len()) as u64;
+            new.iter().filter(|new| !they_know.covers(new.dot)).for_each(|new| self.on_orphan(&key, new.dot));
             self.take_over(now, &key, &gone, new, out);
         }
     }

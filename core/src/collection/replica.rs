@@ -28,6 +28,7 @@ use super::exchange::Ended;
 use super::expiry::Lifetimes;
 use super::knowledge::Knowledge;
 use super::messages::{CollectionId, Message, Raw, Stored};
+use super::orphans::Orphans;
 use super::repair::Repair;
 use super::text::order::{Edit, Text};
 use super::vector::{Dot, Writer};
@@ -139,6 +140,7 @@ pub struct Replica {
     /// Empty for other kinds.
     pub(super) text: Text,
     pub(super) known: Knowledge,
+    pub(super) orphans: Orphans,
     pub(super) clock: HybridClock,
     /// The next own write.
     pub(super) next: u64,
@@ -169,6 +171,7 @@ impl Replica {
             entries: Entries::of(settings.writer),
             text: Text::default(),
             known: Knowledge::default(),
+            orphans: Orphans::default(),
             clock: HybridClock::default(),
             next: 1,
             sealed: 1,

@@ -4,11 +4,13 @@ use alloc::collections::BTreeMap;
 use core::fmt;
 use core::num::NonZeroU64;
 
+use serde::{Deserialize, Serialize};
+
 use crate::rng::mix;
 
 /// One opening of a collection by one member, drawn at random. A restart, a second opening and a restored backup are new
 /// writers, so no dot is ever used twice.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Writer(NonZeroU64);
 
 impl Writer {
@@ -28,7 +30,7 @@ impl fmt::Debug for Writer {
 }
 
 /// Names one write: its writer, and how many writes that writer had made with it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
     pub writer: Writer,
     pub seq: u64,

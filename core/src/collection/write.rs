@@ -167,6 +167,9 @@ impl Replica {
             let (until, value) = value?;
             Some(Sibling { dot: Dot { writer, seq }, stamp: clock.stamp(now.wall, highest), until, value })
         });
+        if let Some(key) = key.as_ref().filter(|_| self.orphans.are_expected()) {
+            self.bury(key, &known);
+        }
         // What a write would have replaced that was not sent yet, this one replaces. Otherwise others might get the first one
         // without a value, and never the second.
         let unsent = known.iter().filter(|dot| dot.writer == writer && dot.seq >= self.first_unsent);
@@ -208,11 +211,7 @@ impl Replica {
         if !self.has_unsent() {
             return None;
         }
-        self.write_text();
-        if self.sealed < self.next {
-            self.sealed = self.next;
-            self.learn(Dot { writer: self.settings.writer, seq: self.next - 1 });
-        }
+        self.seal();
         let Settings { id, writer, .. } = self.settings;
         let mut delta = DeltaWriter::new(id, writer, self.first_unsent);
         let mut last = self.next - 1;
@@ -232,6 +231,16 @@ impl Replica {
             delta.write(*seq, key, replaced.iter().copied(), stored);
         }
         Some((delta.finish(last), last))
+    }
+
+    /// Gives all own writes their final values, before they leave in a delta or go to disk.
+    #[inline]
+    pub(super) fn seal(&mut self) {
+        self.write_text();
+        if self.sealed < self.next {
+            self.sealed = self.next;
+            self.learn(Dot { writer: self.settings.writer, seq: self.next - 1 });
+        }
     }
 
     /// What has to leave with the delta whose last write this is.

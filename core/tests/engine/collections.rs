@@ -4,6 +4,9 @@
 //! The rule that always holds, at every replica and for every key: what is there follows from the writes that the replica knows.
 //! So nothing deleted returns, no write that is known is lost, and replicas that know the same have the same.
 
+pub mod journal_file;
+mod on_disk;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bruit_core::collection::batch::{Operation, Write};
@@ -13,7 +16,6 @@ use bruit_core::collection::entries::{Entry, Value};
 use bruit_core::collection::exchange::{Ended, Exchange};
 use bruit_core::collection::messages::{self, CollectionId, Compare, Message, Outline, Raw, Wants};
 use bruit_core::collection::replica::{Kind, Letter, Mate, Outcome, Replica, Settings};
-use bruit_core::collection::saved::Place;
 use bruit_core::collection::vector::{Dot, Writer};
 use bruit_core::id::{NodeName, RunId};
 use bruit_core::rng::Rng;
@@ -743,34 +745,4 @@ fn ten_thousand_openings_cost_a_newcomer_one_vector() {
     assert_eq!(late.known().common().len(), 10_000);
     assert!((0..100).all(|n| late.get(world.now, format!("{n}").as_bytes()).unwrap().value == Value::Number(100)));
     assert!(late.counts().pages <= 20, "{:?}", late.counts());
-}
-
-/// Somebody has changed the file of a collection.
-#[test]
-fn saved_pages_in_another_order_are_left_out() {
-    let mut world = World::with_pages(1, Kind::Map, 1, 80);
-    for key in 0..30u8 {
-        world.call(0, |replica, now, _| replica.put(now, &[key], b"value", None)).unwrap().unwrap();
-    }
-    world.flush(0);
-    let (now, saved, mut place) = (world.clock(0), world.nodes[0].replica.as_ref().unwrap(), Place::default());
-    let (mut pages, mut is_last) = (Vec::new(), false);
-    while !is_last {
-        let page;
-        (page, is_last) = saved.save(now, &mut place).expect("nothing is unsent");
-        pages.push(page);
-    }
-    assert!(pages.len() > 3);
-    let load = |pages: &[Vec<u8>]| {
-        let (mut replica, mut place) = (Replica::new(saved.settings().clone(), 1), Place::default());
-        for page in pages {
-            let after = place.after().map(<[u8]>::to_vec);
-            replica.load_page(now, Duration::ZERO, after.as_deref(), page, &mut place);
-        }
-        replica.end_load(now);
-        replica.len()
-    };
-    assert_eq!(load(&pages), 30);
-    pages.swap(1, 2);
-    assert!((1..30).contains(&load(&pages)));
 }

@@ -4,6 +4,8 @@
 //! Every character of a history is different. So the tests can say of each one whether it has to be there: it was inserted, and
 //! nobody has deleted it.
 
+mod on_disk;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bruit_core::collection::clock::Stamp;

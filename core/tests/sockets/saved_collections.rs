@@ -29,6 +29,13 @@ impl Scratch {
         self.saved(node).expect("a collection was saved")
     }
 
+    fn copy_from(&self, sample: &Path, node: &str) {
+        fs::create_dir_all(self.0.join(node)).unwrap();
+        for file in fs::read_dir(sample).unwrap().map(|entry| entry.unwrap().path()) {
+            fs::copy(&file, self.0.join(node).join(file.file_name().unwrap())).unwrap();
+        }
+    }
+
     fn saved(&self, node: &str) -> Option<PathBuf> {
         let files = fs::read_dir(self.0.join(node)).unwrap().map(|entry| entry.unwrap().path());
         files.into_iter().find(|path| path.extension().is_some_and(|e| e == "bruit"))
@@ -202,6 +209,106 @@ fn files_and_directories_of_others_are_refused_and_stay_as_they_are() {
     assert_eq!(nowhere.node.collection(CollectionKind::Map, "map").err().unwrap().code, Code::Io);
 }
 
+/// The file of the map "map" cannot be created while a directory has its temporary name.
+fn obstacle(scratch: &Scratch) -> PathBuf {
+    let path = scratch.0.join("a/map-map-93adaabb.new");
+    fs::create_dir_all(&path).unwrap();
+    path
+}
+
+#[test]
+fn close_and_stop_report_changes_that_they_cannot_flush() {
+    let scratch = Scratch::new();
+    obstacle(&scratch);
+    let node = start("a", &scratch.0, &[]);
+    let open = || node.node.collection(CollectionKind::Map, "map").unwrap();
+    let map = open();
+    map.put(b"key", b"value", None).unwrap();
+    node.until("the disk error shows", |node| {
+        node.stat("collections_unsaved") == 1 && node.stat("collection_disk_errors") > 0
+    });
+    node.until("it is a warning", |node| node.events().iter().any(|event| event.kind == EventKind::Warning));
+    let error = map.close().unwrap_err();
+    assert!(error.code == Code::Io && error.errno != 0 && error.text.contains("map-map-93adaabb.bruit"), "{error}");
+
+    // A dropped handle cannot return an error, so the stop does.
+    open().put(b"key", b"value", None).unwrap();
+    assert_eq!(node.node.stop(LONG).unwrap_err().code, Code::Io);
+    assert_eq!(node.node.stop(LONG), Ok(()));
+    let successor = start("a", &scratch.0, &[]);
+    successor.node.collection(CollectionKind::Set, "the directory is unlocked").unwrap();
+    stop(successor);
+}
+
+#[test]
+fn a_stop_writes_everything_if_the_disk_works_again() {
+    let scratch = Scratch::new();
+    let obstacle = obstacle(&scratch);
+    let node = start("a", &scratch.0, &[]);
+    let map = node.node.collection(CollectionKind::Map, "map").unwrap();
+    map.put(b"during", b"1", None).unwrap();
+    node.until("a write has failed", |node| node.stat("collection_disk_errors") > 0);
+    fs::remove_dir(obstacle).unwrap();
+    map.put(b"after", b"2", None).unwrap();
+    stop(node);
+    let node = start("a", &scratch.0, &[]);
+    assert_eq!(node.node.collection(CollectionKind::Map, "map").unwrap().len(), 2);
+    stop(node);
+}
+
+#[test]
+fn every_write_that_succeeds_during_a_close_is_there_after_reopening() {
+    let scratch = Scratch::new();
+    let node = start("a", &scratch.0, &[]);
+    let mut added = 0;
+    for _ in 0..20 {
+        let hits = node.node.collection(CollectionKind::Counter, "hits").unwrap();
+        let sum = || hits.get(b"all").unwrap().map_or(0, |entry| entry.number);
+        assert_eq!(sum(), added);
+        added += std::thread::scope(|scope| {
+            let writer = scope.spawn(|| (0..1_000_000).take_while(|_| hits.add(b"all", 1).is_ok()).count());
+            eventually("the writer writes", || sum() > added, String::new);
+            hits.close().unwrap();
+            writer.join().unwrap() as i64
+        });
+    }
+    stop(node);
+}
+
+/// Commit 0d3d937 wrote these files. "second" had caught up with "first", which its files do not record, and then both wrote more.
+#[test]
+fn writes_after_an_unsaved_catch_up_are_loaded_migrated_and_replicated() {
+    let scratch = Scratch::new();
+    scratch.copy_from(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats/1/holes"), "a");
+    let content = |node: &Witness| {
+        let open = |kind, name: &str| node.node.collection(kind, name).unwrap();
+        let (map, set) = (open(CollectionKind::Map, "map"), open(CollectionKind::Set, "set"));
+        let (hits, notes) = (open(CollectionKind::Counter, "hits"), node.node.text("notes").unwrap());
+        move || {
+            let entries = [&map, &set, &hits].into_iter().flat_map(|all| all.list(b"").unwrap()).map(|entry| {
+                let value =
+                    entry.value.map_or(entry.number.to_string(), |value| String::from_utf8_lossy(&value).into());
+                format!("{}={value}", String::from_utf8_lossy(&entry.key))
+            });
+            entries.chain([notes.read(..).unwrap()]).collect::<Vec<_>>().join(", ")
+        }
+    };
+    let expected = "after the hole=first, overwritten=second, own=second, after the hole=0, =142, hello world!";
+    let a = start("a", &scratch.0, &[]);
+    let b = start("b", &scratch.0, &[&a.address()]);
+    let (of_a, of_b) = (content(&a), content(&b));
+    assert_eq!(of_a(), expected);
+    eventually("another member gets them", || of_b() == expected, &of_b);
+    stop(a);
+    stop(b);
+    for name in ["a", "b"] {
+        assert_eq!(fs::read(scratch.file(name)).unwrap()[12..14], [1, 2], "the header of format 2");
+        let node = start(name, &scratch.0, &[]);
+        assert_eq!(content(&node)(), expected);
+        stop(node);
+    }
+}
+
 /// Fills the collections that `core/tests/formats` keeps, one directory for each format. `BRUIT_NEW_FORMAT=core/tests/formats/N` makes
 /// the files of a new one. Those of earlier ones never change.
 fn fill(node: &Witness) {
@@ -232,10 +339,7 @@ fn files_of_all_formats_open_whole() {
     let mut count = 0;
     for format in fs::read_dir(&formats).unwrap().map(|entry| entry.unwrap().path()) {
         let scratch = Scratch::new();
-        fs::create_dir_all(scratch.0.join("new")).unwrap();
-        for file in fs::read_dir(format.join("new")).unwrap().map(|entry| entry.unwrap().path()) {
-            fs::copy(&file, scratch.0.join("new").join(file.file_name().unwrap())).unwrap();
-        }
+        scratch.copy_from(&format.join("new"), "new");
         let node = start("new", &scratch.0, &[]);
         let open = |kind, name: &str| node.node.collection(kind, name).unwrap();
         let (map, set, hits) = (

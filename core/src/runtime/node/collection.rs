@@ -44,7 +44,7 @@ struct Handle {
 impl Drop for Handle {
     fn drop(&mut self) {
         if !self.node.is_elsewhere() {
-            self.close();
+            self.close().unwrap_or_else(|error| self.node.data_dir.report_at_stop(error));
         }
     }
 }
@@ -72,12 +72,13 @@ impl Handle {
         written
     }
 
-    fn close(&self) {
-        if !self.is_closed.swap(true, SeqCst) {
-            self.opened.stop_waiting_through(self.id());
-            self.node.callbacks.remove_watches(self.id().0);
-            self.node.close_collection(&self.opened);
+    fn close(&self) -> Result<()> {
+        if self.is_closed.swap(true, SeqCst) {
+            return Ok(());
         }
+        self.opened.stop_waiting_through(self.id());
+        self.node.callbacks.remove_watches(self.id().0);
+        self.node.close_collection(&self.opened)
     }
 
     /// The error of a wait that was interrupted.
@@ -191,10 +192,12 @@ impl Collection {
     /// Closes this handle and its clones. Threads that wait through them get `E_CANCELED`, and their handlers are
     /// dropped as by [`Node::unsubscribe`]. The entries can still be read. The last handle closes the collection.
     /// Closing twice does nothing.
+    ///
+    /// `E_IO`: the collection is closed, but its file in `data_dir` lacks the latest changes. If the last handle is dropped instead,
+    /// [`Node::stop`] returns this error.
     pub fn close(&self) -> Result<()> {
         self.0.node.check()?;
-        self.0.close();
-        Ok(())
+        self.0.close()
     }
 
     // --- writing ---

@@ -25,7 +25,7 @@ pub(super) use edits::{Reading, Step};
 pub(super) use exchanging::{ExchangedFn, Exchanging, await_exchange, too_many};
 use siphasher::sip::SipHasher13;
 
-use super::saving::{Disk, Saved};
+use super::saving::{Disk, Failure, Saved};
 use super::{Live, Shared};
 use crate::collection::blob::Blob;
 use crate::collection::messages::{self, CollectionId};
@@ -255,6 +255,7 @@ impl Opened {
         let (mut ready, mut further) = (Vec::new(), Vec::new());
         let written = {
             let mut inner = self.inner.lock();
+            self.check_open()?;
             let written = f(&mut inner.replica, &mut further)?;
             let inner = &mut *inner;
             for key in keys {
@@ -264,15 +265,31 @@ impl Opened {
             further.iter().for_each(|key| inner.note(key, &mut ready));
             written
         };
+        self.flush_soon();
         ready.iter().for_each(|watch| watch.announce());
         Ok(written)
     }
 
+    /// Checked under the collection's lock before each change, so that none follows the last flush.
+    fn check_open(&self) -> Result<()> {
+        if self.is_closed.load(Acquire) {
+            return Err(Error::new(Code::State, "the collection is closed; nothing changed"));
+        }
+        Ok(())
+    }
+
+    fn flush_soon(&self) {
+        self.saved.iter().for_each(Saved::flush_soon);
+    }
+
     /// Passes input to the replica, and tells watches and waiting threads the result. Returns the messages to be sent.
-    fn work<T>(&self, f: impl FnOnce(&mut Replica, &mut Outcome) -> T) -> (T, Vec<Letter>) {
+    fn work<T: Default>(&self, f: impl FnOnce(&mut Replica, &mut Outcome) -> T) -> (T, Vec<Letter>) {
         let (mut ready, mut out) = (Vec::new(), Outcome::default());
         let (value, over, exchanged) = {
             let mut inner = self.inner.lock();
+            if self.check_open().is_err() {
+                return Default::default();
+            }
             let was_complete = inner.replica.is_complete();
             let value = f(&mut inner.replica, &mut out);
             out.changed.iter().for_each(|key| inner.note(key, &mut ready));
@@ -286,6 +303,7 @@ impl Opened {
             let over: Vec<_> = out.confirmed.iter().filter_map(|id| inner.waits.remove(id)).collect();
             (value, over, inner.exchanges.over(&out.exchanged))
         };
+        self.flush_soon();
         ready.iter().for_each(|watch| watch.announce());
         over.into_iter().for_each(|waiting| (waiting.confirmed)());
         exchanged.into_iter().for_each(|(f, result)| f(result));
@@ -429,10 +447,7 @@ impl Shared {
     pub(super) fn check_collection(&self, opened: &Opened) -> Result<()> {
         self.check()?;
         match self.state() {
-            NodeState::Running if opened.is_closed.load(Acquire) => {
-                Err(Error::new(Code::State, "the collection is closed; nothing changed"))
-            }
-            NodeState::Running => Ok(()),
+            NodeState::Running => opened.check_open(),
             _ => Err(self.why_not()),
         }
     }
@@ -515,6 +530,7 @@ impl Shared {
             saved,
         });
         self.collections.open.lock().insert(id, opened.clone());
+        opened.flush_soon();
         self.collections.is_any.store(true, Release);
         self.collections.version.store(u64::MAX, Release);
         self.collections.wanted.store(true, Release);
@@ -522,20 +538,22 @@ impl Shared {
         Ok(opened)
     }
 
-    /// Called when a handle is closed. The last handle closes the collection.
-    pub(super) fn close_collection(self: &Arc<Self>, opened: &Arc<Opened>) {
+    /// Called when a handle is closed. The last handle closes the collection. `E_IO` if its last flush fails.
+    pub(super) fn close_collection(self: &Arc<Self>, opened: &Arc<Opened>) -> Result<()> {
         let _opening = self.collections.opening.lock();
         if opened.handles.fetch_sub(1, AcqRel) > 1 {
-            return;
+            return Ok(());
         }
         self.send_last_writes(opened, Clock::now() + LAST_WRITES);
+        opened.close();
+        // While it is still listed, so that a concurrent stop waits for this flush.
+        let flushed = self.save_collection(opened, true);
         self.collections.open.lock().remove(&opened.id);
         self.keep_counts(opened);
         let rest: Vec<_> = self.opened().iter().map(|opened| (opened.id, opened.read(Replica::writer))).collect();
-        self.save_collection(opened);
-        opened.close();
         // A node that has stopped need not tell other members; then this call fails.
         let _ = self.call(|live, out, now| live.engine.open_collections(now, &rest, out));
+        flushed
     }
 
     /// Called when the node ends.
@@ -569,23 +587,34 @@ impl Shared {
             }
         };
         let (saved, problem) = Saved::open(&disk, kind, name, replica)?;
-        problem.into_iter().for_each(|problem| self.warn(problem));
+        if let Some(problem) = problem {
+            self.warn(problem);
+        }
         Ok(Some(saved))
     }
 
-    /// Called on the thread that writes to the disk.
-    pub(super) fn save_collections(self: &Arc<Self>) {
-        self.opened().iter().for_each(|opened| self.save_collection(opened));
+    /// Called on the thread that writes to the disk. `is_last`: the node is stopping.
+    pub(super) fn save_collections(self: &Arc<Self>, is_last: bool) {
+        for opened in self.opened() {
+            self.save_collection(&opened, is_last).unwrap_or_else(|error| self.data_dir.report_at_stop(error));
+        }
     }
 
-    fn save_collection(self: &Arc<Self>, opened: &Opened) {
-        let Some(saved) = &opened.saved else { return };
-        let problem = saved.write(&mut |now, place| {
-            // A replica can be saved only after its own writes were sent.
-            self.send_writes(opened);
-            opened.read(|replica| replica.save(now, place))
-        });
-        problem.into_iter().for_each(|problem| self.warn(problem));
+    /// Fails only if changes are lost, which is not known before the last flush.
+    fn save_collection(self: &Arc<Self>, opened: &Opened, is_last: bool) -> Result<()> {
+        let Some(saved) = &opened.saved else { return Ok(()) };
+        let failure = saved.flush(&|f| f(&mut opened.inner.lock().replica), is_last);
+        let Some(Failure { error, is_repeated, has_lost_changes }) = failure else { return Ok(()) };
+        if has_lost_changes || !is_repeated {
+            self.warn(error.text.clone());
+        }
+        if has_lost_changes { Err(error) } else { Ok(()) }
+    }
+
+    /// The names of the collections that cannot be written to disk at present.
+    pub(super) fn unsaved_collections(&self) -> Vec<String> {
+        let unsaved = self.opened().into_iter().filter(|opened| opened.saved.as_ref().is_some_and(Saved::is_failing));
+        unsaved.map(|opened| opened.name.clone()).collect()
     }
 
     /// Adds the counters of open and closed collections.
@@ -648,7 +677,7 @@ impl Shared {
         }
     }
 
-    /// The same, and waits until then for room and for other threads. What was not sent is not saved either.
+    /// The same, and waits until then for room and for other threads.
     fn send_last_writes(self: &Arc<Self>, opened: &Opened, until: Clock) -> bool {
         loop {
             match self.send_some_writes(opened) {
@@ -693,7 +722,6 @@ impl Shared {
                 }
                 let writes = opened.inner.lock().replica.sent(last);
                 opened.has_sent(writes);
-                opened.saved.iter().for_each(|saved| saved.note(&self.name(), &delta));
                 count += 1;
                 if count == DELTAS_AT_ONCE {
                     opened.due.store(AT_ONCE, SeqCst);
@@ -813,9 +841,6 @@ impl Shared {
                 replica.receive(clock::now(), from, delivery.body.data(), out);
             };
             letters.extend(opened.work(receive).1);
-            if let Some(saved) = opened.saved.as_ref().filter(|_| messages::is_delta(delivery.body.data())) {
-                saved.note(&delivery.from, delivery.body.data());
-            }
         }
         for opened in &open {
             let now = clock::now();

@@ -40,6 +40,9 @@ impl Shared {
                 _ => self.why_not().text,
             });
         }
+        if let Some(name) = self.unsaved_collections().first() {
+            return Some(format!("collection {name:?} cannot be written to data_dir; free space or repair the disk"));
+        }
         let worst = self.config.lock().local_health_max as u32;
         let look = self.peek(|live| (live.engine.settled(), live.engine.health(), live.engine.live()));
         match look {

@@ -1,174 +1,170 @@
 //! Collections on disk, for nodes with `data_dir`.
 //!
-//! Each collection has a file of its own: the content of the replica when the file was created, then every delta since.
-//! One thread writes and syncs the deltas, so no other thread waits for the disk. When the deltas have become much
-//! larger than the rest, that thread writes a new file, page by page while the collection is in use, and then replaces
-//! the old file with it.
+//! Each collection has a file with a header and the records of its [`journal`](crate::collection::journal). One thread appends and
+//! syncs them, so no other thread waits for the disk. When the file has become much larger than its snapshot, that thread writes
+//! a new file while the collection is in use, and renames it over the old one.
 //!
-//! After a crash of the process the file has everything that was written to it; after a power failure, everything that
-//! was synced. Missing data comes from the other members. If the disk fails, the collection continues in memory, and
-//! the application gets a WARNING event. As soon as the disk works again, the whole collection is written.
+//! If the disk fails, the collection continues in memory, and the application gets a WARNING. The thread retries with a new file,
+//! and `close` and `stop` make a last attempt.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::*};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant as Clock;
 
 use super::Shared;
 use super::data_dir::{Ownership, file_stem};
+use crate::collection::journal::{FORMAT, Journal, Loaded, Loader, Progress};
 use crate::collection::replica::{Kind, Replica};
-use crate::collection::saved::Place;
 use crate::error::{Code, Error, Result};
-use crate::id::NodeName;
 use crate::runtime::os::lock::{Condvar, Mutex};
-use crate::runtime::os::record_file::{self, Damage, RECORD_MAX, RecordFile};
+use crate::runtime::os::record_file::{self, Damage, RecordFile};
 use crate::runtime::os::{clock, durable, spawn};
-use crate::time::{Duration, Now};
+use crate::time::Duration;
 
-/// The version of the format. docs/ABI.md names the commit that introduced each one.
-const FORMAT: u8 = 1;
-
-/// What a record begins with. The rest of HEAD: format, kind of the collection, name. Of PAGE and DELTA: when it was saved, in
-/// milliseconds since 1970 (8 bytes), a length (2 bytes) and that many bytes, then the message as replicas send it. With a DELTA
-/// these bytes are its writer's name, with a PAGE the last key of the page before it.
+/// The first byte of the header. The format, the kind of the collection and its name follow.
 const HEAD: u8 = 1;
-const PAGE: u8 = 2;
-const DELTA: u8 = 3;
 
 /// How long a change waits for further changes, so that they are written together.
 const TOGETHER: Duration = Duration::from_millis(200);
 
-/// The time between attempts to write after a failure of the disk.
-const RETRY: Duration = Duration::from_secs(10);
+/// The pause after a disk error. It doubles with each further error, up to the maximum.
+const RETRY: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// A file is replaced by a new one if it has grown to this many times its first size, and by at least this many bytes.
 const GROWN: u64 = 3;
 const GROWN_LEAST: u64 = 4 << 20;
 
-/// How many bytes may wait for the disk. If there are more, they are dropped, and the whole collection is written
-/// later.
-const WAITING_MAX: usize = 64 << 20;
-
-/// Returns the next page of a replica, and whether it is the last one.
-pub(super) type NextPage<'a> = dyn FnMut(Now, &mut Place) -> Option<(Vec<u8>, bool)> + 'a;
-
-/// The file of one collection.
-pub(super) struct Saved {
-    path: PathBuf,
-    head: Vec<u8>,
-    waiting: Mutex<Waiting>,
-    /// Only the writing thread locks it.
-    file: Mutex<Written>,
-    disk: Arc<Disk>,
-}
-
-/// Records that are not written yet.
-#[derive(Default)]
-struct Waiting {
-    records: Vec<u8>,
-    /// Records for the new file that is being written.
-    for_new: Option<Vec<u8>>,
-    /// Records were dropped, so the file would have a gap.
-    has_hole: bool,
-}
-
-struct Written {
-    file: Option<RecordFile>,
-    /// The size of the file when it was created.
-    whole: u64,
-    retry_at: Option<Clock>,
-}
+/// Calls its argument with the replica, under the collection's lock.
+pub(super) type WithReplica<'a> = dyn Fn(&mut dyn FnMut(&mut Replica)) + 'a;
 
 /// The directory of a node, and the thread that writes there.
 pub(super) struct Disk {
     dir: PathBuf,
-    wanted: Mutex<Wanted>,
+    /// Gone once the node has unlocked the directory.
+    ownership: Weak<Ownership>,
+    is_dirty: AtomicBool,
+    ending: Mutex<Ending>,
     changed: Condvar,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Default)]
-struct Wanted {
-    is_dirty: bool,
+struct Ending {
     /// Set when the node ends, which keeps the node in memory until everything is written.
     last: Option<Arc<Shared>>,
     has_ended: bool,
 }
 
+/// The file of one collection.
+pub(super) struct Saved {
+    path: PathBuf,
+    head: Vec<u8>,
+    /// Locked before the collection's lock. `None` after the last flush.
+    writing: Mutex<Option<Writing>>,
+    is_failing: AtomicBool,
+    disk: Arc<Disk>,
+}
+
+struct Writing {
+    journal: Journal,
+    /// `None` if nothing can be appended, so a new file has to replace it.
+    file: Option<RecordFile>,
+    /// The size of the file when it was created or opened.
+    first_len: u64,
+    /// The replica has given out changes that are not synced yet.
+    has_unsynced: bool,
+    /// Something was written since the collection was opened.
+    has_written: bool,
+    /// After an error: when to create a file again, and the length of that pause.
+    retry: Option<(Clock, Duration)>,
+}
+
+/// A failed flush.
+pub(super) struct Failure {
+    pub error: Error,
+    /// The previous attempt has failed too, and was reported.
+    pub is_repeated: bool,
+    /// It was the last attempt, and the file lacks changes of the replica.
+    pub has_lost_changes: bool,
+}
+
 impl Disk {
-    /// Opens the directory, and starts the writing thread. `E_IO` if the directory cannot be created or written,
-    /// `E_BUSY` if another node uses it.
+    /// Starts the writing thread. `E_IO` if the directory cannot be created or written, `E_BUSY` if another node uses it.
     pub fn open(dir: &str, ownership: Arc<Ownership>, node: Weak<Shared>) -> Result<Arc<Disk>> {
-        let dir = ownership.directory(dir)?;
-        let disk = Arc::new(Disk { dir, wanted: Mutex::default(), changed: Condvar::new(), thread: Mutex::new(None) });
+        let disk = Arc::new(Disk {
+            dir: ownership.directory(dir)?,
+            ownership: Arc::downgrade(&ownership),
+            is_dirty: AtomicBool::new(false),
+            ending: Mutex::default(),
+            changed: Condvar::new(),
+            thread: Mutex::new(None),
+        });
         let own = disk.clone();
         let thread = spawn::spawn("bruit-disk", move || own.run(&node, ownership));
         *disk.thread.lock() = Some(thread.map_err(|e| Error::io("cannot start a thread", &e))?);
         Ok(disk)
     }
 
-    fn call(&self) {
-        let mut wanted = self.wanted.lock();
-        if !wanted.is_dirty {
-            wanted.is_dirty = true;
-            self.changed.notify_all();
-        }
-    }
-
-    fn run(&self, node: &Weak<Shared>, ownership: Arc<Ownership>) {
-        loop {
-            let last = {
-                let mut wanted = self.wanted.lock();
-                while !wanted.is_dirty && wanted.last.is_none() {
-                    self.changed.wait(&mut wanted);
-                }
-                let until = Clock::now() + TOGETHER;
-                while wanted.last.is_none() && !self.changed.wait_until(&mut wanted, until).timed_out() {}
-                wanted.is_dirty = false;
-                wanted.last.take()
-            };
-            let is_over = last.is_some();
-            if let Some(node) = last.or_else(|| node.upgrade()) {
-                node.save_collections();
-            }
-            if is_over {
-                drop(ownership);
-                let mut wanted = self.wanted.lock();
-                wanted.has_ended = true;
-                let closed_again = wanted.last.take();
-                drop(wanted);
-                self.changed.notify_all();
-                drop(closed_again);
-                return;
-            }
-        }
-    }
-
     /// Tells the thread to write the rest and to end. Does not wait for it. It may be called again: then it must not
     /// keep the node, because nobody would take it out any more.
     pub fn close(&self, node: Arc<Shared>) {
-        let mut wanted = self.wanted.lock();
-        if !wanted.has_ended && wanted.last.is_none() {
-            wanted.last = Some(node);
+        let mut ending = self.ending.lock();
+        if !ending.has_ended && ending.last.is_none() {
+            ending.last = Some(node);
             self.changed.notify_all();
         }
     }
 
     /// Waits for the thread. Returns whether it ended before the deadline.
     pub fn join(&self, deadline: Option<Clock>) -> bool {
-        let mut wanted = self.wanted.lock();
-        while !wanted.has_ended {
+        let mut ending = self.ending.lock();
+        while !ending.has_ended {
             match deadline {
-                None => self.changed.wait(&mut wanted),
-                Some(at) if self.changed.wait_until(&mut wanted, at).timed_out() => return wanted.has_ended,
+                None => self.changed.wait(&mut ending),
+                Some(at) if self.changed.wait_until(&mut ending, at).timed_out() => return ending.has_ended,
                 Some(_) => {}
             }
         }
-        drop(wanted);
+        drop(ending);
         let thread = self.thread.lock().take();
         thread.is_none_or(|thread| thread.join().is_ok())
+    }
+
+    fn wake(&self) {
+        if !self.is_dirty.load(SeqCst) && !self.is_dirty.swap(true, SeqCst) {
+            let _ending = self.ending.lock();
+            self.changed.notify_all();
+        }
+    }
+
+    fn run(&self, node: &Weak<Shared>, ownership: Arc<Ownership>) {
+        let last = loop {
+            let mut ending = self.ending.lock();
+            while !self.is_dirty.load(SeqCst) && ending.last.is_none() {
+                self.changed.wait(&mut ending);
+            }
+            let until = Clock::now() + TOGETHER;
+            while ending.last.is_none() && !self.changed.wait_until(&mut ending, until).timed_out() {}
+            if let Some(last) = ending.last.take() {
+                break last;
+            }
+            drop(ending);
+            self.is_dirty.store(false, SeqCst);
+            node.upgrade().inspect(|node| node.save_collections(false));
+        };
+        last.save_collections(true);
+        drop((last, ownership));
+        let mut ending = self.ending.lock();
+        ending.has_ended = true;
+        let closed_again = ending.last.take();
+        drop(ending);
+        self.changed.notify_all();
+        drop(closed_again);
     }
 }
 
@@ -178,171 +174,215 @@ impl Saved {
     /// Errors, after which the file is unchanged: `E_UNSUPPORTED` for a file of a later version of bruit, `E_CORRUPT`
     /// if the file is not that of a collection, `E_IO`.
     pub fn open(disk: &Arc<Disk>, kind: Kind, name: &str, replica: &mut Replica) -> Result<(Saved, Option<String>)> {
+        let Some(_ownership) = disk.ownership.upgrade() else {
+            return Err(Error::new(Code::State, "the node is stopped"));
+        };
         let path = disk.dir.join(format!("{}-{}.bruit", kind.name(), file_stem(name)));
-        let mut head = vec![HEAD, FORMAT, kind as u8];
-        head.extend_from_slice(name.as_bytes());
-        let (file, problem) = match path.exists() {
-            true => load(&path, &head, replica)?,
-            false => (None, None),
-        };
-        let whole = file.as_ref().map_or(0, RecordFile::len);
-        let file = Mutex::new(Written { file, whole, retry_at: None });
-        let saved = Saved { path, head, waiting: Mutex::default(), file, disk: disk.clone() };
-        disk.call();
-        Ok((saved, problem))
+        let head = [&[HEAD, FORMAT, kind as u8], name.as_bytes()].concat();
+        let (journal, file, problem) = load(&path, &head, replica)?;
+        let first_len = file.as_ref().map_or(0, RecordFile::len);
+        let writing = Writing { journal, file, first_len, has_unsynced: false, has_written: false, retry: None };
+        let writing = Mutex::new(Some(writing));
+        Ok((Saved { path, head, writing, is_failing: AtomicBool::new(false), disk: disk.clone() }, problem))
     }
 
-    /// Queues a delta that was sent or received, to be written.
-    pub fn note(&self, from: &NodeName, delta: &[u8]) {
-        let wall = clock::now().wall.0.to_le_bytes();
-        let parts: [&[u8]; 5] = [&[DELTA], &wall, &(from.len() as u16).to_le_bytes(), from.as_bytes(), delta];
-        let mut waiting = self.waiting.lock();
-        let Waiting { records, for_new, has_hole } = &mut *waiting;
-        if let Some(for_new) = for_new {
-            record_file::push(for_new, &parts);
-        }
-        if records.len() + delta.len() > WAITING_MAX {
-            (*records, *has_hole) = (Vec::new(), true);
-        } else if !*has_hole {
-            record_file::push(records, &parts);
-        }
-        drop(waiting);
-        self.disk.call();
+    /// Called when the replica may have changed.
+    pub fn flush_soon(&self) {
+        self.disk.wake();
     }
 
-    /// Writes the queued records. Called on the writing thread, and when a collection is closed. `page` returns the next page of
-    /// the replica, as [`Replica::save`] does. Returns what the application has to know.
-    pub fn write(&self, page: &mut NextPage<'_>) -> Option<String> {
-        let mut written = self.file.lock();
-        if written.retry_at.is_some_and(|at| Clock::now() < at) {
-            return None;
-        }
-        let error = self.try_write(page, &mut written).err()?;
-        // The state of the file is unknown. So the next attempt writes a complete new file.
-        let is_first = written.retry_at.is_none();
-        *written = Written { file: None, whole: 0, retry_at: Some(Clock::now() + RETRY) };
-        self.disk.call();
-        let path = self.path.display();
-        is_first.then(|| {
-            format!("{path}: {error}; the collection goes on in memory, and is written when the disk works again")
-        })
+    /// Whether the last attempt to write has failed.
+    pub fn is_failing(&self) -> bool {
+        self.is_failing.load(Relaxed)
     }
 
-    fn try_write(&self, page: &mut NextPage<'_>, written: &mut Written) -> io::Result<()> {
-        let (records, has_hole) = {
-            let mut waiting = self.waiting.lock();
-            (std::mem::take(&mut waiting.records), std::mem::take(&mut waiting.has_hole))
-        };
-        if let Some(file) = written.file.as_mut().filter(|_| !has_hole) {
-            if !records.is_empty() {
-                file.append(&records)?;
+    /// Writes and syncs the replica's changes. After the call with `is_last` the file is closed, and further calls do nothing.
+    pub fn flush(&self, replica: &WithReplica<'_>, is_last: bool) -> Option<Failure> {
+        let _ownership = self.disk.ownership.upgrade()?;
+        let mut guard = self.writing.lock();
+        let writing = guard.as_mut()?;
+        let failure = self.try_flush(writing, replica, is_last).err().map(|cause| {
+            let pause = writing.retry.map_or(RETRY, |(_, pause)| (pause * 2).min(RETRY_MAX));
+            let is_repeated = writing.retry.replace((Clock::now() + pause, pause)).is_some();
+            let has_lost_changes = is_last && writing.has_unsynced;
+            let consequence = match (has_lost_changes, writing.file.is_some() || is_last) {
+                (true, _) => "the collection's latest changes are not on disk; other members may still have them",
+                (false, true) => "the file keeps all changes, but cannot be compacted",
+                (false, false) => "the collection goes on in memory, and is written when the disk works again",
+            };
+            let error = Error::io(format!("cannot write {}", self.path.display()), &cause);
+            let text = format!("{}; {consequence}; free space or repair the disk", error.text);
+            Failure { error: Error { text, ..error }, is_repeated, has_lost_changes }
+        });
+        self.is_failing.store(writing.retry.is_some() && writing.file.is_none(), Relaxed);
+        if is_last {
+            writing.end(replica);
+            *guard = None;
+        } else if writing.file.is_none() {
+            self.flush_soon();
+        }
+        failure
+    }
+
+    fn try_flush(&self, writing: &mut Writing, replica: &WithReplica<'_>, is_last: bool) -> io::Result<()> {
+        if let Err(e) = writing.append(replica) {
+            // Nothing is known about the end of the file now, so the next attempt writes a new one.
+            writing.file = None;
+            if !is_last {
+                return Err(e);
+            }
+        }
+        let limit = (writing.first_len * GROWN).max(writing.first_len + GROWN_LEAST);
+        let is_pausing = !is_last && writing.retry.is_some_and(|(at, _)| Clock::now() < at);
+        if is_pausing || writing.file.as_ref().is_some_and(|file| file.len() < limit) {
+            return Ok(());
+        }
+        let new_path = self.path.with_extension("new");
+        self.rewrite(writing, replica, &new_path).inspect_err(|_| _ = fs::remove_file(&new_path))
+    }
+
+    /// Replaces the file. After an error the old file stays in use, unless it has missed changes meanwhile.
+    fn rewrite(&self, writing: &mut Writing, replica: &WithReplica<'_>, new_path: &Path) -> io::Result<()> {
+        let mut journal = Journal::default();
+        replica(&mut |replica| {
+            journal = if writing.file.is_some() {
+                Journal::rewrite(replica)
+            } else {
+                writing.has_unsynced |= writing.journal.is_behind(replica);
+                Journal::start(replica)
+            };
+        });
+        let mut file = RecordFile::create(new_path)?;
+        append(&mut file, std::slice::from_ref(&self.head))?;
+        let progress = write_transaction(&mut file, replica, &mut |replica, records| {
+            if journal.takes_changes() && writing.journal.is_behind(replica) {
+                (writing.has_unsynced, writing.file) = (true, None);
+            }
+            journal.write(replica, clock::now(), records)
+        })?;
+        if progress == Progress::Overflow {
+            (writing.has_unsynced, writing.file) = (true, None);
+            return Err(io::Error::other("the disk is too slow for the rate of changes"));
+        }
+        file.sync()?;
+        writing.file = None;
+        durable::rename(new_path, &self.path)?;
+        let first_len = file.len();
+        *writing =
+            Writing { journal, file: Some(file), first_len, has_unsynced: false, has_written: true, retry: None };
+        Ok(())
+    }
+}
+
+impl Writing {
+    /// Appends one transaction, if there is a file and the replica has changed.
+    fn append(&mut self, replica: &WithReplica<'_>) -> io::Result<()> {
+        let Writing { journal, file: Some(file), has_unsynced, .. } = self else { return Ok(()) };
+        replica(&mut |replica| *has_unsynced = journal.is_behind(replica));
+        if !*has_unsynced {
+            return Ok(());
+        }
+        match write_transaction(file, replica, &mut |replica, records| journal.write(replica, clock::now(), records))? {
+            Progress::Overflow => self.file = None,
+            _ => {
                 file.sync()?;
+                (self.has_unsynced, self.has_written) = (false, true);
             }
-            if file.len() < (written.whole * GROWN).max(written.whole + GROWN_LEAST) {
-                return Ok(());
-            }
-        }
-        if !self.write_whole(page, written)? {
-            // The old file stays, with the hole that it has.
-            self.waiting.lock().has_hole |= has_hole;
-            self.disk.call();
         }
         Ok(())
     }
 
-    /// Returns whether the new file is complete. Otherwise some own writes could not be sent yet.
-    fn write_whole(&self, next_page: &mut NextPage<'_>, written: &mut Written) -> io::Result<bool> {
-        let new_path = self.path.with_extension("new");
-        let mut file = RecordFile::create(&new_path)?;
-        let mut buf = Vec::new();
-        record_file::push(&mut buf, &[&self.head]);
-        // From now on deltas also go into the new file.
-        self.waiting.lock().for_new = Some(Vec::new());
-        let mut place = Place::default();
-        loop {
-            let (now, after) = (clock::now(), place.after().map(<[u8]>::to_vec).unwrap_or_default());
-            let Some((page, is_last)) = next_page(now, &mut place) else {
-                self.waiting.lock().for_new = None;
-                return Ok(false);
-            };
-            debug_assert!(page.len() < RECORD_MAX, "pages are bounded");
-            let parts: [&[u8]; 5] =
-                [&[PAGE], &now.wall.0.to_le_bytes(), &(after.len() as u16).to_le_bytes(), &after, &page];
-            record_file::push(&mut buf, &parts);
-            file.append(&buf)?;
-            buf.clear();
-            if is_last {
-                break;
-            }
+    /// Ends the file with an empty transaction. Without it, damage to the last real one would look like a crash, and the loader
+    /// would drop all of that transaction.
+    fn end(&mut self, replica: &WithReplica<'_>) {
+        if let Writing { journal, file: Some(file), has_written: true, .. } = self {
+            let _ =
+                write_transaction(file, replica, &mut |replica, records| journal.write(replica, clock::now(), records));
         }
-        let mut waiting = self.waiting.lock();
-        file.append(&waiting.for_new.take().unwrap_or_default())?;
-        waiting.records.clear();
-        drop(waiting);
-        file.sync()?;
-        durable::rename(&new_path, &self.path)?;
-        *written = Written { whole: file.len(), file: Some(file), retry_at: None };
-        Ok(true)
     }
 }
 
-fn load(path: &Path, head: &[u8], replica: &mut Replica) -> Result<(Option<RecordFile>, Option<String>)> {
-    let (now, mut place, mut is_first, mut wrong) = (clock::now(), Place::default(), true, None);
-    let opened = RecordFile::open(path, |record| {
-        if std::mem::take(&mut is_first) {
-            wrong = check_head(record, head).err();
-        } else if wrong.is_none() {
-            take(record, now, replica, &mut place);
-        }
-    });
-    let failed = |e: &io::Error| Error::io(format!("{}", path.display()), e);
-    let (mut file, damage) = opened.map_err(|e| failed(&e))?;
-    let len = fs::metadata(path).map_err(|e| failed(&e))?.len();
-    if is_first && len > 0 {
-        wrong = check_head(&[], head).err();
+/// Makes records under the collection's lock and writes them outside of it, until the transaction has ended.
+fn write_transaction(
+    file: &mut RecordFile,
+    replica: &WithReplica<'_>,
+    next: &mut dyn FnMut(&mut Replica, &mut Vec<Vec<u8>>) -> Progress,
+) -> io::Result<Progress> {
+    let mut progress = Progress::Partial;
+    while progress == Progress::Partial {
+        let mut records = Vec::new();
+        replica(&mut |replica| progress = next(replica, &mut records));
+        append(file, &records)?;
     }
-    if let Some(e) = wrong {
-        return Err(Error::new(e.code, format!("{}: {}", path.display(), e.text)));
-    }
-    replica.end_load(now);
-    let Damage { skipped, .. } = damage;
-    let problem = (skipped > 0).then(|| {
-        // A new file will be written. The damaged one is kept, so that it can be examined.
-        let kept = path.with_extension("damaged");
-        let _ = fs::copy(path, &kept);
-        format!("{}: {skipped} bytes are damaged; what they said comes from other members, if they have it. A copy is in {}", path.display(), kept.display())
-    });
-    if problem.is_some() || is_first {
-        // A new file will replace it.
-        return Ok((None, problem));
-    }
-    file.cut().map_err(|e| failed(&e))?;
-    Ok((Some(file), None))
+    Ok(progress)
 }
 
-fn check_head(record: &[u8], expected: &[u8]) -> Result<()> {
-    match record {
-        _ if record == expected => Ok(()),
-        [HEAD, format, ..] if *format > FORMAT => {
+fn append(file: &mut RecordFile, records: &[Vec<u8>]) -> io::Result<()> {
+    let mut buf = Vec::new();
+    records.iter().for_each(|record| record_file::push(&mut buf, &[record]));
+    file.append(&buf)
+}
+
+/// Returns the journal, the file if records can be appended to it, and what could not be read.
+fn load(path: &Path, head: &[u8], replica: &mut Replica) -> Result<(Journal, Option<RecordFile>, Option<String>)> {
+    let (now, mut loader) = (clock::now(), None);
+    let opened = RecordFile::open(path, |record| match &mut loader {
+        None => loader = Some(format_of(record, head).map(Loader::new)),
+        Some(Ok(loader)) => loader.read(replica, now, record),
+        Some(Err(_)) => {}
+    });
+    let failed = |e: &io::Error| Error::io(path.display(), e);
+    let (mut file, Damage { cut, skipped }) = match opened {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            return Ok((Loader::new(FORMAT).finish(replica).journal, None, None));
+        }
+        opened => opened.map_err(|e| failed(&e))?,
+    };
+    let loader = loader.unwrap_or_else(|| if cut == 0 { Ok(Loader::new(FORMAT)) } else { Err(not_ours()) });
+    let loader = loader.map_err(|e| Error::new(e.code, format!("{}: {}", path.display(), e.text)))?;
+    let Loaded { journal, can_append, is_damaged } = loader.finish(replica);
+    if is_damaged || skipped > 0 {
+        let copy = keep_copy(path)
+            .map_or_else(|e| format!("No copy could be kept: {e}"), |copy| format!("A copy is in {}", copy.display()));
+        let text = format!(
+            "{}: records are damaged ({} bytes); what they said comes from other members, if they have it. {copy}",
+            path.display(),
+            skipped + cut
+        );
+        return Ok((journal, None, Some(text)));
+    }
+    let problem = (cut > 0).then(|| {
+        format!(
+            "{}: the last {cut} bytes are torn or damaged; their changes come from other members, if they have them",
+            path.display()
+        )
+    });
+    if can_append {
+        file.cut().map_err(|e| failed(&e))?;
+    }
+    Ok((journal, can_append.then_some(file), problem))
+}
+
+/// A new file will replace a damaged one. The copy is for examination.
+fn keep_copy(path: &Path) -> io::Result<PathBuf> {
+    let copy = path.with_extension("damaged");
+    fs::copy(path, &copy)?;
+    File::open(&copy)?.sync_all()?;
+    durable::sync_parent(&copy).map(|()| copy)
+}
+
+/// Checks the header of a file against that of a new one, and returns its format.
+fn format_of(record: &[u8], expected: &[u8]) -> Result<u8> {
+    match *record {
+        [HEAD, format @ 1..=FORMAT, ref rest @ ..] if *rest == expected[2..] => Ok(format),
+        [HEAD, format, ..] if format > FORMAT => {
             let text = format!("written by a later version of bruit, in format {format}; this one reads {FORMAT}");
             Err(Error::new(Code::Unsupported, text))
         }
-        _ => Err(Error::new(Code::Corrupt, "not the file of this collection; nothing was read or changed")),
+        _ => Err(not_ours()),
     }
 }
 
-fn take(record: &[u8], now: Now, replica: &mut Replica, place: &mut Place) {
-    let Some((kind, rest)) = record.split_first() else { return };
-    if !matches!(*kind, PAGE | DELTA) {
-        return;
-    }
-    let Some((wall, rest)) = rest.split_first_chunk::<8>() else { return };
-    let Some((len, rest)) = rest.split_first_chunk::<2>() else { return };
-    let Some((about, bytes)) = rest.split_at_checked(u16::from_le_bytes(*len).into()) else { return };
-    let age = Duration::from_millis(now.wall.0.saturating_sub(u64::from_le_bytes(*wall)));
-    if *kind == PAGE {
-        replica.load_page(now, age, (!about.is_empty()).then_some(about), bytes, place);
-    } else if let Some(from) = std::str::from_utf8(about).ok().and_then(|name| NodeName::new(name).ok()) {
-        replica.load_delta(now, age, &from, bytes);
-    }
+fn not_ours() -> Error {
+    Error::new(Code::Corrupt, "not the file of this collection; nothing was read or changed")
 }

@@ -73,6 +73,7 @@ impl Opened {
         let mut ready = Vec::new();
         let written = {
             let mut inner = self.inner.lock();
+            self.check_open()?;
             let written = f(&mut inner.replica)?;
             if inner.edits.is_read {
                 let changes = |edit: &Edit| edit.deleted > 0 || !edit.inserted.is_empty();
@@ -80,6 +81,7 @@ impl Opened {
             }
             written
         };
+        self.flush_soon();
         ready.iter().for_each(|watch| watch.announce());
         Ok(written)
     }

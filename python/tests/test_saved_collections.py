@@ -1,0 +1,131 @@
+"""The disk holds what a replica shows: after catch-ups, rewrites, kills and disk errors."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import bruit
+import bruit.aio
+import pytest
+from conftest import alone, until
+
+
+def content(node: bruit.Node) -> tuple[Any, ...]:
+    return (
+        node.map("prices").snapshot(),
+        sorted(node.set("tags")),
+        node.counter("sold").value,
+        node.rate("calls", 3600).value,
+        str(node.text("notes")),
+        sorted(node.map_of("carts", "set")["ann"]),
+    )
+
+
+def change(node: bruit.Node, generation: int) -> None:
+    node.map("prices").update({f"item {n}": str(generation) for n in range(generation, generation + 3)})
+    node.map("prices").pop(f"item {generation - 1}", None)
+    for tags in (node.set("tags"), node.map_of("carts", "set")["ann"]):
+        tags.discard(str(generation - 1))
+        tags.add(str(generation))
+    node.counter("sold").add(2)
+    node.rate("calls", 3600).add()
+    node.text("notes").insert(0, f"{generation},")
+
+
+def test_what_a_member_learns_by_catching_up_survives_its_restart(tmp_path: Path) -> None:
+    with alone("source") as source:
+        for generation in range(3):
+            change(source, generation)
+            with alone(f"mirror {generation}", data_dir=tmp_path) as mirror:
+                content(mirror)
+                mirror.join(source.address, 10)
+                until(lambda mirror=mirror: content(mirror) == content(source), 30)
+            with alone(data_dir=tmp_path) as restarted:
+                assert content(restarted) == content(source)
+
+
+WRITER = """
+import bruit, itertools, sys
+node = bruit.Node(bind="127.0.0.1:0", data_dir=sys.argv[1]).start()
+accounts = node.map("accounts")
+for generation in itertools.count(1):
+    accounts.update({f"account {n}": b"%d " % generation * 2000 for n in range(40)})
+    if generation % 10 == 0:
+        print(generation, flush=True)
+        if not sys.stdin.readline():
+            break
+node.stop()
+"""
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_writes_during_a_rewrite_survive_a_stop_and_a_kill_leaves_an_earlier_state(tmp_path: Path, is_killed: bool) -> None:
+    command = [sys.executable, "-c", WRITER, str(tmp_path)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as writer:
+        assert writer.stdin is not None and writer.stdout is not None
+        files: list[int] = []
+        last = int(writer.stdout.readline())
+        while len(files) < 2:
+            print(file=writer.stdin, flush=True)
+            files += [file.stat().st_ino for file in tmp_path.glob("*.bruit") if [file.stat().st_ino] != files[-1:]]
+            last = int(writer.stdout.readline())
+        if is_killed:
+            writer.kill()
+    with alone(data_dir=tmp_path) as node:
+        generations = [int(value.split()[0]) for value in node.map("accounts").snapshot().values()]
+    assert generations == [generations[0] if is_killed else last] * 40
+
+
+FULL_DISK = """
+import bruit, resource, sys, time
+node = bruit.Node(bind="127.0.0.1:0", data_dir=sys.argv[1]).start()
+node.map("prices")["early"] = b"1"
+node.map("prices").close()
+resource.setrlimit(resource.RLIMIT_FSIZE, (4096, resource.RLIM_INFINITY))
+node.map("prices")["large"] = bytes(100_000)
+while not node.stats()["collections_unsaved"]:
+    time.sleep(0.01)
+if sys.argv[2] == "recovers":
+    resource.setrlimit(resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
+try:
+    node.stop()
+except bruit.IoError as error:
+    print(error)
+"""
+
+
+@pytest.mark.parametrize("disk", ["recovers", "stays full"])
+def test_stop_flushes_after_a_disk_error_or_says_that_it_cannot(tmp_path: Path, disk: str) -> None:
+    command = [sys.executable, "-c", FULL_DISK, str(tmp_path), disk]
+    said = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout
+    with alone(data_dir=tmp_path) as node:
+        keys = sorted(node.map("prices"))
+    if disk == "recovers":
+        assert (said, keys) == ("", ["early", "large"])
+    else:
+        assert "map-prices-" in said and "File too large" in said and keys == ["early"]
+
+
+def test_close_and_the_end_of_a_with_block_raise_if_changes_are_lost(tmp_path: Path) -> None:
+    with pytest.raises(bruit.IoError, match="set-tags"), alone(data_dir=tmp_path / "data") as node:
+        shutil.rmtree(tmp_path / "data")
+        node.map("prices")["apple"] = b"1"
+        with pytest.raises(bruit.IoError, match="map-prices"):
+            node.map("prices").close()
+        node.set("tags").add("new")
+    assert node.state == bruit.NodeState.STOPPED
+
+
+def test_an_asyncio_node_raises_too(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bruit.aio.Node(bind="127.0.0.1:0", data_dir=tmp_path / "data") as node:
+            shutil.rmtree(tmp_path / "data")
+            node.set("tags").add("new")
+
+    with pytest.raises(bruit.IoError, match="set-tags"):
+        asyncio.run(main())
