@@ -2212,16 +2212,26 @@ public:
     /// Applies an event, unless it was applied before. Returns whether it was applied. Take events of all topics, in order. If `apply`
     /// throws, the event does not count as applied.
     bool take(const entry &event) {
+        std::lock_guard<std::mutex> guard(lock_);
+        if (event.kind() == BRUIT_ENTRY_GAP && event.number() > 0 && !is_replaying_) {
+            now_.missing += static_cast<std::uint64_t>(event.number());
+            unidentified_ += static_cast<std::uint64_t>(event.number());
+            now_.position = event.position();
+        } else if (event.kind() == BRUIT_ENTRY_GAP) {
+            is_replaying_ = true;
+        }
         if (event.kind() != BRUIT_ENTRY_PUT)
             return false;
-        std::lock_guard<std::mutex> guard(lock_);
         std::uint64_t &applied = now_.applied[event.raw()->writer];
         const bool is_new = event.version() > applied;
         if (is_new) {
             apply_(now_.state, event);
-            now_.missing += event.version() - applied - 1;
+            const std::uint64_t skipped = event.version() - applied - 1, reported = skipped < unidentified_ ? skipped : unidentified_;
+            now_.missing += skipped - reported;
+            unidentified_ -= reported;
             applied = event.version();
         }
+        is_replaying_ = !is_new;
         now_.position = event.position();
         return is_new;
     }
@@ -2235,6 +2245,8 @@ public:
     void rebuild() {
         std::lock_guard<std::mutex> guard(lock_);
         now_ = computed{start_, 0, 0, {}};
+        unidentified_ = 0;
+        is_replaying_ = false;
     }
     /// `encode`: std::string(const State &). Write the snapshot to a new file, and rename that, so that there is always a whole one.
     template <class Encode> std::string snapshot(Encode encode) const {
@@ -2271,6 +2283,8 @@ public:
             found.applied[numbers[i]] = numbers[i + 1];
         std::lock_guard<std::mutex> guard(lock_);
         now_ = std::move(found);
+        unidentified_ = 0;
+        is_replaying_ = false;
         return true;
     }
 
@@ -2291,6 +2305,10 @@ private:
     const std::uint32_t version_;
     mutable std::mutex lock_;
     computed now_;
+    /// Events that gaps have reported, and that no later event of their writer has identified yet. They count once.
+    std::uint64_t unidentified_ = 0;
+    /// The reader has gone back, so the gaps before the next new event may have been counted already.
+    bool is_replaying_ = false;
 };
 
 /// How many events of each participant are known, for versions of data of your own: see bruit_clock_compare().

@@ -64,8 +64,9 @@ pub fn log(args: &Args) -> Result<u8> {
     let act = args.words.first().map_or("", |act| &**act);
     let own = |word: Option<&str>| word.unwrap_or_default().to_owned();
     let line = |piece: &Piece| {
-        if piece.value.get("gap").is_some() {
-            return "events are missing here: no member keeps them any more".into();
+        if let Some(gap) = piece.value.get("gap") {
+            let count = gap.as_u64().map_or(String::new(), |count| format!("{count} "));
+            return format!("{count}events are missing here: no member keeps them any more");
         }
         let at = output::date(piece.value["created"].as_u64().unwrap_or_default());
         let (member, topic) = (output::text(&piece.value, "member"), output::text(&piece.value, "topic"));
