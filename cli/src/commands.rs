@@ -147,7 +147,10 @@ pub const COMMANDS: &[Command] = &[
         also: "",
         words: "LOCK -- COMMAND",
         about: "runs a command while no other member has the lock",
-        options: &[TIMEOUT],
+        options: &[
+            opt("timeout", "TIME", "how long to wait for the lock, such as 500ms or 10s; by default for ever"),
+            opt("grace", "TIME", "time between SIGTERM and SIGKILL for the command's process group; by default 5s"),
+        ],
         example: "bruit lock nightly -- echo 'nobody else does this now'",
         run: lock::lock,
     },

@@ -319,6 +319,16 @@ impl Program {
         }
     }
 
+    /// Whether any part of the answer has been read from the connection. This call reads nothing itself.
+    pub fn has_answered(&self, question: u64) -> bool {
+        self.answers.get(&question).is_some_and(|answer| answer.has_begun)
+    }
+
+    /// Whether [`Program::next`] has yet to return the end of the answer.
+    pub fn is_open(&self, question: u64) -> bool {
+        self.answers.contains_key(&question)
+    }
+
     /// The tool needs no more of an answer. Returns when the program has ended what it did for it, or is silent.
     pub fn end(&mut self, question: u64) -> Result<()> {
         self.send(&Tool::End { id: question })?;

@@ -12,7 +12,7 @@
 //! | `lock` | runs a command under a lock |
 //! | `why`, `doctor`, `report`, `top` | what needs several answers |
 //! | `agent` | a member of its own, for hosts without a program that embeds bruit |
-//! | `terminal` | the system calls: signals, and the size of the terminal |
+//! | `terminal` | the system calls: signals, the clock, and the size of the terminal |
 
 mod agent;
 mod args;

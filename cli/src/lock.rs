@@ -1,26 +1,44 @@
 //! `lock`: runs a command while the program's node holds a lock.
 //!
-//! The command must not run longer than the lock lasts:
+//! The node releases the lock early only when the CLI ends its request. In every other case the lock stays taken until
+//! the last lease that the node reported has run out. So the CLI has two duties: it ends the request only when the
+//! command's process group is empty, and it empties the group before that lease ends.
 //!
-//! | what happens | then |
+//! | event | what the process group gets |
 //! |---|---|
-//! | the tool gets SIGTERM, SIGINT or SIGHUP | it passes the signal on, and keeps the lock until the command has ended |
-//! | the tool is killed | the lock is released, and on Linux the command gets SIGTERM |
-//! | the lock is lost, or the program ends | the command gets SIGTERM |
-//! | the program is stalled or cut off | the command gets SIGTERM at the end of the last lease that the program has reported |
+//! | the CLI gets SIGINT, SIGQUIT or SIGHUP | the same signal |
+//! | the CLI gets SIGTERM or is killed, the lock is lost, the connection breaks | SIGTERM, and SIGKILL after the grace period |
+//! | the lease is about to end: the node or the CLI is stalled or cut off | SIGTERM, and SIGKILL just before the end |
+//!
+//! The end of the lease cuts every grace period short. [`lease`] computes the deadlines, [`supervisor`] enforces them,
+//! [`group`] knows when the group is empty, and [`job_control`] shares the terminal with it.
 
-use std::process::Command;
-use std::time::{Duration, Instant};
+mod group;
+mod job_control;
+mod lease;
+mod supervisor;
 
-use bruit_core::runtime::tools::Request;
+use std::io::{ErrorKind, Write};
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
+use self::job_control::JobControl;
+use self::lease::Lease;
+use self::supervisor::{ChildEvent, Supervisor};
 use crate::args::Args;
-use crate::connection::{Next, Piece, Program};
+use crate::connection::Program;
 use crate::settings::Settings;
-use crate::{Failure, Result, UNREACHABLE, WRONG, terminal};
+use crate::terminal::{self, uptime};
+use crate::{Failure, Result, UNREACHABLE, WRONG};
 
-/// How soon the end of the command, or a signal, is noticed.
-const LOOK: Duration = Duration::from_millis(10);
+/// How soon a signal, a deadline or the end of the command is noticed.
+const TICK: Duration = Duration::from_millis(10);
+
+/// The default time between SIGTERM and SIGKILL. `consul lock` uses the same.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// How long background jobs may outlive the command before the user is told why the CLI has not exited.
+const LINGER: Duration = Duration::from_secs(1);
 
 pub fn lock(args: &Args) -> Result<u8> {
     let Some((name_of_command, words)) = args.rest.split_first() else {
@@ -28,78 +46,118 @@ pub fn lock(args: &Args) -> Result<u8> {
     };
     let [name] = args.expect(["LOCK"])?;
     let name = name.unwrap_or_default();
-    let wait_ms = args.time("timeout")?.map(|wait| wait.as_millis() as u64);
-    let mut program = Program::reach(&Settings::new(args)?)?;
-    let question = program.begin(&Request::Lock { name: name.into(), wait_ms }, &[])?;
-    let granted = loop {
-        match program.next(question, None)? {
-            Next::Piece(piece) => break piece,
-            Next::End => return Err(ended()),
-            Next::Nothing => {}
-        }
-    };
-    let mut lease = Lease { end: lease_end(&granted), program, question };
-
-    // A broken connection is an error from here on, and signals wait for the loop below.
+    let (timeout, grace) = (args.time("timeout")?, args.time("grace")?.unwrap_or(GRACE));
+    let program = Program::reach(&Settings::new(args)?)?;
     terminal::survive_closed_pipes();
-    terminal::take_end_signals();
+    let mut lease = Lease::acquire(program, name, timeout)?;
+
     let mut command = Command::new(name_of_command);
-    command.args(words).env("BRUIT_LOCK", name).env("BRUIT_FENCE", granted.value["fence"].to_string());
-    terminal::unblock_signals(&mut command);
-    terminal::end_with_this_process(&mut command);
-    let mut child = command.spawn().map_err(|e| Failure::new(127, format!("{name_of_command}: {e}")))?;
-    let mut lost = None;
-    // The child stays a zombie until it is waited for, so its number stays its own.
-    let status = loop {
-        if let Some(status) = child.try_wait()? {
-            break status;
-        }
-        if let Some(signal) = terminal::pending_end_signal() {
-            terminal::signal(child.id(), signal);
-        }
-        if lost.is_some() {
-            std::thread::sleep(LOOK);
-        } else if let Err(e) = lease.follow() {
-            terminal::signal(child.id(), libc::SIGTERM);
-            lost = Some(e);
+    command.args(words).env("BRUIT_LOCK", name).env("BRUIT_FENCE", lease.fence().to_string());
+    let job_control = JobControl::new(&mut command);
+    let supervisor = match Supervisor::start(&mut command, lease.deadlines(grace), grace) {
+        Ok(supervisor) => supervisor,
+        Err(e) => {
+            job_control.recover_from_failed_start();
+            lease.release();
+            if e.kind() == ErrorKind::TimedOut {
+                let text = format!("the lease of the lock {name:?} ran out before the command started; try again");
+                return Err(Failure::new(UNREACHABLE, text));
+            }
+            return Err(Failure::new(127, format!("{name_of_command}: {e}")));
         }
     };
-    if let Some(lost) = lost {
-        return Err(Failure::new(lost.exit, format!("the lock {name:?} is lost, and the command was ended: {lost}")));
-    }
-    // Others can have the lock when this tool ends. Without an answer they get it after the lease.
-    let _ = lease.program.end(question);
-    Ok(crate::exit_code(status))
-}
-
-/// The lock, as far as the program has reported it.
-struct Lease {
-    program: Program,
-    question: u64,
-    /// `None`: the program does not say it.
-    end: Option<Instant>,
-}
-
-impl Lease {
-    /// Waits a moment for a renewal. An error says that the lock is lost.
-    fn follow(&mut self) -> Result<()> {
-        let asked = Instant::now();
-        match self.program.next(self.question, Some(LOOK))? {
-            Next::Piece(renewal) => self.end = lease_end(&renewal),
-            Next::End => return Err(ended()),
-            Next::Nothing if self.end.is_some_and(|end| end <= asked) => {
-                return Err(Failure::new(UNREACHABLE, "the program has not renewed the lease"));
-            }
-            Next::Nothing => {}
+    let mut run = Run { name, grace, supervisor, job_control, lost: None };
+    let status = run.until_empty(&mut lease);
+    run.job_control.take_terminal(run.supervisor.group());
+    match run.lost {
+        Some(lost) => {
+            lease.abandon();
+            Err(Failure::new(lost.exit, format!("the lock {name:?} is lost, and the command was ended: {lost}")))
         }
-        Ok(())
+        None => {
+            lease.release();
+            Ok(crate::exit_code(status))
+        }
     }
 }
 
-fn lease_end(piece: &Piece) -> Option<Instant> {
-    Instant::now().checked_add(Duration::from_millis(piece.value["lease_ms"].as_u64()?))
+/// A command that runs under a lock.
+struct Run<'a> {
+    name: &'a str,
+    grace: Duration,
+    supervisor: Supervisor,
+    job_control: JobControl,
+    /// Why the command may not go on.
+    lost: Option<Failure>,
 }
 
-fn ended() -> Failure {
-    Failure::new(UNREACHABLE, "the program has ended")
+impl Run<'_> {
+    /// Returns the command's status when its process group is empty.
+    fn until_empty(&mut self, lease: &mut Lease) -> ExitStatus {
+        let (mut status, mut explain_at) = (None, None);
+        let (mut is_connected, mut has_reported_kill) = (true, false);
+        loop {
+            while let Some(event) = self.supervisor.next_child_event() {
+                match event {
+                    ChildEvent::Exited(exited) => {
+                        self.job_control.on_exit(exited, self.supervisor.group());
+                        (status, explain_at) = (Some(exited), Some(uptime() + LINGER));
+                    }
+                    ChildEvent::Stopped(signal) => self.job_control.on_stop(signal, &self.supervisor, lease.length()),
+                    ChildEvent::NoWatchdog(e) => {
+                        self.give_up(Failure::new(crate::NO, format!("the watchdog cannot be restarted: {e}")));
+                    }
+                }
+            }
+            let is_empty = self.supervisor.enforce();
+            if self.supervisor.has_expired() {
+                let why =
+                    "the lease was not renewed in time, because the program or this process was stalled or cut off";
+                self.give_up(Failure::new(UNREACHABLE, why));
+            }
+            if self.supervisor.has_killed() && !std::mem::replace(&mut has_reported_kill, true) {
+                self.say("the command did not exit in time; sent SIGKILL to its process group");
+            }
+            if let Some(status) = status.filter(|_| is_empty) {
+                return status;
+            }
+            if explain_at.take_if(|at| *at <= uptime()).is_some() {
+                let group = self.supervisor.group().id();
+                self.say(&format!("the command has exited; waiting for the rest of its process group {group}"));
+            }
+
+            if !self.supervisor.is_suspended() {
+                self.job_control.forward_signals(&self.supervisor);
+            } else if lease.is_fresh() {
+                self.job_control.resume(&self.supervisor);
+            }
+            if !is_connected {
+                std::thread::sleep(TICK);
+            } else if let Err(e) = lease.follow(TICK) {
+                is_connected = false;
+                // The loss of the lock does not concern a command that has finished meanwhile.
+                if !self.supervisor.group().is_empty() {
+                    self.give_up(e);
+                }
+            }
+            self.supervisor.extend(lease.deadlines(self.grace));
+        }
+    }
+
+    fn give_up(&mut self, why: Failure) {
+        if self.lost.is_some() {
+            return;
+        }
+        self.supervisor.terminate();
+        if let Some(left) = self.supervisor.time_until_kill() {
+            let left = left.as_secs_f64();
+            self.say(&format!("{why}; sent SIGTERM to the command's process group, SIGKILL follows in {left:.1} s"));
+        }
+        self.lost = Some(why);
+    }
+
+    /// Unlike `eprintln!`, this does not panic when the terminal has hung up.
+    fn say(&self, text: &str) {
+        let _ = std::io::stderr().write_all(format!("bruit: lock {:?}: {text}\n", self.name).as_bytes());
+    }
 }

@@ -27,8 +27,16 @@ fn page() -> String {
     text.push_str(".SH OPTIONS OF ALL COMMANDS\n");
     options(&mut text, COMMON);
     text.push_str(
+        ".SH COMMANDS UNDER A LOCK\n.B bruit lock\nruns its command in a process group of its own, and holds the lock until that \
+         group is empty. It forwards SIGINT, SIGQUIT and SIGHUP to the group. If it gets SIGTERM, is killed or loses the lock, \
+         the group gets SIGTERM, and SIGKILL after the grace period. If the lease is not renewed, the group gets SIGKILL before \
+         the lease ends, whatever the grace period. A process that leaves the group is not covered.\n.PP\nThe command finds \
+         the name of the lock in BRUIT_LOCK and the fencing token in BRUIT_FENCE.\n",
+    );
+    text.push_str(
         ".SH EXIT STATUS\n.TP\n.B 0\nwell\n.TP\n.B 1\nthe answer is no, or the program has refused\n.TP\n.B 2\nthe words on the command \
-         line are wrong\n.TP\n.B 3\nno program can be reached there\n.PP\n.B bruit lock\nends with the status of its command.\n",
+         line are wrong\n.TP\n.B 3\nno program can be reached there\n.PP\n.B bruit lock\nexits with the status of its command, with 127 if that cannot be started, and with 1 or 3 if the \
+         lock is lost.\n",
     );
     text
 }

@@ -3,9 +3,10 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// The signals that ask a process to end.
-const END_SIGNALS: [libc::c_int; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
+const END_SIGNALS: Signals = Signals(&[libc::SIGINT, libc::SIGTERM, libc::SIGHUP]);
 
 /// Writing to a closed pipe ends the process, as for other tools. Rust's runtime ignores that signal.
 pub fn die_of_closed_pipes() {
@@ -53,7 +54,7 @@ impl Keys {
                 return None;
             }
             SETTINGS.get_or_init(|| old);
-            for signal in END_SIGNALS {
+            for &signal in END_SIGNALS.0 {
                 libc::signal(signal, restore_and_end as extern "C" fn(libc::c_int) as libc::sighandler_t);
             }
             let mut raw = old;
@@ -65,7 +66,7 @@ impl Keys {
     }
 
     /// The next key, if one is pressed within that time.
-    pub fn next(&self, wait: std::time::Duration) -> Option<u8> {
+    pub fn next(&self, wait: Duration) -> Option<u8> {
         let mut poll = libc::pollfd { fd: libc::STDIN_FILENO, events: libc::POLLIN, revents: 0 };
         let wait = wait.as_millis().min(60_000) as libc::c_int;
         let mut key = 0u8;
@@ -84,46 +85,20 @@ impl Drop for Keys {
     }
 }
 
-/// Sends a signal to a child process.
-pub fn signal(process: u32, signal: libc::c_int) {
-    // SAFETY: the process is a child that was not waited for, so the number is still its own.
-    unsafe { libc::kill(process as libc::pid_t, signal) };
-}
-
 /// A command inherits the signals that [`take_end_signals`] has blocked. Then only SIGKILL would end it.
 pub fn unblock_signals(command: &mut Command) {
-    let signals = end_signals();
-    // SAFETY: the call is allowed between fork and exec, and reads the set.
+    // SAFETY: changing the signal mask is allowed between fork and exec.
     unsafe {
-        command.pre_exec(move || {
-            libc::sigprocmask(libc::SIG_UNBLOCK, &signals, std::ptr::null_mut());
+        command.pre_exec(|| {
+            END_SIGNALS.unblock();
             Ok(())
         })
     };
 }
 
-/// The command gets SIGTERM when the thread that starts it ends.
-#[cfg(target_os = "linux")]
-pub fn end_with_this_process(command: &mut Command) {
-    let parent = std::process::id() as libc::pid_t;
-    // SAFETY: both calls are allowed between fork and exec, and take numbers only.
-    unsafe {
-        command.pre_exec(move || {
-            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM as libc::c_ulong);
-            // This process may have been killed before that call.
-            if libc::getppid() == parent { Ok(()) } else { Err(std::io::ErrorKind::Other.into()) }
-        })
-    };
-}
-
-/// Other systems have no such call.
-#[cfg(not(target_os = "linux"))]
-pub fn end_with_this_process(_: &mut Command) {}
-
 /// Blocks the signals that ask this process to end, for all threads that begin from now on. [`wait_for_end`] takes them.
 pub fn take_end_signals() {
-    // SAFETY: the set is made by the first call, and the others read it.
-    unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &end_signals(), std::ptr::null_mut()) };
+    END_SIGNALS.block();
 }
 
 /// What a signal asks for.
@@ -134,33 +109,69 @@ pub enum EndSignal {
 }
 
 pub fn wait_for_end() -> EndSignal {
-    if next_end_signal() == libc::SIGHUP { EndSignal::Reload } else { EndSignal::End }
+    if END_SIGNALS.wait() == libc::SIGHUP { EndSignal::Reload } else { EndSignal::End }
 }
 
-/// Takes one of the blocked signals, if one has come.
-pub fn pending_end_signal() -> Option<libc::c_int> {
-    let mut pending = end_signals();
-    // SAFETY: the first call writes a set, and the others read it.
-    let has_come = unsafe {
-        libc::sigpending(&mut pending);
-        END_SIGNALS.iter().any(|&signal| libc::sigismember(&pending, signal) == 1)
-    };
-    has_come.then(next_end_signal)
-}
+/// Signals that are blocked and then taken synchronously, instead of by a handler.
+#[derive(Clone, Copy)]
+pub struct Signals<'a>(pub &'a [libc::c_int]);
 
-fn next_end_signal() -> libc::c_int {
-    let mut signal = 0;
-    // SAFETY: the call reads the set, and writes the number of the signal.
-    unsafe { libc::sigwait(&end_signals(), &mut signal) };
-    signal
-}
-
-fn end_signals() -> libc::sigset_t {
-    // SAFETY: a set is plain numbers, and sigemptyset makes it valid.
-    unsafe {
-        let mut set: libc::sigset_t = std::mem::zeroed();
-        libc::sigemptyset(&mut set);
-        END_SIGNALS.into_iter().for_each(|signal| _ = libc::sigaddset(&mut set, signal));
-        set
+impl Signals<'_> {
+    pub fn block(self) {
+        // SAFETY: the call reads the set.
+        unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &self.set(), std::ptr::null_mut()) };
     }
+
+    pub fn unblock(self) {
+        // SAFETY: the call reads the set.
+        unsafe { libc::pthread_sigmask(libc::SIG_UNBLOCK, &self.set(), std::ptr::null_mut()) };
+    }
+
+    /// Takes one of the signals, if one is pending. SIGCONT and the stop signals discard each other, so a set with one of
+    /// them must have all of them, or this may block.
+    pub fn take_pending(self) -> Option<libc::c_int> {
+        self.is_pending().then(|| self.wait())
+    }
+
+    pub fn is_pending(self) -> bool {
+        let mut pending = self.set();
+        // SAFETY: the first call writes a set, and the others read it.
+        unsafe {
+            libc::sigpending(&mut pending);
+            self.0.iter().any(|&signal| libc::sigismember(&pending, signal) == 1)
+        }
+    }
+
+    fn wait(self) -> libc::c_int {
+        let mut signal = 0;
+        // SAFETY: the call reads the set, and writes the number of the signal.
+        unsafe { libc::sigwait(&self.set(), &mut signal) };
+        signal
+    }
+
+    fn set(self) -> libc::sigset_t {
+        // SAFETY: a set is plain numbers, and sigemptyset makes it valid.
+        unsafe {
+            let mut set: libc::sigset_t = std::mem::zeroed();
+            libc::sigemptyset(&mut set);
+            self.0.iter().for_each(|&signal| _ = libc::sigaddset(&mut set, signal));
+            set
+        }
+    }
+}
+
+/// A monotonic clock that all processes share. Unlike `Instant`, it keeps running while the machine is suspended.
+pub fn uptime() -> Duration {
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    let clock = libc::CLOCK_BOOTTIME;
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    let clock = libc::CLOCK_MONOTONIC;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the calls write a `timespec`.
+    unsafe {
+        if libc::clock_gettime(clock, &mut time) != 0 {
+            libc::clock_gettime(libc::CLOCK_MONOTONIC, &mut time);
+        }
+    }
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
