@@ -1952,7 +1952,8 @@ int bruit_node_new(const bruit_config *config, bruit_node **out);
  * fails, the node is still BRUIT_NODE_NEW, and can be started again.
  *
  * \return BRUIT_OK; BRUIT_E_IO: bruit_last_errno() tells EADDRINUSE from EACCES; BRUIT_E_ADDRESS: "bind" or
- *         "advertise" does not resolve; BRUIT_E_STATE: the node was started before.
+ *         "advertise" does not resolve; BRUIT_E_STATE: the node was started before; BRUIT_E_BUSY: another
+ *         process uses the "data_dir".
  */
 int bruit_node_start(bruit_node *node);
 
@@ -2011,7 +2012,8 @@ int bruit_node_leave(bruit_node *node, int timeout_ms);
  *         node has stopped.
  * \return BRUIT_OK: the node has stopped, no callback runs any more, and the user data is freed; BRUIT_E_TIMEOUT: the
  *         node is still stopping, and no further callback starts: call again to wait; BRUIT_E_DEADLOCK: called with a
- *         timeout in a callback of this node.
+ *         timeout in a callback of this node; BRUIT_E_IO, returned once: the node has stopped as with BRUIT_OK, but a
+ *         file in "data_dir" lacks the latest changes, and bruit_last_error() names it.
  */
 int bruit_node_stop(bruit_node *node, int timeout_ms);
 
@@ -2020,7 +2022,7 @@ int bruit_node_stop(bruit_node *node, int timeout_ms);
  * BRUIT_E_HANDLE.
  *
  * \return BRUIT_OK; BRUIT_E_DEADLOCK: called in a callback of this node, and nothing has happened: use
- *         bruit_node_release() there.
+ *         bruit_node_release() there; BRUIT_E_IO: as for bruit_node_stop(), and the node is freed.
  */
 int bruit_node_free(bruit_node *node);
 
@@ -3367,7 +3369,8 @@ int bruit_data_open(bruit_node *node,
  * making. If another thread waits in bruit_data_wait() with this handle, it gets BRUIT_E_CANCELED. What the handle
  * holds by bruit_data_claim() is given back, and a thread that waits in that function gets BRUIT_E_CANCELED.
  *
- * \return BRUIT_OK; BRUIT_E_HANDLE.
+ * \return BRUIT_OK; BRUIT_E_HANDLE; BRUIT_E_IO: the handle is closed, but its file in "data_dir" lacks the latest
+ *         changes, and bruit_last_error() names it.
  */
 int bruit_data_close(bruit_data *data);
 

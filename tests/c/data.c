@@ -520,8 +520,20 @@ void test_saved_data(void) {
     node = with_dir(dir);
     REFUSED(bruit_data_open(node, BRUIT_DATA_MAP, "m", NULL, &none), BRUIT_E_CORRUPT, dir);
     OK(bruit_node_free(node));
+
+    /* A last flush that fails is reported, and the handle is freed all the same. */
+    node = with_dir(dir);
     spoil(dir, NULL);
     CHECK(rmdir(dir) == 0);
+    data = opened(node, BRUIT_DATA_MAP, "closed");
+    OK(bruit_data_put(data, "a", T, "b", T));
+    REFUSED(bruit_data_close(data), BRUIT_E_IO, "map-closed");
+    CHECK(bruit_data_close(data) == BRUIT_E_HANDLE);
+    data = opened(node, BRUIT_DATA_MAP, "open");
+    OK(bruit_data_put(data, "a", T, "b", T));
+    REFUSED(bruit_node_free(node), BRUIT_E_IO, "map-open");
+    CHECK(bruit_node_free(node) == BRUIT_E_HANDLE);
+    OK(bruit_data_close(data));
 
     node = with_dir("/dev/null/no/directory");
     REFUSED(bruit_data_open(node, BRUIT_DATA_MAP, "m", NULL, &none), BRUIT_E_IO, "/dev/null/no/directory");

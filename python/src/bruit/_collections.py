@@ -169,6 +169,8 @@ class Shared(Generic[V, W]):
         """Close the collection at this node, with all objects and watches for it. This node then no longer has a copy.
 
         The other members keep theirs. Without this call the collection stays open until the node is stopped.
+
+        `IoError`: the collection is closed, but its file in `data_dir` lacks the latest changes.
         """
         self._opened._close()
 
