@@ -1007,7 +1007,8 @@ public:
     void resume() { detail::check(bruit_node_resume(raw_)); }
     bool is_paused() const { return detail::check(bruit_node_is_paused(raw_)) == 1; }
     void leave(std::chrono::milliseconds timeout) { detail::check(bruit_node_leave(raw_, detail::milliseconds(timeout))); }
-    /// Returns false if the node is still stopping after the timeout.
+    /// Returns false if the node is still stopping after the timeout. Throws BRUIT_E_IO if the node has stopped, but could not
+    /// flush to its "data_dir". The destructor cannot report that.
     bool stop(std::chrono::milliseconds timeout = forever) {
         int code = bruit_node_stop(raw_, detail::milliseconds(timeout));
         if (code == BRUIT_E_TIMEOUT)
@@ -1015,10 +1016,12 @@ public:
         detail::check(code);
         return true;
     }
-    /// Stops the node, and waits until it has stopped. Afterwards this object is empty.
+    /// Stops the node, and waits until it has stopped. Afterwards this object is empty, also if it throws BRUIT_E_IO.
     void free() {
-        detail::check(bruit_node_free(raw_));
-        raw_ = nullptr;
+        int code = bruit_node_free(raw_);
+        if (code == BRUIT_OK || code == BRUIT_E_IO)
+            raw_ = nullptr;
+        detail::check(code);
     }
     /// Gives up the node without waiting. A running callback may outlast this call. Afterwards this object is empty.
     void release() {
@@ -1988,6 +1991,11 @@ public:
     void close() noexcept {
         if (raw_ != nullptr)
             bruit_data_close(std::exchange(raw_, nullptr));
+    }
+    /// Closes it like close(), but throws BRUIT_E_IO if the latest changes could not be written to "data_dir".
+    void close_checked() {
+        if (raw_ != nullptr)
+            detail::check(bruit_data_close(std::exchange(raw_, nullptr)));
     }
     bruit_data *raw() const noexcept { return raw_; }
 

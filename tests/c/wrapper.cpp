@@ -5,6 +5,7 @@
 #include <condition_variable>
 #include <cstdio>
 #include <cstdlib>
+#include <filesystem>
 #include <fstream>
 #include <memory>
 #include <optional>
@@ -1182,6 +1183,21 @@ static void messages_are_objects() {
     CHECK(errors[0] == 7 && errors[1] == 1);
 }
 
+static void a_failed_last_flush_is_an_exception() {
+    char dir[] = "/tmp/bruit-test-XXXXXX";
+    CHECK(mkdtemp(dir) != nullptr);
+    bruit::config config = local("a");
+    config.set("data_dir", dir);
+    bruit::node node(config);
+    node.start();
+    std::filesystem::remove_all(dir);
+    bruit::map closed(node, "closed"), open(node, "open");
+    closed.put("key", "value");
+    open.put("key", "value");
+    CHECK(code_of([&] { closed.close_checked(); }) == BRUIT_E_IO && closed.raw() == nullptr);
+    CHECK(code_of([&] { node.free(); }) == BRUIT_E_IO && node.raw() == nullptr);
+}
+
 int main() {
     alarm(300);
     rates_and_maps_of_collections_have_classes();
@@ -1192,6 +1208,7 @@ int main() {
     locks_are_given_back_by_their_destructor();
     texts_are_edited_and_watched();
     collections_are_like_containers();
+    a_failed_last_flush_is_an_exception();
     logs_have_readers_with_names();
     projections_count_each_event_once();
     members_exchange_events_and_observers_see_it();

@@ -317,6 +317,10 @@ impl Entries {
         self.changes.as_ref().map(BTreeSet::len)
     }
 
+    pub(super) fn has_changed(&self, key: &[u8]) -> bool {
+        self.changes.as_ref().is_some_and(|changes| changes.contains(key))
+    }
+
     pub(super) fn pop_change(&mut self) -> Option<Blob> {
         self.changes.as_mut()?.pop_first()
     }

@@ -6,7 +6,7 @@
 //! describes a state that the replica really had, and writes may go on between the calls before it.
 //!
 //! The first transaction of a file begins with a snapshot of all entries. It is fuzzy (as in ARIES, Mohan et al. 1992): keys that
-//! change during the scan are written again before the commit.
+//! change during the scan follow it before the commit.
 //!
 //! ```text
 //! snapshot ──all entries──▶ changes ──no changed key left──▶ committed
@@ -143,7 +143,8 @@ impl Journal {
         after: Option<Blob>,
         records: &mut RecordWriter<'_>,
     ) -> Stage {
-        for entry in replica.entries.after(after.as_deref()) {
+        // Changed keys follow later. Skipping them also keeps the scan from chasing a writer that appends keys.
+        for entry in replica.entries.after(after.as_deref()).filter(|entry| !replica.entries.has_changed(&entry.key)) {
             self.write_entry(replica, now, &entry.key, Some(entry), records);
             if records.bytes() >= replica.settings.page {
                 return Stage::Snapshot { after: Some(entry.key.clone()) };

@@ -4,7 +4,7 @@
 pub enum Mutant {
     /// Deleted keys are not journaled.
     SkipsDeletions,
-    /// Keys that change during a snapshot are not written again.
+    /// Keys that change during a snapshot do not follow it.
     TrustsSnapshot,
     /// The loader applies a transaction that has no commit.
     LoadsUncommitted,

@@ -203,7 +203,9 @@ impl Saved {
         let writing = guard.as_mut()?;
         let failure = self.try_flush(writing, replica, is_last).err().map(|cause| {
             let pause = writing.retry.map_or(RETRY, |(_, pause)| (pause * 2).min(RETRY_MAX));
-            let is_repeated = writing.retry.replace((Clock::now() + pause, pause)).is_some();
+            let is_retry = writing.retry.replace((Clock::now() + pause, pause)).is_some();
+            // After failed compactions, a failed append is news.
+            let is_repeated = is_retry && self.is_failing() == writing.file.is_none();
             let has_lost_changes = is_last && writing.has_unsynced;
             let consequence = match (has_lost_changes, writing.file.is_some() || is_last) {
                 (true, _) => "the collection's latest changes are not on disk; other members may still have them",
