@@ -256,6 +256,9 @@ fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
         ("rejected_version", "packets of another version of bruit, or of another program, were refused"),
         ("broadcasts_lost", "broadcasts were missed for good"),
         ("members_full", "members were not listed, because max_members was reached"),
+        ("quorum_conflicts", "two quorum groups have met, so a lock may have had two holders"),
+        ("quorum_mismatches", "the cluster had other voters than the option quorum names"),
+        ("claims_abandoned", "locks were left to their lease, because a handler or job outlasted the leave"),
         ("handler_panics", "handlers of the application have panicked"),
     ] {
         if let Some(count) = stats[counter].as_u64().filter(|&count| count > 0) {

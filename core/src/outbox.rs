@@ -13,6 +13,7 @@ use crate::message::{Answer, Body, Chunk, Delivery, Gathered, StreamId};
 use crate::time::Instant;
 use crate::view::about::GossipEvent;
 use crate::view::{Event, Member};
+use crate::wire::announcement::Process;
 use crate::wire::frame::Frame;
 use crate::wire::{agreement, envelope, stream};
 
@@ -101,12 +102,18 @@ pub enum Agreed {
     Refused { claim: u64, answer: agreement::Answer },
     /// The claim is over, though nobody has released it. A claim that was handed over is reported before its act is done.
     Lost { claim: u64 },
+    /// The claim is over, because this node leaves or stops.
+    Withdrawn { claim: u64 },
     /// The voters have refused to hand the claim over: it holds its key as before.
     Kept { claim: u64 },
     /// An act other than a claim has ended. `None`: the session ended before its answer came, so it was done or not.
     Done { number: u64, answer: Option<agreement::Answer> },
-    /// Other members vote now, or this node has learned which ones do.
+    /// Other members vote now, this node has learned which ones do, or a reset was refused.
     Voters,
+    /// If that run's process is on this machine, the driver reports its exit: [`Engine::on_exit`](crate::engine::Engine::on_exit).
+    Witness { run: RunId, process: Process },
+    /// This node was a voter in a generation that has lost against another group. These were its keys.
+    SetAside { generation: u32, entries: Vec<agreement::Entry> },
     /// A watched key has changed, or is gone.
     Changed(agreement::Entry),
     /// The copy of the keys with that prefix contains everything that was agreed on before `since`.

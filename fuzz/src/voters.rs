@@ -143,7 +143,7 @@ impl World {
             8 => self.settle(200),
             9 => {
                 let (i, dead) = (script.below(SEATS), run_id(script.below(SEATS + 1)));
-                self.turn(i, |group, _, cx, _| group.into_iter().for_each(|group| group.on_death(cx, dead)));
+                self.turn(i, |group, _, cx, _| group.into_iter().for_each(|group| group.on_exit(cx, dead)));
             }
             _ => self.ask(script),
         }

@@ -113,7 +113,7 @@ impl Agreed {
     }
 }
 
-/// A claim of a key. It ends when it is given back, or when nothing refers to it any more.
+/// A claim of a key. It ends when it is released or dropped, so `bruit._agreement` keeps a reference to it until its release.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Claim {
     /// None after it was given back. A thread that waits for the claim has a reference of its own.
@@ -201,6 +201,28 @@ impl Claim {
             drop(claimed);
         });
         Ok(())
+    }
+}
+
+/// A running handler or job, for which `leave` keeps the node's claims valid.
+#[pyclass(frozen, module = "bruit._native")]
+pub struct Work(Mutex<Option<Box<dyn Send>>>, Arc<Owner>);
+
+impl Work {
+    /// A node that does not run has no claims, so its work is empty.
+    pub fn begin(py: Python<'_>, node: &runtime::Node, owner: &Arc<Owner>) -> PyResult<Work> {
+        let work = py.detach(|| node.begin_work().ok().map(|work| Box::new(work) as Box<dyn Send>));
+        Ok(Work(Mutex::new(work), owner.clone()))
+    }
+}
+
+#[pymethods]
+impl Work {
+    /// The work has ended. A second call does nothing.
+    fn release(&self, py: Python<'_>) {
+        if !self.1.is_forked() {
+            py.detach(|| drop(self.0.lock().expect("no thread panics under this lock").take()));
+        }
     }
 }
 

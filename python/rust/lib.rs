@@ -59,6 +59,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<agreed::Agreed>()?;
     module.add_class::<agreed::AgreedWatch>()?;
     module.add_class::<agreed::Claim>()?;
+    module.add_class::<agreed::Work>()?;
     module.add_class::<arrivals::Arrivals>()?;
     module.add_class::<collection::Collection>()?;
     module.add_class::<collection::Counters>()?;

@@ -13,7 +13,7 @@ use bruit_core::view::{Filter, Traffic};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString};
 
-use crate::agreed::Agreed;
+use crate::agreed::{Agreed, Work};
 use crate::arrivals::Arrivals;
 use crate::collection::Collection;
 use crate::dialing::{Dials, duplicate};
@@ -637,6 +637,11 @@ impl Node {
             let done = if anew { node.reset_voters(&names, wait) } else { node.set_voters(&names, wait) };
             done.map(|()| 0)
         })
+    }
+
+    /// `leave` keeps this node's claims until the result is released.
+    fn begin_work(&self, py: Python<'_>) -> PyResult<Work> {
+        Work::begin(py, self.node()?, &self.owner)
     }
 
     /// The agreed keys under a name.

@@ -34,8 +34,8 @@ pub const METADATA_MAX: usize = 64 << 10;
 /// do not see the key, and it does not count for their limits.
 pub const COLLECTIONS_KEY: &str = "bruit/collections";
 
-/// Under this key voters, and members that have been voters, say who votes: a [`Roster`](crate::wire::quorum::Roster). It is there
-/// only if the option `quorum` does not say it. Applications do not see the key either.
+/// Under this key a member publishes its part in consensus: an [`Announcement`](crate::wire::announcement::Announcement).
+/// Applications do not see the key either.
 pub const VOTERS_KEY: &str = "bruit/voters";
 
 /// Under this key a member with an [identity](crate::wire::identity) signs all other keys. It is hidden too, and counts for no limit.

@@ -377,7 +377,7 @@ group "Event logs" {
 group "Agreement" {
     /// The members that vote about locks, elections and agreed keys, for example `a,b,c`: one, three or five names. All members need the same value. The others have to be able to reach a majority of them. See docs/COORDINATION.md.
     quorum: String as Names = "", from "Raft §5.2: three survive the death of one, and five that of two";
-    /// How long a member holds its locks after it last reached a majority of the voters. Other members wait this long for the locks of a member that is silent. If it releases a lock, or its process is killed, the next member gets the lock at once. All members need the same value.
+    /// How long a member holds its locks after it last reached a majority of the voters. Other members wait this long for the locks of a member that has crashed or is cut off, unless a voter on the same machine sees its process exit. All members need the same value.
     quorum_lease: Duration as Time = "10s" / "20s" / "5s", in "100ms" to "10m", from "chosen: Consul's shortest session, and ZooKeeper's usual one";
     /// How often the leader of the voters speaks to the others. They elect another one when they have not heard it for five to ten times as long.
     quorum_heartbeat: Duration as Time = "100ms" / "300ms" / "50ms", in "5ms" to "10s", from "etcd's heartbeat interval (lan); its election timeout is ten times as long";

@@ -4,33 +4,42 @@
 //! health does not matter to it. Its messages go straight to their receivers, in frames of their own, and never wait for the
 //! application.
 //!
-//! **Killed processes.** A lease protects against members that are silent, and it has to run out. A process that was killed is
-//! more than silent: its links close, and its address refuses connections. So a member whose link has closed is called once by
-//! stream, and if nobody listens there, its claims end at once.
+//! | file | |
+//! |---|---|
+//! | `groups` | which group this member follows |
+//! | `exits` | proof that a holder's process has exited |
+//! | `../voters` | who holds the seats, and how the application changes them |
+
+mod exits;
+mod groups;
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use self::groups::Groups;
+use super::application_view::Warning;
 use super::frames::Sender;
-use super::{Engine, Identity, cx};
+use super::voters::Reset;
+use super::{Engine, Identity};
 use crate::config::{Config, Membership};
 use crate::error::{Code, Error, Result};
 use crate::id::{NodeName, RunId};
 use crate::outbox::{Agreed, Completion, Destination, Outbox, Via};
-use crate::protocol::Cx;
+use crate::protocol::quorum::arbiter::Arbiter;
 use crate::protocol::quorum::broken_rules::{Mutant, Rules};
 use crate::protocol::quorum::client::Client;
 use crate::protocol::quorum::group::{Cx as GroupCx, Group, Say};
 use crate::protocol::quorum::raft::Timing;
 use crate::rng::Rng;
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, earliest};
 use crate::wire::agreement::{Act, Bytes, Entry, KEY_MAX, LIST_MAX, Reply, Request, WATCHES_MAX, WRITE_MAX, Write};
+use crate::wire::announcement::Process;
 use crate::wire::cursor::{Reader, Writer};
 use crate::wire::frame::Frame;
-use crate::wire::quorum::{Generation, Memory, Message, Roster, Voter};
+use crate::wire::quorum::{Call, Memory, Message, Voter};
 
 /// The election timeout in heartbeats: a few may be lost, and a leader that is gone is missed soon. Chosen.
 const ELECTION: u32 = 5;
@@ -38,15 +47,12 @@ const ELECTION: u32 = 5;
 /// The first second of 2025, in seconds since 1970.
 const FIRST_SECOND: u64 = 1_735_689_600;
 
-/// How often a run whose links close is called, in each `probe_interval`.
-const CALLS: u32 = 8;
-
 /// What this node knows of the quorum group, and its part in it.
 pub(super) struct Agreement {
-    /// The seats, as far as this node knows.
-    pub roster: Roster,
-    /// The roster for which it was decided whether this node's metadata says it, and whether that of others did so.
-    pub told: Option<(Generation, u64, bool)>,
+    /// Knows the group that this node follows, and its seats.
+    pub arbiter: Arbiter,
+    groups: Groups,
+    pub reset: Reset,
     /// Only if this node has a seat, had one, or is about to get one.
     pub group: Option<Box<Group>>,
     pub client: Client,
@@ -56,8 +62,14 @@ pub(super) struct Agreement {
     pub versions: (u64, u64),
     /// The seats whose holders were looked up.
     pub sought: Vec<NodeName>,
-    /// The runs that were called because a link had closed, and when.
-    called: Vec<(RunId, Instant)>,
+    /// Where voters on this machine find this node's process.
+    process: Option<Process>,
+    /// The runs with a session whose processes the driver was asked to watch, and the versions of the sessions and of what members
+    /// publish when that was checked.
+    witnessed: BTreeSet<RunId>,
+    witnessed_versions: (u64, u64),
+    /// This node leaves, and has ended its claims.
+    is_retired: bool,
     /// This node led the voters after the last turn.
     leads: bool,
     /// Who led them then, and since when.
@@ -89,21 +101,25 @@ impl Default for Claim {
 impl Agreement {
     pub fn new(config: &Config, me: &Identity, now: Now, rng: &mut Rng) -> Agreement {
         let mut agreement = Agreement {
-            roster: Roster { seats: config.seats().collect(), ..Roster::default() },
-            told: None,
+            arbiter: Arbiter::new(config.seats().collect()),
+            groups: Groups::default(),
+            reset: Reset::default(),
             group: None,
             client: Client::new(me.run, me.name.clone(), Rules::default()),
             holders: Vec::new(),
             versions: (0, 0),
             sought: Vec::new(),
-            called: Vec::new(),
+            process: None,
+            witnessed: BTreeSet::new(),
+            witnessed_versions: (0, 0),
+            is_retired: false,
             leads: false,
             leader: (None, now.mono),
             me: Voter { seat: me.name.clone(), run: me.run, epoch: me.epoch, version: crate::wire::PROTOCOL_MAX },
             lease: config.quorum_lease.as_millis() as u32,
             rules: Rules::default(),
         };
-        if agreement.roster.seats.contains(&me.name) {
+        if agreement.arbiter.roster().seats.contains(&me.name) {
             let (timing, mut none) = (timing(config), Vec::new());
             agreement.join(&mut GroupCx { now: now.mono, clock: clock(now), rng, timing, out: &mut none });
         }
@@ -112,15 +128,23 @@ impl Agreement {
 
     /// Takes part in the group, if it does not yet. It votes when the others have agreed on that.
     pub fn join(&mut self, cx: &mut GroupCx<'_>) -> &mut Group {
-        let (me, seats) = (self.me.clone(), self.roster.seats.clone());
-        let memory = Memory { lease: self.lease, ..Memory::default() };
-        let group = self.group.take().unwrap_or_else(|| Box::new(Group::new(cx, me, seats, memory, Rules::default())));
-        self.group.insert(group)
+        self.group.get_or_insert_with(|| {
+            let (roster, memory) = (self.arbiter.roster(), Memory { lease: self.lease, ..Memory::default() });
+            let mut group = Box::new(Group::new(cx, self.me.clone(), roster.seats.clone(), memory, self.rules));
+            group.on_roster(roster);
+            group.on_holders(cx.now, self.holders.iter().map(|(voter, _)| voter.clone()));
+            group
+        })
+    }
+
+    /// Another member is a voter in a group with a working majority.
+    pub fn is_any_working(&self) -> bool {
+        self.groups.is_any_working
     }
 
     /// Neither the options nor any member say who votes.
     pub fn is_unused(&self) -> bool {
-        self.roster.seats.is_empty() && self.group.is_none()
+        self.arbiter.roster().seats.is_empty() && self.group.is_none()
     }
 
     #[inline]
@@ -131,7 +155,7 @@ impl Agreement {
     fn next(&self, config: &Config) -> Option<Instant> {
         let timing = timing(config);
         let group = self.group.as_ref().map(|group| group.deadline(timing));
-        group.into_iter().chain(self.client.deadline(timing.heartbeat)).min()
+        earliest([group, self.client.deadline(timing.heartbeat), self.arbiter.deadline(), self.reset.deadline()])
     }
 
     pub fn address(&self, run: RunId) -> Option<SocketAddr> {
@@ -139,7 +163,7 @@ impl Agreement {
     }
 }
 
-fn timing(config: &Config) -> Timing {
+pub(super) fn timing(config: &Config) -> Timing {
     Timing { heartbeat: config.quorum_heartbeat, election: config.quorum_heartbeat * ELECTION }
 }
 
@@ -174,6 +198,22 @@ impl Engine {
     /// Ends a claim. `Some`: an [`Agreed::Done`] with that number says when it is over for all. `None`: it held nothing.
     pub fn release(&mut self, now: Now, claim: u64, out: &mut Outbox) -> Option<u64> {
         self.agree(now, out, |agreement, cx, _| agreement.client.release(cx.now, claim))
+    }
+
+    /// Another process works under these claims until the returned time, the end of the lease. Nothing releases them earlier. One of
+    /// them has to be of [`DELEGATION_KEY`](crate::protocol::quorum::machine::DELEGATION_KEY). `E_LOST` unless all hold their keys.
+    pub fn delegate(&mut self, now: Now, claims: &[u64]) -> Result<Instant> {
+        let client = &mut self.agreement.client;
+        let until =
+            client.valid_until().filter(|_| claims.iter().all(|&claim| client.check(now.mono, claim).is_some()));
+        let until = until.ok_or_else(|| Error::new(Code::Lost, "the claim holds nothing; nothing changed"))?;
+        claims.iter().for_each(|&claim| client.delegate(claim, until));
+        Ok(until)
+    }
+
+    /// The other process has finished its work.
+    pub fn end_delegation(&mut self, claims: &[u64]) {
+        claims.iter().for_each(|&claim| self.agreement.client.delegate(claim, Instant::ZERO));
     }
 
     /// Gives the key that a claim holds to a member that waits for it. An [`Agreed::Done`] with the returned number follows.
@@ -262,7 +302,7 @@ impl Engine {
     }
 
     pub(super) fn must_be_able_to_agree(&self) -> Result<()> {
-        self.must_be_member()?;
+        if self.agreement.is_retired { self.must_stay() } else { self.must_be_member() }?;
         if self.config.membership == Membership::Partial {
             let text = "agreement needs a list of all members: set membership = full; nothing changed";
             return Err(Error::new(Code::Unsupported, text));
@@ -274,11 +314,13 @@ impl Engine {
     #[cfg(feature = "sim")]
     pub fn break_agreement(&mut self, mutant: Option<Mutant>) {
         self.agreement.rules = Rules::without(mutant);
+        self.agreement.client.set_rules(self.agreement.rules);
+        self.agreement.group.iter_mut().for_each(|group| group.set_rules(self.agreement.rules));
     }
 
     fn must_agree(&self, keys: &[&Bytes], act: &Act) -> Result<()> {
         self.must_be_able_to_agree()?;
-        if self.agreement.roster.seats.is_empty() {
+        if self.roster().seats.is_empty() {
             let text =
                 "nobody can agree, because no member votes: set quorum = the names of one, three or five members";
             return Err(Error::new(Code::State, text));
@@ -335,58 +377,31 @@ impl Engine {
         }
     }
 
-    /// A link has closed, or a datagram found no receiver: is the process still there? If not, the system refuses the connection.
-    ///
-    /// If another run has taken its port, that one ends the new link as well. So there is a pause between two calls.
-    pub(super) fn call_suspect(&mut self, now: Now, run: RunId, out: &mut Outbox) {
-        let matters = |group: &Group| {
-            let is_concerned = group.machine().session(run).is_some() || group.raft().configuration().has(run);
-            is_concerned && !group.is_dead(run)
-        };
-        let pause = self.config.probe_interval / CALLS;
-        self.agreement.called.retain(|&(_, at)| now.mono.since(at) < pause);
-        if self.agreement.group.as_deref().is_some_and(matters)
-            && !self.agreement.called.iter().any(|&(called, _)| called == run)
-            && let Some(to) = self.whereabouts(run)
-        {
-            self.agreement.called.push((run, now.mono));
-            self.probe.send_ping(cx!(self, now, out), &self.members, Destination { via: Via::Stream, ..to });
-        }
-    }
-
-    pub(super) fn call_suspects_at(&mut self, now: Now, addr: SocketAddr, out: &mut Outbox) {
-        self.runs_at(addr).into_iter().for_each(|run| self.call_suspect(now, run, out));
-    }
-
-    /// The other runs at that address, if this node votes.
-    fn runs_at(&self, addr: SocketAddr) -> Vec<RunId> {
-        if self.agreement.group.is_none() {
-            return Vec::new();
-        }
-        let me = self.members.local().run;
-        let there = self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.is_at(addr) && entry.run != me);
-        there.map(|entry| entry.run).collect()
-    }
-
-    /// Nobody accepts connections at that address, so no link leads there either.
-    pub(super) fn on_certain_death(&mut self, now: Now, addr: SocketAddr, out: &mut Outbox) {
-        for run in self.runs_at(addr) {
-            self.agree(now, out, |agreement, cx, _| {
-                agreement.group.iter_mut().for_each(|group| group.on_death(cx, run));
-            });
-        }
-    }
-
     // --- leaving ---
 
-    /// Gives back what this node holds, and hands over if it leads. Others need not wait for a lease.
-    pub(super) fn retire(&mut self, now: Now, out: &mut Outbox) {
-        if !self.agreement.is_unused() {
-            self.agree(now, out, |agreement, cx, _| {
-                agreement.client.release_all(cx.now);
-                agreement.group.iter_mut().for_each(|group| _ = group.hand_over(cx));
-            });
+    /// Invalidates this node's claims, releases them, and hands over if it leads the voters. With `is_working` the application may
+    /// still rely on the claims, so they are left to their lease.
+    pub(super) fn retire(&mut self, now: Now, is_working: bool, out: &mut Outbox) {
+        if self.agreement.is_unused() || core::mem::replace(&mut self.agreement.is_retired, true) {
+            return;
         }
+        if is_working && self.agreement.client.holds_any() {
+            self.counters.claims_abandoned += 1;
+            let text = "a handler or job was still running when this node left or stopped. Its locks are invalid now, and other \
+                        members get them after quorum_lease. Give leave a longer timeout";
+            self.warn(now, Warning::Claims, || text.into(), out);
+        }
+        self.agree(now, out, |agreement, cx, events| {
+            agreement.client.end_all(cx.now, !is_working, events);
+            agreement.group.iter_mut().for_each(|group| _ = group.hand_over(cx));
+        });
+    }
+
+    /// Whether a leave has to wait for the application before it calls [`Engine::retire`].
+    pub(super) fn has_claims(&self) -> bool {
+        !self.agreement.is_retired
+            && !self.agreement.client.is_empty()
+            && !self.agreement.rules.lack(Mutant::LeavesEarly)
     }
 
     /// Whether a leave still waits for [`Engine::retire`].
@@ -404,8 +419,10 @@ impl Engine {
         act: impl FnOnce(&mut Agreement, &mut GroupCx<'_>, &mut Vec<Agreed>) -> T,
     ) -> T {
         let (mut said, mut events) = (Vec::new(), Vec::new());
-        self.find_voters(now, &mut events);
+        self.find_voters(now, &mut events, out);
+        let may_found = self.may_found();
         let (agreement, me) = (&mut self.agreement, self.members.local().run);
+        agreement.group.iter_mut().for_each(|group| group.allow_founding(may_found));
         let mut cx = GroupCx {
             now: now.mono,
             clock: clock(now),
@@ -413,7 +430,11 @@ impl Engine {
             timing: timing(&self.config),
             out: &mut said,
         };
+        if agreement.group.is_none() && agreement.arbiter.roster().seats.contains(&agreement.me.seat) {
+            agreement.join(&mut cx).allow_founding(may_found);
+        }
         let result = act(agreement, &mut cx, &mut events);
+        let is_reset_refused = agreement.continue_reset(&mut cx, &mut events);
         agreement.client.flush(&mut cx, &mut events);
         // Messages of this node to itself are handled at once.
         let (mut to_us, mut to_others) = (VecDeque::new(), Vec::new());
@@ -425,8 +446,15 @@ impl Engine {
             agreement.on_say(&mut cx, me, say, &mut events);
             agreement.client.flush(&mut cx, &mut events);
         }
-        if agreement.has_changed_seats() {
-            self.find_voters(now, &mut events);
+        self.find_voters(now, &mut events, out);
+        self.witness_sessions(&mut events);
+        if is_reset_refused {
+            self.warn(
+                now,
+                Warning::Reset,
+                || format!("reset_voters was refused: {}", super::voters::MAJORITY_LIVES),
+                out,
+            );
         }
         self.count_agreed(now, &events);
         to_others.iter().for_each(|(to, say)| self.tell_voter(*to, say, out));
@@ -448,7 +476,8 @@ impl Engine {
     }
 
     fn tell_voter(&self, to: RunId, say: &Say, out: &mut Outbox) {
-        let Some(to) = self.whereabouts(to) else { return };
+        let is_new = matches!(say, Say::Raft(Message { call: Call::Exited { .. }, .. }));
+        let Some(to) = self.whereabouts(to).filter(|_| !is_new || self.published_status(to).is_some()) else { return };
         let mut body = Vec::new();
         let w = &mut Writer(&mut body);
         match say {
@@ -458,9 +487,7 @@ impl Engine {
             }
             Say::Request(request) => {
                 request.write(w);
-                // A renewal keeps a link open, and its end says that this process was killed.
-                let via = if request.claims.is_some() { Via::Stream } else { to.via };
-                out.send(Destination { via, ..to }, &Frame::Agree { body: &body });
+                out.send(to, &Frame::Agree { body: &body });
             }
             Say::Reply(reply) => {
                 reply.write(w);
@@ -478,6 +505,9 @@ impl Engine {
 
 impl Agreement {
     fn on_say(&mut self, cx: &mut GroupCx<'_>, from: RunId, say: Say, events: &mut Vec<Agreed>) {
+        if matches!(&say, Say::Raft(message) if !self.admits(from, message)) {
+            return;
+        }
         match (say, &mut self.group) {
             (Say::Reply(reply), _) if reply.client == self.client.run() => self.client.on_reply(cx.now, reply, events),
             (Say::Reply(reply), Some(group)) => group.on_reply(cx, from, reply),

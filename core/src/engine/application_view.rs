@@ -26,9 +26,17 @@ pub(super) enum Warning {
     Held,
     /// No seed accepts this node.
     Alone,
+    /// The option `quorum` conflicts with the cluster.
+    Quorum,
+    /// Two quorum groups have met.
+    Rival,
+    /// `reset_voters` was refused.
+    Reset,
+    /// Claims were left to their lease.
+    Claims,
 }
 
-pub(super) const WARNINGS: usize = 5;
+pub(super) const WARNINGS: usize = 9;
 
 /// How many members are named in warnings in that time, at most. If more members have the same trouble, the network has
 /// it.

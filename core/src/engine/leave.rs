@@ -9,7 +9,7 @@
 //! - messages that members have not acknowledged yet, unless those members are gone;
 //! - large broadcasts whose parts are not all sent;
 //! - requests that the application received before, and has yet to answer;
-//! - the end of its claims, and of its lead, in the quorum group.
+//! - the end of its claims, and of its lead, in the quorum group. Claims stay valid while the application still works.
 //!
 //! It refuses new requests at once. A node without any of these is never closing. The farewell follows.
 
@@ -52,6 +52,8 @@ pub(super) struct Leave {
     /// Requests that the application has received and not answered, by the member that sent them and its number. Of a
     /// query: until when answers count.
     unanswered: BTreeMap<(RunId, u64), Option<Instant>>,
+    /// How many handlers and jobs of the application rely on this node's claims.
+    work: usize,
     /// Members have not acknowledged all messages in time.
     lost_messages: bool,
 }
@@ -75,9 +77,20 @@ impl Engine {
         let farewell = (timeout / 4).min(self.config.probe_timeout_min * (FAREWELL_ROUNDS + 1));
         let until = (end - farewell).min(now.mono + CLOSING_MAX);
         self.leave.closing = Some(Closing { until, end });
-        self.retire(now, out);
         self.finish(now, out);
         Ok(())
+    }
+
+    /// The application begins something that relies on this node's claims. A leave keeps them until [`Engine::end_work`].
+    pub fn begin_work(&mut self) {
+        self.leave.work += 1;
+    }
+
+    pub fn end_work(&mut self, now: Now, out: &mut Outbox) {
+        self.leave.work = self.leave.work.saturating_sub(1);
+        if self.is_closing() {
+            self.finish(now, out);
+        }
     }
 
     /// The application will not answer the requests that it has, so a leave does not wait for that.
@@ -96,7 +109,7 @@ impl Engine {
             self.refuse_leaving(now, run, id, kind, "was stopped before it had answered", out);
         }
         self.abort_streams(now, out);
-        self.retire(now, out);
+        self.retire(now, self.leave.work > 0, out);
         self.finish(now, out);
     }
 
@@ -110,9 +123,17 @@ impl Engine {
         }
     }
 
-    /// While the application still answers requests, it may send messages and requests of its own.
+    /// While a leave waits for the application, it may send messages and requests of its own.
     pub(super) fn must_be_member(&self) -> Result<()> {
-        if self.leave.unanswered.is_empty() { self.must_stay() } else { self.must_be_there() }
+        if self.leave.closing.is_some() && !self.is_awaiting_application() {
+            self.must_stay()
+        } else {
+            self.must_be_there()
+        }
+    }
+
+    fn is_awaiting_application(&self) -> bool {
+        !self.leave.unanswered.is_empty() || self.leave.work > 0 && self.agreement.client.holds_any()
     }
 
     /// Answers are accepted until the farewell begins.
@@ -197,7 +218,11 @@ impl Engine {
     pub(super) fn continue_closing(&mut self, now: Now, out: &mut Outbox) {
         let Some(Closing { until, end }) = self.leave.closing else { return };
         self.leave.unanswered.retain(|_, until| until.is_none_or(|until| now.mono < until));
-        let waits = self.unanswered() > 0 || !self.receipts.is_empty() || self.lanes.has(is_owed);
+        let is_working = self.has_claims() && self.is_awaiting_application();
+        if !is_working || until <= now.mono {
+            self.retire(now, is_working, out);
+        }
+        let waits = is_working || self.unanswered() > 0 || !self.receipts.is_empty() || self.lanes.has(is_owed);
         let waits = waits || self.is_retiring() || self.tree.has_parts_to_send();
         if now.mono < until && waits {
             return;

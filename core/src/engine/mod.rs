@@ -18,6 +18,7 @@
 //! | `about`, `overview` | what is known of the dealings with one member, and of the cluster as a whole |
 //! | `suspicion_history` | why members were suspected and considered dead, for people who ask |
 //! | `collections` | who has shared collections open, and how their messages travel |
+//! | `agreement`, `voters` | locks and agreed keys, and who decides about them |
 //! | `gossip_events` | what gossip does, for programs that ask for it |
 //! | `pause` | what a paused node does, and what it leaves to others |
 //! | `ping_and_sync` | a ping of the application, and comparing notes with a member now |
@@ -370,13 +371,12 @@ impl Engine {
             Input::Unreachable { addr, via } => {
                 if via == Via::Datagram {
                     self.probe.on_unreachable(cx!(self, now, out), &self.members, addr);
-                    self.call_suspects_at(now, addr, out);
                 }
                 self.contacts.on_unreachable(cx!(self, now, out), addr, via);
                 if via == Via::Stream {
                     self.on_stream_unreachable(now, addr, out);
                     self.give_up_refusing(addr, out);
-                    self.on_certain_death(now, addr, out);
+                    self.on_refused_connection(now, addr, out);
                 }
             }
             Input::Severed { run, last } => {
@@ -385,7 +385,6 @@ impl Engine {
                 }
                 self.on_severed(now, run, out);
                 self.on_link_severed(now, run, out);
-                self.call_suspect(now, run, out);
             }
             Input::Resolved { seed, addrs } => {
                 self.contacts.on_resolved(cx!(self, now, out), &self.members, seed, addrs);

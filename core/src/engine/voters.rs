@@ -1,23 +1,55 @@
 //! Who votes: the members that the option `quorum` names, until somebody changes that.
 //!
 //! The voters agree on each change, as on everything else. But all members have to know it: whom to ask, and, after a restart, that
-//! the option is out of date. So each member that votes or has voted says in its metadata which seats there are, under a key that
-//! applications do not see. Of different answers the latest counts. While the option says it, nobody has to.
+//! the option is out of date. So each member that votes or has voted publishes the seats in its metadata (`agreement/groups.rs`).
 
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::{Engine, Life};
+use super::Engine;
+use super::agreement::{Agreement, timing};
 use crate::config::SEATS_MAX;
 use crate::error::{Code, Error, Result};
 use crate::id::{NodeName, RunId};
 use crate::outbox::{Agreed, Outbox};
 use crate::protocol::quorum::broken_rules::Mutant;
+use crate::protocol::quorum::group::Cx;
 use crate::protocol::quorum::machine::write_voters;
-use crate::protocol::rumor::Aspect;
 use crate::time::{Instant, Now};
-use crate::wire::cursor::{Reader, Writer};
-use crate::wire::quorum::{Roster, Voter};
+use crate::wire::quorum::{Generation, Roster, Voter};
+
+/// For how many election timeouts a reset asks the voters: 2 s by default. Chosen: enough to try five voters, or for two elections.
+const ASKING: u32 = 4;
+
+/// For how many election timeouts it waits while gossip reports a working group that this node cannot reach: a minute. Chosen.
+const ASKING_MAX: u32 = 120;
+
+pub(super) const MAJORITY_LIVES: &str =
+    "a majority of the voters is working; change the voters with set_voters instead; nothing changed";
+
+/// The application's last call of [`Engine::reset_voters`].
+#[derive(Debug, Default)]
+pub(super) enum Reset {
+    /// There was none, or the new voters are founding their generation.
+    #[default]
+    Idle,
+    /// The voters have been asked `since` then. `next`: when their silence is judged.
+    Asking {
+        seats: Vec<NodeName>,
+        since: Instant,
+        next: Instant,
+    },
+    Refused,
+}
+
+impl Reset {
+    pub fn deadline(&self) -> Option<Instant> {
+        match self {
+            Reset::Asking { next, .. } => Some(*next),
+            Reset::Idle | Reset::Refused => None,
+        }
+    }
+}
 
 impl Engine {
     /// Changes who votes: these members, and no others. An [`Agreed::Done`] with the returned number follows when the voters know it.
@@ -32,9 +64,10 @@ impl Engine {
     }
 
     /// Begins a new generation in which these members vote, this node among them. It is for the case that a majority of the voters is
-    /// lost for good. All of them have to agree. That takes a moment, and is given up after a minute.
+    /// lost for good. The old voters are asked first: if a majority answers, an [`Agreed::Voters`] follows and
+    /// [`Engine::reset_refusal`] says so. Otherwise all new voters have to agree, which is given up after a minute.
     ///
-    /// `E_STATE` if the voters can decide; `E_INVALID` and `E_NOT_FOUND` as for [`Engine::set_voters`], and `E_INVALID` if this node is
+    /// `E_STATE` if the voters are known to work; `E_INVALID` and `E_NOT_FOUND` as for [`Engine::set_voters`], and `E_INVALID` if this node is
     /// not among them. Nothing changed then.
     pub fn reset_voters(&mut self, now: Now, names: &[&str], out: &mut Outbox) -> Result<()> {
         self.must_be_able_to_agree()?;
@@ -45,18 +78,23 @@ impl Engine {
         }
         let hears = self.agreement.group.as_ref().is_some_and(|group| group.raft().leader().is_some());
         if hears || self.reaches_quorum(now.mono) {
-            let text = "a majority of the voters lives, and can decide who votes instead: set_voters; nothing changed";
-            return Err(Error::new(Code::State, text));
+            return Err(Error::new(Code::State, MAJORITY_LIVES));
         }
-        self.agree(now, out, |agreement, cx, _| agreement.join(cx).begin_anew(cx, seats));
-        // From now on the others' runs are looked up, and their answers have to find their way.
-        self.agree(now, out, |agreement, cx, _| agreement.join(cx).tick(cx));
+        let asks = !self.roster().seats.is_empty() && !self.agreement.rules.lack(Mutant::ResetsUnasked);
+        let next = now.mono + timing(&self.config).election * if asks { ASKING } else { 0 };
+        self.agreement.reset = Reset::Asking { seats, since: now.mono, next };
+        self.agree(now, out, |agreement, cx, _| asks.then(|| agreement.client.probe(cx.now)));
         Ok(())
+    }
+
+    /// `E_STATE` if a majority of the voters has answered since the last [`Engine::reset_voters`], which therefore changed nothing.
+    pub fn reset_refusal(&self) -> Option<Error> {
+        matches!(self.agreement.reset, Reset::Refused).then(|| Error::new(Code::State, MAJORITY_LIVES))
     }
 
     /// Who votes, as far as this node knows.
     pub fn roster(&self) -> &Roster {
-        &self.agreement.roster
+        self.agreement.arbiter.roster()
     }
 
     fn seats(&self, names: &[&str]) -> Result<Vec<NodeName>> {
@@ -67,7 +105,7 @@ impl Engine {
                 return Err(Error::new(Code::Invalid, format!("{name:?} is named twice as a voter; nothing changed")));
             }
             let entry = self.members.find_name(&seat).and_then(|peer| self.members.get(peer));
-            if !self.agreement.roster.seats.contains(&seat) && !entry.is_some_and(|entry| entry.is_live()) {
+            if !self.roster().seats.contains(&seat) && !entry.is_some_and(|entry| entry.is_live()) {
                 let text = format!("{name:?} cannot vote: no live member has that name; nothing changed");
                 return Err(Error::new(Code::NotFound, text));
             }
@@ -86,32 +124,27 @@ impl Engine {
             return;
         }
         let versions = (self.version, self.members.rosters_version());
-        if self.agreement.versions != versions {
+        if self.agreement.versions != versions || self.agreement.needs_review(now) {
             self.agree(now, out, |_, _, _| ());
             if self.agreement.rules.lack(Mutant::Gullible) {
                 let dead: Vec<RunId> = self.members.gone().map(|(_, entry)| entry.run).collect();
                 self.agree(now, out, |agreement, cx, _| {
-                    agreement.group.iter_mut().for_each(|group| dead.iter().for_each(|&run| group.on_death(cx, run)));
+                    agreement.group.iter_mut().for_each(|group| dead.iter().for_each(|&run| group.on_exit(cx, run)));
                 });
             }
         }
-        self.tell_roster(now);
+        self.publish_announcement(now);
     }
 
     /// Looks up who votes, and which runs hold the seats, if that may have changed.
-    pub(super) fn find_voters(&mut self, now: Now, events: &mut Vec<Agreed>) {
+    pub(super) fn find_voters(&mut self, now: Now, events: &mut Vec<Agreed>, out: &mut Outbox) {
         let versions = (self.version, self.members.rosters_version());
-        if self.agreement.versions == versions && !self.agreement.has_changed_seats() {
-            return;
+        if core::mem::replace(&mut self.agreement.versions, versions) != versions || self.agreement.needs_review(now) {
+            self.review_groups(now, events, out);
         }
-        if self.agreement.versions.1 != versions.1 {
-            let rosters = self.members.iter().filter_map(|(_, entry)| entry.metadata.voters());
-            let latest = rosters.filter_map(|bytes| Roster::read(&mut Reader::new(bytes)).ok()).max();
-            latest.into_iter().for_each(|roster| self.agreement.learn(roster, events));
-        }
-        self.agreement.versions = versions;
-        let own = self.agreement.group.as_ref().and_then(|group| group.raft().roster());
-        own.into_iter().for_each(|roster| self.agreement.learn(roster, events));
+    }
+
+    pub(super) fn find_holders(&mut self, now: Instant) {
         let agreement = &mut self.agreement;
         let seats = agreement.seats();
         agreement.holders.retain(|(voter, _)| seats.contains(&voter.seat));
@@ -125,36 +158,33 @@ impl Engine {
             }
         }
         agreement.sought = seats;
-        agreement.tell_holders(now.mono);
-    }
-
-    /// Says in this node's metadata who votes, if others cannot know it.
-    fn tell_roster(&mut self, now: Now) {
-        let Roster { group, change, seats } = &self.agreement.roster;
-        let others_tell = self.members.rosters_version() > 0;
-        let situation = Some((*group, *change, others_tell));
-        if self.agreement.told == situation || self.agreement.group.is_none() || matches!(self.life, Life::Silent) {
-            return;
-        }
-        self.agreement.told = situation;
-        let is_configured =
-            self.config.seats().count() == seats.len() && self.config.seats().all(|s| seats.contains(&s));
-        if *change == 0 && is_configured && !others_tell {
-            return;
-        }
-        let mut bytes = Vec::new();
-        self.agreement.roster.write(&mut Writer(&mut bytes));
-        let me = self.members.me();
-        if self.change(me, |entry| entry.metadata.set_voters(now.mono, &bytes)) == Some(true) {
-            self.spread(now, me, Aspect::Metadata);
-        }
+        agreement.tell_holders(now);
     }
 }
 
-impl super::agreement::Agreement {
+impl Agreement {
+    /// Begins the new generation once the old voters have been silent for long enough. True: the reset was refused just now.
+    pub fn continue_reset(&mut self, cx: &mut Cx<'_>, events: &mut Vec<Agreed>) -> bool {
+        let is_any_working = self.is_any_working() && !self.rules.lack(Mutant::ResetsUnasked);
+        let Reset::Asking { seats, since, next } = &mut self.reset else { return false };
+        if self.client.heard() >= Some(*since) || is_any_working && *since + cx.timing.election * ASKING_MAX <= cx.now {
+            self.reset = Reset::Refused;
+            events.push(Agreed::Voters);
+            return true;
+        }
+        if *next <= cx.now && is_any_working {
+            *next = cx.now + cx.timing.election;
+        } else if *next <= cx.now {
+            let seats = core::mem::take(seats);
+            self.reset = Reset::Idle;
+            self.join(cx).begin_anew(cx, seats);
+        }
+        false
+    }
+
     /// All seats whose holders matter to this node.
     fn seats(&self) -> Vec<NodeName> {
-        let mut seats = self.roster.seats.clone();
+        let mut seats = self.arbiter.roster().seats.clone();
         for seat in self.group.iter().flat_map(|group| group.raft().seats()) {
             if !seats.contains(seat) {
                 seats.push(seat.clone());
@@ -166,21 +196,16 @@ impl super::agreement::Agreement {
     /// The voters have changed the seats, or are about to.
     pub fn has_changed_seats(&self) -> bool {
         let Some(group) = &self.group else { return false };
-        let (known, is) = ((self.roster.group, self.roster.change), group.raft().roster_number());
-        is.is_some_and(|number| number > known) || group.raft().seats().any(|seat| !self.sought.contains(seat))
-    }
-
-    fn learn(&mut self, roster: Roster, events: &mut Vec<Agreed>) {
-        if roster > self.roster {
-            self.group.iter_mut().for_each(|group| group.on_roster(&roster));
-            self.roster = roster;
-            events.push(Agreed::Voters);
-        }
+        let known = self.arbiter.roster();
+        let is_news =
+            |(of, change): (Generation, u64)| (of, change) > (known.group, known.change) || !of.is_related(known.group);
+        group.raft().roster_number().is_some_and(is_news)
+            || group.raft().seats().any(|seat| !self.sought.contains(seat))
     }
 
     fn tell_holders(&mut self, now: Instant) {
-        let Self { roster, group, client, holders, .. } = self;
-        let votes = |voter: &&Voter| roster.seats.contains(&voter.seat);
+        let Self { arbiter, group, client, holders, .. } = self;
+        let votes = |voter: &&Voter| arbiter.roster().seats.contains(&voter.seat);
         client.on_voters(now, holders.iter().map(|(voter, _)| voter).filter(votes).map(|voter| voter.run));
         group.iter_mut().for_each(|group| group.on_holders(now, holders.iter().map(|(voter, _)| voter.clone())));
     }

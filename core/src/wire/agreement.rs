@@ -104,7 +104,7 @@ pub enum Command {
     Open { session: Session, name: NodeName },
     /// `settled`: the client has the answers to all acts below this number.
     Act { session: Session, number: u64, settled: u64, act: Act },
-    /// The session's lease has run out, or its run is dead.
+    /// The session's lease has run out, or its process has exited.
     End { session: Session },
     /// The client no longer wants its claims up to the number `upto`, except for these.
     Keep { session: Session, upto: u64, claims: Vec<u64> },

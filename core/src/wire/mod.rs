@@ -6,6 +6,7 @@
 //! ```
 
 pub mod agreement;
+pub mod announcement;
 pub mod cursor;
 pub mod envelope;
 pub mod extensions;

@@ -6,6 +6,8 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use serde::{Deserialize, Serialize};
+
 use super::cursor::{Malformed, Read, Reader, Writer};
 use crate::id::{Epoch, NodeName, RunId};
 
@@ -35,14 +37,18 @@ pub struct Position {
     pub index: Index,
 }
 
-/// Identifies a group between two losses of its majority. Of two groups that meet, the greater one wins.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// Identifies a group between two losses of its majority. A generation is greater than its ancestors.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Generation {
     /// The upper half of the fences that the group gives out. 0: no group.
     pub number: u32,
-    /// The run that founded it, which tells two generations with one number apart.
+    /// The upper 40 bits are the random identity of its *lineage*, which all descendants of a group inherit. The rest tells
+    /// siblings with one number apart.
     pub founder: u64,
 }
+
+/// The bits of [`Generation::founder`] that descendants inherit.
+const LINEAGE: u64 = !0 << 24;
 
 /// A run that holds a seat.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +71,7 @@ pub struct Configuration {
     pub change: u64,
 }
 
-/// The seats, as all members remember them. The greatest one counts.
+/// The seats, as all members remember them. Within a lineage the greatest one counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Roster {
     pub group: Generation,
@@ -176,6 +182,28 @@ pub enum Call {
         granted: bool,
         memory: Memory,
     },
+    /// To the leader: the sender's kernel has reported that the process of this run has exited.
+    Exited {
+        run: RunId,
+    },
+}
+
+impl Generation {
+    /// The generation that `founder` begins: a descendant of `ancestor`, or the first of a new lineage if that does not exist.
+    pub fn new(number: u32, founder: RunId, ancestor: Generation) -> Generation {
+        let own = crate::rng::mix(founder.get());
+        let lineage = if ancestor.exists() { ancestor.founder } else { own };
+        Generation { number, founder: lineage & LINEAGE | own & !LINEAGE }
+    }
+
+    pub fn exists(self) -> bool {
+        self.number != 0
+    }
+
+    /// Whether both descend from the same first generation.
+    pub fn is_related(self, other: Generation) -> bool {
+        self.exists() && other.exists() && (self.founder ^ other.founder) & LINEAGE == 0
+    }
 }
 
 impl Position {
@@ -313,6 +341,7 @@ const RECEIVED: u8 = 6;
 const TIMEOUT_NOW: u8 = 7;
 const FOUND: u8 = 8;
 const FOUNDING: u8 = 9;
+const EXITED: u8 = 10;
 
 impl Message {
     pub fn write(&self, w: &mut Writer<'_>) {
@@ -373,6 +402,10 @@ impl Message {
                 w.byte((*granted).into());
                 [memory.generation, memory.clock, memory.lease].iter().for_each(|&v| w.varint(v.into()));
             }
+            Call::Exited { run } => {
+                w.byte(EXITED);
+                w.run(*run);
+            }
         }
     }
 
@@ -423,6 +456,7 @@ impl Message {
                 granted: r.byte()? != 0,
                 memory: Memory { generation: r.short()?, clock: r.short()?, lease: r.short()? },
             },
+            EXITED => Call::Exited { run: r.run()? },
             _ => {
                 r.take(r.len())?;
                 return Ok(None);
@@ -533,6 +567,7 @@ mod tests {
             Call::TimeoutNow,
             Call::Found { is_trial: true, last, voters: joint().old, change: 7, order: 8 },
             Call::Founding { is_trial: false, granted: true, memory },
+            Call::Exited { run: RunId::new(5).unwrap() },
         ];
         let groups = [Generation::default(), Generation { number: 7, founder: 8 }];
         let message = |call: &Call, group| Message { group, term: Term(4), call: call.clone() };

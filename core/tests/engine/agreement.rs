@@ -100,29 +100,6 @@ fn a_lock_goes_from_one_member_to_the_next() {
     assert!(next > fence && took < ms(50), "{took:?}");
 }
 
-#[test]
-fn a_killed_holder_is_replaced_within_a_second() {
-    let mut times = Vec::new();
-    for seed in 0..10 {
-        let (mut world, nodes) = formed(seed);
-        // One without a seat, and each that has one: the leader is among them.
-        for holder in [nodes[3], nodes[seed as usize % 3]] {
-            lock(&mut world, holder, "a");
-            let next = claim(&mut world, nodes[4], "a");
-            world.run_for(secs(7));
-            world.kill(holder);
-            let (took, _) = granted(&mut world, nodes[4], next);
-            assert!(took < secs(3), "seed {seed}, {}: {took:?}", world.name(holder));
-            times.push(took);
-            release(&mut world, nodes[4], next);
-            world.restart(holder, None);
-            world.run_for(secs(10));
-        }
-    }
-    times.sort();
-    assert!(times[times.len() / 2] < secs(1), "{times:?}");
-}
-
 /// Nobody can tell a machine without power from one behind a broken switch.
 #[test]
 fn a_holder_that_only_falls_silent_keeps_its_lease() {

@@ -225,7 +225,7 @@ impl World {
         self.tell_holders();
     }
 
-    /// Kills a process. `is_seen`: the others find its links closed and its port shut.
+    /// Kills a process. `is_seen`: the others get proof of that from their kernel.
     pub fn kill(&mut self, run: RunId, is_seen: bool) {
         self.nodes.remove(&run);
         self.seats.iter_mut().filter(|(voter, _)| voter.run == run).for_each(|(_, runs)| *runs = false);
@@ -233,7 +233,7 @@ impl World {
             for other in self.nodes.keys().copied().collect::<Vec<_>>() {
                 if !self.is_cut(run, other) {
                     self.turn(other, |node, cx, _| {
-                        node.group.iter_mut().for_each(|group| group.on_death(cx, run));
+                        node.group.iter_mut().for_each(|group| group.on_exit(cx, run));
                     })
                     .expect("nothing is granted by it that was not free");
                 }
@@ -502,7 +502,7 @@ impl World {
                 node.claims.get_mut(&claim).into_iter().for_each(|claimed| claimed.fence = Some(fence));
             }
             Agreed::Refused { claim, .. } => _ = node.claims.remove(&claim),
-            Agreed::Lost { claim } => {
+            Agreed::Lost { claim } | Agreed::Withdrawn { claim } => {
                 self.lost += 1;
                 node.claims.remove(&claim);
             }
@@ -517,6 +517,7 @@ impl World {
                 }
             }
             Agreed::Kept { .. } | Agreed::Voters | Agreed::Changed(_) | Agreed::Current { .. } => {}
+            Agreed::Witness { .. } | Agreed::SetAside { .. } => unreachable!("only the engine reports these"),
         }
         Ok(())
     }
@@ -555,7 +556,7 @@ impl World {
             let entry = node.client.entries(&bytes(PREFIX)).find(|entry| *entry.key == *key.as_bytes());
             let seen = entry.and_then(|entry| {
                 let (_, value) = entry.value.as_ref()?;
-                Some((entry.version, u64::from_le_bytes(value[..].try_into().unwrap())))
+                Some((entry.version, u64::from_le_bytes(value[..].try_into().ok()?)))
             });
             self.read += 1;
             self.saw(&node.name, key, floor, seen, false)?;

@@ -286,6 +286,33 @@ fn the_voters_are_changed_and_replaced_when_most_are_lost() {
 }
 
 #[test]
+fn a_leave_releases_a_lock_when_the_running_handler_has_returned() {
+    let [a, _b, _c, d] = cluster();
+    let lock = Arc::new(d.agreed("jobs").unwrap().lock(b"x", SOON).unwrap());
+    let ((begin, has_begun), (end, may_end)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel::<()>());
+    let handler = move |_: &_| {
+        begin.send(()).unwrap();
+        may_end.recv().unwrap();
+    };
+    d.on_message("work", Box::new(handler)).unwrap();
+    a.send("d", "work", b"", bruit_core::engine::Sending::Reliable, SOON).unwrap();
+    has_begun.recv_timeout(crate::support::LIMIT).unwrap();
+    thread::scope(|scope| {
+        let leave = scope.spawn(|| d.leave(Wait::For(Duration::from_secs(60))));
+        until("it leaves", || d.state() == bruit_core::runtime::NodeState::Leaving);
+        let next = a.agreed("jobs").unwrap().claim(b"x", Claim::default()).unwrap();
+        // The voters have seen everything that the leave has sent so far.
+        d.agreed("other").unwrap().put(b"", b"", SOON).unwrap();
+        let is_next = next.check().is_ok();
+        assert!(!is_next && lock.check().is_ok() || d.stat("claims_lost") == Ok(1), "only its lease may end it");
+        end.send(()).unwrap();
+        next.wait(SOON).unwrap();
+        assert_eq!(code(lock.check()), Code::Lost);
+        leave.join().unwrap().unwrap();
+    });
+}
+
+#[test]
 fn what_cannot_be_is_refused() {
     let mut config = Config::new();
     config.set("bind", "127.0.0.1:0").unwrap();

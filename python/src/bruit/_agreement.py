@@ -26,7 +26,8 @@ from bruit._convert import Duration, Tags, seconds
 from bruit._iterators import Stream
 from bruit._metadata import OwnMeta
 from bruit._native import Member, Members
-from bruit.errors import BusyError, CanceledError, ForkedError, InvalidError, LostError, StateError, TimeoutError
+from bruit._states import NodeState
+from bruit.errors import BruitError, BusyError, CanceledError, ForkedError, InvalidError, LostError, StateError, TimeoutError
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec
@@ -246,6 +247,20 @@ class AgreedKeys(Agreed):
         return Election(self._node, name, self._native, bytes_, priority=priority, tags=tags, may_lead=may_lead)
 
 
+_claimants: dict[Claimant, None] = {}
+"""The locks and elections that have a claim. They and their nodes stay alive, because garbage collection must not release it."""
+
+# From this size on, each new claim removes the lost ones. A node has at most 1,024 claims that are not lost.
+_PRUNE_AT = 4096
+
+
+def forget_claimants(node: NodeBase) -> None:
+    """The node has stopped, so its claims are over."""
+    for claimant in list(_claimants):
+        if claimant._node is node:
+            _claimants.pop(claimant, None)
+
+
 class Claimant:
     """What locks and elections have in common: a claim of one key."""
 
@@ -279,8 +294,23 @@ class Claimant:
         with self._lock:
             if self._claim is not None:
                 raise self._in_use()
-            self._claim = self._native.claim(self._key, self._permits, self._priority, waits)
-            return self._claim
+            return self._new_claim(waits)
+
+    def _new_claim(self, waits: bool = True) -> _native.Claim:
+        """Called under the lock. Replaces the claim, unless it raises."""
+        claim = self._claim = self._native.claim(self._key, self._permits, self._priority, waits)
+        if len(_claimants) >= _PRUNE_AT:
+            for claimant in [claimant for claimant in list(_claimants) if claimant._is_lost()]:
+                _claimants.pop(claimant, None)
+        _claimants[self] = None
+        return claim
+
+    def _is_lost(self) -> bool:
+        claim = self._claim
+        try:
+            return claim is None or claim.check() == 0
+        except BruitError as error:
+            return not isinstance(error, BusyError)
 
     def _in_use(self) -> StateError:
         what = type(self).__name__.lower()
@@ -290,6 +320,7 @@ class Claimant:
         """End the claim, if there is one."""
         with self._lock:
             claim, self._claim = self._claim, None
+            _claimants.pop(self, None)
         if claim is not None:
             # A forked child has nothing to give back.
             with contextlib.suppress(ForkedError):
@@ -397,8 +428,9 @@ class Lock(LockBase):
         with node.lock("nightly", timeout=5) as lock:
             store.write(data, fence=lock.fence)
 
-    Those that wait get the lock in the order in which they came. A member that leaves or stops gives it back at once. If its
-    process is killed, others get it within about a second; if its machine disappears, after the option `quorum_lease`.
+    Those that wait get the lock in the order in which they came. It is held until `release`, or until the node leaves or stops,
+    even if nothing refers to this object. If the holder is killed, others get the lock at once if a voter runs on the same
+    machine, and otherwise after the option `quorum_lease`.
 
     A holder that is cut off from the voters loses the lock after one lease. `check` raises `LostError` then, and so does the end
     of the ``with`` block. Only a store that refuses lower fences is safe from a holder that was stopped and does not know it yet.
@@ -569,7 +601,7 @@ class ElectionBase(Claimant):
                     self._give_back()
                 with self._lock:
                     if stands and self._is_open and self._claim is None:
-                        self._claim = self._native.claim(self._key, 1, self._priority, True)
+                        self._new_claim()
 
     def _current(self) -> _native.Claim:
         claim = self._claim
@@ -586,22 +618,19 @@ class ElectionBase(Claimant):
             pass  # It waits until the others are gone.
         except LostError:
             self._stand_again()
-        entry = self._native.entry(self._key)
+        entry = None if self._node.state in (NodeState.LEAVING, NodeState.LEFT) else self._native.entry(self._key)
         holders = [] if entry is None else [member for member, _ in entry[4] if member != self._node.name]
         return Leadership(False, holders[0] if holders else None, 0)
 
     def _stand_again(self) -> None:
         """Replace a claim that is lost. Another thread may have seen it, too."""
         with self._lock:
-            if self._claim is None:
-                return
-            try:
-                self._claim.check()
-            except LostError:
-                self._claim.release()
-                self._claim = self._native.claim(self._key, 1, self._priority, True)
-            except BusyError:
-                pass
+            lost = self._claim
+            if lost is not None and self._is_lost():
+                # A node that leaves is no candidate any more.
+                with contextlib.suppress(StateError):
+                    self._new_claim()
+                    lost.release()
 
     @property
     def is_leader(self) -> bool:

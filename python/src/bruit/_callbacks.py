@@ -93,6 +93,8 @@ class OwnThread(Subscription):
         super().__init__(callbacks, fn)
         self._items = items
         self._thread: Optional[_threads.Thread] = None
+        self._is_calling = False
+        self._work: list[_native.Work] = []
         # Before the thread runs, because it removes itself.
         callbacks._own_threads.add(self)
         try:
@@ -113,16 +115,27 @@ class OwnThread(Subscription):
         if self._thread is not None and not self._thread.is_current():
             self._thread.join(None)
 
+    def declare_work(self, native: _native.Node) -> None:
+        """See `Callbacks.declare_work`."""
+        if self._is_calling and self._thread is not None and not self._thread.is_current():
+            self._work.append(work := native.begin_work())
+            if not self._is_calling:
+                work.release()
+
     def _run(self) -> None:
         try:
             for item in self._items:
                 if not self._active:
                     break
+                self._is_calling = True
                 try:
                     check_outcome(self._fn(item))
                 except BaseException as error:
                     # Never fatal, as for other handlers.
                     _log.say(logging.ERROR, "handler %r failed on %r", self._fn, item, error=error)
+                self._is_calling = False
+                while self._work:
+                    self._work.pop().release()
         except BaseException as error:
             _log.say(logging.ERROR, "handler %r gets nothing more", self._fn, error=error)
         finally:
@@ -190,7 +203,7 @@ class Callbacks:
         self._late: dict[int, Subscription] = {}
         self._running: Optional[Subscription] = None
         self._done = 0
-        self._waiters: list[threading.Lock] = []
+        self._waiters: list[Union[threading.Lock, _native.Work]] = []
         self._thread: Optional[_threads.Thread] = None
         self._own_threads: set[OwnThread] = set()
         self._closed = False
@@ -232,6 +245,15 @@ class Callbacks:
                 break
             # Polled, because a notification by the queue would cost time for each message.
             time.sleep(0.001)
+
+    def declare_work(self, native: _native.Node) -> None:
+        """Make a leave keep the node's claims until the handlers that run on other threads have returned."""
+        if self._running is not None and not self.is_current():
+            self._waiters.append(work := native.begin_work())
+            if self._running is None:
+                work.release()
+        for one in list(self._own_threads):
+            one.declare_work(native)
 
     def close(self) -> None:
         """Start no further call."""

@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, Literal, NamedTuple, Optional, TypeVar, Union, cast, overload
 
 from bruit import _agreement, _collections, _convert, _insight, _keys, _log, _mapof, _message, _native, _text, _threads
-from bruit._agreement import AgreedKeys, Election, Lock
+from bruit._agreement import AgreedKeys, Election, Lock, forget_claimants
 from bruit._bytestream import ByteStream
 from bruit._callbacks import Callbacks, Handler, Subscription, check_is_function
 from bruit._carrying import Carrier, Carrying
@@ -241,6 +241,8 @@ class NodeBase:
         self._opened: dict[tuple[int, str, Optional[float]], _native.Collection] = {}
         self._rates: dict[tuple[str, float], Rate] = {}
         self._agreed: dict[str, _native.Agreed] = {}
+        # The periodic jobs that run under a lock, by thread.
+        self._jobs: dict[int, _native.Work] = {}
         self._logs: dict[str, _native.EventLog] = {}
         self._groups: list[GroupBase[Any]] = []
         # By their tags, each with the view that it was made from.
@@ -823,6 +825,18 @@ class NodeBase:
         if timeout != 0 and self._callbacks is not None and self._callbacks.is_current():
             raise DeadlockError("stop() in a callback of the same node would wait for itself; use stop(timeout=0)")
 
+    def _declare_work(self) -> None:
+        """Before a leave: keep the node's locks until its running handlers have returned."""
+        self._check_fork()
+        self._end_own_job()
+        if self._callbacks is not None:
+            self._callbacks.declare_work(self._native)
+
+    def _end_own_job(self) -> None:
+        """A job that ends its own node does not wait for itself."""
+        if (work := self._jobs.pop(_threads.current_id(), None)) is not None:
+            work.release()
+
     def _quiet(self) -> None:
         """Start no further callback."""
         self._finding.close()
@@ -835,6 +849,7 @@ class NodeBase:
         """`has_ended`: not only begun to stop, so the logs have written everything."""
         with _running_lock:
             _running.discard(self)
+        forget_claimants(self)
         for log in list(self._logs.values()) if has_ended else ():
             log.end_store()
         if self._callbacks is not None:
@@ -1002,14 +1017,17 @@ class Node(NodeBase):
         """Leave gracefully: the other members see LEFT, not DEAD. Stop the node afterwards.
 
         First the node finishes its work. It delivers messages and broadcasts that it has accepted, and requests that its handlers
-        have received get their answers. It refuses new requests at once. Shortly before the timeout it gives up the work that is
-        left.
+        have received get their answers. It refuses new requests at once. Its locks stay valid until the running handlers and jobs
+        have returned; then `check` raises `LostError`, and the locks are released. Shortly before the timeout the node gives up
+        the work that is left. Its locks are then invalid, and other members get them after `quorum_lease`.
 
         timeout: 0: begin, and return at once; a `LeaveDone` event follows.
 
         `TimeoutError`: messages were given up, or not enough members have confirmed in time. The node has left all the same.
         """
-        self._native.leave(seconds(timeout, "timeout")).wait_result()
+        patience = seconds(timeout, "timeout")
+        self._declare_work()
+        self._native.leave(patience).wait_result()
 
     def stop(self, timeout: Optional[Duration] = 5.0) -> None:
         """Stop the node at once. The other members will detect the failure: `leave` is the graceful way. You may call it again.
@@ -1024,6 +1042,7 @@ class Node(NodeBase):
         patience = seconds(timeout, "timeout")
         self._check_fork()
         self._check_stop(patience)
+        self._end_own_job()
         began = time.monotonic()
         stopping = self._native.stop(patience)
         self._quiet()

@@ -152,7 +152,11 @@ class Node(NodeBase):
 
     async def leave(self, timeout: Optional[Duration] = 5.0) -> None:
         """As `bruit.Node.leave`. If it is cancelled, it continues in the background."""
-        await finished(self._native.leave(seconds(timeout, "timeout")))
+        patience = seconds(timeout, "timeout")
+        self._declare_work()
+        for subscription in list(self._handlers):
+            subscription._declare_work(self._native)
+        await finished(self._native.leave(patience))
 
     async def stop(self, timeout: Optional[Duration] = 5.0) -> None:
         """As `bruit.Node.stop`. Streams end, and a handler that still runs after the timeout is cancelled.
@@ -707,6 +711,18 @@ class Subscription:
         """Does this subscription handle messages, in this event loop?"""
         return isinstance(self._stream, MessageStream) and self._task is not None and self._task.get_loop() is loop
 
+    def _declare_work(self, native: _native.Node) -> None:
+        """Make a leave keep the node's claims until the calls that run in other tasks of this event loop have ended."""
+        loop, here = asyncio.get_running_loop(), asyncio.current_task()
+        if self._task is None or self._task.get_loop() is not loop:
+            return
+        running: list[asyncio.Future[None]] = [call for call in self._calls if call is not here]
+        if self._is_calling and self._task is not here:
+            running.append(loop.create_future())
+            self._waiters.append(running[-1])
+        for call in running:
+            call.add_done_callback(functools.partial(_end_work, native.begin_work()))
+
     async def _finish(self) -> None:
         """Wait until the handler has handled what has arrived by now."""
         queue = self._stream._queue
@@ -816,6 +832,10 @@ class Subscription:
             _message.fail(what, error)
         elif isinstance(what, ByteStream):
             what.fail(error_text(error))
+
+
+def _end_work(work: _native.Work, _call: object) -> None:
+    work.release()
 
 
 # `asyncio.Task.cancelling`

@@ -10,7 +10,8 @@
 
 With the option `quorum` a lock decides who runs the job, and a majority remembers that it is done. If the process that runs it
 dies, another one begins it again. A job that raises an exception is logged, and its next time comes. A run is skipped if no
-member has the job when it is due. Stopping a node releases the lock without waiting for a running job.
+member has the job when it is due. `leave` keeps the lock until a running job has ended. If it runs out of time,
+or the node is stopped, other members get the lock after `quorum_lease`.
 
 Without voters the ring of members decides (`Node.ring`). That needs no names of members, so it suits the workers of a web server.
 But while members come or go, and in a partition, a job may run twice, or be left out once.
@@ -18,6 +19,7 @@ But while members come or go, and in a partition, a job may run twice, or be lef
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import time
 from typing import Callable, Optional, TypeVar
@@ -113,8 +115,11 @@ class _Job:
     def _run_under_lock(self, number: int) -> None:
         keys = AgreedKeys(self._node, _KEYS, self._node._agreed_keys(_KEYS, keep=True))
         # This waits while another member runs the job.
-        with keys.lock(self._name) as lock:
+        with contextlib.ExitStack() as work, keys.lock(self._name) as lock:
+            self._node._jobs[_threads.current_id()] = self._node._native.begin_work()
+            work.callback(self._node._end_own_job)
             if int(keys.refresh().get(self._name, b"0")) < number:
+                lock.check()
                 self._call()
                 lock.check()
                 keys.put(self._name, str(number))

@@ -55,7 +55,25 @@ mutants! {
     HoldsOn,
     /// A client does something again although it may have been done in its last session.
     Repeats,
+    /// The exit of a process ends claims under which other processes work.
+    IgnoresDelegates,
+    /// A claim is released while other processes may still work under it.
+    DropsDelegates,
+    /// A client accepts grants while the leases of another group may be running.
+    NoEmbargo,
+    /// A client keeps a claim although another group has issued higher fencing tokens for its key.
+    KeepsLowTokens,
     // The engine.
+    /// A refused connection counts as proof that a process has exited.
+    TrustsRefusals,
+    /// A member that leaves releases its claims while the application still works.
+    LeavesEarly,
+    /// Of two unrelated groups the later one wins.
+    NewestWins,
+    /// A member founds a group without regard to what other members publish.
+    FoundsBlindly,
+    /// `reset_voters` does not ask the voters first.
+    ResetsUnasked,
     /// Claims of a member end when gossip takes it for dead.
     Gullible,
     /// What voters and members say to each other waits until the application has read its messages.

@@ -14,6 +14,12 @@
 //! **Handing over.** From the call on, the claim may be another member's, and only the answer says whose it is. So it is not said to
 //! hold its key until the voters have refused.
 //!
+//! **Delegation.** A claim can cover another process, which was told how long the lease lasts. Until then the claim is not released,
+//! whatever becomes of it here: it *lingers*.
+//!
+//! **Rivals.** If another group has granted claims, this client accepts no grant until that group's leases have run out (the
+//! *embargo*), has the voters raise their tokens above the rival's, and gives up claims for which the rival has issued higher ones.
+//!
 //! Nothing is sent while there is nothing to hold, to ask or to watch: the session then runs out by itself.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -22,10 +28,14 @@ use alloc::vec::Vec;
 use super::broken_rules::{Mutant, Rules};
 use super::group::{Cx, Say};
 use super::machine::UNSETTLED_MAX;
+use super::raft::foundation::NUMBER_MAX;
 use crate::id::{NodeName, RunId};
 use crate::outbox::Agreed;
 use crate::time::{Duration, Instant};
-use crate::wire::agreement::{Act, Answer, Bytes, Entry, LIST_MAX, News, Reply, Request, Standing, Watch, Write};
+use crate::wire::agreement::{
+    Act, Answer, Bytes, Entry, LIST_MAX, News, Refusal, Reply, Request, Standing, Watch, Write,
+};
+use crate::wire::announcement::Grants;
 
 /// Unanswered requests double the pause this often.
 const DOUBLINGS: u32 = 3;
@@ -50,7 +60,18 @@ pub struct Client {
     last: u64,
     acts: BTreeMap<u64, Pending>,
     claims: BTreeMap<u64, Holding>,
+    /// Claims that are over for this member, and when the voters may learn that.
+    lingering: BTreeMap<u64, Instant>,
+    /// What other groups have granted, and until when no grant is accepted because of them.
+    rivals: Grants,
+    embargo: Instant,
+    /// A grant came with a token that is too low. The claim has to be made again in a new session.
+    needs_new_session: bool,
+    /// The leader that confirmed the last request.
+    leader: Option<RunId>,
     watches: BTreeMap<Bytes, Watching>,
+    /// This member leaves. Its copies stay readable, but are no longer kept up to date.
+    has_ended: bool,
     /// The last request.
     sent: Instant,
     /// The last request that was confirmed.
@@ -94,6 +115,21 @@ struct Holding {
     standing: Option<Standing>,
     /// When the first answer came. A request from before may have overtaken the act, and then the leader did not know the claim.
     since: Instant,
+    /// Until then another process may work under it.
+    delegated: Instant,
+}
+
+impl Holding {
+    fn fence(&self) -> Option<u64> {
+        match self.standing {
+            Some(Standing::Holds(fence)) => Some(fence),
+            _ => None,
+        }
+    }
+
+    fn is_exceeded_by(&self, rivals: &Grants, fence: u64) -> bool {
+        matches!(&self.claim, Act::Claim { key, .. } if rivals.may_exceed(key, fence))
+    }
 }
 
 /// A copy of all keys under a prefix.
@@ -106,6 +142,13 @@ struct Watching {
     doubtful: BTreeSet<Bytes>,
     /// The copy contains everything that was agreed on before this time.
     current: Option<Instant>,
+}
+
+impl Watching {
+    /// Asks for all keys again. The copy stays readable meanwhile.
+    fn restart(&mut self) {
+        (self.version, self.gone) = (0, 0);
+    }
 }
 
 impl Client {
@@ -124,7 +167,13 @@ impl Client {
             last: 0,
             acts: BTreeMap::new(),
             claims: BTreeMap::new(),
+            lingering: BTreeMap::new(),
+            rivals: Grants::default(),
+            embargo: Instant::ZERO,
+            needs_new_session: false,
+            leader: None,
             watches: BTreeMap::new(),
+            has_ended: false,
             sent: Instant::ZERO,
             heard: None,
             asked: None,
@@ -145,36 +194,114 @@ impl Client {
         self.gateway = self.gateway.filter(|run| self.voters.contains(run)).or(self.voters.first().copied());
     }
 
+    /// This member follows an unrelated group from now on, whose tokens begin at `generation`. Call it after [`Client::on_voters`].
+    pub fn on_other_group(&mut self, now: Instant, generation: u32, events: &mut Vec<Agreed>) {
+        let is_led = self.leader.is_some_and(|leader| self.voters.contains(&leader));
+        match self.session {
+            // The voters have kept their names, and answered before gossip did.
+            Session::Open { ticket, .. } if is_led && ticket >> 32 >= generation.into() => {}
+            Session::Open { ticket, .. } => self.lose(now, ticket, events),
+            Session::None { .. } => self.watches.values_mut().for_each(Watching::restart),
+        }
+    }
+
+    /// Other groups have granted claims, whose leases may run for `rivals.lease_ms` from now.
+    pub fn on_rivals(&mut self, now: Instant, rivals: Grants, events: &mut Vec<Agreed>) {
+        if rivals.lease_ms > 0 {
+            self.impose_embargo(now + rivals.lease());
+        }
+        if rivals.keys == 0 || self.rules.lack(Mutant::KeepsLowTokens) {
+            return;
+        }
+        // The voters cannot raise their tokens above a higher number.
+        let rivals = Grants { top: rivals.top.min(NUMBER_MAX - 1), ..rivals };
+        self.rivals = self.rivals.merge(rivals);
+        let highest = u64::from(rivals.top) << 32 | u64::from(u32::MAX);
+        if highest > self.remembers {
+            self.remembers = highest;
+            self.probe(now);
+        }
+        let is_low = |holding: &Holding| holding.fence().is_some_and(|fence| holding.is_exceeded_by(&rivals, fence));
+        let low: Vec<u64> =
+            self.claims.iter().filter(|(_, holding)| is_low(holding)).map(|(&claim, _)| claim).collect();
+        for claim in low {
+            events.push(Agreed::Lost { claim });
+            self.release(now, claim);
+        }
+    }
+
+    fn impose_embargo(&mut self, until: Instant) {
+        if !self.rules.lack(Mutant::NoEmbargo) {
+            self.embargo = self.embargo.max(until);
+        }
+    }
+
+    #[cfg(feature = "sim")]
+    pub fn set_rules(&mut self, rules: Rules) {
+        self.rules = rules;
+    }
+
     // --- what the application wants. Everything returns the number of its act ---
 
     pub fn claim(&mut self, now: Instant, key: &Bytes, permits: u32, priority: u32, waits: bool) -> u64 {
         let claim = Act::Claim { key: key.clone(), permits, priority, waits };
         let number = self.act(now, claim.clone());
-        self.claims.insert(number, Holding { claim, standing: None, since: Instant::ZERO });
+        self.claims.insert(number, Holding { claim, standing: None, since: Instant::ZERO, delegated: Instant::ZERO });
         number
     }
 
     /// Ends a claim. `Some`: an [`Agreed::Done`] with that number says when others can have the key. `None`: it held nothing.
     pub fn release(&mut self, now: Instant, claim: u64) -> Option<u64> {
         let holding = self.claims.remove(&claim)?;
-        if let Some(Standing::Holds(fence)) = holding.standing {
+        if now < holding.delegated {
+            self.lingering.insert(claim, holding.delegated);
+            return None;
+        }
+        if let Some(fence) = holding.fence() {
             return Some(self.act(now, Act::Release { claim, fence }));
         }
         // It may be granted at this moment. The leader ends what a renewal does not list.
         self.acts.remove(&claim);
-        if let Session::Open { .. } = self.session {
-            (self.untold, self.news) = (Some(now), Some(now));
-        }
+        self.renew_soon(now);
         None
+    }
+
+    /// Another process may work under the claim until that time, so nothing releases it earlier. Delegate a claim of
+    /// [`DELEGATION_KEY`](super::machine::DELEGATION_KEY) with it. `Instant::ZERO`: that work has ended.
+    pub fn delegate(&mut self, claim: u64, until: Instant) {
+        if let Some(holding) = self.claims.get_mut(&claim).filter(|_| !self.rules.lack(Mutant::DropsDelegates)) {
+            holding.delegated = until;
+        }
+    }
+
+    fn renew_soon(&mut self, now: Instant) {
+        if let Session::Open { .. } = self.session {
+            self.probe(now);
+        }
+    }
+
+    /// Asks the voters until a majority answers. [`Client::heard`] then reaches `now`.
+    pub fn probe(&mut self, now: Instant) {
+        (self.untold, self.news) = (Some(now), Some(now));
+    }
+
+    /// When the last request was sent that a majority has confirmed.
+    pub fn heard(&self) -> Option<Instant> {
+        self.heard
+    }
+
+    /// Whether any claim is granted.
+    pub fn holds_any(&self) -> bool {
+        self.claims.values().any(|holding| holding.fence().is_some())
     }
 
     /// How many claims it has.
     pub fn len(&self) -> usize {
-        self.claims.len()
+        self.claims.len() + self.lingering.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.claims.is_empty()
+        self.len() == 0
     }
 
     /// How many prefixes it watches.
@@ -186,12 +313,19 @@ impl Client {
         self.run
     }
 
-    /// Ends all claims, because this member leaves. It is done when [`Client::is_idle`].
-    pub fn release_all(&mut self, now: Instant) {
-        (self.acts, self.claims, self.watches) = Default::default();
-        if let Session::Open { .. } = self.session {
-            (self.untold, self.news) = (Some(now), Some(now));
+    /// Ends all claims, because this member leaves. The events invalidate them before a message can release them. Without
+    /// `releases` the voters are not told, and the lease runs out. It is done when [`Client::is_idle`].
+    pub fn end_all(&mut self, now: Instant, releases: bool, events: &mut Vec<Agreed>) {
+        let lease_end = self.valid_until().filter(|_| !releases);
+        for (claim, holding) in core::mem::take(&mut self.claims) {
+            events.push(Agreed::Withdrawn { claim });
+            let until = lease_end.unwrap_or(holding.delegated);
+            if holding.fence().is_some() && now < until {
+                self.lingering.insert(claim, until);
+            }
         }
+        (self.acts, self.untold, self.has_ended) = (BTreeMap::new(), None, true);
+        self.renew_soon(now);
     }
 
     /// Gives what the claim holds to a member that waits for it. `None`: it holds nothing. Until the answer comes, nobody knows who
@@ -283,7 +417,8 @@ impl Client {
 
     /// There is nothing to hold, to ask or to watch.
     pub fn is_idle(&self) -> bool {
-        self.acts.is_empty() && self.claims.is_empty() && self.watches.is_empty() && self.untold.is_none()
+        let watches = !self.watches.is_empty() && !self.has_ended;
+        self.acts.is_empty() && self.claims.is_empty() && !watches && self.untold.is_none()
     }
 
     // --- what comes ---
@@ -293,7 +428,11 @@ impl Client {
         if reply.client != self.run || stamp > now {
             return;
         }
-        self.lease = Duration::from_millis(reply.lease.into());
+        let last_lease = core::mem::replace(&mut self.lease, Duration::from_millis(reply.lease.into()));
+        if last_lease > self.lease {
+            // A new generation rests for its own lease, and the holders of the last one have a longer one.
+            self.impose_embargo(now + last_lease);
+        }
         self.remembers = self.remembers.max(reply.ticket);
         self.commands = reply.commands;
         if reply.stamp > 0 {
@@ -301,7 +440,7 @@ impl Client {
             if self.silent.get(&reply.leader).is_none_or(|&until| until <= now) {
                 self.gateway = Some(reply.leader);
             }
-            self.heard = self.heard.max(Some(stamp));
+            (self.heard, self.leader) = (self.heard.max(Some(stamp)), Some(reply.leader));
             // Later requests may still be answered.
             (self.asked, self.tries) = ((stamp < self.sent).then_some(now), 0);
             self.untold = self.untold.filter(|&since| stamp < since);
@@ -354,10 +493,7 @@ impl Client {
             holding.since = now;
         }
         match answer {
-            Answer::Granted(fence) => {
-                holding.standing = Some(Standing::Holds(fence));
-                events.push(Agreed::Granted { claim: number, fence });
-            }
+            Answer::Granted(fence) => self.on_grant(now, number, fence, events),
             // It may have been granted since, and we may know that already.
             Answer::Waits => _ = holding.standing.get_or_insert(Standing::Waits),
             _ => {
@@ -380,9 +516,10 @@ impl Client {
                 if holding.standing.is_none() {
                     holding.since = now;
                 }
-                holding.standing = Some(standing);
-                events.push(Agreed::Granted { claim, fence });
-                self.acknowledge(now);
+                self.on_grant(now, claim, fence, events);
+                if self.claims.get(&claim).is_some_and(|holding| holding.fence().is_some()) {
+                    self.acknowledge(now);
+                }
             }
             (Standing::Over, Some(Standing::Holds(_) | Standing::Waits))
                 if stamp == Instant::ZERO || stamp >= holding.since =>
@@ -391,6 +528,22 @@ impl Client {
                 events.push(Agreed::Lost { claim });
             }
             _ => {}
+        }
+    }
+
+    /// A grant that cannot be accepted yet counts as waiting, so the leader keeps reporting it.
+    fn on_grant(&mut self, now: Instant, claim: u64, fence: u64, events: &mut Vec<Agreed>) {
+        let Some(holding) = self.claims.get_mut(&claim).filter(|holding| holding.fence().is_none()) else { return };
+        let is_low = holding.is_exceeded_by(&self.rivals, fence);
+        if self.embargo <= now && !is_low {
+            holding.standing = Some(Standing::Holds(fence));
+            events.push(Agreed::Granted { claim, fence });
+        } else if let Act::Claim { waits: true, .. } = holding.claim {
+            holding.standing = Some(Standing::Waits);
+            self.needs_new_session |= is_low;
+        } else {
+            self.release(now, claim);
+            events.push(Agreed::Refused { claim, answer: Answer::Refused(Refusal::Resting) });
         }
     }
 
@@ -443,7 +596,10 @@ impl Client {
 
     /// The session is over.
     fn lose(&mut self, now: Instant, old: u64, events: &mut Vec<Agreed>) {
-        self.session = Session::None { ticket: 0 };
+        (self.session, self.needs_new_session) = (Session::None { ticket: 0 }, false);
+        self.lingering.clear();
+        // The next session may be with another group, whose versions mean something else.
+        self.watches.values_mut().for_each(Watching::restart);
         let claims = core::mem::take(&mut self.claims);
         for (number, holding) in claims {
             match holding.standing {
@@ -472,9 +628,13 @@ impl Client {
     /// Acts on time, and sends what is due. Call it at the end of every turn.
     pub fn flush(&mut self, cx: &mut Cx<'_>, events: &mut Vec<Agreed>) {
         if let Session::Open { ticket, until } = self.session
-            && until <= cx.now
+            && (until <= cx.now || self.needs_new_session && !self.is_delegating(cx.now))
         {
             self.lose(cx.now, ticket, events);
+        }
+        if self.lingering.values().any(|&until| until <= cx.now) {
+            self.lingering.retain(|_, until| cx.now < *until);
+            self.renew_soon(cx.now);
         }
         if self.asked.is_some_and(|at| at + self.patience(cx.timing.heartbeat) <= cx.now) {
             // Another voter may have more luck.
@@ -495,6 +655,11 @@ impl Client {
             let request = self.request(cx.now, cx.timing.heartbeat);
             cx.out.push((gateway, Say::Request(request)));
         }
+    }
+
+    /// A new session would end claims under which other processes work.
+    fn is_delegating(&self, now: Instant) -> bool {
+        !self.lingering.is_empty() || self.claims.values().any(|holding| now < holding.delegated)
     }
 
     fn patience(&self, heartbeat: Duration) -> Duration {
@@ -550,7 +715,7 @@ impl Client {
             Act::Release { claim, .. } => Some(claim),
             _ => None,
         });
-        self.claims.keys().copied().chain(released).take(LIST_MAX).collect()
+        self.claims.keys().chain(self.lingering.keys()).copied().chain(released).take(LIST_MAX).collect()
     }
 
     /// How often the session is renewed. One that waits asks more often: a leader that is new does not know whom to tell.
@@ -562,13 +727,14 @@ impl Client {
 
     /// When to call [`Client::flush`].
     pub fn deadline(&self, heartbeat: Duration) -> Option<Instant> {
+        let ends = self.lingering.values().copied().chain(self.valid_until()).min();
         if self.is_idle() || self.gateway.is_none() {
-            return self.valid_until();
+            return ends;
         }
         let unanswered = self.asked.map(|at| at + self.patience(heartbeat));
         let unsent =
             self.acts.values().filter_map(|pending| pending.sent).map(|at| at + self.patience(heartbeat)).min();
         let renewal = self.asked.is_none().then_some(self.renewed + self.pause(heartbeat));
-        [self.news, unanswered, unsent, renewal, self.valid_until()].into_iter().flatten().min()
+        [self.news, unanswered, unsent, renewal, ends].into_iter().flatten().min()
     }
 }

@@ -6,6 +6,7 @@
 //! What only a leader knows is in `leadership`. This file does what all voters do: they apply what is committed, and pass on
 //! requests and replies.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::broken_rules::{Mutant, Rules};
@@ -15,11 +16,9 @@ use super::raft::{Conclusion, Cx as RaftCx, LOG_MAX, Raft, Timing, Wanted};
 use crate::id::{NodeName, RunId};
 use crate::rng::Rng;
 use crate::time::Instant;
-use crate::wire::agreement::{Command, Reply, Request};
+use crate::wire::agreement::{Act, Command, Reply, Request};
+use crate::wire::announcement::{Grants, Role};
 use crate::wire::quorum::{Call, ENTRIES_MAX, Memory, Message, Payload, Roster, Voter};
-
-/// Runs that are known to be dead, and may still have a session. Of more than that, the latest.
-const DEAD_MAX: usize = 64;
 
 /// All of its contact with the world.
 pub struct Cx<'a> {
@@ -47,7 +46,12 @@ pub struct Group {
     raft: Raft,
     machine: Machine,
     leadership: Option<Leadership>,
-    dead: Vec<RunId>,
+    /// Runs that still have a session, although a kernel has reported the exit of their process.
+    exited: BTreeSet<RunId>,
+    /// Changes whenever a session begins or ends.
+    sessions_version: u64,
+    /// `keys` has every key that was claimed, granted or not.
+    grants: Grants,
     /// Messages that no honest voter sends.
     refused: u64,
     rules: Rules,
@@ -76,7 +80,9 @@ impl Group {
             raft: Raft::new(inner, me, seats, memory, rules),
             machine: Machine::default(),
             leadership: None,
-            dead: Vec::new(),
+            exited: BTreeSet::new(),
+            sessions_version: 0,
+            grants: Grants::default(),
             refused: 0,
             rules,
         }
@@ -88,9 +94,19 @@ impl Group {
             self.refused += 1;
             return;
         }
+        if let Call::Exited { run } = message.call {
+            if self.raft.leads() && self.raft.configuration().has(from) {
+                self.on_exit(cx, run);
+            }
+            return;
+        }
         let conclusion = raft!(self, cx, |raft, inner| raft.on_message(inner, from, message));
         self.conclude(cx, conclusion);
         self.finish(cx);
+        // The report may have been lost, or the leader may be new.
+        if self.raft.leader() == Some(from) {
+            self.report_exits(cx);
+        }
     }
 
     /// From a member, or from a voter that passes it on.
@@ -133,20 +149,20 @@ impl Group {
         self.raft.on_holders(now, holders);
     }
 
-    /// That run is certainly dead: its links have closed, and its address refuses connections. Its session ends at once.
-    pub fn on_death(&mut self, cx: &mut Cx<'_>, run: RunId) {
-        if self.is_dead(run) {
-            return;
+    /// The kernel that ran that run's process has reported its exit. Its session ends without waiting for the lease.
+    pub fn on_exit(&mut self, cx: &mut Cx<'_>, run: RunId) {
+        if self.machine.session(run).is_some() && self.exited.insert(run) {
+            self.finish(cx);
+            self.report_exits(cx);
         }
-        if self.dead.len() == DEAD_MAX {
-            self.dead.remove(0);
-        }
-        self.dead.push(run);
-        self.finish(cx);
     }
 
-    pub fn is_dead(&self, run: RunId) -> bool {
-        self.dead.contains(&run)
+    fn report_exits(&self, cx: &mut Cx<'_>) {
+        let Some(leader) = self.raft.leader().filter(|&leader| leader != self.me) else { return };
+        let (group, term) = (self.raft.group(), self.raft.term());
+        for &run in self.exited.iter().filter(|&&run| !self.machine.has_delegated(run)) {
+            cx.out.push((leader, Say::Raft(Message { group, term, call: Call::Exited { run } })));
+        }
     }
 
     /// This process is about to leave: another voter takes over. False: there is none, or this one does not lead.
@@ -159,6 +175,11 @@ impl Group {
         self.raft.on_roster(roster);
     }
 
+    /// See [`Raft::allow_founding`].
+    pub fn allow_founding(&mut self, may_found: bool) {
+        self.raft.allow_founding(may_found);
+    }
+
     /// Begins a new generation with these seats, because others are lost for good.
     pub fn begin_anew(&mut self, cx: &mut Cx<'_>, seats: Vec<NodeName>) {
         raft!(self, cx, |raft, inner| raft.begin_anew(inner, seats));
@@ -166,15 +187,45 @@ impl Group {
 
     fn conclude(&mut self, cx: &mut Cx<'_>, conclusion: Option<Conclusion>) {
         match conclusion {
-            Some(Conclusion::Founded { lease }) => self.machine.begin(self.raft.group().number, lease),
+            Some(Conclusion::Founded { lease }) => {
+                self.machine.begin(self.raft.group().number, lease);
+                self.on_new_state();
+            }
             Some(Conclusion::Snapshot(snapshot)) => match Machine::read(&snapshot.state) {
                 Ok(machine) => {
                     self.machine = machine;
+                    self.on_new_state();
                     raft!(self, cx, |raft, inner| raft.install(inner, snapshot));
                 }
                 Err(_) => self.refused += 1,
             },
             None => {}
+        }
+    }
+
+    /// The state machine was replaced as a whole.
+    fn on_new_state(&mut self) {
+        self.sessions_version += 1;
+        self.exited.retain(|&run| self.machine.session(run).is_some());
+        self.grants = Grants::default();
+        if self.machine.written().next().is_some() {
+            self.grants.top = self.machine.generation();
+        }
+    }
+
+    fn apply(&mut self, command: &Command, effects: &mut Effects) {
+        self.machine.apply(command, effects);
+        match command {
+            Command::Open { .. } | Command::End { .. } => {
+                self.sessions_version += 1;
+                self.exited.retain(|&run| self.machine.session(run).is_some());
+            }
+            Command::Act { act: Act::Claim { key, .. }, .. } => self.grants.keys |= Grants::bit(key),
+            Command::Act { act: Act::Write { .. }, .. } => self.grants.top = self.machine.generation(),
+            _ => {}
+        }
+        if self.grants.keys != 0 && !self.machine.is_resting() {
+            self.grants.top = self.machine.generation();
         }
     }
 
@@ -185,7 +236,7 @@ impl Group {
             while let Some((_, entry)) = self.raft.next_committed() {
                 if let Payload::Command(bytes) = &entry.payload {
                     let command = Command::read(bytes).expect("checked when it came");
-                    self.machine.apply(&command, &mut effects);
+                    self.apply(&command, &mut effects);
                 }
             }
             if !self.lead(cx, &mut effects) {
@@ -210,7 +261,7 @@ impl Group {
         self.raft.want(cx.now, self.machine.wanted_voters().map(|(change, seats)| Wanted { change, seats }));
         let leadership = self.leadership.as_mut().expect("it was just made");
         leadership.on_effects(cx.now, &self.machine, core::mem::take(effects));
-        leadership.act(cx, &mut self.raft, &self.machine, &self.dead);
+        leadership.act(cx, &mut self.raft, &self.machine, &self.exited);
         self.raft.has_committed()
     }
 
@@ -220,6 +271,30 @@ impl Group {
 
     pub fn machine(&self) -> &Machine {
         &self.machine
+    }
+
+    /// For the next leadership. Raft keeps the rules that it began with.
+    #[cfg(feature = "sim")]
+    pub fn set_rules(&mut self, rules: Rules) {
+        self.rules = rules;
+    }
+
+    pub fn sessions_version(&self) -> u64 {
+        self.sessions_version
+    }
+
+    pub fn role(&self) -> Role {
+        match (self.raft.is_voter(), self.raft.leader()) {
+            (false, _) => Role::Observer,
+            (true, None) => Role::Voter,
+            (true, Some(_)) => Role::Working,
+        }
+    }
+
+    /// What this voter has seen its generation grant. `top` is 0 until the generation has granted or stored something.
+    pub fn grants(&self) -> Grants {
+        let keys = if self.machine.is_resting() { 0 } else { self.grants.keys };
+        Grants { keys, top: self.grants.top, lease_ms: self.machine.lease().as_millis() as u32 }
     }
 
     /// What grows with what others send: a name, how much there is, and the most that there can be.

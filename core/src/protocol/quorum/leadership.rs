@@ -6,6 +6,9 @@
 //! because a renewal counts only when a majority has confirmed the leader after it arrived, and that majority cannot have
 //! elected the next leader before.
 //!
+//! A lease ends early only if a kernel has reported the exit of the client's process. Silence, a refused connection and a newer run
+//! of the same name prove nothing.
+//!
 //! **Replies** leave when the leader is confirmed and what the request proposed is applied. A claim that is granted later is
 //! reported at once, and again until its client says that it knows.
 
@@ -251,8 +254,8 @@ impl Leadership {
     }
 
     /// Does what is due.
-    pub fn act(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, machine: &Machine, dead: &[RunId]) {
-        self.end_sessions(cx, raft, machine, dead);
+    pub fn act(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, machine: &Machine, exited: &BTreeSet<RunId>) {
+        self.end_sessions(cx, raft, machine, exited);
         if self.rests_until.is_some_and(|until| until <= cx.now) {
             let is_over = self.propose(raft, &Command::Resume);
             self.rests_until = if is_over { None } else { Some(cx.now + cx.timing.heartbeat) };
@@ -261,7 +264,7 @@ impl Leadership {
         self.tell(cx, raft, machine);
     }
 
-    fn end_sessions(&mut self, cx: &Cx<'_>, raft: &mut Raft, machine: &Machine, dead: &[RunId]) {
+    fn end_sessions(&mut self, cx: &Cx<'_>, raft: &mut Raft, machine: &Machine, exited: &BTreeSet<RunId>) {
         let now = cx.now;
         while let Some(&(at, run)) = self.due.first().filter(|(at, _)| *at <= now) {
             self.due.remove(&(at, run));
@@ -273,8 +276,9 @@ impl Leadership {
                 _ => {}
             }
         }
-        for &run in dead {
-            if self.leases.get(&run).is_some_and(|lease| !lease.is_ending) {
+        for &run in exited {
+            let has_delegated = machine.has_delegated(run) && !self.rules.lack(Mutant::IgnoresDelegates);
+            if self.leases.get(&run).is_some_and(|lease| !lease.is_ending) && !has_delegated {
                 self.end(raft, machine, run);
             }
         }

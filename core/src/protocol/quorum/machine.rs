@@ -41,6 +41,10 @@ pub const STATE_MAX: usize = 1 << 20;
 /// The application changes who votes by writing the names under this key. No collection's keys begin with a zero.
 pub const VOTERS_KEY: &[u8] = b"\0voters";
 
+/// A session that holds this key has told other processes that they may work under its claims, so the exit of its own process
+/// does not end it. It is a semaphore with a permit for everyone.
+pub const DELEGATION_KEY: &[u8] = b"\0delegated";
+
 /// Deleted keys are remembered, so that a client that was away a short while hears only what changed. Chosen.
 const GONE_MAX: usize = 1024;
 
@@ -295,6 +299,11 @@ impl Machine {
         self.clients.get(&run).map(|client| Session { run, ticket: client.ticket })
     }
 
+    /// Whether the run's session claims [`DELEGATION_KEY`].
+    pub fn has_delegated(&self, run: RunId) -> bool {
+        self.clients.get(&run).is_some_and(|client| client.claims.values().any(|key| **key == *DELEGATION_KEY))
+    }
+
     pub fn answer(&self, (run, number): Claim) -> Option<Answer> {
         self.clients.get(&run)?.answers.get(&number).copied()
     }
@@ -354,8 +363,14 @@ impl Machine {
 
     /// The keys that members hold.
     pub fn held(&self) -> impl Iterator<Item = Entry> + '_ {
-        let held = self.keys.iter().filter(|(_, item)| !item.holders.is_empty());
+        let held = self.keys.iter().filter(|(key, item)| !item.holders.is_empty() && ***key != *DELEGATION_KEY);
         held.map(|(key, item)| self.entry(key, item))
+    }
+
+    /// The keys that applications have written.
+    pub fn written(&self) -> impl Iterator<Item = Entry> + '_ {
+        let written = self.keys.iter().filter(|(key, item)| item.value.is_some() && ***key != *VOTERS_KEY);
+        written.map(|(key, item)| self.entry(key, item))
     }
 
     /// Who shall vote, if the application has said so, and the number of that change.

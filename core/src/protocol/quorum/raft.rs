@@ -76,6 +76,12 @@ pub struct Raft {
     wanted: Option<Wanted>,
     /// The application wants to begin anew with these.
     order: Order,
+    /// False while another group may exist: this run neither founds a generation nor agrees to one.
+    may_found: bool,
+    /// The founder whose generation this run has agreed to, and its term.
+    promised: Option<(RunId, Term)>,
+    /// The number of the latest generation that this run has founded by order, or 0.
+    reset: u32,
     /// The run that holds each seat now, as far as the member table knows.
     holders: Vec<Voter>,
     memory: Memory,
@@ -148,6 +154,9 @@ impl Raft {
             roster: Roster { seats, ..Roster::default() },
             wanted: None,
             order: Order::default(),
+            may_found: true,
+            promised: None,
+            reset: 0,
             memory,
             group: Generation::default(),
             term: Term(0),
@@ -166,7 +175,7 @@ impl Raft {
 
     pub fn on_message(&mut self, cx: &mut Cx<'_>, from: RunId, message: Message) -> Option<Conclusion> {
         let Message { group, term, call } = message;
-        if from == self.me.run {
+        if from == self.me.run || matches!(call, Call::Exited { .. }) {
             return None;
         }
         let is_request = matches!(
@@ -217,6 +226,7 @@ impl Raft {
             Call::Founding { is_trial, granted, memory } => {
                 return self.on_founding(cx, from, term, is_trial, granted, memory);
             }
+            Call::Exited { .. } => {}
         }
         None
     }
@@ -298,6 +308,11 @@ impl Raft {
     pub fn is_ready(&self) -> bool {
         let is_led = self.leader().is_some() && !self.is_dismissed();
         is_led && self.log.configuration_at(self.applied).voters.iter().any(|v| v.run == self.me.run)
+    }
+
+    /// This run is a voter by its own log, and has not lost its seat.
+    pub fn is_voter(&self) -> bool {
+        self.log.configuration().1.has(self.me.run) && !self.is_dismissed()
     }
 
     /// It waits until another voter takes over.

@@ -204,6 +204,8 @@ struct Gate {
     open: bool,
     /// A thread is running calls or dropping boxes.
     busy: bool,
+    /// Dropped when that thread is done.
+    kept: Vec<Box<dyn Send>>,
 }
 
 /// Why a thread could not enter.
@@ -224,7 +226,7 @@ impl Callbacks {
             sink: Mutex::new(sink.map(Arc::new)),
             mask: AtomicU32::new(0),
             next: AtomicU64::new(FIRST_SUBSCRIPTION),
-            gate: Mutex::new(Gate { open: true, busy: false }),
+            gate: Mutex::new(Gate { open: true, busy: false, kept: Vec::new() }),
             left: Condvar::new(),
             finders: Finders::default(),
             in_hand: AtomicUsize::new(0),
@@ -370,6 +372,14 @@ impl Callbacks {
                 gate.busy = true;
                 Ok(Pass(self))
             }
+        }
+    }
+
+    /// Drops the value when the callbacks that are running now have returned, or at once if there are none.
+    pub(crate) fn keep_while_busy(&self, value: Box<dyn Send>) {
+        let mut gate = self.gate.lock();
+        if gate.busy {
+            gate.kept.push(value);
         }
     }
 
@@ -643,6 +653,11 @@ impl Drop for Pass<'_> {
             if gate.open || is_empty() && self.0.finders.is_empty() {
                 gate.busy = false;
                 self.0.left.notify_all();
+                if !gate.kept.is_empty() {
+                    let kept = std::mem::take(&mut gate.kept);
+                    drop(gate);
+                    drop(kept);
+                }
                 return;
             }
             drop(gate);

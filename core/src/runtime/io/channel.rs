@@ -8,9 +8,11 @@ use socket2::Socket;
 
 use super::dial::{Attempt, Made};
 use super::sockets::Sockets;
+use crate::id::RunId;
 use crate::runtime::os::fork::Born;
 use crate::runtime::os::lock::Mutex;
 use crate::runtime::os::poll::{Interest, OwnPoller};
+use crate::runtime::os::process::ExitHandle;
 use crate::runtime::os::udp::Udp;
 
 /// A command to the driver.
@@ -54,6 +56,12 @@ pub(crate) enum Command<N> {
         node: Arc<N>,
         from: SocketAddr,
         packet: Vec<u8>,
+    },
+    /// Reports the exit of that run's process to the node.
+    Witness {
+        node: Arc<N>,
+        run: RunId,
+        handle: ExitHandle,
     },
     Exit,
     #[cfg(test)]
@@ -124,24 +132,28 @@ pub(super) enum Key {
     Udp(usize),
     Listener(usize),
     Link(usize),
+    /// Any of the processes whose exit that node waits for.
+    Exit(usize),
 }
 
 impl Key {
     /// The numbers of nodes and links begin at 0 and have no gaps. The largest key belongs to the poller itself.
     fn number(self) -> usize {
         match self {
-            Key::Udp(i) => 3 * i,
-            Key::Listener(i) => 3 * i + 1,
-            Key::Link(i) => 3 * i + 2,
+            Key::Udp(i) => 4 * i,
+            Key::Listener(i) => 4 * i + 1,
+            Key::Link(i) => 4 * i + 2,
+            Key::Exit(i) => 4 * i + 3,
         }
     }
 
     pub(super) fn of(number: usize) -> Key {
-        let i = number / 3;
-        match number % 3 {
+        let i = number / 4;
+        match number % 4 {
             0 => Key::Udp(i),
             1 => Key::Listener(i),
-            _ => Key::Link(i),
+            2 => Key::Link(i),
+            _ => Key::Exit(i),
         }
     }
 
@@ -150,7 +162,7 @@ impl Key {
         match self {
             Key::Udp(_) => sockets.udp.as_ref().map(Udp::socket),
             Key::Listener(_) => Some(&sockets.listener),
-            Key::Link(_) => None,
+            Key::Link(_) | Key::Exit(_) => None,
         }
     }
 
@@ -165,7 +177,7 @@ mod tests {
 
     #[test]
     fn every_key_is_converted_back_to_the_same_socket() {
-        for key in [Key::Udp(0), Key::Listener(0), Key::Link(0), Key::Udp(7), Key::Listener(900), Key::Link(12_345)] {
+        for key in [Key::Udp(0), Key::Listener(0), Key::Link(0), Key::Exit(7), Key::Listener(900), Key::Link(12_345)] {
             assert_eq!(Key::of(key.number()), key);
         }
     }

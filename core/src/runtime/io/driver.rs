@@ -8,11 +8,12 @@
 //!
 //! This file has the rounds, commands and timers. `datagrams` and `links` handle the two kinds of sockets, `relays` the
 //! packets that other members pass on, and `carried` those that the application carries. `asleep` lets other threads write to
-//! links between two rounds.
+//! links between two rounds. `exits` waits for the processes of lock holders.
 
 mod asleep;
 mod carried;
 mod datagrams;
+mod exits;
 mod links;
 mod relays;
 
@@ -35,6 +36,7 @@ use crate::outbox::Outbox;
 use crate::runtime::app::callbacks::panic_text;
 use crate::runtime::os::clock;
 use crate::runtime::os::poll::Events;
+use crate::runtime::os::process::ExitHandle;
 use crate::runtime::os::tcp::{Links, Peers};
 use crate::runtime::os::udp::{Called, Receiver};
 use crate::time::{Duration, Instant, Now};
@@ -69,7 +71,7 @@ enum Timer {
 }
 
 /// Greater than all other timers of the same time.
-const LAST: Timer = Timer::Rested(Key::Link(usize::MAX));
+const LAST: Timer = Timer::Rested(Key::Exit(usize::MAX));
 
 /// A node, with what the driver stores for it.
 struct Io<N> {
@@ -89,6 +91,8 @@ struct Io<N> {
     relay_replies: Replies,
     /// How many packets lie around the one that is handled now.
     nested: u8,
+    /// Processes on this machine whose exit the engine wants to know.
+    exits: Vec<(RunId, ExitHandle)>,
 }
 
 type Timers = BTreeSet<(Instant, Timer)>;
@@ -351,6 +355,7 @@ impl<N: Driven> Driver<N> {
                 Key::Udp(slot) => self.datagrams(slot, event.failed, &mut budget),
                 Key::Listener(slot) => self.accept(slot),
                 Key::Link(id) => self.link(id, event.readable, event.writable, &mut budget),
+                Key::Exit(slot) => self.exits(slot),
             }
         }
         self.flooded = DRAIN_MAX - budget.left > FLOOD;
@@ -405,6 +410,11 @@ impl<N: Driven> Driver<N> {
                         self.delivered(slot, from, packet);
                     }
                 }
+                Command::Witness { node, run, handle } => {
+                    if let Some(slot) = node.io().slot().filter(|&slot| self.holds(slot, &node)) {
+                        self.watch_exit(slot, run, handle);
+                    }
+                }
                 Command::Exit => self.exit = true,
                 // This panics without a message on stderr.
                 #[cfg(test)]
@@ -434,11 +444,13 @@ impl<N: Driven> Driver<N> {
             stats_at: None,
             relay_replies: Replies::default(),
             nested: 0,
+            exits: Vec::new(),
         });
         self.log_stats(slot);
     }
 
     fn remove(&mut self, slot: usize) {
+        self.unwatch_exits(slot, |_, _| true);
         let Some(io) = self.nodes.get_mut(slot).and_then(Option::take) else { return };
         io.node.tally().links.store(0, Relaxed);
         io.node.tally().sessions.store(0, Relaxed);
@@ -500,7 +512,7 @@ impl<N: Driven> Driver<N> {
                 Timer::Link(id) => self.link_timer(id, now),
                 Timer::Stats(slot) => self.log_stats(slot),
                 Timer::Rested(key) => {
-                    let (Key::Udp(slot) | Key::Listener(slot) | Key::Link(slot)) = key;
+                    let (Key::Udp(slot) | Key::Listener(slot) | Key::Link(slot) | Key::Exit(slot)) = key;
                     if let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) {
                         let watched = self.channel.watch(key, &io.sockets);
                         if watched.is_err_and(|e| e.kind() != io::ErrorKind::AlreadyExists) {

@@ -16,6 +16,7 @@ use crate::outbox::{Destination, Outbox, Packet, Via};
 use crate::runtime::os::address::zone_of;
 use crate::runtime::os::carrier::{Carrier, Kind};
 use crate::runtime::os::fork::Listed;
+use crate::runtime::os::process::Marker;
 use crate::runtime::os::random::random;
 use crate::runtime::os::tcp::Lent;
 use crate::runtime::os::udp::{Called, Route, Udp, local};
@@ -47,6 +48,8 @@ pub(crate) struct Sockets {
     /// The interface that leads to link-local addresses without a zone, such as those of members. It is the one that
     /// the node is bound to, or the one on which a peer with such an address was received last.
     pub zone: AtomicU32,
+    /// Lets voters on this machine find the node's process. It is made when the node first needs it.
+    pub marker: OnceLock<Option<Marker>>,
 }
 
 impl Sockets {

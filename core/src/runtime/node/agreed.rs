@@ -1,5 +1,9 @@
 //! Keys that a majority of voters decides about, as an application holds them: locks, semaphores, elections, small values.
 
+mod delegation;
+mod set_aside;
+mod work;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::sync::{Arc, OnceLock};
@@ -7,17 +11,22 @@ use std::time::Instant as Clock;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
+pub(super) use self::delegation::Delegation;
+pub use self::work::Work;
 use super::{Live, Node, Shared, Wake, receive};
 use crate::collection::blob::Blob;
 use crate::engine::{Claim, Engine};
 use crate::error::{Code, Error, Result};
-use crate::id::NodeName;
+use crate::id::{NodeName, RunId};
 use crate::outbox::{Agreed, Outbox};
 use crate::runtime::app::watch::{Note, WatchQueue};
+use crate::runtime::io::threads::Command;
 use crate::runtime::os::clock;
+use crate::runtime::os::process::{ExitHandle, Marker};
 use crate::runtime::types::Wait;
 use crate::time::{Instant, Now};
 use crate::wire::agreement::{Answer, Bytes, Entry, Refusal, Write};
+use crate::wire::announcement::Process;
 
 /// The agreed keys under one name. All members that use the name share them.
 ///
@@ -164,6 +173,33 @@ impl Shared {
         let prefix: Vec<u8> = [&[name.len() as u8], name.as_bytes()].concat();
         Ok(AgreedKeys(Arc::new(Keys { node, prefix: prefix.into(), is_copied: OnceLock::new() })))
     }
+
+    fn claim(self: &Arc<Self>, key: Bytes, how: Claim, queue: Option<Arc<WatchQueue>>) -> Result<Claimed> {
+        self.check()?;
+        let (tell, news) = bounded(1);
+        let state = Arc::<Standing>::default();
+        let (claim, valid_until, unmarked) = self.call(|live, out, now| {
+            let claim = live.engine.claim(now, &key, how, out)?;
+            live.agreements.claims.insert(claim, Claimant { state: state.clone(), tell, queue });
+            let unmarked = live.sockets.marker.get().is_none().then(|| (live.sockets.clone(), live.engine.local().run));
+            Ok((claim, live.agreements.valid_until.clone(), unmarked))
+        })??;
+        // A node without the option `quorum` did not know at its start that it would hold locks.
+        if let Some((sockets, run)) = unmarked
+            && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))
+        {
+            let process = marker.process();
+            self.peek(|live| live.engine.set_process(process));
+        }
+        Ok(Claimed { node: self.clone(), claim, state, news, valid_until })
+    }
+
+    /// Lets the driver report the exit of that run's process, if it is on this machine.
+    pub(super) fn witness(self: &Arc<Self>, run: RunId, process: Process) {
+        if let Some(handle) = ExitHandle::open(run, process) {
+            self.with_threads(|threads| _ = threads.command(Command::Witness { node: self.clone(), run, handle }));
+        }
+    }
 }
 
 impl AgreedKeys {
@@ -182,16 +218,7 @@ impl AgreedKeys {
 
     /// The same, and the queue learns when the claim is granted, and when it is over.
     pub(super) fn claim_for(&self, key: &[u8], how: Claim, queue: Option<Arc<WatchQueue>>) -> Result<Claimed> {
-        let (node, key) = (self.0.node.clone(), self.key(key));
-        node.check()?;
-        let (tell, news) = bounded(1);
-        let state = Arc::<Standing>::default();
-        let (claim, valid_until) = node.call(|live, out, now| {
-            let claim = live.engine.claim(now, &key, how, out)?;
-            live.agreements.claims.insert(claim, Claimant { state: state.clone(), tell, queue });
-            Ok((claim, live.agreements.valid_until.clone()))
-        })??;
-        Ok(Claimed { node, claim, state, news, valid_until })
+        self.0.node.claim(self.key(key), how, queue)
     }
 
     /// Takes a lock. Those that wait get it in the order in which they came.
@@ -401,11 +428,6 @@ impl Claimed {
         }
     }
 
-    /// When the lease ends unless it is renewed, in nanoseconds of the monotonic clock.
-    pub(super) fn lease_end(&self) -> u64 {
-        self.valid_until.load(Acquire)
-    }
-
     /// Returns the fence when the claim is granted. `E_TIMEOUT`: others hold the key, and the claim still waits; `E_NO_QUORUM`: the
     /// same, and too few voters can be reached; `E_BUSY`: it does not wait, and others hold the key; `E_LOST`: it is over.
     pub fn wait(&self, wait: Wait) -> Result<u64> {
@@ -542,9 +564,23 @@ impl Shared {
             Agreed::Refused { claim, answer } => agreements.end(claim, refused(answer), wakes),
             Agreed::Lost { claim } => {
                 let text = "the claim is over: it was handed over, this node was cut off from the voters for longer than a \
-                            lease, or they have begun anew";
+                            lease, or another quorum group has taken over";
                 agreements.end(claim, Error::new(Code::Lost, text), wakes);
             }
+            Agreed::Withdrawn { claim } => {
+                let is_granted = |claimant: &Claimant| claimant.state.fence.load(Acquire) > 0;
+                if agreements.claims.get(&claim).is_some_and(is_granted) {
+                    agreements.end(
+                        claim,
+                        Error::new(Code::Lost, "the claim is over: this node has left or stopped"),
+                        wakes,
+                    );
+                }
+                // A thread that still waits for the claim finds its channel closed.
+                agreements.claims.remove(&claim);
+            }
+            Agreed::Witness { run, process } => wakes.push(Wake::Witness(run, process)),
+            Agreed::SetAside { generation, entries } => wakes.push(Wake::SetAside(generation, entries)),
             Agreed::Voters => wakes.extend(agreements.changers.drain(..).map(Wake::Agreed)),
             Agreed::Done { number, answer } => {
                 // The channel has room for the one answer.
@@ -625,9 +661,10 @@ pub(super) fn refused(answer: Answer) -> Error {
         Answer::Refused(Refusal::NoCandidate) => {
             (Code::NotFound, "that member does not wait for the key; nothing changed".to_owned())
         }
-        Answer::Refused(Refusal::Resting) => {
-            (Code::Busy, "the voters have just begun, and grant nothing before older leases have run out".to_owned())
-        }
+        Answer::Refused(Refusal::Resting) => (
+            Code::Busy,
+            "the voters grant nothing until the leases of an earlier group have run out; try again".to_owned(),
+        ),
         Answer::Granted(_) | Answer::Waits | Answer::Ended | Answer::Written(_) => {
             (Code::Remote, format!("the voters gave an answer to something else: {answer:?}"))
         }

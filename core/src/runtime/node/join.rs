@@ -145,6 +145,7 @@ impl Shared {
         // Half of the time is left for members to acknowledge them.
         let until = std::time::Instant::now() + if wait == Wait::Now { ROOM_TIME } else { timeout / 2 };
         let is_all = self.send_all_writes(until) & self.send_all_events(until);
+        self.work_while_callbacks_run();
         let (tell, told) = bounded(1);
         let begun = self.call(|live, out, now| match self.state() {
             NodeState::Left => Ok(false),
@@ -217,6 +218,7 @@ impl Shared {
         match self.state() {
             _ if self.is_elsewhere() => forked(),
             NodeState::Failed => self.why_not(),
+            NodeState::Leaving | NodeState::Left => Error::new(Code::Canceled, "the node has left meanwhile"),
             _ => Error::new(Code::Canceled, "the node was stopped meanwhile"),
         }
     }

@@ -29,6 +29,7 @@ use crate::runtime::os::address::{DEFAULT_PORT, Target, zone_of};
 use crate::runtime::os::advertise::advertised;
 use crate::runtime::os::clock;
 use crate::runtime::os::fork::Listed;
+use crate::runtime::os::process::Marker;
 use crate::runtime::os::random::random;
 use crate::runtime::os::resolver::Done;
 use crate::runtime::os::tcp::{self, Lent};
@@ -135,8 +136,14 @@ pub(crate) fn open(
         packing: Packing::new(config.compress_min),
         cuts: Cuts::default(),
         carrier: OnceLock::new(),
+        marker: OnceLock::new(),
     };
     let mut engine = Box::new(Engine::new(config.clone(), me, now, random()?));
+    if !config.quorum.is_empty()
+        && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))
+    {
+        engine.set_process(marker.process());
+    }
     if let Some(identity) = identity.map(|file| file.identity()) {
         let proof = identity.proof(&run_key);
         engine.prove_identity(identity, start, &proof);

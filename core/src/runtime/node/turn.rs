@@ -33,6 +33,8 @@ use crate::runtime::os::{clock, spawn};
 use crate::runtime::types::NodeState;
 use crate::time::{Instant, Now};
 use crate::view::Event;
+use crate::wire::agreement::Entry;
+use crate::wire::announcement::Process;
 use crate::wire::envelope::Replies;
 
 /// What a call on the engine returned, and what remains to be done after the lock.
@@ -73,6 +75,10 @@ pub(super) enum Wake {
     Agreed(Sender<()>),
     /// Call the reader of a watch.
     Watch(Arc<WatchQueue>),
+    /// Take a handle on that process, before the grant that it waits for is sent.
+    Witness(RunId, Process),
+    /// Save the keys of a generation that has lost against another group.
+    SetAside(u32, Vec<Entry>),
 }
 
 /// The calling thread. The driver handles timers and links itself; other threads have to notify it.
@@ -300,6 +306,8 @@ impl Shared {
                 Wake::Gathered(gatherer) => drop(gatherer),
                 Wake::Watch(queue) => queue.announce(),
                 Wake::Stream(pipe) => pipe.announce(),
+                Wake::Witness(run, process) => self.witness(run, process),
+                Wake::SetAside(generation, entries) => self.set_aside(generation, entries),
             }
         }
     }

@@ -5,6 +5,7 @@ use std::time::Instant as Clock;
 use crossbeam_channel::bounded;
 
 use super::{Live, Node};
+use crate::engine::Engine;
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::runtime::types::Wait;
@@ -46,9 +47,9 @@ impl Node {
             Some(answer) => return Err(super::agreed::refused(answer)),
         };
         let before = change >> 32;
-        self.await_roster(until, |roster| match roster.change >= change {
+        self.await_roster(until, |engine| match engine.roster().change >= change {
             true => Some(Ok(())),
-            false if u64::from(roster.group.number) > before => {
+            false if u64::from(engine.roster().group.number) > before => {
                 let text = "the voters have lost their majority meanwhile, and the change with it";
                 Some(Err(Error::new(Code::Changed, text)))
             }
@@ -64,7 +65,9 @@ impl Node {
     ///
     /// It also begins the first group where no option names voters.
     ///
-    /// `E_STATE`: the voters have a majority, and [`Node::set_voters`] can change them; `E_INVALID`, `E_NOT_FOUND` as there, and
+    /// The old voters are asked first, for about two seconds. With `Wait::Now` a later refusal is a WARNING.
+    ///
+    /// `E_STATE`: a majority of the voters has answered, and [`Node::set_voters`] can change them; `E_INVALID`, `E_NOT_FOUND` as there, and
     /// `E_INVALID` if this node is not among them: nothing changed then. `E_TIMEOUT`: not all of them have agreed. They may do so
     /// within a minute.
     pub fn reset_voters(&self, names: &[&str], wait: Wait) -> Result<()> {
@@ -78,16 +81,20 @@ impl Node {
         if wait == Wait::Now {
             return Ok(());
         }
-        self.await_roster(until, |roster| (roster.group > before).then_some(Ok(())))
+        self.await_roster(until, |engine| {
+            let Roster { group, seats, .. } = engine.roster();
+            let is_done = *group != before && seats.len() == names.len() && seats.iter().all(|s| names.contains(&&**s));
+            engine.reset_refusal().map(Err).or(is_done.then_some(Ok(())))
+        })
     }
 
     /// Waits until what is known of the voters gives a result.
-    fn await_roster(&self, until: Option<Clock>, result: impl Fn(&Roster) -> Option<Result<()>>) -> Result<()> {
+    fn await_roster(&self, until: Option<Clock>, result: impl Fn(&Engine) -> Option<Result<()>>) -> Result<()> {
         let shared = self.shared();
         loop {
             let (tell, told) = bounded(1);
             let look = |live: &mut Live| {
-                let done = result(live.engine.roster());
+                let done = result(&live.engine);
                 if done.is_none() {
                     live.agreements.changers.push(tell.clone());
                 }

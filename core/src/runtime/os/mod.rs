@@ -21,6 +21,7 @@
 //! | `signal` | a descriptor that an application puts into its own poll loop |
 //! | `spawn` | starting threads, and the identity of the current one |
 //! | `fork` | what happens in a forked child |
+//! | `process` | proof that another process has exited |
 //! | `random` | random bytes |
 //! | `record_file` | a file of records with checksums |
 //! | `durable` | directories and renames that survive a power failure |
@@ -50,6 +51,8 @@ pub(crate) mod lock;
 pub(crate) mod mdns;
 #[allow(unsafe_code)]
 pub(crate) mod poll;
+#[allow(unsafe_code)]
+pub(crate) mod process;
 pub(crate) mod proxy;
 pub(crate) mod random;
 pub(crate) mod record_file;

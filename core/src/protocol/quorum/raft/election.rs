@@ -26,7 +26,7 @@ impl Raft {
         if let Some(voters) = self.founders(cx.now) {
             return self.sound_out(cx, voters);
         }
-        if self.log.configuration().1.has(self.me.run) && !self.is_dismissed() {
+        if self.is_voter() {
             self.campaign(cx, if self.rules.lack(Mutant::NoPreVote) { Ballot::Vote } else { Ballot::PreVote });
         } else {
             self.role = Role::Follower { leader: None };

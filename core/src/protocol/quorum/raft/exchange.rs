@@ -21,7 +21,7 @@ use super::super::broken_rules::Mutant;
 use super::{Raft, Role, Wanted};
 use crate::id::{NodeName, RunId};
 use crate::time::Instant;
-use crate::wire::quorum::{Configuration, Entry, Generation, Index, Payload, Roster, Voter};
+use crate::wire::quorum::{Configuration, Entry, Generation, Index, Memory, Payload, Roster, Voter};
 
 impl Raft {
     /// Begins the next step of a change, if one is due.
@@ -89,8 +89,9 @@ impl Raft {
 
     /// What others know of the seats. A run that has lost its seat learns it only so, because nobody speaks to it any more.
     pub fn on_roster(&mut self, roster: &Roster) {
-        if *roster > self.roster {
+        if *roster > self.roster || roster.group.exists() && !roster.group.is_related(self.roster.group) {
             self.roster = roster.clone();
+            self.remember(Memory { generation: roster.group.number, ..Memory::default() });
         }
     }
 

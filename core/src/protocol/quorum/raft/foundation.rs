@@ -26,6 +26,10 @@
 //! majority is dead, or cannot decide. A run that still hears a leader refuses. Should the old voters come back, the greater
 //! generation dismisses them. The order goes from seat to seat, because only a seat with the latest log can found the generation.
 //!
+//! **Lineage.** A generation is a descendant of the one whose log the founder has, or that an order replaces. If no seat has a log,
+//! nothing shows that the last group is gone, so the new one begins a lineage of its own, and the
+//! [arbiter](super::super::arbiter) decides between them if they ever meet.
+//!
 //! **A failed founding does no harm.** A run that agreed has done no more than enter a new term, as after a failed election. If
 //! the founder crashes later, those that have its state elect a leader as usual, or else all begin again.
 //!
@@ -84,6 +88,20 @@ impl Raft {
         self.due = cx.now;
     }
 
+    pub fn allow_founding(&mut self, may_found: bool) {
+        self.may_found = may_found;
+    }
+
+    /// Whether this run has agreed to a generation that `from` founds in that term.
+    pub fn has_promised(&self, from: RunId, term: Term) -> bool {
+        self.promised == Some((from, term))
+    }
+
+    /// The number of the latest generation that this run has founded by order, or 0.
+    pub fn last_reset(&self) -> u32 {
+        self.reset
+    }
+
     /// Another seat has such an order.
     pub(super) fn on_order(&mut self, cx: &Cx<'_>, from: RunId, voters: &[Voter], number: u64) {
         let has = |run| voters.iter().any(|voter| voter.run == run);
@@ -97,6 +115,9 @@ impl Raft {
     pub(super) fn founders(&mut self, now: Instant) -> Option<Vec<Voter>> {
         if self.order.until <= now {
             self.order.seats.clear();
+        }
+        if !self.may_found {
+            return None;
         }
         let configuration = self.log.configuration().1;
         let seat = |voter: &Voter| voter.seat.clone();
@@ -167,6 +188,7 @@ impl Raft {
         let has_latest = (group, change) >= (self.roster.group, self.roster.change);
         let is_free = term > self.term || !is_trial && term == self.term && self.voted_for == Some(from);
         let granted = !self.hears_leader(cx)
+            && self.may_found
             && has(from)
             && has(self.me.run)
             // Two first groups with different seats would not notice each other.
@@ -176,7 +198,7 @@ impl Raft {
             && is_free;
         if granted && !is_trial {
             self.follow(cx, term, None);
-            self.voted_for = Some(from);
+            (self.voted_for, self.promised) = (Some(from), Some((from, term)));
             let older = |holder: &Voter| !voters.iter().any(|v| v.seat == holder.seat && v.epoch >= holder.epoch);
             self.holders.retain(older);
             let newer: Vec<Voter> =
@@ -217,7 +239,12 @@ impl Raft {
         }
         let remembered = if self.rules.lack(Mutant::Forgetful) { 0 } else { memory.generation };
         let number = Memory { generation: remembered, ..memory }.next_generation();
-        self.group = Generation { number, founder: self.me.run.get() };
+        let is_ordered = self.is_ordered(&voters);
+        let ancestor = if is_ordered && !self.group.exists() { self.roster.group } else { self.group };
+        self.group = Generation::new(number, self.me.run, ancestor);
+        if is_ordered {
+            self.reset = number;
+        }
         self.remember(Memory { generation: number, ..Memory::default() });
         // The founder's state is the snapshot with which the log begins.
         let base = Position { term: self.term, index: Index(1) };

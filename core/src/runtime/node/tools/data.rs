@@ -5,6 +5,7 @@
 
 use serde_json::{Value, json};
 
+use super::super::agreed::Delegation;
 use super::super::collections::id_of;
 use super::super::event_log::id_of as id_of_log;
 use super::super::{Change, Collection, DataEntry, LogNews, Node};
@@ -159,28 +160,36 @@ fn lock(node: &Node, job: &mut Job, name: &str, wait_ms: Option<u64>) -> Result<
     let until = wait_ms.and_then(|wait| std::time::Instant::now().checked_add(Duration::from_millis(wait)));
     let claimed = node.agreed(name)?.claim(b"", Claim::default())?;
     job.begin()?;
-    let fence = loop {
-        let is_late = until.is_some_and(|until| until <= std::time::Instant::now());
-        match claimed.wait(Wait::For(LOOK)) {
-            Ok(fence) => break fence,
-            Err(e) if matches!(e.code, Code::Timeout | Code::NoQuorum) && !is_late => job.rest(Some(Duration::ZERO))?,
-            Err(e) => return Err(e),
-        }
-    };
+    let fence = patiently(job, until, |wait| claimed.wait(wait))?;
+    let delegation = Delegation::new(claimed)?;
+    patiently(job, None, |wait| delegation.wait(wait))?;
     // The tool learns of each renewal. So it knows when the lock is lost, also if this program cannot tell it any more.
-    let mut told = 0;
+    let mut told = None;
     loop {
         // An error says that the lock is lost.
-        claimed.check()?;
-        let end = claimed.lease_end();
-        let left = Duration::from_nanos(end.saturating_sub(clock::mono().as_nanos()));
-        if std::mem::replace(&mut told, end) != end {
-            job.item(&json!({ "fence": fence, "lease_ms": left.as_millis() as u64 }))?;
-            job.flush()?;
+        let end = delegation.extend()?;
+        let left = end.since(clock::mono());
+        if told.replace(end) != Some(end) {
+            let reported = job.item(&json!({ "fence": fence, "lease_ms": left.as_millis() as u64 }));
+            if reported.and_then(|()| job.flush()).is_err() {
+                break;
+            }
         }
         if job.rest(Some(LOOK.min(left / 4))).is_err() {
             break;
         }
     }
-    claimed.release(Wait::For(RELEASE))
+    // A tool that is merely gone may have left its command running. The lock then stays taken until the reported lease ends.
+    if job.is_ended() { delegation.end(Wait::For(RELEASE)) } else { Ok(()) }
+}
+
+/// Waits for the voters in slices, as long as the tool is there.
+fn patiently<T>(job: &Job, until: Option<std::time::Instant>, wait: impl Fn(Wait) -> Result<T>) -> Result<T> {
+    loop {
+        let is_late = until.is_some_and(|until| until <= std::time::Instant::now());
+        match wait(Wait::For(LOOK)) {
+            Err(e) if matches!(e.code, Code::Timeout | Code::NoQuorum) && !is_late => job.rest(Some(Duration::ZERO))?,
+            result => return result,
+        }
+    }
 }

@@ -150,6 +150,11 @@ impl Job {
         }
     }
 
+    /// Whether the tool itself has said that it needs no more. One that is only gone has not.
+    pub fn is_ended(&self) -> bool {
+        self.flow.state.lock().is_ended
+    }
+
     /// Ends a rest. For readers that call a function when there is something to read.
     pub fn bell(&self) -> impl Fn() + Send + Sync + 'static {
         let flow = self.flow.clone();

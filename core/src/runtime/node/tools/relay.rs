@@ -90,7 +90,8 @@ impl Shared {
             Err(Error::new(Code::Busy, "too much is on its way to other members; try again"))
         };
         self.tools.work.lock().relayed.remove(&id);
-        if passed.is_err() {
+        // The end of a lock says that its command has exited, and only the tool knows that.
+        if passed.is_err() && (job.is_ended() || !matches!(request, Request::Lock { .. })) {
             self.send_part(to, &Tool::End { id });
         }
         passed

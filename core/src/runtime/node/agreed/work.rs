@@ -1,0 +1,52 @@
+//! Work of the application that relies on this node's claims, and must end before `leave` releases them.
+
+use std::sync::{Arc, Weak};
+
+use super::super::{Node, Shared};
+use crate::error::Result;
+
+/// While it exists, [`Node::leave`] keeps this node's claims valid. See [`Node::begin_work`].
+#[must_use = "the work ends when this is dropped"]
+pub struct Work(Weak<Shared>);
+
+impl Node {
+    /// Declares work that relies on this node's locks, until the result is dropped.
+    ///
+    /// [`Node::leave`] waits for it, as it does for a running handler. If `leave` runs out of time, or the node is stopped, the
+    /// claims become invalid but are not released: other members get them when the lease has run out.
+    pub fn begin_work(&self) -> Result<Work> {
+        self.shared().begin_work()
+    }
+}
+
+impl Shared {
+    pub(in super::super) fn begin_work(self: &Arc<Self>) -> Result<Work> {
+        self.check()?;
+        self.peek(|live| live.engine.begin_work()).ok_or_else(|| self.why_not())?;
+        Ok(Work(Arc::downgrade(self)))
+    }
+
+    /// Keeps the claims valid until the callbacks that run on another thread have returned.
+    pub(in super::super) fn work_while_callbacks_run(self: &Arc<Self>) {
+        if !self.callbacks.inside()
+            && let Ok(work) = self.begin_work()
+        {
+            self.callbacks.keep_while_busy(Box::new(work));
+        }
+    }
+}
+
+impl Drop for Work {
+    fn drop(&mut self) {
+        if let Some(node) = self.0.upgrade().filter(|node| !node.is_elsewhere()) {
+            // An error says that the node has stopped.
+            let _ = node.call(|live, out, now| live.engine.end_work(now, out));
+        }
+    }
+}
+
+impl std::fmt::Debug for Work {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Work")
+    }
+}

@@ -1,0 +1,227 @@
+"""A lock has one holder: when its lease may end early, and what cannot end it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import json
+import logging
+import threading
+import time
+import weakref
+from collections.abc import Iterator
+from pathlib import Path
+
+import bruit
+import bruit.aio
+import pytest
+from bruit.jobs import every
+from conftest import until
+
+LEASE = "4s"
+
+HOLDER = """
+    import json, sys, time
+    import bruit
+
+    node = bruit.Node("holder", bind="127.0.0.1:0", **json.loads(sys.argv[1])).start()
+    node.wait_for(2, timeout=20)
+    while not node.voters:
+        time.sleep(0.01)
+    node.lock(sys.argv[2]).acquire(30)
+    print("holds")
+    time.sleep(60)
+"""
+
+
+def member(name: str, voter: bruit.Node, **options: object) -> bruit.Node:
+    options = {"quorum": "voter", "quorum_lease": LEASE, **options}
+    return bruit.Node(name, bind="127.0.0.1:0", seeds=[voter.address], **options).start()
+
+
+def wait_until_seen(node: bruit.Node) -> None:
+    """The voter has applied everything that this node has sent before."""
+    node.agreed("barrier").put("", "", timeout=20)
+
+
+@pytest.fixture(scope="module")
+def voter() -> Iterator[bruit.Node]:
+    with bruit.Node("voter", bind="127.0.0.1:0", quorum="voter", quorum_lease=LEASE) as node:
+        with node.lock("first", timeout=30):
+            pass
+        yield node
+
+
+def is_free(voter: bruit.Node, name: str) -> bool:
+    lock = voter.lock(name)
+    try:
+        lock.acquire(0)
+    except TimeoutError:
+        return False
+    lock.release()
+    return True
+
+
+@pytest.mark.parametrize("quorum", ["voter", ""])
+def test_the_kernel_reports_the_exit_of_a_holder_on_the_same_machine(voter, script, quorum):
+    before, name = voter.stats()["exits_witnessed"], f"killed{quorum}"
+    holder = script(HOLDER, json.dumps({"seeds": [voter.address], "quorum": quorum}), name)
+    holder.expect("holds", 60)
+    # A member without the option publishes its process with its first claim.
+    until(lambda: witnesses(holder.process.pid))
+    assert not is_free(voter, name)
+    holder.process.kill()
+    until(lambda: voter.stats()["exits_witnessed"] == before + 1)
+    assert is_free(voter, name)
+
+
+def witnesses(pid: int) -> bool:
+    """Whether this process has a pidfd of that one."""
+    for info in Path("/proc/self/fdinfo").iterdir():
+        with contextlib.suppress(OSError):
+            if f"\nPid:\t{pid}\n" in info.read_text():
+                return True
+    return False
+
+
+def test_garbage_collection_releases_no_lock_and_stops_no_holder(voter):
+    node = member("forgetful", voter)
+    node.lock("forgotten").acquire(30)
+    node.election("forgotten election").__enter__()
+    wait_until_seen(node)
+    reference = weakref.ref(node)
+    del node
+    gc.collect()
+    node = reference()
+    assert node is not None
+    wait_until_seen(node)
+    assert not is_free(voter, "forgotten") and not is_free(voter, "forgotten election")
+    node.leave(), node.stop()
+    del node
+    gc.collect()
+    assert reference() is None
+    until(lambda: is_free(voter, "forgotten"))
+
+
+class Handler:
+    """Runs until the test lets it return."""
+
+    def __init__(self) -> None:
+        self.runs, self.may_return = threading.Event(), threading.Event()
+
+    def __call__(self, _: object = None) -> None:
+        self.runs.set()
+        assert self.may_return.wait(60)
+
+
+@pytest.mark.parametrize("kind", ["message", "log"])
+def test_a_leave_releases_locks_when_the_running_handler_has_returned(voter, kind):
+    node, handler = member(f"busy-{kind}", voter), Handler()
+    lock = node.lock(kind)
+    lock.acquire(30)
+    if kind == "message":
+        node.on_message("work", handler)
+        node.send(node.name, b"", topic="work")
+    else:
+        node.log("work").on_event(handler)
+        node.log("work").append(b"")
+    assert handler.runs.wait(20)
+    leaving = threading.Thread(target=node.leave, args=[60])
+    leaving.start()
+    until(lambda: node.state == "leaving")
+    wait_until_seen(node)
+    assert lock.is_held and not is_free(voter, kind)
+    handler.may_return.set()
+    with voter.lock(kind, timeout=20), pytest.raises(bruit.LostError, match="has left"):
+        lock.check()
+    leaving.join()
+    node.stop()
+
+
+def test_an_asyncio_leave_waits_for_running_handlers(voter):
+    async def main() -> None:
+        runs, may_return = asyncio.Event(), asyncio.Event()
+
+        async def handle(_: bruit.Message) -> None:
+            runs.set()
+            await may_return.wait()
+
+        async with bruit.aio.Node("busy-aio", bind="127.0.0.1:0", seeds=[voter.address], quorum="voter") as node:
+            lock = node.lock("aio")
+            await lock.acquire(30)
+            node.on_message("work", handle)
+            await node.send(node.name, b"", topic="work")
+            await runs.wait()
+            leaving = asyncio.ensure_future(node.leave(60))
+            await asyncio.to_thread(until, lambda: node.state == "leaving")
+            await node.agreed("barrier").put("", "", timeout=20)
+            assert lock.is_held and not await asyncio.to_thread(is_free, voter, "aio")
+            may_return.set()
+            await leaving
+            assert not lock.is_held
+
+    asyncio.run(main())
+    until(lambda: is_free(voter, "aio"))
+
+
+@pytest.mark.parametrize("how", ["leave", "stop"])
+def test_a_job_that_outlasts_its_node_keeps_the_lock_taken_for_a_lease(voter, how):
+    node, job = member(f"job-{how}", voter), Handler()
+    every(node, "1s", name=how)(job)
+    assert job.runs.wait(30)
+    wait_until_seen(node)
+    began = time.monotonic()
+    node.leave(1) if how == "leave" else node.stop()
+    assert node.stats()["claims_abandoned"] == 1
+    with voter.agreed("bruit.jobs").lock(how, timeout=30):
+        assert time.monotonic() - began > 3, "most of its lease was left"
+    job.may_return.set()
+    node.stop()
+
+
+def test_a_candidate_that_has_left_neither_leads_nor_raises(voter):
+    with member("candidate", voter) as node, node.election("left") as election:
+        until(lambda: election.is_leader, 30)
+        node.leave()
+        assert not election.is_leader
+
+
+def test_a_copy_of_agreed_keys_stays_readable_after_a_leave(voter):
+    voter.agreed("read").put("key", "value")
+    with member("reader", voter) as node:
+        keys = node.agreed("read").refresh(30)
+        node.leave()
+        assert keys["key"] == b"value"
+
+
+def test_a_conflicting_option_is_a_warning_and_founds_no_group(voter, caplog):
+    caplog.set_level(logging.WARNING, "bruit")
+    with voter.lock("taken", timeout=20), member("other", voter, quorum="other") as node:
+        until(lambda: node.voters == voter.voters)
+        with pytest.raises(TimeoutError):
+            node.lock("taken").acquire(0)
+        until(lambda: "quorum = other conflicts with the cluster" in caplog.text)
+
+
+def test_reset_voters_asks_the_voters_first(voter):
+    voter.agreed("kept").put("key", "value")
+    with member("resetter", voter) as node:
+        node.wait_for(2, timeout=20)
+        with pytest.raises(bruit.StateError, match="set_voters"):
+            node.reset_voters("resetter")
+        assert node.agreed("kept").refresh()["key"] == b"value"
+
+
+def test_the_younger_of_two_groups_saves_its_keys_and_gives_way(voter, tmp_path):
+    with bruit.Node("lone", bind="127.0.0.1:0", quorum="lone", quorum_lease="200ms", data_dir=tmp_path) as lone:
+        lock = lone.lock("lone")
+        lock.acquire(30)
+        lone.agreed("config").put("limit", b"\xff")
+        lone.join(voter.address)
+        until(lambda: lone.voters == voter.voters and not lock.is_held)
+        saved = until(lambda: list(tmp_path.glob("agreed-keys-*.jsonl")))
+        assert json.loads(saved[0].read_text()) == {"name": "config", "key": "limit", "value_hex": "ff"}
+        until(lambda: voter.stats()["quorum_conflicts"] == 1)
+        with voter.lock("lone", timeout=30) as later:
+            assert later.fence > lock.fence
