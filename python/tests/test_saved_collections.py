@@ -20,7 +20,7 @@ def content(node: bruit.Node) -> tuple[Any, ...]:
         node.map("prices").snapshot(),
         sorted(node.set("tags")),
         node.counter("sold").value,
-        node.rate("calls", 3600).value,
+        node.rate("calls", 3600).add(0),
         str(node.text("notes")),
         sorted(node.map_of("carts", "set")["ann"]),
     )
@@ -54,8 +54,9 @@ import bruit, itertools, sys
 node = bruit.Node(bind="127.0.0.1:0", data_dir=sys.argv[1]).start()
 accounts = node.map("accounts")
 for generation in itertools.count(1):
-    accounts.update({f"account {n}": b"%d " % generation * 2000 for n in range(40)})
-    if generation % 10 == 0:
+    for n in range(40):
+        accounts[f"account {n}"] = (b"%d " % generation).ljust(30_000)
+    if generation % 3 == 0:
         print(generation, flush=True)
         if not sys.stdin.readline():
             break
@@ -77,8 +78,12 @@ def test_writes_during_a_rewrite_survive_a_stop_and_a_kill_leaves_an_earlier_sta
         if is_killed:
             writer.kill()
     with alone(data_dir=tmp_path) as node:
-        generations = [int(value.split()[0]) for value in node.map("accounts").snapshot().values()]
-    assert generations == [generations[0] if is_killed else last] * 40
+        generations = [int(node.map("accounts")[f"account {n}"].split()[0]) for n in range(40)]
+    if is_killed:
+        # The writer may have been in the middle of a generation.
+        assert generations == sorted(generations, reverse=True) and generations[0] - generations[-1] <= 1
+    else:
+        assert generations == [last] * 40
 
 
 FULL_DISK = """
