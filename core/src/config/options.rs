@@ -349,7 +349,7 @@ group "Messages" {
 }
 
 group "Shared collections" {
-    /// The directory in which this node keeps its maps, sets and counters, so that they survive a restart of all members. It is created if it does not exist. Each node needs its own. If it is empty, collections are in memory only.
+    /// The directory in which this node keeps its collections and logs, so that they survive a restart of all members. It is created if it does not exist. Each node needs its own, and locks it from start to stop. If the option is empty, collections and logs are in memory only.
     data_dir: String as Path = "", from "chosen: most data that members share is worth nothing after all of them have ended";
     /// How much memory the entries of one map, set or counter may take. Beyond that, this node refuses new keys and larger values with E_LIMIT. It still takes what other members write.
     collection_bytes: usize as Size = "1GiB", in "1MiB" to "1024GiB", from "chosen by feel: about four million keys with values of 100 bytes";

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 import logging
 import os
 import socket
@@ -42,6 +43,7 @@ from bruit.errors import (
     DeadlockError,
     ForkedError,
     InvalidError,
+    IoError,
     NotFoundError,
     StateError,
     TimeoutError,
@@ -862,9 +864,12 @@ class NodeBase:
         try:
             stopping = self._native.stop(_EXIT_SECONDS)
             self._quiet()
-            stopping.wait(_EXIT_SECONDS)
+            has_stopped = stopping.wait(_EXIT_SECONDS)
             if self._callbacks is not None:
                 self._callbacks.join(_EXIT_SECONDS)
+            if has_stopped:
+                with contextlib.suppress(TimeoutError):
+                    stopping.result()
         except BruitError as error:
             _log.say(logging.WARNING, "%r at exit: %s", self, error)
 
@@ -931,7 +936,8 @@ class Node(NodeBase):
         """Bind the sockets, start the threads, and begin to join the seeds. The node never stops trying them.
 
         `IoError`: the address is not available, or no thread can be started. `errno` says why. The node is still new then, and
-        can be started again. If a signal handler raises an exception, such as `KeyboardInterrupt`, the node is stopped.
+        can be started again, as after `BusyError`: another process uses the `data_dir`. If a signal handler raises an
+        exception, such as `KeyboardInterrupt`, the node is stopped.
         """
         starting = self._starting()
         try:
@@ -1037,7 +1043,8 @@ class Node(NodeBase):
         timeout: 0: begin to stop, and return at once, which is allowed anywhere.
 
         `TimeoutError`: a callback did not end in time; call `stop` again to wait for it. `DeadlockError`: called with a timeout
-        in a callback of this node.
+        in a callback of this node. `IoError`, raised once: the node has stopped, but a file in its `data_dir` lacks the latest
+        changes.
         """
         patience = seconds(timeout, "timeout")
         self._check_fork()
@@ -1046,12 +1053,18 @@ class Node(NodeBase):
         began = time.monotonic()
         stopping = self._native.stop(patience)
         self._quiet()
-        stopping.wait_result()
+        unflushed = None
+        try:
+            stopping.wait_result()
+        except IoError as error:
+            unflushed = error
         self._stopped(patience != 0)
         if self._callbacks is not None and patience != 0:
             left = None if patience is None else max(0.0, patience - (time.monotonic() - began))
-            if not self._callbacks.join(left):
+            if not self._callbacks.join(left) and unflushed is None:
                 raise TimeoutError(f"stop: a callback of {self.name} still runs after {timeout!r}")
+        if unflushed is not None:
+            raise unflushed
 
     def wait_for(self, want: Want, timeout: Optional[Duration] = None) -> Members:
         """Wait until at least `want` members are alive, with this node, or until ``want(members)`` is true. Returns the members.
@@ -1626,7 +1639,7 @@ class Node(NodeBase):
         in_callback = self._callbacks is not None and self._callbacks.is_current()
         try:
             self.stop(0 if in_callback else 5.0)
-        except TimeoutError as failed:
+        except (TimeoutError, IoError) as failed:
             if error is None:
                 raise
             _log.say(logging.WARNING, "%s", failed)

@@ -48,7 +48,7 @@ from bruit._logstore import LogRules, LogStore
 from bruit._message import Data, Message, Reach, Reply, Synced
 from bruit._native import Member, Members
 from bruit._node import MessageHandler, NodeBase, Want, check_want, ended, is_satisfied, not_in_time, reach
-from bruit.errors import BruitError, BusyError, InvalidError, Refuse, TimeoutError
+from bruit.errors import BruitError, BusyError, InvalidError, IoError, Refuse, TimeoutError
 from bruit.events import Event, Kinds, Writable
 
 __all__ = [
@@ -169,13 +169,19 @@ class Node(NodeBase):
         until = None if patience is None else loop.time() + patience
         stopping = self._native.stop(patience)
         self._quiet()
-        await finished(stopping)
+        unflushed = None
+        try:
+            await finished(stopping)
+        except IoError as error:
+            unflushed = error
         self._stopped(patience != 0)
         here = [one for one in self._handlers if one._task is None or one._task.get_loop() is loop]
         if running := {task for one in here for task in one._others_tasks()}:
             await asyncio.wait(running, timeout=None if until is None else max(0.0, until - loop.time()))
         for subscription in here:
             subscription._give_up()
+        if unflushed is not None:
+            raise unflushed
 
     async def wait_for(self, want: Want, timeout: Optional[Duration] = None) -> Members:
         """As `bruit.Node.wait_for`."""
@@ -633,7 +639,7 @@ class Node(NodeBase):
             raise
         try:
             await self.stop(5.0)
-        except TimeoutError as failed:
+        except (TimeoutError, IoError) as failed:
             if error is None:
                 raise
             _log.say(logging.WARNING, "%s", failed)
