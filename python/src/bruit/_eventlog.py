@@ -77,14 +77,14 @@ EventHandler = Callable[[LogEvent], object]
 class LogReader(Stream[LogEvent]):
     """Reads an `EventLog`, with ``for`` or ``async for``.
 
-    Each event comes once, and never before an event that its writer had read. Missing events are counted in the `LogEvent.missing`
-    of the next one. At a damaged record the reader waits until the record is repaired, or no member turns out to have it.
+    Each event comes once, and never before an event that its writer had read. Missing events are counted in the next event's
+    `LogEvent.missing`. At a damaged record the reader waits until the record is repaired, or no member turns out to have it.
 
-    `EventLog.follow` ends when the reader, the log or the node is closed, or after `timeout` without an event. `EventLog.read` ends
-    after the last event. Cancelling an ``__anext__`` loses no event. An iteration raises instead of ending early:
+    `EventLog.follow` ends when the reader, the log or the node is closed, or after `timeout` without an event. `EventLog.read`
+    ends after the last event. Cancelling an ``__anext__`` loses no event. An iteration raises instead of ending early:
 
-    - `LostError`: the last events are missing, so no event can report them. `missing` and `position` of the error say how many, and
-      where to continue. `follow` with a `topic` or `own` leaves this to its next event.
+    - `LostError`: the last events are missing, so no event can report them. The error's `missing` and `position` say how many,
+      and where to continue. `follow` with a `topic` or `own` leaves this to its next event.
     - `TimeoutError`: `timeout` passed during a repair, or before `read` reached the end. You can iterate again.
     - `CanceledError`: the log or the node was closed before `read` reached the end.
     - `IoError`: the store cannot be read.
@@ -142,9 +142,9 @@ class LogReader(Stream[LogEvent]):
             if native.ended:
                 raise CanceledError(f"{log} was closed before read() reached its end")
             if native.is_stalled:
-                raise TimeoutError(f"{log}: the next record is damaged, and its repair takes more than {self._timeout} s; wait longer")
+                raise TimeoutError(f"{log}: a damaged record was not repaired within {self._timeout} s; wait longer")
             if self._to_end:
-                raise TimeoutError(f"{log}: this member has not caught up with the others within {self._timeout} s; wait longer")
+                raise TimeoutError(f"{log}: this member has not caught up within {self._timeout} s; wait longer")
             if self._is_filtered:
                 return
         missing, position = native.trailing_gap(True)
