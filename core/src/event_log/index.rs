@@ -8,6 +8,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::log::Settings;
 use super::record::{Record, read_vector, vector_bytes};
 use super::recovery::Mark;
 use super::retention::Keep;
@@ -86,14 +87,16 @@ impl Index {
         store: &dyn Store,
         until: u64,
         checkpoint: &Mark,
-        span: u64,
+        settings: &Settings,
     ) -> Stored<VersionVector> {
-        let (index, range) = (self, store.range());
+        let (index, range, span) = (self, store.range(), settings.span);
         let from = index.end().unwrap_or(range.start);
         let mut known = index.floor.clone();
         index.spans.iter().flat_map(|span| &span.dots).for_each(|&dot| known.raise(dot));
         // Later events tell which event a damaged record had, so they have to be in the same span.
         let mut is_damaged = false;
+        // A store may keep some of the records that retention has cut off. They stay cut off.
+        let mut is_cut_off = index.spans.is_empty() && !index.floor.is_empty();
         store.read(from, &mut |position, found| {
             if position >= until {
                 return false;
@@ -105,7 +108,9 @@ impl Index {
                     (0, Record::Unknown)
                 }
             };
+            is_cut_off = is_cut_off && index.is_below_floor(&record);
             match record {
+                _ if is_cut_off => {}
                 Record::Event(event) | Record::Withheld(event) => {
                     // What its writer had came before, also if it is damaged now.
                     let before = Dot { seq: event.dot.seq - 1, ..event.dot };
@@ -120,6 +125,7 @@ impl Index {
                 }
                 Record::Gap(gap) | Record::Removed(gap) => {
                     gap.iter().for_each(|&(first, last)| known.raise(Dot { seq: last, ..first }));
+                    index.cover(&gap);
                     index.add(position, None, 0, bytes);
                 }
                 Record::Skipped(_) | Record::Unknown => index.add(position, None, 0, bytes),
@@ -129,8 +135,8 @@ impl Index {
             }
             true
         })?;
-        // No later event names those of the last records.
-        if is_damaged && checkpoint.position <= range.end {
+        // A writer's last records may be damaged or compacted away, and then no later event names them.
+        if (is_damaged || settings.keep.removes_single()) && checkpoint.position <= range.end {
             for dot in checkpoint.dots() {
                 if !known.covers(dot) {
                     known.raise(dot);
@@ -139,6 +145,17 @@ impl Index {
             }
         }
         Ok(known)
+    }
+
+    fn is_below_floor(&self, record: &Record<'_>) -> bool {
+        match record {
+            Record::Event(event) | Record::Withheld(event) => self.floor.covers(event.dot),
+            Record::Gap(events) | Record::Removed(events) => {
+                events.iter().all(|&(first, last)| self.floor.covers(Dot { seq: last, ..first }))
+            }
+            Record::Skipped(_) => true,
+            Record::Unknown => false,
+        }
     }
 
     /// The position after the last closed span.
@@ -152,10 +169,11 @@ impl Index {
         spans.map(|span| (span.first..span.end, span.count == span.end - span.first))
     }
 
-    /// The last event of each writer in the last two spans.
+    /// The last event of each writer in the spans that the store was not told of, and at least in the last two.
     pub fn recent(&self) -> VersionVector {
         let mut recent = VersionVector::default();
-        self.spans.back().iter().flat_map(|span| &span.dots).for_each(|&dot| recent.raise(dot));
+        let spans = self.spans.iter().rev().take(self.untold.max(1));
+        spans.flat_map(|span| &span.dots).for_each(|&dot| recent.raise(dot));
         self.writers.iter().for_each(|(&writer, &seq)| recent.raise(Dot { writer, seq }));
         recent
     }
@@ -263,6 +281,11 @@ impl Index {
             self.spans.push_back(Span { dots, ..open });
             self.untold += 1;
         }
+    }
+
+    /// The next record is a note that stands for these events.
+    pub fn cover(&mut self, events: &[(Dot, u64)]) {
+        events.iter().for_each(|&(first, last)| self.has(Dot { seq: last, ..first }));
     }
 
     /// The open span has that event.

@@ -187,7 +187,7 @@ impl Log {
         let rollback = Rollback::find(store, checkpoint.position.max(index.end().unwrap_or(0)), rules)?;
         let end = store.range().end;
         let until = rollback.first().unwrap_or(end);
-        let known = index.complete(store, until, &checkpoint, settings.span)?;
+        let known = index.complete(store, until, &checkpoint, &settings)?;
         let mut positions = Positions::load(store, &index, &checkpoint, until)?;
         if end < checkpoint.position {
             positions.lose_tail(end, &checkpoint, &known);
@@ -384,6 +384,7 @@ impl Log {
         for (position, (record, what)) in (batch.at..).zip(batch.iter()) {
             match what {
                 What::Note(gap) => {
+                    self.index.cover(gap);
                     self.index.note(position, None, 0, record.len(), span);
                     self.positions.note(position, &Record::read(record).unwrap_or(Record::Unknown));
                     gap.iter().for_each(|&(first, last)| self.stored.raise(Dot { seq: last, ..first }));

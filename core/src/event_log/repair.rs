@@ -515,16 +515,23 @@ impl Log {
     /// How many new events a page passes over without a note.
     fn left_out_of(&self, records: &[u8]) -> u64 {
         let (mut passed, mut count) = (BTreeMap::new(), 0u64);
-        let mut pass = |first: Dot, last: u64| {
+        let mut pass = |first: Dot, last: u64, is_gap: bool| {
             let known = passed.entry(first.writer).or_insert_with(|| self.taken.get(first.writer));
-            count = count.saturating_add(first.seq.saturating_sub(*known).saturating_sub(1));
-            *known = last.max(*known);
+            let skipped = first.seq.saturating_sub(*known).saturating_sub(1);
+            // `take_records` ignores a gap that does not follow on.
+            if !is_gap || skipped == 0 {
+                (count, *known) = (count.saturating_add(skipped), last.max(*known));
+            }
         };
         for record in messages::records(records).flatten() {
             if let Some(dot) = Record::dot(record) {
-                pass(dot, dot.seq);
-            } else if let Ok(Record::Gap(ranges) | Record::Removed(ranges)) = Record::read(record) {
-                ranges.into_iter().for_each(|(first, last)| pass(first, last));
+                pass(dot, dot.seq, false);
+                continue;
+            }
+            match Record::read(record) {
+                Ok(Record::Gap(ranges)) => ranges.into_iter().for_each(|(first, last)| pass(first, last, true)),
+                Ok(Record::Removed(ranges)) => ranges.into_iter().for_each(|(first, last)| pass(first, last, false)),
+                _ => {}
             }
         }
         count

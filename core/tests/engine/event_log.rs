@@ -134,9 +134,9 @@ type Verdict = Result<(), String>;
 /// An invariant holds in that many histories, and fails in one of them for each mutant.
 fn holds_and_catches(invariant: fn(u64, Rules) -> Verdict, histories: u64, mutants: &[Mutant]) {
     let all = std::env::var("BRUIT_HISTORIES").map_or(histories, |text| text.parse().expect("a number"));
-    for seed in 0..all {
-        assert_eq!(invariant(seed, Rules::default()), Ok(()), "history {seed}");
-    }
+    let run = |seed| std::panic::catch_unwind(|| invariant(seed, Rules::default())).unwrap_or(Err("it panics".into()));
+    let failures: Vec<(u64, String)> = (0..all).filter_map(|seed| Some((seed, run(seed).err()?))).take(20).collect();
+    assert!(failures.is_empty(), "these histories fail: {failures:#?}");
     for &mutant in mutants {
         let is_caught = (0..histories).any(|seed| invariant(seed, Rules::without(Some(mutant))).is_err());
         assert!(is_caught, "no history notices {mutant:?}");
@@ -733,7 +733,7 @@ fn as_unknown(bytes: &[u8]) -> Vec<u8> {
         Ok(Some(Message::Page(page))) => {
             let mut records = Vec::new();
             disguised(page.records, &mut records);
-            messages::page(ID, &Page { records: &records, ..page })
+            messages::page(ID, &Page { records: &records, is_dense: false, ..page })
         }
         _ => bytes.to_vec(),
     }

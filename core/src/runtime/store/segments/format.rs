@@ -120,7 +120,7 @@ impl Link {
             return vec![last];
         }
         // Further down nothing is known. Positions usually have no gaps.
-        let is_dense = (before - next + 1) * self::room(0) <= room;
+        let is_dense = (before - next + 1).saturating_mul(self::room(0)) <= room;
         let from = if is_dense { next } else { before };
         (from..=before).chain((before < last).then_some(last)).collect()
     }
