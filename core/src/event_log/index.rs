@@ -112,10 +112,13 @@ impl Index {
             match record {
                 _ if is_cut_off => {}
                 Record::Event(event) | Record::Withheld(event) => {
-                    // What its writer had came before, also if it is damaged now.
+                    // What its writer had came before, also if it is damaged now. The checkpoint knows better: of the events that another
+                    // member has compacted away, some may not have been counted here yet.
+                    let is_named = position < checkpoint.position && checkpoint.position <= range.end;
+                    let is_inferred = checkpoint.position == 0 || is_damaged && !is_named;
                     let before = Dot { seq: event.dot.seq - 1, ..event.dot };
                     for dot in event.seen.into_iter().chain([before]) {
-                        if !known.covers(dot) {
+                        if is_inferred && !known.covers(dot) {
                             known.raise(dot);
                             index.has(dot);
                         }

@@ -58,6 +58,8 @@ pub struct Repair {
     sought: Option<Dot>,
     /// How often all members were asked for such events, since this one last had everything.
     rounds: u32,
+    /// Missing events that the members asked so far have cut off.
+    cut_off: VersionVector,
 }
 
 /// How much of a page was taken in.
@@ -242,6 +244,9 @@ impl Log {
 
     fn start_fetch(&mut self, now: Now, from: RunId, short: Vec<(RunId, u64)>, takes_gap: bool, out: &mut Outcome) {
         let (place, until, began) = (0, now.mono, now.mono);
+        if short.is_empty() {
+            self.repair.cut_off = VersionVector::default();
+        }
         self.repair.stage = Stage::Fetching(Fetching {
             from,
             number: 0,
@@ -326,6 +331,7 @@ impl Log {
             let lost = missing.iter().fold(0u64, |sum, (first, last)| sum.saturating_add(last - first.seq + 1));
             let mut short = core::mem::take(&mut fetching.short);
             short.push((from, lost));
+            self.repair.cut_off.join(&page.floor);
             return self.ask_next(now, short, out);
         }
         if !missing.is_empty() {
@@ -375,6 +381,14 @@ impl Log {
         if let Some(dot) = self.repair.sought.filter(|&dot| !self.taken.covers(dot)) {
             // This member does not know of the event, so there are others to ask.
             return self.seek_event(now, (from, UNKNOWN), dot, out);
+        }
+        if !self.taken.covers_all(&self.repair.cut_off)
+            && let Stage::Fetching(fetching) = &mut self.repair.stage
+        {
+            // This member has never had what another one has cut off. Unless that becomes a gap, no later event of its writer fits.
+            let mut short = core::mem::take(&mut fetching.short);
+            short.push((from, UNKNOWN));
+            return self.ask_next(now, short, out);
         }
         (self.repair.stage, self.repair.sought, self.repair.rounds) = (Stage::Idle, None, 0);
         let next = match page.is_of_newcomer && !self.repair.is_complete {

@@ -232,3 +232,17 @@ fn a_new_reader_of_a_compacted_log_gets_no_gap() {
         }
     }
 }
+
+/// Each of the two others found that the other had cut off nothing, and neither ever took the gap or the events after it.
+#[test]
+fn events_of_a_writer_that_was_cut_off_for_longer_than_its_retention_arrive_behind_a_gap() {
+    let mut world = World::new(1, 3, Keep { events: 30, ..Keep::ALL });
+    world.run(Duration::from_secs(1));
+    world.parts.insert(world.members[0].run, 1);
+    (0..100).for_each(|_| world.append(0, "a"));
+    world.parts.clear();
+    world.run(Duration::from_secs(60));
+    for member in &world.members[1..] {
+        assert_eq!((member.log.known(), member.log.counts().gaps), (world.members[0].log.known(), 1));
+    }
+}
