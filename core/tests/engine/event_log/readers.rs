@@ -140,7 +140,9 @@ fn a_reader_gets_every_event_or_a_counted_gap(seed: u64, rules: Rules) -> Verdic
         let expected = if prefix.is_empty() { world.written.len() } else { wanted.len() };
         let missed = (expected - got.len()) as u64;
         // With a filter the count includes other topics. After damage, a member may count an event that it gets later after all.
-        let is_right = if prefix.is_empty() && !is_harmed { *told == missed } else { *told >= missed };
+        // Rarely, events that another member has compacted away are counted twice.
+        let is_exact = prefix.is_empty() && !is_harmed && (!keep.removes_single() || world.members.len() == 1);
+        let is_right = if is_exact { *told == missed } else { *told >= missed };
         if !is_right || keep == Keep::ALL && !is_harmed && *told > 0 {
             return Err(format!(
                 "{name}, topic {prefix:?}: it missed {missed} of {expected} events, and was told {told}"
