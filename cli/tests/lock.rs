@@ -209,6 +209,11 @@ fn the_group_ends_before_the_lock_of_a_stalled_node_passes_on() {
     harm_the_node_of_a_holder("stalled", SIGSTOP);
 }
 
+#[test]
+fn the_group_ends_before_the_lock_of_a_dead_node_passes_on() {
+    harm_the_node_of_a_holder("dead", SIGKILL);
+}
+
 fn harm_the_node_of_a_holder(name: &str, fault: c_int) {
     let seed = cluster().nodes[0].address().unwrap();
     let words = format!("agent --node {name} --join {seed} --bind 127.0.0.1:0 --set quorum=a --set quorum_lease=4s");

@@ -201,7 +201,7 @@ impl Engine {
     }
 
     /// Another process works under these claims until the returned time, the end of the lease. Nothing releases them earlier. One of
-    /// them has to be of [`DELEGATION_KEY`](crate::protocol::quorum::machine::DELEGATION_KEY). `E_LOST` unless all hold their keys.
+    /// them has to be of [`DELEGATION_KEY`](crate::wire::agreement::DELEGATION_KEY). `E_LOST` unless all hold their keys.
     pub fn delegate(&mut self, now: Now, claims: &[u64]) -> Result<Instant> {
         let client = &mut self.agreement.client;
         let until =

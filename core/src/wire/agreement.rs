@@ -24,6 +24,10 @@ pub const LIST_MAX: usize = 1 << 10;
 /// Prefixes that one client watches.
 pub const WATCHES_MAX: usize = 32;
 
+/// A session that holds this key has told other processes that they may work under its claims, so the exit of its own process
+/// does not end it. It is a semaphore with a permit for everyone.
+pub const DELEGATION_KEY: &[u8] = b"\0delegated";
+
 /// A key, or a value.
 pub type Bytes = Arc<[u8]>;
 

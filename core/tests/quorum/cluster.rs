@@ -108,12 +108,12 @@ impl Cluster {
     pub fn answer(&mut self, i: NodeIndex, number: u64) -> Result<Answer, String> {
         let answer = |world: &World| {
             world.completions(i).iter().find_map(|completion| match completion {
-                Completion::Agreed(Agreed::Done { number: done, answer }) if *done == number => *answer,
+                Completion::Agreed(Agreed::Done { number: done, answer }) if *done == number => Some(*answer),
                 _ => None,
             })
         };
         self.until("the voters answer", secs(20), |world| answer(world).is_some())?;
-        Ok(answer(&self.world).unwrap())
+        answer(&self.world).flatten().ok_or_else(|| "the session has ended before the answer".into())
     }
 
     pub fn has_warned(&self, i: NodeIndex, about: &str) -> bool {

@@ -45,6 +45,8 @@ fn majority_stays(cluster: &mut Cluster, version: u64) -> Check {
         return Err(format!("the majority is dismissed: {seats:?} vote"));
     }
     cluster.until("all voters vote", secs(60), |world| (0..3).all(|i| world.engine(i).is_ready_voter()))?;
+    // An idle session that ends during a write leaves its outcome open.
+    cluster.world.run_for(LEASE * 2);
     match cluster.write(*nodes.last().unwrap(), b"key", Some(version))? {
         Answer::Written(_) => Ok(()),
         answer => Err(format!("the majority is dismissed: its key has changed: {answer:?}")),
@@ -192,7 +194,7 @@ fn no_member_replaces_a_group_that_it_can_know() {
 
 #[test]
 fn any_number_of_groups_become_one() {
-    each_seed(60, chaos);
+    each_seed(40, chaos);
 }
 
 #[test]

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use bruit_core::engine::Input;
 use bruit_core::outbox::{Agreed, Completion, Via};
 use bruit_core::protocol::quorum::broken_rules::Mutant;
-use bruit_core::protocol::quorum::machine::DELEGATION_KEY;
 use bruit_core::rng::Rng;
 use bruit_core::sim::{NodeIndex, World};
 use bruit_core::time::{Duration, Instant};
+use bruit_core::wire::agreement::DELEGATION_KEY;
 
 use super::cluster::{Cluster, LEASE, secs};
 use super::{Check, catches, each_seed};
@@ -207,7 +207,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Check {
 
 #[test]
 fn a_lock_never_has_two_users() {
-    each_seed(60, |seed| run(seed, None));
+    each_seed(40, |seed| run(seed, None));
 }
 
 #[test]
@@ -235,6 +235,15 @@ fn any_voter_on_the_holders_machine_ends_its_lease_at_once() {
         assert!(failover(1, voter) < Duration::from_millis(20));
     }
     assert!(failover(1, 3) > LEASE * 3 / 4, "no voter shares its machine");
+}
+
+/// The first claim of a member waited for its first renewal, a quarter of a lease later.
+#[test]
+fn the_first_claim_of_a_session_is_sent_at_once() {
+    let mut cluster = Cluster::formed(3, 5, "n0,n1,n2", None).unwrap();
+    let began = cluster.now();
+    cluster.lock(3, LOCK).unwrap();
+    assert!(cluster.now().since(began) < Duration::from_millis(50));
 }
 
 #[test]

@@ -103,10 +103,13 @@ impl Engine {
     }
 
     fn sightings(&mut self) -> Vec<Sighting> {
-        let (members, (announcers, version)) = (&self.members, &mut self.agreement.groups.announcers);
-        if self.agreement.rules.lack(Mutant::FoundsBlindly) {
+        if self.agreement.rules.lack(Mutant::FoundsBlindly)
+            && self.agreement.group.is_some()
+            && !self.roster().group.exists()
+        {
             return Vec::new();
         }
+        let (members, (announcers, version)) = (&self.members, &mut self.agreement.groups.announcers);
         if core::mem::replace(version, members.rosters_version()) != members.rosters_version() {
             let has_roster = |entry: &Entry| entry.metadata.voters().is_some_and(Announcement::has_roster);
             let others = members.iter().filter(|&(peer, entry)| peer != members.me() && has_roster(entry));

@@ -267,7 +267,7 @@ impl Client {
     }
 
     /// Another process may work under the claim until that time, so nothing releases it earlier. Delegate a claim of
-    /// [`DELEGATION_KEY`](super::machine::DELEGATION_KEY) with it. `Instant::ZERO`: that work has ended.
+    /// [`DELEGATION_KEY`](crate::wire::agreement::DELEGATION_KEY) with it. `Instant::ZERO`: that work has ended.
     pub fn delegate(&mut self, claim: u64, until: Instant) {
         if let Some(holding) = self.claims.get_mut(&claim).filter(|_| !self.rules.lack(Mutant::DropsDelegates)) {
             holding.delegated = until;
@@ -450,6 +450,8 @@ impl Client {
         match self.session {
             Session::None { ticket } if reply.session == ticket && ticket > 0 && reply.is_open && now < until => {
                 self.session = Session::Open { ticket, until };
+                // Acts have waited for the session.
+                self.news = self.news.or((!self.acts.is_empty()).then_some(now));
             }
             // Only the answer to a request without a session, or to one that was refused, has a ticket for the next.
             Session::None { ticket } if reply.session == ticket && !reply.is_open && reply.stamp > 0 => {

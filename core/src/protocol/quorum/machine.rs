@@ -24,7 +24,8 @@ use super::raft::foundation::NUMBER_MAX;
 use crate::id::{NodeName, RunId};
 use crate::time::Duration;
 use crate::wire::agreement::{
-    Act, Answer, Bytes, Command, Entry, LIST_MAX, News, Refusal, Session, Standing, WRITE_MAX, Watch, Write,
+    Act, Answer, Bytes, Command, DELEGATION_KEY, Entry, LIST_MAX, News, Refusal, Session, Standing, WRITE_MAX, Watch,
+    Write,
 };
 use crate::wire::cursor::{Reader, Writer};
 use crate::wire::quorum::{read_seats, write_seats};
@@ -40,10 +41,6 @@ pub const STATE_MAX: usize = 1 << 20;
 
 /// The application changes who votes by writing the names under this key. No collection's keys begin with a zero.
 pub const VOTERS_KEY: &[u8] = b"\0voters";
-
-/// A session that holds this key has told other processes that they may work under its claims, so the exit of its own process
-/// does not end it. It is a semaphore with a permit for everyone.
-pub const DELEGATION_KEY: &[u8] = b"\0delegated";
 
 /// Deleted keys are remembered, so that a client that was away a short while hears only what changed. Chosen.
 const GONE_MAX: usize = 1024;

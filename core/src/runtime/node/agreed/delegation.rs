@@ -6,9 +6,9 @@
 use super::Claimed;
 use crate::engine::Claim;
 use crate::error::Result;
-use crate::protocol::quorum::machine::DELEGATION_KEY;
 use crate::runtime::types::Wait;
 use crate::time::Instant;
+use crate::wire::agreement::DELEGATION_KEY;
 
 pub(in super::super) struct Delegation {
     lock: Claimed,
