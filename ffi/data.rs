@@ -160,7 +160,8 @@ pub unsafe extern "C" fn bruit_data_open(
     })
 }
 
-/// Closes a collection at this node. What was written stays with the members that have it open. Callbacks that were
+/// Closes a collection at this node. The last handle waits up to 5 s until another member that has it open has this
+/// node's writes; a WARNING event says if none does. Callbacks that were
 /// subscribed with this handle end as by bruit_node_unsubscribe(), which waits for a call that another thread is
 /// making. If another thread waits in bruit_data_wait() with this handle, it gets BRUIT_E_CANCELED. What the handle
 /// holds by bruit_data_claim() is given back, and a thread that waits in that function gets BRUIT_E_CANCELED.
@@ -319,8 +320,8 @@ pub unsafe extern "C" fn bruit_data_write(
 /// contains all that was decided before the call, whoever has written it. `copies` has to be BRUIT_MAJORITY.
 ///
 /// \param ticket the number that bruit_data_write() returned; 0: all that this node has written so far.
-/// \param copies how many other members must have it, or BRUIT_MAJORITY or BRUIT_ALL. These two count members that are
-///         considered dead until they are forgotten.
+/// \param copies how many other members must have it, or BRUIT_MAJORITY or BRUIT_ALL. These two count over the replica
+///         set, which includes members that are down, and which a node whose seeds have not answered does not know.
 /// \param timeout_ms 0 = only check, -1 = for ever.
 /// \return BRUIT_OK; BRUIT_E_TIMEOUT: fewer members have confirmed it so far, and more may have it; BRUIT_E_CANCELED:
 ///         the collection was closed or the node was stopped meanwhile; BRUIT_E_INVALID: there is no such write;

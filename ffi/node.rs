@@ -150,12 +150,13 @@ pub extern "C" fn bruit_node_is_paused(node: *const bruit_node) -> c_int {
 /// sends nothing. Stop or free it then.
 ///
 /// First the node finishes its work. It delivers messages and broadcasts that it has accepted, and requests that its
-/// callbacks have received get their replies. It refuses new requests at once. Shortly before the timeout it gives up
-/// the work that is left.
+/// callbacks have received get their replies. It waits until another replica has its writes to collections and logs;
+/// a WARNING event says if there is none. It refuses new requests at once. Shortly before the timeout it gives up the
+/// work that is left.
 ///
 /// \param timeout_ms 0 = begin, return at once, and report BRUIT_EVENT_LEAVE_DONE later; -1 = wait until it is done.
-/// \return BRUIT_OK: enough of the other members know; BRUIT_E_TIMEOUT: they may know, or messages were given up, and
-///         the node stops sending all the same; BRUIT_E_STATE: not running.
+/// \return BRUIT_OK: enough of the other members know; BRUIT_E_TIMEOUT: they may know, or messages or writes were given
+///         up, and the node stops sending all the same; BRUIT_E_STATE: not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
     guard(|| node_of(node)?.leave(wait(timeout_ms)?).map(|()| 0))

@@ -1995,12 +1995,13 @@ int bruit_node_is_paused(const bruit_node *node);
  * sends nothing. Stop or free it then.
  *
  * First the node finishes its work. It delivers messages and broadcasts that it has accepted, and requests that its
- * callbacks have received get their replies. It refuses new requests at once. Shortly before the timeout it gives up
- * the work that is left.
+ * callbacks have received get their replies. It waits until another replica has its writes to collections and logs;
+ * a WARNING event says if there is none. It refuses new requests at once. Shortly before the timeout it gives up the
+ * work that is left.
  *
  * \param timeout_ms 0 = begin, return at once, and report BRUIT_EVENT_LEAVE_DONE later; -1 = wait until it is done.
- * \return BRUIT_OK: enough of the other members know; BRUIT_E_TIMEOUT: they may know, or messages were given up, and
- *         the node stops sending all the same; BRUIT_E_STATE: not running.
+ * \return BRUIT_OK: enough of the other members know; BRUIT_E_TIMEOUT: they may know, or messages or writes were given
+ *         up, and the node stops sending all the same; BRUIT_E_STATE: not running.
  */
 int bruit_node_leave(bruit_node *node, int timeout_ms);
 
@@ -3364,7 +3365,8 @@ int bruit_data_open(bruit_node *node,
                     bruit_data **out);
 
 /**
- * Closes a collection at this node. What was written stays with the members that have it open. Callbacks that were
+ * Closes a collection at this node. The last handle waits up to 5 s until another member that has it open has this
+ * node's writes; a WARNING event says if none does. Callbacks that were
  * subscribed with this handle end as by bruit_node_unsubscribe(), which waits for a call that another thread is
  * making. If another thread waits in bruit_data_wait() with this handle, it gets BRUIT_E_CANCELED. What the handle
  * holds by bruit_data_claim() is given back, and a thread that waits in that function gets BRUIT_E_CANCELED.
@@ -3458,8 +3460,8 @@ int bruit_data_write(bruit_data *data,
  * contains all that was decided before the call, whoever has written it. `copies` has to be BRUIT_MAJORITY.
  *
  * \param ticket the number that bruit_data_write() returned; 0: all that this node has written so far.
- * \param copies how many other members must have it, or BRUIT_MAJORITY or BRUIT_ALL. These two count members that are
- *         considered dead until they are forgotten.
+ * \param copies how many other members must have it, or BRUIT_MAJORITY or BRUIT_ALL. These two count over the replica
+ *         set, which includes members that are down, and which a node whose seeds have not answered does not know.
  * \param timeout_ms 0 = only check, -1 = for ever.
  * \return BRUIT_OK; BRUIT_E_TIMEOUT: fewer members have confirmed it so far, and more may have it; BRUIT_E_CANCELED:
  *         the collection was closed or the node was stopped meanwhile; BRUIT_E_INVALID: there is no such write;

@@ -177,7 +177,8 @@ impl Members {
         self.has_streamers |= !entry.takes_datagrams();
         let (is, is_live, after) = (entry.run, entry.is_live(), summand(entry));
         if (was, was_live, before) != (is, is_live, after) || entry.has_left() {
-            self.replicas_version += u64::from(was_replica || entry.metadata.is_replica());
+            let is_news = (was, was_live) != (is, is_live) || entry.has_left();
+            self.replicas_version += u64::from(is_news || was_replica || entry.metadata.is_replica());
             self.rosters_version += u64::from(entry.metadata.voters().is_some());
         }
         if (was, before) != (is, after) {
@@ -256,7 +257,7 @@ impl Members {
     pub fn remove(&mut self, peer: Peer) -> Option<Entry> {
         self.get(peer)?;
         let entry = self.slots[peer.slot as usize].take()?;
-        self.replicas_version += u64::from(entry.metadata.is_replica());
+        self.replicas_version += 1;
         self.count(entry.run, summand(&entry).wrapping_neg());
         self.meta -= heavy(&entry);
         self.unlist(peer.slot, entry.run, entry.is_live());
@@ -396,7 +397,7 @@ impl Members {
         self.declined
     }
 
-    /// Changes when a member that has collections open changes.
+    /// Changes when a member comes or goes, and with any change of one that has collections open.
     pub fn replicas_version(&self) -> u64 {
         self.replicas_version
     }
@@ -448,7 +449,7 @@ impl Members {
         self.by_run.insert(by_run, peer.slot, |s| hash_run(key, seated(slots, s).run));
         entry.generation = peer.generation;
         self.has_streamers |= !entry.takes_datagrams();
-        self.replicas_version += u64::from(entry.metadata.is_replica());
+        self.replicas_version += 1;
         self.rosters_version += u64::from(entry.metadata.voters().is_some());
         (self.meta, self.declined) = shelve(&mut entry, self.max, self.meta, self.declined);
         self.count(entry.run, summand(&entry));

@@ -126,7 +126,7 @@ impl Replica {
             self.names.insert(writer, from.clone());
         }
         self.learn(Dot { writer, seq: delta.last });
-        self.circle.answer(Dot { writer, seq: delta.last }, &mut out.letters);
+        self.circle.acks.answer(Dot { writer, seq: delta.last }, &mut out.letters);
         self.repair.expect_news(now.mono + self.settings.compare_soon);
         None
     }

@@ -10,8 +10,11 @@
 //! | 4 | PAGE | answers PULL | which ranges are the same, the entries of the others, and the sender's vector |
 //! | 5 | ASK | to one replica | asks to be told when the replica has the sender's writes up to a number |
 //! | 6 | HAVE | answers ASK | up to which number the replica has them |
+//! | 32 | LIST | to any member | asks which replicas its member table lists |
+//! | 33 | LISTED | answers LIST | those replicas, dead ones included |
 //!
-//! Event logs use COMPARE, ASK and HAVE as well, and have further messages of their own (`event_log::messages`).
+//! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST and LISTED
+//! as well, and have further messages of their own (`event_log::messages`).
 //!
 //! Members that have not opened the collection pass its broadcasts on and ignore the rest. Unknown numbers are ignored, and
 //! what a later version appends to a part is skipped.
@@ -39,6 +42,8 @@ const PULL: u8 = 3;
 const PAGE: u8 = 4;
 const ASK: u8 = 5;
 const HAVE: u8 = 6;
+const LIST: u8 = 32;
+const LISTED: u8 = 33;
 
 /// Names a collection in messages: a hash of its kind and name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,8 +55,10 @@ pub enum Message<'a> {
     Compare(Compare),
     Pull(Pull<'a>),
     Page(Page<'a>),
-    Ask(Dot),
-    Have(Dot),
+    /// These three with their part of [`ack_messages`](super::ack_messages).
+    Ask(Dot, &'a [u8]),
+    Have(Dot, &'a [u8]),
+    Listed(&'a [u8]),
 }
 
 /// The writes from `first` to `last` of one writer. What is missing between them left nothing: it was replaced since.
@@ -457,6 +464,19 @@ pub fn is_comparison(bytes: &[u8]) -> bool {
     matches!(bytes.get(8), Some(&(COMPARE | PULL | PAGE)))
 }
 
+pub fn list_replicas(id: CollectionId) -> Vec<u8> {
+    start(id, LIST)
+}
+
+pub fn listed(id: CollectionId) -> Vec<u8> {
+    start(id, LISTED)
+}
+
+/// The collection that a LIST asks about; `None` for other messages.
+pub fn asks_for_list(bytes: &[u8]) -> Option<CollectionId> {
+    if bytes.get(8) == Some(&LIST) { collection(bytes) } else { None }
+}
+
 /// Whose message it is.
 pub fn collection(bytes: &[u8]) -> Option<CollectionId> {
     fixed(&mut Reader::new(bytes)).ok().map(CollectionId)
@@ -488,8 +508,9 @@ impl<'a> Message<'a> {
                 Message::Pull(Pull { number, after, wants_whole, ranges })
             }
             PAGE => Message::Page(read_page(r)?),
-            ASK => Message::Ask(read_dot(r)?),
-            HAVE => Message::Have(read_dot(r)?),
+            ASK => Message::Ask(read_dot(r)?, r.rest()),
+            HAVE => Message::Have(read_dot(r)?, r.rest()),
+            LISTED => Message::Listed(r.rest()),
             _ => return Ok(None),
         }))
     }
@@ -604,8 +625,8 @@ mod tests {
             (page, Message::Page(page_read)),
             (pull(ID, &pulled), Message::Pull(pulled)),
             (compare(ID, &compared), Message::Compare(compared)),
-            (ask(ID, dot(1, 2)), Message::Ask(dot(1, 2))),
-            (have(ID, dot(1, 2)), Message::Have(dot(1, 2))),
+            (ask(ID, dot(1, 2)), Message::Ask(dot(1, 2), &[])),
+            (have(ID, dot(1, 2)), Message::Have(dot(1, 2), &[])),
         ])
     }
 

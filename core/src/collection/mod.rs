@@ -13,24 +13,34 @@
 //! | [`batch`] | several writes at once: all of them, or none |
 //! | [`nested`] | the keys of a map whose values are collections |
 //! | [`repair`] | finding out what a replica lacks, and taking it over |
-//! | [`circle`] | the other members that have the collection open, and waiting until they have a write |
+//! | [`circle`] | the other members that have the collection open |
+//! | [`acks`] | waiting until they have a write |
+//! | [`replica_set`] | the members over which a majority is counted |
+//! | [`enrollment`], [`founding`], [`census`] | how a replica learns that set, when it may found one, and what the member table says |
+//! | [`hand_over`] | waiting for another copy before a replica leaves |
 //! | [`partners`] | which of them is asked next |
 //! | [`newcomers`] | whom a new replica asks, if others are new as well |
 //! | [`exchange`] | comparing with one of them at once, and what came of it |
 //! | [`journal`] | the records that keep a replica on disk |
 //! | [`orphans`] | values beyond the version vector, from files with holes |
-//! | [`messages`] | what replicas send each other |
+//! | [`messages`], [`ack_messages`] | what replicas send each other |
 //! | [`entries`], [`knowledge`] | what a replica has, and which writes it knows |
 //! | [`vector`], [`clock`], [`blob`] | dots and version vectors, stamps, shared bytes |
 
+pub mod ack_messages;
+pub mod acks;
 pub mod apply;
 pub mod batch;
 pub mod blob;
+pub mod census;
 pub mod circle;
 pub mod clock;
+pub mod enrollment;
 pub mod entries;
 pub mod exchange;
 pub mod expiry;
+pub mod founding;
+pub mod hand_over;
 pub mod journal;
 pub mod knowledge;
 pub mod messages;
@@ -41,6 +51,7 @@ pub mod orphans;
 pub mod partners;
 pub mod repair;
 pub mod replica;
+pub mod replica_set;
 pub mod room;
 pub mod text;
 pub mod vector;

@@ -17,6 +17,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use super::acks::Heard;
 use super::blob::Blob;
 use super::entries::{Range, Sibling};
 use super::messages::{self, Compare, Outline, Page, PageWriter, Pull, RECENT_MAX, Stored, Wants};
@@ -123,7 +124,7 @@ impl Replica {
         match self.draw() {
             None if self.repair.is_complete => {}
             // News of another one may be on its way.
-            None => self.repair.alone_until = Some(now.mono + self.settings.patience * 2),
+            None => _ = self.repair.alone_until.get_or_insert(now.mono + self.settings.patience * 2),
             Some(from) if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) => {
                 self.start_pull(now, from, None, out);
             }
@@ -139,7 +140,7 @@ impl Replica {
     pub(super) fn repair_tick(&mut self, now: Now, out: &mut Outcome) {
         if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
             self.repair.alone_until = None;
-            self.repair.is_complete |= self.draw().is_none();
+            self.repair.is_complete |= self.circle.is_surely_alone();
         }
         match &mut self.repair.stage {
             Stage::Behind { until, .. } if *until <= now.mono => {
@@ -183,6 +184,19 @@ impl Replica {
         }
         let known = Outline::short(self.known.common());
         self.send_compare(to, known, Wants::Recent, out);
+    }
+
+    /// Acts on what the acknowledgements have concluded. `from`: the replica whose message they took, if any.
+    pub(super) fn follow_acks(&mut self, now: Now, from: Option<RunId>, heard: Heard, out: &mut Outcome) {
+        out.confirmed.extend(heard.confirmed);
+        if let Some(from) = from.filter(|_| heard.should_fetch && !matches!(self.repair.stage, Stage::Pulling(_))) {
+            self.start_pull(now, from, None, out);
+        }
+        if !self.has_unsent() {
+            for to in heard.to_compare {
+                self.send_compare(to, Outline::whole(self.known.common()), Wants::Nothing, out);
+            }
+        }
     }
 
     fn send_compare(&mut self, to: RunId, known: Outline, wants: Wants, out: &mut Outcome) {
@@ -247,7 +261,7 @@ impl Replica {
         self.tidy_orphans();
         self.apply_all_waiting(now, out);
         let known = &self.known;
-        self.circle.answer_all(|writer| known.get(writer), &mut out.letters);
+        self.circle.acks.answer_all(|writer| known.get(writer), &mut out.letters);
     }
 
     /// How many writes other replicas are known to have, and this one does not have yet.

@@ -19,6 +19,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use super::acks::Acks;
 use super::apply::Waiting;
 use super::blob::Blob;
 use super::circle::{Circle, Copies};
@@ -285,10 +286,13 @@ impl Replica {
             Ok(Some(Message::Compare(compare))) => self.on_compare(now, run, &compare, out),
             Ok(Some(Message::Pull(pull))) => self.on_pull(now, run, &pull, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, run, &page, out),
-            Ok(Some(Message::Ask(dot))) => {
-                self.circle.on_ask(run, dot, self.known.get(dot.writer), &mut out.letters);
+            Ok(Some(message @ (Message::Ask(..) | Message::Have(..) | Message::Listed(_)))) => {
+                match self.circle.acks.receive(now, run, &message, self.known.common(), &mut out.letters) {
+                    Ok(heard) => self.follow_acks(now, Some(run), heard, out),
+                    Err(_) => self.counts.malformed += 1,
+                }
+                self.save_replica_set();
             }
-            Ok(Some(Message::Have(dot))) => out.confirmed.extend(self.circle.on_have(run, dot)),
         }
         if self.settings.kind == Kind::Text {
             self.edit_text(out);
@@ -301,7 +305,8 @@ impl Replica {
     /// known: only then can this replica tell whether it is alone.
     pub fn set_mates(&mut self, now: Now, mates: Vec<Mate>, out: &mut Outcome) {
         let had_live = self.circle.live().next().is_some();
-        out.confirmed.extend(self.circle.set_mates(mates));
+        out.confirmed.extend(self.circle.set_mates(now, mates));
+        self.save_replica_set();
         if !had_live || self.circle.live().next().is_none() {
             self.meet_others(now, out);
         }
@@ -310,11 +315,11 @@ impl Replica {
     /// Waits until that many others have the own writes up to `seq`. Its number is in [`Outcome::confirmed`] then. `None`: they
     /// have them already.
     pub fn wait(&mut self, now: Now, seq: u64, copies: Copies, out: &mut Outcome) -> Option<u64> {
-        self.circle.wait(now, seq, copies, &mut out.letters)
+        self.circle.acks.wait(now, seq, copies, &mut out.letters)
     }
 
     pub fn stop_waiting(&mut self, id: u64) {
-        self.circle.stop_waiting(id);
+        self.circle.acks.stop_waiting(id);
     }
 
     pub fn deadline(&self) -> Option<Instant> {
@@ -326,7 +331,44 @@ impl Replica {
         self.expire(now, out);
         self.repair_tick(now, out);
         self.exchange_tick(now, out);
-        self.circle.ask_again(now, &mut out.letters);
+        let heard = self.circle.acks.tick(now, &mut out.letters);
+        self.follow_acks(now, None, heard, out);
+        self.save_replica_set();
+    }
+
+    // --- the replica set ---
+
+    pub fn acks(&self) -> &Acks {
+        &self.circle.acks
+    }
+
+    pub fn acks_mut(&mut self) -> &mut Acks {
+        &mut self.circle.acks
+    }
+
+    /// Call it after loading, to go on with the replica set that was stored. False: that record is unreadable.
+    pub fn resume_replica_set(&mut self) -> bool {
+        let (stored, has_data) = (self.attachment().to_vec(), !self.known.common().is_empty());
+        self.circle.acks.replicas.resume(&stored, has_data, &self.settings.name).is_ok()
+    }
+
+    /// See [`Acks::forget`]. Returns whether the member was in the replica set.
+    pub fn forget(&mut self, now: Now, name: &NodeName, out: &mut Outcome) -> bool {
+        let confirmed = self.circle.acks.forget(now, name, &mut out.letters);
+        self.save_replica_set();
+        confirmed.map(|confirmed| out.confirmed.extend(confirmed)).is_some()
+    }
+
+    /// See [`Acks::hand_over`].
+    pub fn hand_over(&mut self, now: Now, until: Instant) {
+        let own = self.last_write();
+        self.circle.acks.hand_over(now, until, own, self.known.common());
+    }
+
+    fn save_replica_set(&mut self) {
+        if let Some(record) = self.circle.acks.replicas.take_unsaved() {
+            self.set_attachment(record);
+        }
     }
 }
 

@@ -246,7 +246,7 @@ impl Replica {
     /// What has to leave with the delta whose last write this is.
     pub fn with_delta(&mut self, now: Now, last: u64) -> Vec<Letter> {
         let mut letters = Vec::new();
-        self.circle.ask_ahead(now, last, &mut letters);
+        self.circle.acks.ask_ahead(now, last, &mut letters);
         letters
     }
 
@@ -254,7 +254,7 @@ impl Replica {
     pub fn sent(&mut self, last: u64) -> u64 {
         let count = (last + 1).saturating_sub(self.first_unsent);
         self.first_unsent += count;
-        self.circle.sent(last);
+        self.circle.acks.sent(last);
         while self.unsent.front().is_some_and(|unsent| unsent.seq <= last) {
             self.unsent.pop_front();
         }

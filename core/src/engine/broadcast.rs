@@ -56,7 +56,8 @@ impl Engine {
     /// [`Completion::Writable`](crate::outbox::Completion) for this node itself reports when that is over. After an
     /// error nothing was sent.
     pub fn broadcast(&mut self, now: Now, body: Body, how: ToAll, out: &mut Outbox) -> Result<u64> {
-        self.must_be_member()?;
+        // Writes that were accepted before a leave began are still sent.
+        self.must_be_member().or_else(|e| if body.is_under(DATA_TOPIC) { self.must_be_there() } else { Err(e) })?;
         self.check_broadcast_size(&body)?;
         self.must_have_sent_parts(large::is_large(&body))?;
         self.must_not_be_busy(now, limit(&self.config), body.topic())?;
@@ -405,6 +406,7 @@ impl Engine {
     }
 
     pub(super) fn on_stream_unreachable(&mut self, now: Now, addr: core::net::SocketAddr, out: &mut Outbox) {
+        self.note_refusing_replica(now, addr);
         self.on_connection_refused(now, addr, out);
         let change = self.overlay.on_unreachable(cx!(self, now, out), &self.members, addr);
         self.relink(now, change, None, out);

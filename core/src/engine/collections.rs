@@ -4,6 +4,8 @@
 //! and never take its room, and [`Outbox::data`] has those that arrive. Which collections a member has open is part of its
 //! metadata, under a key that applications do not see: so all members know it, and it goes when the member is forgotten.
 
+mod census;
+
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -29,6 +31,7 @@ const MESSAGE_LEAST: usize = 1 << 20;
 pub(super) struct Open {
     collections: Vec<(CollectionId, Writer)>,
     logs: Vec<(CollectionId, Writer)>,
+    census: census::CensusState,
 }
 
 impl Engine {
@@ -72,11 +75,6 @@ impl Engine {
             }
         }
         Ok(())
-    }
-
-    /// Changes whenever [`Engine::replicas`] may have changed.
-    pub fn replicas_version(&self) -> u64 {
-        self.members.replicas_version()
     }
 
     /// The other members that have a collection open, dead ones included, in the order of their names.

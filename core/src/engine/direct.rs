@@ -328,7 +328,7 @@ impl Engine {
         self.counters.messages_received += 1;
         let mut delivery = Delivery::new(from, epoch, run, manner, body);
         if delivery.body.is_under(DATA_TOPIC) {
-            return out.data.push(delivery);
+            return self.on_data(now, delivery, out);
         }
         delivery.receipt = receipt;
         delivery.passage = Passage { received: now.wall, through: Some(run), ..Passage::default() };

@@ -7,6 +7,7 @@
 //! finishes
 //!
 //! - messages that members have not acknowledged yet, unless those members are gone;
+//! - the hand-over of its collections and logs, if the driver asks for that;
 //! - large broadcasts whose parts are not all sent;
 //! - requests that the application received before, and has yet to answer;
 //! - the end of its claims, and of its lead, in the quorum group. Claims stay valid while the application still works.
@@ -22,7 +23,7 @@ use super::{Engine, Life, cx};
 use crate::error::{Code, Error, Result};
 use crate::id::RunId;
 use crate::members::{DRAW_FEW, Entry};
-use crate::message::Body;
+use crate::message::{Body, DATA_TOPIC};
 use crate::outbox::{Completion, Destination, Outbox, Via};
 use crate::protocol::Cx;
 use crate::protocol::ordered_lanes::Letter;
@@ -224,7 +225,7 @@ impl Engine {
         }
         let waits = is_working || self.unanswered() > 0 || !self.receipts.is_empty() || self.lanes.has(is_owed);
         let waits = waits || self.is_retiring() || self.tree.has_parts_to_send();
-        if now.mono < until && waits {
+        if now.mono < until && (waits || self.is_handing_over()) {
             return;
         }
         let lost = self.lanes.count(is_owed);
@@ -400,7 +401,7 @@ impl Engine {
     }
 
     fn leave_done(&mut self, told: bool, out: &mut Outbox) {
-        let told = told && !self.has_lost_messages();
+        let told = told && !self.has_lost_messages() && !self.has_lost_writes();
         self.life = Life::Silent;
         self.on_left(out);
         out.completions.push(Completion::LeaveDone { told });
@@ -412,12 +413,12 @@ impl Engine {
 
 /// Whether a leave waits until this message is acknowledged. Requests of this node end with the leave. Refusals of
 /// requests hold up no leave, because more may follow at any time; nor does a message that only reports how far a
-/// reader has read.
+/// reader has read. Messages between replicas are covered by their hand-over.
 fn is_owed(letter: &Letter) -> bool {
     let refusal = (Code::Unreachable as i32).unsigned_abs();
     match letter.kind {
         ItemKind::REQUEST | ItemKind::HEARD | ItemKind::RELAY | ItemKind::STREAM_WINDOW => false,
         ItemKind::REPLY | ItemKind::ANSWER => letter.status != refusal,
-        _ => true,
+        _ => !letter.body.is_under(DATA_TOPIC),
     }
 }

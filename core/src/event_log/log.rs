@@ -417,7 +417,7 @@ impl Log {
     fn is_stored(&mut self, dot: Dot, out: &mut Outcome) {
         self.stored.raise(dot);
         self.repair.note_recent(dot.writer);
-        self.circle.answer(dot, &mut out.letters);
+        self.circle.acks.answer(dot, &mut out.letters);
         if dot.writer != self.settings.writer {
             self.own.seen.insert(dot.writer, dot.seq);
         }
@@ -566,10 +566,12 @@ impl Log {
             Ok(Some(Message::Seek(number, dots))) => self.on_seek((from, name), number, &dots, out),
             Ok(Some(Message::Found(number, records))) => self.on_found((from, number), records, out),
             Ok(Some(Message::Common(Common::Compare(compare)))) => self.on_compare(now, from, &compare, out),
-            Ok(Some(Message::Common(Common::Ask(dot)))) => {
-                self.circle.on_ask(from, dot, self.stored.get(dot.writer), &mut out.letters);
+            Ok(Some(Message::Common(message @ (Common::Ask(..) | Common::Have(..) | Common::Listed(_))))) => {
+                match self.circle.acks.receive(now, from, &message, &self.stored, &mut out.letters) {
+                    Ok(heard) => self.follow_acks(now, Some(from), heard, out),
+                    Err(_) => self.counts.malformed += 1,
+                }
             }
-            Ok(Some(Message::Common(Common::Have(dot)))) => out.confirmed.extend(self.circle.on_have(from, dot)),
             Ok(Some(Message::Common(_)) | None) => {}
         }
     }
@@ -789,7 +791,7 @@ impl Log {
     /// The other members that have the log open, in the order of their names. The first call says that they are known.
     pub fn set_mates(&mut self, now: Now, mates: Vec<Mate>, out: &mut Outcome) {
         let had_live = self.circle.live().next().is_some();
-        out.confirmed.extend(self.circle.set_mates(mates));
+        out.confirmed.extend(self.circle.set_mates(now, mates));
         self.seek_again(now);
         if !had_live || self.circle.live().next().is_none() {
             self.meet_others(now, out);
@@ -804,6 +806,23 @@ impl Log {
         self.repair_tick(now, out);
         self.mending_tick(now, out);
         self.exchange_tick(now, out);
-        self.circle.ask_again(now, &mut out.letters);
+        let heard = self.circle.acks.tick(now, &mut out.letters);
+        self.follow_acks(now, None, heard, out);
+    }
+
+    /// Call it after opening, to go on with the replica set that the store has. False: that record is unreadable.
+    pub fn resume_replica_set(&mut self, stored: &[u8]) -> bool {
+        self.circle.acks.replicas.resume(stored, !self.stored.is_empty(), &self.settings.name).is_ok()
+    }
+
+    /// See [`Acks::forget`](crate::collection::acks::Acks::forget). Returns whether the member was in the replica set.
+    pub fn forget(&mut self, now: Now, name: &NodeName, out: &mut Outcome) -> bool {
+        let confirmed = self.circle.acks.forget(now, name, &mut out.letters);
+        confirmed.map(|confirmed| out.confirmed.extend(confirmed)).is_some()
+    }
+
+    /// See [`Acks::hand_over`](crate::collection::acks::Acks::hand_over).
+    pub fn hand_over(&mut self, now: Now, until: Instant) {
+        self.circle.acks.hand_over(now, until, self.stored.get(self.settings.writer), &self.stored);
     }
 }

@@ -16,6 +16,7 @@ use super::log::{Log, Outcome};
 use super::messages::{self, Fetch, Message, Page};
 use super::pages::{Job, Sought, Wanted};
 use super::record::Record;
+use crate::collection::acks::Heard;
 use crate::collection::messages::{self as common, Compare, Outline, RECENT_MAX, Wants};
 use crate::collection::newcomers::{Newcomers, Next};
 use crate::collection::replica::Letter;
@@ -149,7 +150,7 @@ impl Log {
         match self.circle.draw(&mut self.rng, &[]) {
             None if self.repair.is_complete => {}
             // News of another one may be on its way.
-            None => self.repair.alone_until = Some(now.mono + self.settings.patience * 2),
+            None => _ = self.repair.alone_until.get_or_insert(now.mono + self.settings.patience * 2),
             Some(from) if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) => {
                 self.start_fetch(now, from, Vec::new(), false, out);
             }
@@ -160,7 +161,7 @@ impl Log {
     pub(super) fn repair_tick(&mut self, now: Now, out: &mut Outcome) {
         if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
             self.repair.alone_until = None;
-            self.repair.is_complete |= self.circle.live().next().is_none();
+            self.repair.is_complete |= self.circle.is_surely_alone();
         }
         match &mut self.repair.stage {
             Stage::Behind { until, .. } if *until <= now.mono => {
@@ -199,6 +200,17 @@ impl Log {
         }
         let known = Outline::short(&self.stored);
         self.send_compare(to, known, Wants::Recent, out);
+    }
+
+    /// Acts on what the acknowledgements have concluded. `from`: the member whose message they took, if any.
+    pub(super) fn follow_acks(&mut self, now: Now, from: Option<RunId>, heard: Heard, out: &mut Outcome) {
+        out.confirmed.extend(heard.confirmed);
+        if let Some(from) = from.filter(|_| heard.should_fetch && !matches!(self.repair.stage, Stage::Fetching(_))) {
+            self.start_fetch(now, from, Vec::new(), false, out);
+        }
+        for to in heard.to_compare {
+            self.send_compare(to, Outline::whole(&self.stored), Wants::Nothing, out);
+        }
     }
 
     fn send_compare(&mut self, to: RunId, known: Outline, wants: Wants, out: &mut Outcome) {

@@ -88,6 +88,10 @@ impl Forgotten {
         self.marks.get(&number).copied().filter(|mark| now < mark.until)
     }
 
+    pub fn runs(&self, now: Instant) -> impl Iterator<Item = RunId> + '_ {
+        self.marks.values().filter(move |mark| now < mark.until).map(|mark| mark.run)
+    }
+
     /// The run is alive after all.
     pub fn clear(&mut self, run: RunId) {
         if let Some(number) = self.numbers.remove(&run) {

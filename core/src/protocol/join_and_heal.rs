@@ -20,6 +20,7 @@
 //! knows of each ([`Contacts::seed_warning`]), because a packet with a wrong key or label gets no answer.
 
 pub mod advertised_address;
+pub mod seed_count;
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -142,6 +143,7 @@ struct Seed {
     /// The first of its addresses that was called.
     addr: Option<SocketAddr>,
     silence: Silence,
+    reach: seed_count::Reach,
 }
 
 /// What is known of a seed that has not accepted this node.
@@ -239,6 +241,7 @@ impl Contacts {
         if entry.resolving.take().is_none() && addrs.is_empty() {
             return;
         }
+        entry.reach.on_resolved(cx.config, members, addrs);
         let mut called = None;
         for &addr in addrs {
             // A node that nobody can connect to gets its relays by these calls.
@@ -418,6 +421,7 @@ impl Contacts {
         }
         self.remembered.retain(|&a| a != addr);
         self.seeds.iter_mut().filter(|s| s.addr == Some(addr)).for_each(|s| s.silence = Silence::None);
+        self.seeds.iter_mut().for_each(|s| s.reach.on_welcome(s.addr == Some(addr)));
         self.backoff = cx.config.seed_retry_min;
         self.end_joins(cx);
         true

@@ -60,7 +60,7 @@ pub use node::{
     ActivityReader, AgreedChange, AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Change, Claimed, Collection,
     DataEntry, Each, EntryView, EventLog, EventQueue, GossipWatch, Heard, KeyId, KeyReport, KeyScope, Leader, LogEvent,
     LogNews, LogReader, MemberKeys, MessageQueue, MetaChange, MetaWatch, MixedQueue, Node, Parcel, PendingRequest,
-    Place, Position, Query, Reader, Runtime, Sent, SharedText, To, Watch, WeakNode, certify, check_connection,
+    Place, Position, Query, Reader, Runtime, Sent, SharedText, To, Watch, WeakNode, Work, certify, check_connection,
     identity,
 };
 pub use os::fork::Born;

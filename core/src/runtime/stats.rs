@@ -116,6 +116,12 @@ runtime_counters! {
     inbox_waiting: "events and messages that wait for the application's handlers, now",
     collections_behind: "writes to open collections that other members have and this node does not have yet, now",
     event_logs_behind: "events of open event logs that other members have and this node does not have yet, now",
+    replica_sets_unknown: "open collections and event logs that confirm no majority because their replica set is not known yet, now",
+    replicas_missing: "members of replica sets that are down or have not reopened their collection or log, summed over all open ones, now",
+    hand_overs_failed: "collections and event logs that this node closed or left without another replica confirming its copy",
+    collections_unsaved: "open collections whose changes cannot be written to data_dir, now",
+    collection_disk_errors: "failed attempts to write a collection to data_dir",
+    collection_files_damaged: "files of collections that had torn or damaged records when they were opened",
 }
 
 /// A copy of all counters of one node.

@@ -48,6 +48,7 @@ mod pressure;
 mod queries;
 mod quiet_clusters;
 mod regressions;
+mod replica_sets;
 mod resources;
 mod rings;
 mod rumors;

@@ -29,9 +29,15 @@ C = TypeVar("C", bound="Waits[Any]")
 
 
 async def confirmed(
-    start: Callable[[_native.Arrivals, int], Optional[int]], stop: Callable[[int], None], patience: Optional[float]
+    start: Callable[[_native.Arrivals, int], Optional[int]],
+    stop: Callable[[int], None],
+    check: Callable[[], None],
+    patience: Optional[float],
 ) -> None:
-    """Wait until other members have what this node wrote. `start` begins the wait in the library, and `stop` ends it."""
+    """Wait until other members have what this node wrote.
+
+    `start` begins the wait in the library, and `stop` ends it. `check` raises the `TimeoutError` that says who is missing.
+    """
     loop = asyncio.get_running_loop()
     arrivals, answer = _arrivals.of(loop), loop.create_future()
     number = arrivals.number()
@@ -43,7 +49,10 @@ async def confirmed(
         try:
             error = await asyncio.wait_for(answer, patience)
         except asyncio.TimeoutError:
-            raise TimeoutError("not enough members have confirmed it yet; it is on its way") from None
+            try:
+                return check()
+            except TimeoutError as missing:
+                raise missing from None
         finally:
             stop(wait)
     finally:
@@ -87,7 +96,8 @@ class Write:
     async def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
         """As `bruit.Write.wait`. If it is cancelled, the write stays."""
         start = functools.partial(self._opened._wait_start, self._number, others_number(others))
-        await confirmed(start, self._opened._stop_waiting, seconds(timeout, "timeout"))
+        check = functools.partial(self._opened._wait, self._number, others_number(others), 0.0)
+        await confirmed(start, self._opened._stop_waiting, check, seconds(timeout, "timeout"))
 
 
 class Waits(Shared[V, Write]):

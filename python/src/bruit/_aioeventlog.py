@@ -35,7 +35,8 @@ class Appended:
     async def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
         """As `bruit.Appended.wait`. If it is cancelled, the events stay in the log."""
         start = functools.partial(self._log.wait_start, self.number, others_number(others))
-        await confirmed(start, self._log.stop_waiting, seconds(timeout, "timeout"))
+        check = functools.partial(self._log.wait, self.number, others_number(others), 0.0)
+        await confirmed(start, self._log.stop_waiting, check, seconds(timeout, "timeout"))
 
 
 class EventLog(EventLogBase):

@@ -112,13 +112,13 @@ class Write:
     def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
         """Wait until other members have this write, and all that this node wrote to the collection before.
 
-        others: ``"majority"``: this node and the others that have it are more than half of the members that have the collection
-            open. ``"all"``: all of them have it. A number: at least that many others have it. Members that are considered dead
-            count as members without it, until they leave or are forgotten.
+        others: ``"majority"``: this node and the others that have it are more than half of the replica set: the members that
+            have opened the collection. ``"all"``: all of them have it. A number: at least that many others have it. A member
+            that is down stays in the set until it is forgotten, and a node whose seeds have not answered does not know the set.
         timeout: None: wait for ever.
 
-        `TimeoutError`: not enough members have confirmed the write in time. It stays, and is still on its way. `CanceledError`:
-        the node was stopped or the collection was closed meanwhile.
+        `TimeoutError`: not enough members have confirmed the write in time. It stays, and is still on its way. The text says
+        who is missing. `CanceledError`: the node was stopped or the collection was closed meanwhile.
         """
         self._opened._wait(self._number, others_number(others), seconds(timeout, "timeout"))
 

@@ -178,7 +178,7 @@ class Appended:
     def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
         """Wait until other members have these events in their stores, and all that this node has added before.
 
-        others: ``"majority"``: this node and the others that have them are more than half of the members that have the log open.
+        others: ``"majority"``: this node and the others that have them are more than half of the replica set (see `Write.wait`).
             ``"all"``: all of them. A number: at least that many others.
         timeout: None: wait for ever.
 

@@ -583,7 +583,9 @@ class NodeBase:
     def forget(self, name: str) -> None:
         """Remove a member that is dead or has left from the lists of all members now, instead of after `forget_dead`.
 
-        `NotFoundError`: no member with this name is listed. `StateError`: the member is alive or suspect.
+        The member also leaves the replica sets of collections and logs: of those open at this node, if it is no longer listed.
+
+        `NotFoundError`: the name is neither listed nor in such a set. `StateError`: the member is alive or suspect.
         """
         self._native.forget(_convert.member_name(name, "name"))
 
@@ -1027,9 +1029,12 @@ class Node(NodeBase):
         have returned; then `check` raises `LostError`, and the locks are released. Shortly before the timeout the node gives up
         the work that is left. Its locks are then invalid, and other members get them after `quorum_lease`.
 
+        It also waits until another replica has its writes to collections and logs, and warns if there is none.
+
         timeout: 0: begin, and return at once; a `LeaveDone` event follows.
 
-        `TimeoutError`: messages were given up, or not enough members have confirmed in time. The node has left all the same.
+        `TimeoutError`: messages or writes were given up, or not enough members have confirmed in time. The node has left
+        all the same.
         """
         patience = seconds(timeout, "timeout")
         self._declare_work()

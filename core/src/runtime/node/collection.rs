@@ -190,8 +190,8 @@ impl Collection {
     }
 
     /// Closes this handle and its clones. Threads that wait through them get `E_CANCELED`, and their handlers are
-    /// dropped as by [`Node::unsubscribe`]. The entries can still be read. The last handle closes the collection.
-    /// Closing twice does nothing.
+    /// dropped as by [`Node::unsubscribe`]. The entries can still be read. The last handle closes the collection,
+    /// after waiting up to 5 s until another replica has this node's writes. Closing twice does nothing.
     ///
     /// `E_IO`: the collection is closed, but its file in `data_dir` lacks the latest changes. If the last handle is dropped instead,
     /// [`Node::stop`] returns this error.
@@ -272,7 +272,12 @@ impl Collection {
                 self.stop_waiting(id);
                 // The confirmation may have arrived just now.
                 told.try_recv().map_err(|_| {
-                    Error::new(Code::Timeout, "not enough members have confirmed the write yet; it is on its way")
+                    let Opened { kind, name, .. } = &*self.0.opened;
+                    let why = self.0.opened.read(|replica| {
+                        replica.acks().shortfall(if write == 0 { replica.last_write() } else { write }, copies)
+                    });
+                    let text = "not enough members have confirmed the write yet; it is on its way";
+                    Error::new(Code::Timeout, format!("{text}. {} {name:?}: {why}", kind.name()))
                 })
             }
         }
@@ -405,7 +410,7 @@ impl Collection {
     }
 
     /// True if this node has received everything that the other members had when it opened the collection, or if no
-    /// other member has it open.
+    /// other live member has it open. A node that starts without data and gets no answer from its seeds is not complete.
     pub fn is_complete(&self) -> bool {
         self.0.opened.read(Replica::is_complete)
     }

@@ -116,6 +116,8 @@ pub(super) struct Opened {
     pub window: Duration,
     handles: AtomicUsize,
     is_closed: AtomicBool,
+    /// Not yet seen by the thread that tells replicas about members.
+    is_new: AtomicBool,
     inner: Mutex<Inner>,
     /// True while a thread sends deltas. Only one thread may, because deltas must leave in order.
     is_sending: AtomicBool,
@@ -505,6 +507,12 @@ impl Shared {
         self.warn_of_ignored_data_dir(name, options);
         let mut replica = Replica::new(settings, seed);
         let saved = self.load_collection(&config.data_dir, kind, &full_name, &mut replica)?;
+        if !replica.resume_replica_set() {
+            self.warn(format!(
+                "{} {name:?}: the stored replica set is unreadable; this node learns it anew",
+                kind.name()
+            ));
+        }
         self.call(|live, out, now| live.engine.open_collections(now, &all, out))??;
         let inner = Inner {
             replica,
@@ -522,6 +530,7 @@ impl Shared {
             window,
             handles: AtomicUsize::new(1),
             is_closed: AtomicBool::new(false),
+            is_new: AtomicBool::new(true),
             inner: Mutex::new(inner),
             is_sending: AtomicBool::new(false),
             sent_at: AtomicU64::new(0),
@@ -532,7 +541,6 @@ impl Shared {
         self.collections.open.lock().insert(id, opened.clone());
         opened.flush_soon();
         self.collections.is_any.store(true, Release);
-        self.collections.version.store(u64::MAX, Release);
         self.collections.wanted.store(true, Release);
         self.work_on_collections();
         Ok(opened)
@@ -545,6 +553,7 @@ impl Shared {
             return Ok(());
         }
         self.send_last_writes(opened, Clock::now() + LAST_WRITES);
+        self.hand_over_before_closing(opened);
         opened.close();
         // While it is still listed, so that a concurrent stop waits for this flush.
         let flushed = self.save_collection(opened, true);
@@ -588,6 +597,7 @@ impl Shared {
         };
         let (saved, problem) = Saved::open(&disk, kind, name, replica)?;
         if let Some(problem) = problem {
+            self.tally.collection_files_damaged.fetch_add(1, Relaxed);
             self.warn(problem);
         }
         Ok(Some(saved))
@@ -605,6 +615,7 @@ impl Shared {
         let Some(saved) = &opened.saved else { return Ok(()) };
         let failure = saved.flush(&|f| f(&mut opened.inner.lock().replica), is_last);
         let Some(Failure { error, is_repeated, has_lost_changes }) = failure else { return Ok(()) };
+        self.tally.collection_disk_errors.fetch_add(1, Relaxed);
         if has_lost_changes || !is_repeated {
             self.warn(error.text.clone());
         }
@@ -621,6 +632,8 @@ impl Shared {
     pub(super) fn count_collections(&self, runtime: &mut RuntimeCounters) {
         let open = self.opened();
         runtime.collections = open.len() as u64;
+        runtime.collections_unsaved = self.unsaved_collections().len() as u64;
+        self.count_replica_sets(runtime);
         for opened in &open {
             let (size, behind, counts) =
                 opened.read(|replica| ((replica.len(), replica.bytes()), replica.behind(), replica.counts()));
@@ -647,7 +660,7 @@ impl Shared {
         self.collections.open.lock().contains_key(&id)
     }
 
-    fn opened(&self) -> Vec<Arc<Opened>> {
+    pub(super) fn opened(&self) -> Vec<Arc<Opened>> {
         self.collections.open.lock().values().cloned().collect()
     }
 
@@ -778,6 +791,18 @@ impl Shared {
         Ok(id)
     }
 
+    /// Passes input to a replica from any thread, and carries out the result.
+    pub(super) fn drive_collection<T: Default>(
+        self: &Arc<Self>,
+        opened: &Opened,
+        f: impl FnOnce(&mut Replica, &mut Outcome) -> T,
+    ) -> T {
+        let (value, letters) = opened.work(f);
+        self.send_letters(&letters);
+        self.rearm();
+        value
+    }
+
     fn send_letters(self: &Arc<Self>, letters: &[Letter]) {
         if !letters.is_empty() {
             let _ = self.call(|live, out, now| live.engine.send_data(now, letters, out));
@@ -855,26 +880,39 @@ impl Shared {
         }
         self.send_letters(&letters);
         self.rearm();
+        self.continue_leaving();
     }
 
     /// The version of the member list, if the replicas do not know it yet. Before the first view is complete, they are
     /// told nothing, because a replica could not tell whether it is alone.
     fn new_members(&self, live: &Live) -> Option<u64> {
-        let version = live.engine.replicas_version();
-        (version != self.collections.version.load(Acquire) && live.engine.settled().is_some()).then_some(version)
+        live.engine.replicas_version().filter(|&version| version != self.collections.version.load(Acquire))
     }
 
     /// Tells the replicas which other members have the collection open.
     fn tell_members(self: &Arc<Self>, open: &[Arc<Opened>]) {
+        // Only this thread resets the version. If the opening thread did, this one could overwrite that after it has told only
+        // the collections that were open before.
+        for _ in open.iter().filter(|opened| opened.is_new.swap(false, Relaxed)) {
+            self.collections.version.store(u64::MAX, Release);
+        }
         let look = |live: &mut Live| {
             let version = self.new_members(live)?;
-            Some((version, open.iter().map(|opened| live.engine.replicas(opened.id)).collect::<Vec<_>>()))
+            Some((
+                version,
+                live.engine.census(clock::now()),
+                open.iter().map(|opened| live.engine.replicas(opened.id)).collect::<Vec<_>>(),
+            ))
         };
-        let Some(Some((version, mates))) = self.peek(look) else { return };
+        let Some(Some((version, census, mates))) = self.peek(look) else { return };
         self.collections.version.store(version, Release);
         let mut letters = Vec::new();
         for (opened, mates) in open.iter().zip(mates) {
-            letters.extend(opened.work(|replica, out| replica.set_mates(clock::now(), mates, out)).1);
+            let tell = |replica: &mut Replica, out: &mut Outcome| {
+                replica.acks_mut().replicas.set_census(census.clone());
+                replica.set_mates(clock::now(), mates, out);
+            };
+            letters.extend(opened.work(tell).1);
         }
         self.send_letters(&letters);
     }
@@ -895,3 +933,6 @@ impl Shared {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -19,7 +19,7 @@ use siphasher::sip::SipHasher13;
 
 use self::reader::Cursor;
 use super::collections::{HandleId, await_exchange};
-use super::logs::OpenLog;
+use super::logs::{OpenLog, REPLICA_SET};
 use super::{Node, Shared, receive};
 use crate::collection::circle::Copies;
 use crate::collection::exchange::Exchange;
@@ -227,9 +227,12 @@ impl Shared {
         // Far above the numbers of a total order, and with room for the jumps of later openings.
         let mut log = Log::open(settings, &*store, at >> 2 | 1 << 62, seed).map_err(|e| io(&e))?;
         self.warn_of_recovery(name, &log);
+        if !log.resume_replica_set(&store.get(REPLICA_SET).map_err(|e| io(&e))?.unwrap_or_default()) {
+            self.warn(format!("log {name:?}: the stored replica set is unreadable; this node learns it anew"));
+        }
         log.limit_access(access);
         let is_ordered = options.unwrap_or(&config).one_order;
-        let log = self.add_log(OpenLog::new(log, name, store, page, is_ordered))?;
+        let log = self.add_log(OpenLog::new(log, name, store, page, is_ordered, is_in_memory))?;
         if is_ordered {
             self.order(&log)?;
         }
@@ -268,7 +271,8 @@ impl EventLog {
         &self.0.log.name
     }
 
-    /// Closes this handle and its clones, and ends their handlers. The last handle closes the log. Closing twice does nothing.
+    /// Closes this handle and its clones, and ends their handlers. The last handle closes the log, after waiting up to 5 s until
+    /// another replica has this node's events. Closing twice does nothing.
     ///
     /// `E_IO`: the log is closed, but the store did not take the places of its named readers. They get some events again.
     pub fn close(&self) -> Result<()> {
@@ -306,7 +310,12 @@ impl EventLog {
                 self.stop_waiting(id);
                 // The confirmation may have arrived just now.
                 told.try_recv().map_err(|_| {
-                    Error::new(Code::Timeout, "not enough members have confirmed the event yet; it is on its way")
+                    let why = self.0.log.read(|log| {
+                        let event = if event == 0 { log.known().get(log.writer()) } else { event };
+                        log.circle.acks.shortfall(event, copies)
+                    });
+                    let text = "not enough members have confirmed the event yet; it is on its way";
+                    Error::new(Code::Timeout, format!("{text}. log {:?}: {why}", self.name()))
                 })
             }
         }
@@ -329,7 +338,8 @@ impl EventLog {
         if event == 0 {
             return Ok(None);
         }
-        let begin = |log: &mut Log, letters: &mut Vec<Letter>| log.circle.wait(clock::now(), event, copies, letters);
+        let begin =
+            |log: &mut Log, letters: &mut Vec<Letter>| log.circle.acks.wait(clock::now(), event, copies, letters);
         let id = node.begin_log_wait(log, begin, self.0.id(), Box::new(f));
         if let Some(id) = id.filter(|_| self.0.check().is_err()) {
             // A thread that closed the log in the meantime may have looked for waits before this one was registered.

@@ -159,6 +159,7 @@ impl Shared {
                     // deadlock.
                     live.engine.forgo_requests();
                 }
+                self.hold_leave(live);
                 live.engine.leave(now, timeout, out)?;
                 self.set_state(NodeState::Leaving);
                 live.leavers.push(tell);
@@ -166,6 +167,7 @@ impl Shared {
             }
         })?;
         let begun = begun?;
+        self.begin_hand_overs();
         self.refuse_unread_requests();
         if !begun || wait == Wait::Now {
             return Ok(());
@@ -203,6 +205,9 @@ impl Shared {
     }
 
     fn why_left_in_vain(self: &Arc<Self>) -> String {
+        if let Some(text) = self.lost_writes() {
+            return text;
+        }
         match self.peek(|live| live.engine.counters().leave_messages_lost) {
             None | Some(0) => {
                 "the node has left, but not enough peers acknowledged that: others may consider it dead".into()

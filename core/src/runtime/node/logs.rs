@@ -48,6 +48,9 @@ const TIDY_EVERY: Duration = Duration::from_millis(500);
 /// How long the thread waits before it tries again to send what the neighbours had no room for.
 const AGAIN: Duration = Duration::from_millis(1);
 
+/// The name under which a store keeps the replica set.
+pub(super) const REPLICA_SET: &str = "replicas";
+
 /// The name under which a store keeps the place of a reader.
 pub(super) fn place_name(reader: &str) -> String {
     format!("reader/{reader}")
@@ -88,6 +91,10 @@ pub(super) struct OpenLog {
     pub is_closed: AtomicBool,
     /// Readers get the events in one order, which is the same at all members.
     pub is_ordered: bool,
+    /// Its store ends with the process.
+    pub is_in_memory: bool,
+    /// Held while the replica set is written, so that the latest one wins. True after a failure that was reported.
+    saving_replicas: Mutex<bool>,
     /// It was told which members have it open. A log may be opened while the thread tells the others.
     knows_members: AtomicBool,
     inner: Mutex<Inner>,
@@ -125,7 +132,14 @@ pub(super) struct Inner {
 }
 
 impl OpenLog {
-    pub fn new(log: Log, name: &str, store: Arc<dyn Store>, page: usize, is_ordered: bool) -> OpenLog {
+    pub fn new(
+        log: Log,
+        name: &str,
+        store: Arc<dyn Store>,
+        page: usize,
+        is_ordered: bool,
+        is_in_memory: bool,
+    ) -> OpenLog {
         OpenLog {
             id: log.id(),
             name: name.into(),
@@ -134,6 +148,8 @@ impl OpenLog {
             handles: AtomicUsize::new(1),
             is_closed: AtomicBool::new(false),
             is_ordered,
+            is_in_memory,
+            saving_replicas: Mutex::new(false),
             knows_members: AtomicBool::new(false),
             inner: Mutex::new(Inner {
                 log,
@@ -183,7 +199,7 @@ impl OpenLog {
 
     pub fn stop_waiting(&self, id: u64) {
         let mut inner = self.inner.lock();
-        inner.log.circle.stop_waiting(id);
+        inner.log.circle.acks.stop_waiting(id);
         let waiting = inner.waits.remove(&id);
         drop(inner);
         drop(waiting);
@@ -332,6 +348,8 @@ impl Shared {
         }
         self.write_events(log);
         self.send_last_events(log, Clock::now() + LAST_WRITES);
+        self.hand_over_before_closing(log);
+        self.save_replica_set(log);
         let flushed = self.flush_log(log);
         self.logs.open.lock().remove(&log.id);
         self.keep_log_counts(log);
@@ -357,6 +375,26 @@ impl Shared {
         }
         self.follow(log, out);
         log.keep_places()
+    }
+
+    fn save_replica_set(self: &Arc<Self>, log: &OpenLog) {
+        let mut has_failed = log.saving_replicas.lock();
+        let Some(record) = log.inner.lock().log.circle.acks.replicas.take_unsaved() else { return };
+        let Err(error) = log.store.set(REPLICA_SET, &record) else { return *has_failed = false };
+        log.inner.lock().log.circle.acks.replicas.save_failed();
+        if !std::mem::replace(&mut *has_failed, true) {
+            drop(has_failed);
+            self.warn(format!("log {:?}: cannot store the replica set: {error}; the node tries again", log.name));
+        }
+    }
+
+    /// Passes input to a log from any thread, and carries out the result.
+    pub(super) fn drive_log<T>(self: &Arc<Self>, log: &OpenLog, f: impl FnOnce(&mut Log, &mut Outcome) -> T) -> T {
+        let mut out = Outcome::default();
+        let value = f(&mut log.inner.lock().log, &mut out);
+        self.follow(log, out);
+        self.want_log_work();
+        value
     }
 
     /// Adds the counters of open and closed logs.
@@ -461,7 +499,7 @@ impl Shared {
 
     /// Before the first view is complete, logs are told nothing, because they could not tell whether they are alone.
     fn has_new_members(&self, live: &Live) -> bool {
-        live.engine.replicas_version() != self.logs.version.load(Acquire) && live.engine.settled().is_some()
+        live.engine.replicas_version().is_some_and(|version| version != self.logs.version.load(Acquire))
     }
 
     pub(super) fn want_log_work(&self) {
@@ -573,6 +611,8 @@ impl Shared {
     pub(super) fn follow(self: &Arc<Self>, log: &OpenLog, out: Outcome) {
         let Outcome { mut letters, confirmed, jobs, mut has_news, mut exchanged, .. } = out;
         if !confirmed.is_empty() {
+            // A restart must remember the replicas whose copies are confirmed here.
+            self.save_replica_set(log);
             let mut inner = log.inner.lock();
             let over: Vec<_> = confirmed.iter().filter_map(|id| inner.waits.remove(id)).collect();
             drop(inner);
@@ -757,6 +797,7 @@ impl Shared {
                 }
             }
             self.follow(log, out);
+            self.save_replica_set(log);
             log.note_complete();
             if !self.send_events(log) {
                 wake_at(now.mono + AGAIN);
@@ -769,6 +810,7 @@ impl Shared {
             wake_at(Instant::from_nanos(log.tidy_at.load(Relaxed)));
             log.read(Log::deadline).into_iter().for_each(&mut wake_at);
         }
+        self.continue_leaving();
         (next < never).then_some(next)
     }
 
@@ -790,15 +832,21 @@ impl Shared {
     fn tell_logs_members(self: &Arc<Self>, open: &[Arc<OpenLog>]) {
         let is_new = open.iter().any(|log| !log.knows_members.load(Acquire));
         let look = |live: &mut Live| {
-            let version = (self.has_new_members(live) || is_new && live.engine.settled().is_some())
-                .then(|| live.engine.replicas_version())?;
-            Some((version, open.iter().map(|log| live.engine.replicas(log.id)).collect::<Vec<_>>()))
+            let version = live.engine.replicas_version().filter(|_| is_new || self.has_new_members(live))?;
+            Some((
+                version,
+                live.engine.census(clock::now()),
+                open.iter().map(|log| live.engine.replicas(log.id)).collect::<Vec<_>>(),
+            ))
         };
-        let Some(Some((version, mates))) = self.peek(look) else { return };
+        let Some(Some((version, census, mates))) = self.peek(look) else { return };
         self.logs.version.store(version, Release);
         for (log, mates) in open.iter().zip(mates) {
             let mut out = Outcome::default();
-            log.inner.lock().log.set_mates(clock::now(), mates, &mut out);
+            let mut inner = log.inner.lock();
+            inner.log.circle.acks.replicas.set_census(census.clone());
+            inner.log.set_mates(clock::now(), mates, &mut out);
+            drop(inner);
             log.knows_members.store(true, Release);
             self.follow(log, out);
         }

@@ -93,6 +93,7 @@ mod query;
 mod queue;
 mod queues;
 mod remember;
+mod replica_sets;
 mod runtime;
 mod saving;
 mod settle;
@@ -142,7 +143,7 @@ use crate::view::{Event, View};
 use crate::wire::envelope::PAIR_MORE;
 use admit::Joiners;
 use agreed::Agreements;
-pub use agreed::{AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Claimed};
+pub use agreed::{AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Claimed, Work};
 pub use collection::{Change, Collection, DataEntry, EntryView, SharedText, Watch};
 use collections::Collections;
 pub use collections::Position;
@@ -260,8 +261,11 @@ impl Node {
 
     /// Leaves the cluster, so that peers list this node as LEFT. Before that, the node delivers the messages and
     /// broadcasts that it accepted, and handlers answer the requests that they are working on. With `Wait::Now` a
-    /// LEAVE_DONE event follows. After `E_TIMEOUT` the node has left all the same, but messages may be lost, or peers
-    /// may consider the node dead.
+    /// LEAVE_DONE event follows. After `E_TIMEOUT` the node has left all the same, but messages or writes may be lost, or
+    /// peers may consider the node dead.
+    ///
+    /// For each open collection and log it also waits until a replica that stays has this node's writes, joining first if
+    /// necessary. If there is no such replica, a WARNING says so.
     pub fn leave(&self, wait: Wait) -> Result<()> {
         self.shared().leave(wait)
     }
@@ -478,6 +482,7 @@ pub(crate) struct Shared {
     meta_watches: MetaWatches,
     gossip_watches: GossipWatches,
     logs: Logs,
+    hand_overs: replica_sets::HandOvers,
     #[cfg(feature = "http")]
     http: super::http::Server,
     callbacks: Callbacks,
@@ -598,6 +603,7 @@ impl Shared {
             meta_watches: MetaWatches::default(),
             gossip_watches: GossipWatches::default(),
             logs: Logs::default(),
+            hand_overs: replica_sets::HandOvers::default(),
             #[cfg(feature = "http")]
             http: super::http::Server::default(),
             log: LogRing::new(log.as_ref().map(|sink| sink.max_level)),

@@ -139,6 +139,7 @@ pub(crate) fn open(
         marker: OnceLock::new(),
     };
     let mut engine = Box::new(Engine::new(config.clone(), me, now, random()?));
+    engine.offer_replica_lists();
     if !config.quorum.is_empty()
         && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))
     {

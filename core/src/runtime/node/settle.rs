@@ -6,6 +6,7 @@ use crossbeam_channel::{RecvTimeoutError, bounded};
 
 use super::{Live, Node, Shared, Wake, receive};
 use crate::error::{Code, Error, Result};
+use crate::id::NodeName;
 use crate::runtime::types::{NodeState, Wait};
 
 impl Node {
@@ -37,11 +38,18 @@ impl Node {
     /// usual, and so is the old run if it was alive after all. With `membership = partial` only this node's list
     /// changes, since each member has its own.
     ///
-    /// `E_NOT_FOUND` if no member of that name is listed; `E_STATE` if the member is alive or suspect.
+    /// The member also leaves all replica sets. If it is not listed, as after a restart of this node, it leaves those of the
+    /// collections and logs that this node has open.
+    ///
+    /// `E_NOT_FOUND` if the name is neither listed nor in such a set; `E_STATE` if the member is alive or suspect.
     pub fn forget(&self, member: &str) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
-        shared.call(|live, out, now| live.engine.forget(now, member, out))?
+        let is_replica = || NodeName::new(member).is_ok_and(|name| shared.forget_replica(&name));
+        match shared.call(|live, out, now| live.engine.forget(now, member, out))? {
+            Err(e) if e.code == Code::NotFound && is_replica() => Ok(()),
+            forgotten => forgotten,
+        }
     }
 }
 

@@ -1,9 +1,11 @@
 //! The shared collections of simulated nodes. They are served after each turn of the engine, as the driver of a real node does.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 use super::machine::Node;
 use super::{NodeIndex, World};
+use crate::collection::hand_over::Verdict;
 use crate::collection::messages::{self, CollectionId};
 use crate::collection::replica::{Kind, Outcome, Replica, Settings};
 use crate::collection::vector::Writer;
@@ -17,6 +19,8 @@ pub(super) struct Collections {
     replicas: BTreeMap<CollectionId, Replica>,
     /// The engine's [`replicas_version`](Engine::replicas_version) that the replicas know.
     version: Option<u64>,
+    /// Waits that have ended, until [`World::take_confirmed`].
+    confirmed: Vec<u64>,
 }
 
 impl Collections {
@@ -28,6 +32,17 @@ impl Collections {
 impl World {
     /// Opens a collection at node `i`. All nodes that open the same number share it.
     pub fn open_collection(&mut self, i: NodeIndex, id: CollectionId, kind: Kind) -> Result<()> {
+        self.open_collection_with(i, id, kind, |_| {})
+    }
+
+    /// The same for a replica that `load` prepares, as a disk would.
+    pub fn open_collection_with(
+        &mut self,
+        i: NodeIndex,
+        id: CollectionId,
+        kind: Kind,
+        load: impl FnOnce(&mut Replica),
+    ) -> Result<()> {
         let [writer, seed] = [self.rng.next_u64().max(1), self.rng.next_u64()];
         let writer = Writer::new(writer).expect("at least one");
         let node = &self.nodes[i];
@@ -48,10 +63,12 @@ impl World {
             range: 4,
         };
         let open = node.collections.replicas.iter().map(|(&id, replica)| (id, replica.writer()));
-        let open: alloc::vec::Vec<_> = open.chain([(id, writer)]).collect();
+        let open: Vec<_> = open.chain([(id, writer)]).collect();
         self.call(i, |engine, now, out| engine.open_collections(now, &open, out))?;
         let collections = &mut self.nodes[i].collections;
-        collections.replicas.insert(id, Replica::new(settings, seed));
+        let mut replica = Replica::new(settings, seed);
+        load(&mut replica);
+        collections.replicas.insert(id, replica);
         collections.version = None;
         self.turn(i, |_, _, _| {});
         Ok(())
@@ -74,18 +91,27 @@ impl World {
         Some(value)
     }
 
+    /// The numbers of the waits that have ended at node `i` since the last call.
+    pub fn take_confirmed(&mut self, i: NodeIndex) -> Vec<u64> {
+        core::mem::take(&mut self.nodes[i].collections.confirmed)
+    }
+
     pub(super) fn serve_collections(&mut self, i: NodeIndex, now: Now, out: &mut Outbox) {
         let Node { engine, collections, .. } = &mut self.nodes[i];
         if collections.replicas.is_empty() {
             return out.data.clear();
         }
         let mut work = Outcome::default();
-        let version = engine.replicas_version();
-        if collections.version != Some(version) && engine.settled().is_some() {
+        if let Some(version) = engine.replicas_version().filter(|&version| collections.version != Some(version)) {
             collections.version = Some(version);
+            let census = engine.census(now);
             for (&id, replica) in &mut collections.replicas {
+                replica.acks_mut().replicas.set_census(census.clone());
                 replica.set_mates(now, engine.replicas(id), &mut work);
             }
+        }
+        if let Some(until) = engine.hand_over_deadline(now.mono) {
+            collections.replicas.values_mut().for_each(|replica| replica.hand_over(now, until));
         }
         for delivery in core::mem::take(&mut out.data) {
             let id = messages::collection(delivery.body.data());
@@ -102,6 +128,13 @@ impl World {
             }
         }
         engine.send_data(now, &work.letters, out);
+        let replicas = || collections.replicas.values();
+        if engine.hand_over_deadline(now.mono).is_some() && !replicas().any(|replica| replica.acks().is_handing_over())
+        {
+            let has_lost_writes = replicas().any(|replica| replica.acks().verdict() == Some(Verdict::TimedOut));
+            engine.end_hand_over(now, has_lost_writes, out);
+        }
+        collections.confirmed.extend(work.confirmed);
         engine.wake_at(collections.replicas.values().filter_map(Replica::deadline).min());
     }
 }

@@ -162,8 +162,9 @@ impl Orderer {
 
     fn wait_for_majority(&self, event: u64) -> Result<()> {
         let (tell, told) = bounded(1);
-        let begin =
-            |log: &mut Log, letters: &mut Vec<Letter>| log.circle.wait(clock::now(), event, Copies::Majority, letters);
+        let begin = |log: &mut Log, letters: &mut Vec<Letter>| {
+            log.circle.acks.wait(clock::now(), event, Copies::Majority, letters)
+        };
         let through = HandleId(&raw const *self as usize);
         let confirmed = Box::new(move || _ = tell.try_send(()));
         let Some(id) = self.node.begin_log_wait(&self.log, begin, through, confirmed) else { return Ok(()) };

@@ -1,0 +1,69 @@
+//! The parts of messages, and the stored record, that carry replica sets: postcard behind a version byte.
+//!
+//! [`Question`] and [`Answer`] are appended to ASK and HAVE. An earlier release skips them and appends nothing, which is how a
+//! replica recognizes it. A part of an unknown version counts as absent.
+
+use alloc::vec::Vec;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::census::Standing;
+use super::replica_set::Record;
+use crate::wire::cursor::{Malformed, Read};
+
+/// docs/ABI.md names the commit that introduced each version.
+const VERSION: u8 = 1;
+
+/// Follows an ASK.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Question {
+    /// Of the sender's replica set.
+    pub digest: u64,
+    pub set: Option<Vec<Record>>,
+    /// The sender is leaving, and asks whether the receiver has all of this version vector.
+    pub hand_over: Option<Vec<(u64, u64)>>,
+    /// Broadcasts have had their time, so the receiver should fetch what it lacks.
+    pub is_urgent: bool,
+}
+
+/// Follows a HAVE.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Answer {
+    /// The opening that has the writes.
+    pub writer: u64,
+    pub digest: u64,
+    /// Present if the digests differ. So nobody counts a copy without knowing its holder's replica set.
+    pub set: Option<Vec<Record>>,
+    /// The sender has learned the replica set.
+    pub is_settled: bool,
+    pub is_leaving: bool,
+    /// It has all of [`Question::hand_over`].
+    pub has_all: bool,
+}
+
+/// The body of LISTED: the replicas in a member's table, dead ones included.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Testimony {
+    pub standing: Standing,
+    pub set: Vec<Record>,
+}
+
+/// What a replica stores with its data.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Remembered {
+    pub is_settled: bool,
+    pub set: Vec<Record>,
+}
+
+pub fn append(mut bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
+    bytes.push(VERSION);
+    postcard::to_extend(part, bytes).expect("these types always serialize, and a vector grows")
+}
+
+pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<Option<T>> {
+    match bytes {
+        [VERSION, rest @ ..] => postcard::from_bytes(rest).map(Some).map_err(|_| Malformed),
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,79 @@
+//! What the membership layer knows that bears on replica sets.
+//!
+//! The engine takes one [`Census`] after each change of membership, and all open collections and logs share it.
+
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{Epoch, NodeName, RunId, Version};
+use crate::time::{Duration, Instant};
+use crate::view::MemberState;
+
+#[derive(Clone, Debug)]
+pub struct Census {
+    pub me: Listed,
+    /// All other members, sorted by name.
+    pub members: Vec<Listed>,
+    /// Runs that an operator has forgotten.
+    pub forgotten: Vec<RunId>,
+    pub seeds: Seeds,
+    /// The live members that a newcomer asks which replicas they list.
+    pub witnesses: Vec<Witness>,
+    pub forget_dead: Duration,
+}
+
+/// One entry of the member table.
+#[derive(Clone, Debug)]
+pub struct Listed {
+    pub name: NodeName,
+    pub run: RunId,
+    pub epoch: Epoch,
+    pub state: MemberState,
+    /// The version of the metadata that says which collections the member has open.
+    pub version: Version,
+    /// When its address last refused a connection.
+    pub refused_at: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Witness {
+    pub run: RunId,
+    /// False for a member of an earlier release.
+    pub can_answer: bool,
+}
+
+/// How far this node has got with its seeds.
+#[derive(Clone, Copy, Debug)]
+pub struct Seeds {
+    pub standing: Standing,
+    /// A seed neither answers nor refuses connections, so a member may be running there.
+    pub has_silent: bool,
+    /// The first round of calls, or a `join`, is still in progress.
+    pub is_calling: bool,
+}
+
+/// How much weight a member's "I know of no replica" carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Standing {
+    /// It has seeds, and has reached none of them.
+    Unjoined,
+    /// It has met another member, but has reached at most half of its seeds. A seed that names the node itself counts as reached.
+    Joined,
+    /// It has reached its only seed, which may be cut off itself.
+    Anchored,
+    /// It has no seeds, or has reached a majority of several.
+    Rooted,
+}
+
+impl Census {
+    pub fn get(&self, name: &NodeName) -> Option<&Listed> {
+        self.members.binary_search_by(|listed| listed.name.cmp(name)).ok().map(|at| &self.members[at])
+    }
+}
+
+impl Listed {
+    pub fn is_live(&self) -> bool {
+        self.state <= MemberState::Suspect
+    }
+}

@@ -1,0 +1,57 @@
+//! When a newcomer may conclude that there is no replica set to learn, and found one.
+//!
+//! A newcomer normally learns the set from the first settled replica that answers. If it sees none, replicas may still exist: it
+//! may have reached no seed, or only members without the collection, and a joiner does not get the dead entries of a member table.
+//! So it asks a few *witnesses* which replicas they list (LIST, LISTED), and adds those to its set. It relies on the answers only
+//! if they do not come from an island of other newcomers; see [`Standing`].
+
+use alloc::collections::BTreeMap;
+
+use super::census::{Census, Standing, Witness};
+use crate::id::RunId;
+
+/// After this many rounds of questions the witnesses that have answered are enough. Chosen.
+const ROUNDS_FOR_ALL: u32 = 3;
+
+#[derive(Debug, Default)]
+pub struct Founding {
+    answers: BTreeMap<RunId, Standing>,
+    rounds: u32,
+}
+
+impl Founding {
+    /// Starts a round of questions. Returns the witnesses to ask.
+    pub fn next_round<'a>(&'a mut self, census: &'a Census) -> impl Iterator<Item = RunId> + 'a {
+        self.rounds = self.rounds.saturating_add(1);
+        self.answers.retain(|run, _| census.witnesses.iter().any(|witness| witness.run == *run));
+        let unasked = census.witnesses.iter().filter(|witness| self.standing_of(witness) != Some(Standing::Rooted));
+        unasked.map(|witness| witness.run)
+    }
+
+    pub fn on_answer(&mut self, census: &Census, from: RunId, standing: Standing) {
+        if census.witnesses.iter().any(|witness| witness.run == from) {
+            self.answers.insert(from, standing);
+        }
+    }
+
+    /// Whether enough witnesses have answered, whatever their answers are worth.
+    pub fn has_heard_enough(&self, census: &Census) -> bool {
+        let answered = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).count();
+        answered == census.witnesses.len() || answered > 0 && self.rounds >= ROUNDS_FOR_ALL
+    }
+
+    /// Whether the replicas that this node has heard of are all there are.
+    pub fn may_found(&self, census: &Census) -> bool {
+        let seeds = census.seeds;
+        let best = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).max();
+        // A node that is alone now has only its own experience.
+        let best = best.unwrap_or(seeds.standing);
+        let is_rooted = seeds.standing.max(best) == Standing::Rooted || seeds.standing.min(best) == Standing::Anchored;
+        is_rooted && !seeds.is_calling && self.has_heard_enough(census)
+    }
+
+    /// A member of an earlier release cannot be asked. Its member table has arrived with the join, and has to do.
+    fn standing_of(&self, witness: &Witness) -> Option<Standing> {
+        if witness.can_answer { self.answers.get(&witness.run).copied() } else { Some(Standing::Rooted) }
+    }
+}

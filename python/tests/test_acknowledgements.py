@@ -1,0 +1,152 @@
+"""`wait` confirms only real copies, and a graceful exit loses nothing: maps and logs, with peers in other processes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+
+import bruit
+import bruit.aio
+import pytest
+from conftest import alone, asleep, until
+
+OPTIONS = {"cluster": "acknowledgements", "join_timeout": "500ms"}
+
+# Opens a map and a log, and prints how many entries each has whenever that changes.
+REPLICA = """
+    import sys, time, bruit
+    with bruit.Node(sys.argv[1], bind="127.0.0.1:0", profile="local", cluster="acknowledgements", seeds=sys.argv[2:]) as node:
+        data, events = node.map("data").settled(20), node.log("data")
+        print("address", node.address)
+        last = None
+        while True:
+            now = len(data), len(list(events.read()))
+            if now != last:
+                print("has", *now)
+            last = now
+            time.sleep(0.01)
+"""
+
+
+def write_to_map(node):
+    return node.map("data").put(node.name, "value")
+
+
+def write_to_log(node):
+    return node.log("data").append(b"event")
+
+
+both_kinds = pytest.mark.parametrize("write", [write_to_map, write_to_log], ids=["map", "log"])
+
+
+@pytest.fixture
+def replica(script):
+    def start(name, *seeds):
+        process = script(REPLICA, name, *seeds)
+        process.address = process.expect("address")
+        return process
+
+    return start
+
+
+def freeze(process):
+    process.send(signal.SIGSTOP)
+    until(lambda: asleep(process.process.pid, process.process.pid, "T"))
+
+
+@both_kinds
+def test_a_newcomer_confirms_nothing_until_a_seed_answers(replica, write):
+    seed = replica("seed")
+    freeze(seed)
+    with alone("newcomer", seeds=[seed.address], **OPTIONS) as node:
+        node.settled(20)
+        written = write(node)
+        for others in "majority", "all":
+            with pytest.raises(bruit.TimeoutError, match="no seed has answered"):
+                written.wait(others, timeout=0.3)
+        assert not node.map("data").is_complete
+        assert node.stats()["replica_sets_unknown"] > 0
+        seed.send(signal.SIGCONT)
+        written.wait("all", timeout=30)
+        seed.expect("has 1 0" if write is write_to_map else "has 0 1")
+
+
+@both_kinds
+def test_a_first_node_that_restarts_alone_is_no_majority_until_the_others_are_forgotten(replica, write, tmp_path):
+    with alone("first", data_dir=tmp_path, **OPTIONS) as node:
+        other = replica("other", node.address)
+        write(node).wait(1, timeout=20)
+        other.process.kill()
+    with alone("first", data_dir=tmp_path, **OPTIONS) as node:
+        node.settled(20)
+        written = write(node)
+        with pytest.raises(bruit.TimeoutError, match="missing from the replica set: other .* forget"):
+            written.wait("majority", timeout=0.3)
+        assert node.stats()["replicas_missing"] == 1
+        node.forget("other")
+        written.wait("all", timeout=20)
+    with alone("first", data_dir=tmp_path, **OPTIONS) as node:
+        write(node).wait("all", timeout=20)
+
+
+@both_kinds
+def test_a_member_that_closes_or_leaves_shrinks_the_set(write):
+    with alone("a", **OPTIONS) as a, alone("b", seeds=[a.address], **OPTIONS) as b:
+        with alone("c", seeds=[a.address], **OPTIONS) as c:
+            for node in b, c:
+                write(node)
+            write(a).wait(2, timeout=20)
+        b.map("data").close()
+        b.log("data").close()
+        write(a).wait("all", timeout=20)
+
+
+@pytest.mark.parametrize("closes", [False, True], ids=["open", "closed"])
+def test_scripts_that_write_and_exit_at_once_lose_nothing(replica, closes):
+    service = replica("service")
+    for _ in range(3):
+        with alone(seeds=[service.address], **OPTIONS) as node:
+            write_to_map(node)
+            write_to_log(node)
+            if closes:
+                node.map("data").close()
+                node.log("data").close()
+        assert node.stats()["hand_overs_failed"] == 0
+    service.expect("has 3 3")
+
+
+def test_an_asyncio_script_loses_nothing_and_its_timeouts_name_the_cause(replica):
+    service = replica("service")
+
+    async def main():
+        async with bruit.aio.Node(bind="127.0.0.1:0", profile="local", seeds=[service.address], **OPTIONS) as node:
+            with pytest.raises(bruit.TimeoutError, match='map "data": '):
+                await node.map("data").put("key", "value").wait(2, timeout=0.01)
+            await node.log("data").append(b"event")
+
+    asyncio.run(main())
+    service.expect("has 1 1")
+
+
+@both_kinds
+def test_leave_fails_if_a_replica_does_not_take_the_writes_in_time(replica, write, caplog):
+    service = replica("service")
+    with alone(seeds=[service.address], profile="wan", **OPTIONS) as node:
+        write(node).wait(1, timeout=20)
+        freeze(service)
+        write(node)
+        with pytest.raises(bruit.TimeoutError, match='"data": no other member has confirmed'):
+            node.leave(1.0)
+        assert node.stats()["hand_overs_failed"] >= 1
+        until(lambda: any(r.levelno == logging.WARNING and "may be lost" in r.getMessage() for r in caplog.records))
+
+
+@both_kinds
+def test_the_last_replica_leaves_without_an_error_and_says_what_it_takes_along(write, caplog):
+    with alone("bystander", **OPTIONS) as bystander:
+        with alone(seeds=[bystander.address], **OPTIONS) as node:
+            write(node)
+            node.leave(None)
+        assert node.stats()["hand_overs_failed"] == 1
+    assert any(r.levelno == logging.WARNING and "no member that stays" in r.getMessage() for r in caplog.records)
