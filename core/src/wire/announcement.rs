@@ -3,8 +3,9 @@
 //! ```text
 //! roster · format (u8) · status (postcard)
 //! ```
-//! Release 0d3d937 reads the roster and ignores the rest. A member that has never had a seat, or knows no group yet, publishes
-//! a roster without seats, which that release skips as malformed. It still takes the key as the signal to publish its own roster.
+//! Voters and past voters publish the roster that they follow, and so does a member that has just abandoned a group. All others
+//! publish a roster without seats. Release 0d3d937 reads the roster and ignores the rest. It skips a roster without seats as
+//! malformed, but still takes the key as the signal to publish its own.
 
 use alloc::vec::Vec;
 

@@ -187,6 +187,12 @@ fn a_second_group_gives_way_to_the_older_one() {
     each_seed(30, |seed| meeting(seed, None));
 }
 
+/// The loser's only voter had no seat in the winning group, and stopped publishing before all members had seen what it had granted.
+#[test]
+fn a_loser_without_a_seat_reports_its_grants() {
+    meeting(231, None).unwrap();
+}
+
 #[test]
 fn no_member_replaces_a_group_that_it_can_know() {
     each_seed(30, |seed| intrusion(seed, None));

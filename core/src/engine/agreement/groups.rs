@@ -154,10 +154,10 @@ impl Engine {
         if let Some(group) = &agreement.group {
             agreement.arbiter.on_own_history(group.raft().group(), group.raft().last_reset(), group.grants());
         }
-        let roster =
-            Some(agreement.arbiter.roster()).filter(|roster| agreement.group.is_some() && roster.group.exists());
-        let status = roster.map_or_else(Status::default, |_| agreement.arbiter.status(now.mono, agreement.role()));
-        let status = Status { process: agreement.process, ..status };
+        let status = agreement.arbiter.status(now.mono, agreement.role());
+        let has_news = agreement.group.is_some() || status.abandoned.is_some();
+        let roster = Some(agreement.arbiter.roster()).filter(|roster| has_news && roster.group.exists());
+        let status = Status { process: agreement.process, ..roster.map_or_else(Status::default, |_| status) };
         let published = Some((roster.map(|roster| (roster.group, roster.change)), status));
         if core::mem::replace(&mut agreement.groups.published, published) == published {
             return;
