@@ -206,12 +206,12 @@ impl Claim {
 
 /// A running handler or job, for which `leave` keeps the node's claims valid.
 #[pyclass(frozen, module = "bruit._native")]
-pub struct Work(Mutex<Option<Box<dyn Send>>>, Arc<Owner>);
+pub struct Work(Mutex<Option<runtime::Work>>, Arc<Owner>);
 
 impl Work {
     /// A node that does not run has no claims, so its work is empty.
     pub fn begin(py: Python<'_>, node: &runtime::Node, owner: &Arc<Owner>) -> PyResult<Work> {
-        let work = py.detach(|| node.begin_work().ok().map(|work| Box::new(work) as Box<dyn Send>));
+        let work = py.detach(|| node.begin_work().ok());
         Ok(Work(Mutex::new(work), owner.clone()))
     }
 }

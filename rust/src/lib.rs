@@ -120,7 +120,7 @@ pub use bruit_core::runtime::{
 
 // Locks, elections and values that a majority decides about.
 pub use bruit_core::runtime::{
-    AgreedChange, AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Claim, Claimed, Leader,
+    AgreedChange, AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Claim, Claimed, Leader, Work,
 };
 
 // Event logs, and clocks that order what happened at different members.
