@@ -76,6 +76,8 @@ impl Stores {
         let (run, now) = (self.world.rng.next_u64() | 1, self.world.clock(i));
         let mut replica = successor(self.replica(i).settings(), run);
         self.files[i] = JournalFile::open(&mut replica, now, format, records, self.mutant);
+        // The world would deliver these as messages of the new run.
+        self.world.mail.retain(|_, (from, ..)| *from != i);
         let node = &mut self.world.nodes[i];
         (node.replica, node.run) = (Some(replica), RunId::new(run).unwrap());
         self.world.tell_members();
@@ -108,9 +110,17 @@ impl Stores {
                 assert!(self.has(i, key, *dot), "n{i} would make others delete {dot:?}");
             }
             for entry in self.replica(i).entries().after(None) {
-                let identity = |dot: Dot| (dot.writer, if self.world.window.is_zero() { 0 } else { dot.seq });
-                let distinct: BTreeSet<_> = entry.siblings().map(|sibling| identity(sibling.dot)).collect();
-                assert_eq!(distinct.len(), entry.siblings().count(), "n{i}: {entry:?}");
+                let dots: BTreeSet<Dot> = entry.siblings().map(|sibling| sibling.dot).collect();
+                assert_eq!(dots.len(), entry.siblings().count(), "n{i}: {entry:?}");
+                // No value stands beside one that its own writer has replaced by it, directly or in steps.
+                let mut later: Vec<Dot> = dots.iter().copied().filter(|_| self.world.window.is_zero()).collect();
+                while let Some(dot) = later.pop() {
+                    let replaced = self.world.log.get(&dot).into_iter().flat_map(|written| &written.replaced);
+                    for earlier in replaced.filter(|earlier| earlier.writer == dot.writer) {
+                        assert!(!dots.contains(earlier), "n{i}: {entry:?}");
+                        later.push(*earlier);
+                    }
+                }
             }
         }
     }
