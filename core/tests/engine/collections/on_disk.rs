@@ -54,7 +54,7 @@ impl Stores {
             _ => {
                 (0..1 + rng.below(4)).for_each(|_| world.write(i));
                 if let Some((delta, _)) = world.record(i) {
-                    self.deltas.push(delta_record(&delta));
+                    self.deltas.push(delta_record(i, &delta));
                 }
                 world.flush(i);
             }
@@ -140,8 +140,8 @@ impl Stores {
     }
 }
 
-fn delta_record(delta: &[u8]) -> Vec<u8> {
-    format1_record(3, b"old", delta)
+fn delta_record(member: usize, delta: &[u8]) -> Vec<u8> {
+    format1_record(3, format!("n{member}").as_bytes(), delta)
 }
 
 fn format1_record(kind: u8, about: &[u8], message: &[u8]) -> Vec<u8> {
@@ -183,7 +183,7 @@ fn history_with_holes(seed: u64, mutant: Option<Mutant>) {
                 stores.restart(i, 1, records.clone());
                 let survivors = stores.survivors();
                 for record in &records {
-                    let Ok(Some(Message::Delta(delta))) = Message::read(&record[14..]) else { panic!("a delta") };
+                    let Ok(Some(Message::Delta(delta))) = Message::read(&record[13..]) else { panic!("a delta") };
                     for write in delta.writes.iter().filter(|write| write.stored.is_some()) {
                         let dot = Dot { writer: delta.writer, seq: write.seq };
                         assert!(stores.has(i, write.key, dot) || !survivors.contains(&(write.key.to_vec(), dot)));
@@ -227,7 +227,7 @@ fn a_deleted_orphan_stays_deleted_even_if_the_deletion_is_lost_and_all_restart()
     let mut deltas = Vec::new();
     for key in [b"lost", b"kept", b"gone"] {
         stores.world.call(0, |replica, now, _| replica.put(now, key, b"value", None).unwrap());
-        deltas.push(delta_record(&stores.world.delta(0)));
+        deltas.push(delta_record(0, &stores.world.delta(0)));
     }
     stores.restart(0, 1, deltas[1..].to_vec());
     stores.converge();
@@ -260,7 +260,7 @@ fn format_1_loads_any_number_of_pages_with_different_vectors() {
         records.push(format1_record(2, &keys[n.saturating_sub(1)], &page));
         before = known;
         world.call(0, |replica, now, _| replica.put(now, &keys[n / 2 + 1], b"again", None).unwrap());
-        deltas.push(delta_record(&world.delta(0)));
+        deltas.push(delta_record(0, &world.delta(0)));
     }
     records.append(&mut deltas);
     let saved = world.nodes[0].replica.as_ref().unwrap();
