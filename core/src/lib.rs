@@ -74,6 +74,8 @@
 //! | whole clusters in the simulated world | `core/tests/engine/membership.rs`, and a file for each feature |
 //! | a member that its program drives | `core/tests/sockets/endpoint.rs` |
 //! | random clusters with random faults, and rules that always hold | `core/tests/engine/swarm.rs` (docs/SWARM.md, `make swarm`); `core/tests/engine/regressions.rs` has what it found |
+//! | locks and quorum groups under random faults | `core/tests/quorum/` |
+//! | real processes under crashes and partitions | `tests/faults/` (`make faults`); docs/design/guarantees.md maps guarantees to tests |
 //! | runs as text, packet by packet | `tests/transcripts/`, checked by `core/tests/engine/transcripts.rs` |
 //! | real sockets | `core/tests/sockets/scenarios.rs`, `core/tests/sockets/node.rs`, `core/tests/sockets/seeds.rs` |
 //! | the C library, and the Python package | `tests/`, `python/tests/` |
