@@ -154,7 +154,7 @@ impl World {
     fn restart(&mut self, i: usize, script: &mut Script<'_>) {
         self.flush(i);
         let (now, mut records) = (self.now(), Vec::new());
-        let format = if script.byte() % 2 == 0 { FORMAT } else { 1 };
+        let format = if script.byte().is_multiple_of(2) { FORMAT } else { 1 };
         if format == FORMAT {
             let mut journal = Journal::start(&mut self.replicas[i]);
             while journal.write(&mut self.replicas[i], now, &mut records) == Progress::Partial {}
