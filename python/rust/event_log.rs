@@ -370,7 +370,7 @@ pub struct LogReader {
 #[derive(Default)]
 struct Gap {
     count: u64,
-    /// The reader's position was foreign, so there may be any number.
+    /// The reader's position was foreign, or the disk has lost records, so there may be any number.
     is_unknown: bool,
 }
 
@@ -516,13 +516,16 @@ impl LogReader {
     }
 
     /// How many events are missing after the last one that was returned, and the position after them. `take`: no later event reports
-    /// them again.
-    fn trailing_gap(&self, py: Python<'_>, take: bool) -> PyResult<(u64, u64)> {
+    /// them again. -1: the disk has lost an unknown number.
+    fn trailing_gap(&self, py: Python<'_>, take: bool) -> PyResult<(i64, u64)> {
         self.owner.check()?;
         Ok(py.detach(|| {
             let mut gap = self.taking.lock().expect("no thread panics under this lock");
-            let count = if self.ahead().is_empty() { gap.count } else { 0 };
-            gap.count -= if take { count } else { 0 };
+            let is_unknown = gap.is_unknown && self.reader().has_lost();
+            let count = if self.ahead().is_empty() { Gap { count: gap.count, is_unknown }.missing() } else { 0 };
+            if take && count != 0 {
+                (gap.count, gap.is_unknown) = (0, gap.is_unknown && !is_unknown);
+            }
             (count, self.reader().place().into())
         }))
     }

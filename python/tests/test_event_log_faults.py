@@ -7,6 +7,8 @@ import collections
 import json
 import pathlib
 import shutil
+import subprocess
+import sys
 
 import bruit
 import bruit.aio
@@ -224,7 +226,67 @@ def test_a_missing_segment_file_is_a_gap(tmp_path):
     assert 0 < events[0].missing == 400 - len(events)
 
 
+def test_the_tool_fails_if_the_member_stops_before_the_log_is_listed(bruit_cluster, tmp_path):
+    nodes, store = bruit_cluster(2), Damaged()
+    ours, theirs = nodes[0].log("orders", store=store), nodes[1].log("orders")
+    ours.append_all(numbered(5)).wait(1, timeout=20)
+    assert len(list(ours.read(timeout=20))) == len(theirs) == 5
+    bruit.testing.cut(nodes[0], nodes[1])
+    store.damaged = sorted(store.records)[1]
+    key = tmp_path / "key"
+    key.touch(0o600)
+    key.write_text(nodes.options["keys"][0])
+    where = ["--address", nodes[0].address, "--key-file", str(key), "--cluster", nodes.options["cluster"]]
+    command = [sys.executable, "-m", "bruit", "log", "list", "orders", *where]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as tool:
+        try:
+            assert "<0>" in tool.stdout.readline(), tool.stderr.read()
+            nodes[0].stop()
+            assert tool.wait(50) != 0
+            assert "closed" in tool.stderr.read(), "the log or the connection, whichever ends first"
+        finally:
+            tool.kill()
+            bruit.testing.heal()
+
+
+def write_segments(node, **keep):
+    for call in range(7):
+        node.log("orders", **keep).append_all([(f"{call}/{number}", bytes(10_000)) for number in range(50)])
+
+
+@pytest.mark.parametrize("keep", [{"keep_of_topic": 1}, {"keep_of_member": 1_000}, {}], ids=["topic", "member", "released"])
+def test_a_missing_segment_file_is_not_taken_for_compaction(bruit_cluster, tmp_path, keep):
+    with alone("a", data_dir=tmp_path) as node:
+        write_segments(node, **keep)
+    sorted(tmp_path.glob("log-*/segment-*"))[0].unlink()
+    if not keep:
+        # Earlier releases keep no values for a log of this size.
+        next(tmp_path.glob("log-*/values*")).unlink()
+    nodes = bruit_cluster(1)
+    with bruit.Node("b", seeds=nodes.seeds(), data_dir=tmp_path, **nodes.options) as node:
+        ours = node.log("orders", **keep)
+        events = list(ours.read(timeout=20))
+        assert events[0].missing == -1 and len(events) < 350
+        with pytest.raises(bruit.LostError, match="an unknown number"):
+            list(ours.read("0/0", timeout=20))
+        theirs = nodes[0].log("orders", **keep)
+        until(lambda: len(theirs) >= len(events), 30)
+        assert [event.missing for event in theirs.read(timeout=20)] == [350 - len(events)] + [0] * (len(events) - 1)
+
+
 # Retention.
+
+
+def test_a_reader_that_resumes_in_total_order_is_told_of_compaction():
+    with alone("a", quorum="a", quorum_lease="1s") as node:
+        orders = node.log("orders", one_order=True, keep_of_topic=1)
+        orders.append_all([(topic, b"old") for topic in "abcdef"])
+        reader = orders.follow(timeout=20)
+        position = [next(reader) for _ in range(3)][-1].position
+        orders.append_all([(topic, b"new") for topic in "be"])
+        until(lambda: [event.data for event in orders.read("e", timeout=20)] == [b"new"], 20)
+        events = list(orders.read(position=position, timeout=20))
+        assert [(event.topic, event.missing) for event in events] == [("d", 0), ("f", 1), ("b", 0), ("e", 0)]
 
 
 @pytest.mark.parametrize("keep", [{"keep_events": 100}, {"keep_bytes": 10_000}, {"keep_time": "1ms"}, {"keep_of_member": 5}])

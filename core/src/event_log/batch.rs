@@ -75,6 +75,23 @@ impl Batch {
         self.items.iter().map(move |item| (&self.bytes[core::mem::replace(&mut start, item.end)..item.end], &item.what))
     }
 
+    /// How many events it passes over without a note. `stored`: the events before it.
+    pub(super) fn skipped(&self, stored: &VersionVector) -> u64 {
+        let (mut passed, mut count) = (BTreeMap::new(), 0u64);
+        let mut pass = |first: Dot, last: u64| {
+            let known = passed.entry(first.writer).or_insert_with(|| stored.get(first.writer));
+            count = count.saturating_add(first.seq.saturating_sub(*known).saturating_sub(1));
+            *known = last.max(*known);
+        };
+        for item in &self.items {
+            match &item.what {
+                What::Event(dot, ..) => pass(*dot, dot.seq),
+                What::Note(ranges) => ranges.iter().for_each(|&(first, last)| pass(first, last)),
+            }
+        }
+        count
+    }
+
     /// Its bytes.
     pub(super) fn size(&self) -> usize {
         self.bytes.len()

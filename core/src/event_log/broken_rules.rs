@@ -18,6 +18,12 @@ pub enum Mutant {
     SkipsHoles,
     /// Events that the sender of a page has compacted away leave no note.
     ForgetsSkipped,
+    /// An opening takes every hole in a compacted log for compaction.
+    TakesNoCensus,
+    /// A member that catches up takes the events that its source has lost for compacted ones.
+    IgnoresDoubt,
+    /// A reader that resumes in total order passes over the numbers of removed events.
+    SkipsNumbers,
 }
 
 /// The rules that are kept: all, except the one that a test breaks.

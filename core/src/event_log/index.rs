@@ -305,6 +305,15 @@ impl Index {
         first.or_else(|| is_in_open().then_some(self.open.first)).map(|first| first.max(from))
     }
 
+    /// If a span begins at this position, the end of the one before it, or 0. Lost records can lie between the two.
+    pub fn end_before(&self, position: u64) -> u64 {
+        let at = self.spans.partition_point(|span| span.end <= position);
+        if self.spans.get(at).unwrap_or(&self.open).first != position {
+            return position;
+        }
+        at.checked_sub(1).map_or(0, |before| self.spans[before].end)
+    }
+
     /// Between which positions an event is.
     pub fn find(&self, dot: Dot) -> Option<Range<u64>> {
         if self.floor.covers(dot) {

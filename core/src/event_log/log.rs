@@ -22,6 +22,7 @@ use core::ops::Range;
 use super::access::{Access, Recipient};
 use super::batch::{Batch, Unfinished, WRITE_BYTES, What};
 use super::broken_rules::{Mutant, Rules};
+use super::census::{self, Census};
 use super::index::Index;
 use super::mending::Mending;
 use super::messages::{self, Message};
@@ -128,6 +129,8 @@ pub struct Log {
     pub(super) queued_bytes: usize,
     unfinished: Unfinished,
     pub(super) positions: Positions,
+    /// Records before this mark are lost, and their holes look like those of compaction ([`census`]).
+    pub(super) loss: Option<Mark>,
     /// The position of the next record.
     next: u64,
     /// The end when the log last got records before it was complete.
@@ -189,15 +192,25 @@ impl Log {
         let until = rollback.first().unwrap_or(end);
         let known = index.complete(store, until, &checkpoint, &settings)?;
         let mut positions = Positions::load(store, &index, &checkpoint, until)?;
+        let census = recovery::load::<(Mark, Census)>(store, CHECKPOINT).unwrap_or_default().1;
+        // A lost tail is fetched again, and `positions` accounts for it.
+        let is_short =
+            census.shortfall(store, &index, checkpoint.position)? > positions.count(end..checkpoint.position);
+        let shows_lost_head = !settings.keep.removes_single() && positions.start() < store.range().start;
+        let lacks_head =
+            checkpoint.position == 0 && !shows_lost_head && census::lacks_head(store, index.floor(), until)?;
+        let has_lost = (is_short || lacks_head) && !rules.lack(Mutant::TakesNoCensus);
+        let loss = if has_lost { Some(Mark::new(positions.end(), &known)) } else { census.loss };
+        positions.is_changed |= has_lost;
         if end < checkpoint.position {
             positions.lose_tail(end, &checkpoint, &known);
         }
         positions.recount(&known);
         let failure = rollback.run(store).err().map(|error| format!("cannot discard an unfinished batch: {error}"));
-        let last_ones = LastOnes::load(store, &settings.keep, &mut index, until)?;
         if settings.keep.removes_single() {
             positions.compact();
         }
+        let last_ones = LastOnes::load(store, &settings.keep, positions.is_compacted, &mut index, until)?;
         Ok(Log {
             rng: Rng::new(seed),
             circle: Circle::new(settings.id, settings.writer, settings.patience),
@@ -209,6 +222,7 @@ impl Log {
             unfinished: Unfinished::default(),
             next: positions.jump(end, at),
             positions,
+            loss,
             caught_up_at: 0,
             is_caught_up: false,
             checkpoint: checkpoint.position,
@@ -223,7 +237,7 @@ impl Log {
             waiting_bytes: 0,
             repair: Repair::default(),
             mending: Mending::default(),
-            counts: Counts { rolled_back: rollback.records(), ..Counts::default() },
+            counts: Counts { rolled_back: rollback.records(), gaps: has_lost.into(), ..Counts::default() },
             failure,
             is_observed: false,
             access: None,
@@ -367,6 +381,14 @@ impl Log {
             return None;
         }
         let mut batch = self.queue.pop_front()?;
+        // Counted here, because an unfinished batch can be dropped and fetched again until it is written.
+        let is_sparse = self.repair.is_sparse && !self.rules.lack(Mutant::ForgetsSkipped);
+        let skipped = if is_sparse { batch.skipped(&self.stored) } else { 0 };
+        if skipped > 0 {
+            let records = core::mem::take(&mut batch);
+            self.queued_bytes += batch.push(What::Note(Vec::new()), |w| write_skipped(w, skipped));
+            batch.extend(records);
+        }
         batch.at = self.next;
         Some(batch)
     }
@@ -467,29 +489,42 @@ impl Log {
         }
         let surplus = self.last_ones.surplus();
         surplus.iter().for_each(|gone| self.index.remove(gone.position, gone.bytes));
-        let cut = self.index.too_many(&self.settings.keep, now.wall);
-        cut.into_iter().for_each(|before| self.positions.cut(before));
-        // First, so that the store knows the positions of all records that it forgets.
-        self.checkpoint(out);
-        if !surplus.is_empty() {
-            out.jobs.push(Job::Remove(surplus.iter().map(|gone| gone.position).collect()));
-        }
-        if let Some(before) = cut {
+        let recent = self.index.recent();
+        let cut = self.index.too_many(&self.settings.keep, now.wall).map(|before| {
+            self.positions.cut(before);
             self.last_ones.cut(before);
-            out.jobs.push(Job::Cut { before, index: self.index.cut(before) });
-        }
+            self.loss.take_if(|loss| loss.position <= before);
+            Job::Cut { before, index: self.index.cut(before) }
+        });
+        // First, so that the store knows the positions of all records that it forgets.
+        self.checkpoint_and_remove(&recent, surplus.iter().map(|gone| gone.position).collect(), out);
+        out.jobs.extend(cut);
     }
 
     /// Tells the store how far the log is committed, if that has changed. One checkpoint at a time: its job runs before the next call.
     pub fn checkpoint(&mut self, out: &mut Outcome) {
+        self.checkpoint_and_remove(&self.index.recent(), Vec::new(), out);
+    }
+
+    fn checkpoint_and_remove(&mut self, recent: &VersionVector, surplus: Vec<u64>, out: &mut Outcome) {
         let (end, is_changed) = (self.positions.end(), core::mem::take(&mut self.positions.is_changed));
-        if core::mem::replace(&mut self.checkpoint, end) == end && !is_changed {
+        if core::mem::replace(&mut self.checkpoint, end) == end && !is_changed && surplus.is_empty() {
             return;
         }
         self.are_positions_unsaved |= is_changed;
         let positions = self.are_positions_unsaved.then(|| recovery::encode(&self.positions));
-        out.jobs
-            .push(Job::Checkpoint { positions, checkpoint: recovery::encode(&Mark::new(end, &self.index.recent())) });
+        let census = Census::new(&self.index, &self.positions, self.loss.clone());
+        let checkpoint = recovery::encode(&(Mark::new(end, recent), census));
+        out.jobs.push(Job::Checkpoint { positions, checkpoint, surplus });
+    }
+
+    /// The store had no record at these positions. That is a loss unless compaction has removed them in the meantime.
+    fn note_absent(&mut self, absent: &[u64]) {
+        if absent.iter().any(|&position| self.last_ones.current(position).next() == Some(position)) {
+            self.loss = Some(Mark::new(self.positions.end(), &self.stored));
+            self.positions.is_changed = true;
+            self.counts.gaps += 1;
+        }
     }
 
     // --- sending own events ---
@@ -722,13 +757,6 @@ impl Log {
         self.leave_out(removed, write_removed);
     }
 
-    /// The same for that many among the events that follow.
-    pub(super) fn take_skipped(&mut self, count: u64) {
-        if count > 0 && self.failure.is_none() {
-            self.queue(What::Note(Vec::new()), |w| write_skipped(w, count));
-        }
-    }
-
     fn leave_out(&mut self, events: Vec<(Dot, u64)>, write: impl FnOnce(&mut Bytes<'_>, &[(Dot, u64)])) {
         events.iter().for_each(|(first, _)| self.commit_part(first.writer));
         events.iter().for_each(|&(first, last)| self.taken.raise(Dot { seq: last, ..first }));
@@ -775,6 +803,7 @@ impl Log {
         if let Some(((run, name), fetch)) = done.next {
             self.on_fetch((run, &name), fetch, out);
         }
+        self.note_absent(&done.absent);
         if let Some(position) = done.damaged {
             self.is_lost(position, out);
         }

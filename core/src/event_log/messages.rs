@@ -72,6 +72,8 @@ pub struct Page<'a> {
     pub is_of_newcomer: bool,
     /// The sender has never compacted events or fetched compacted ones. If an event is left out, its disk has lost it.
     pub is_dense: bool,
+    /// The sender's disk has lost records. An event up to these that is left out may be lost rather than compacted.
+    pub doubted: VersionVector,
 }
 
 /// Starts an EVENTS. Records follow, each by [`add`].
@@ -111,9 +113,12 @@ pub fn page(id: CollectionId, page: &Page<'_>) -> Vec<u8> {
     w.bytes(&vector_bytes(&page.floor));
     w.bytes(&vector_bytes(&page.known));
     w.bytes(page.records);
-    if page.rules != 0 || page.is_of_newcomer || page.is_dense {
+    if page.rules != 0 || page.is_of_newcomer || page.is_dense || !page.doubted.is_empty() {
         w.varint(page.rules);
         w.byte(u8::from(page.is_of_newcomer) | u8::from(page.is_dense) << 1);
+    }
+    if !page.doubted.is_empty() {
+        w.bytes(&vector_bytes(&page.doubted));
     }
     bytes
 }
@@ -158,6 +163,7 @@ impl<'a> Message<'a> {
                 let rules = if r.is_empty() { 0 } else { r.varint()? };
                 let flags = if r.is_empty() { 0 } else { r.byte()? };
                 let (is_of_newcomer, is_dense) = (flags & 1 != 0, flags & 2 != 0);
+                let doubted = if r.is_empty() { VersionVector::default() } else { vector(r)? };
                 Message::Page(Page {
                     number,
                     start,
@@ -169,6 +175,7 @@ impl<'a> Message<'a> {
                     rules,
                     is_of_newcomer,
                     is_dense,
+                    doubted,
                 })
             }
             SEEK => Message::Seek(r.varint()?, list(r, read_dot)?),

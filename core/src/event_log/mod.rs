@@ -7,6 +7,7 @@
 //! | [`recovery`] | rolling back what a crash left uncommitted |
 //! | [`reader`] | what an application gets next: an event or a gap |
 //! | [`positions`] | which positions a copy has used, to count what a reader missed |
+//! | [`census`] | telling lost records from compacted ones |
 //! | [`repair`] | finding out which events are missing, and fetching them |
 //! | [`mending`] | fetching damaged records again |
 //! | [`causality`] | which of two events came first |
@@ -25,6 +26,7 @@ pub mod access;
 pub mod batch;
 pub mod broken_rules;
 pub mod causality;
+pub mod census;
 pub mod files;
 pub mod index;
 pub mod log;

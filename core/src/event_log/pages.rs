@@ -1,5 +1,6 @@
 //! Work that reads or writes the store, and so is done without the log's lock.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -8,7 +9,7 @@ use super::access::Recipient;
 use super::index::keep;
 use super::mending::{Damage, Examined, mend};
 use super::messages::{self, Fetch, Page};
-use super::positions::POSITIONS;
+use super::positions::{POSITIONS, Positions};
 use super::record::{Record, write_gap};
 use super::recovery::CHECKPOINT;
 use super::store::{Found as Place, Store, Stored};
@@ -18,9 +19,12 @@ use crate::collection::vector::{Dot, VersionVector};
 use crate::id::{NodeName, RunId};
 use crate::wire::cursor::Writer as Bytes;
 
+/// A page of a compacted log passes at most this many current events, because each is checked against the store.
+pub(super) const EXPECTED_MAX: usize = 4096;
+
 #[derive(Debug)]
 pub enum Job {
-    Page(Wanted),
+    Page(Box<Wanted>),
     Find(Sought),
     /// A record is damaged.
     Examine(Examined),
@@ -32,9 +36,9 @@ pub enum Job {
     Checkpoint {
         positions: Option<Vec<u8>>,
         checkpoint: Vec<u8>,
+        /// Events that are not kept any longer. They go only after the checkpoint, or an opening would take them for lost.
+        surplus: Vec<u64>,
     },
-    /// Events that are not kept any longer.
-    Remove(Vec<u64>),
     Cut {
         before: u64,
         index: Vec<u8>,
@@ -48,10 +52,15 @@ pub struct Wanted {
     pub fetch: Fetch,
     /// The first of them is not before this place; `None`: there are none.
     pub place: Option<u64>,
+    /// There is no record from here to `place`.
+    pub passed: u64,
     /// Records from here on are not committed.
     pub end: u64,
-    /// See [`Page::is_dense`].
-    pub is_dense: bool,
+    pub positions: Positions,
+    /// In a compacted log, the next positions that must have a record.
+    pub expected: Vec<u64>,
+    /// See [`Page::doubted`].
+    pub doubted: VersionVector,
     pub floor: VersionVector,
     pub known: VersionVector,
     /// This member is not complete yet.
@@ -89,6 +98,8 @@ pub struct Done {
     pub next: Option<((RunId, NodeName), Fetch)>,
     /// The position of a record that cannot be read.
     pub damaged: Option<u64>,
+    /// Those of [`Wanted::expected`] that had no record.
+    pub absent: Vec<u64>,
     pub examined: Option<Damage>,
     pub mended: Option<Vec<u64>>,
     pub is_checkpointed: bool,
@@ -104,12 +115,14 @@ impl Job {
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),
             Job::Mend(records, positions) => done.mended = Some(mend(store, &records, &positions)?),
             Job::KeepIndex(index) => keep(store, &index)?,
-            Job::Checkpoint { positions, checkpoint } => {
+            Job::Checkpoint { positions, checkpoint, surplus } => {
                 positions.iter().try_for_each(|positions| store.set(POSITIONS, positions))?;
                 store.set(CHECKPOINT, &checkpoint)?;
                 done.is_checkpointed = true;
+                if !surplus.is_empty() {
+                    store.remove(&surplus)?;
+                }
             }
-            Job::Remove(positions) => store.remove(&positions)?,
             Job::Cut { before, index } => {
                 // In this order, a crash in between leaves records that are cut again.
                 keep(store, &index)?;
@@ -122,17 +135,32 @@ impl Job {
 
 impl Wanted {
     /// A damaged record ends the page. Nothing is sent if the page would begin with that one: the other member asks again, and the
-    /// record may be mended until then.
+    /// record may be mended until then. Nor is a page sent from which an expected record is absent: the log has to judge that first.
     fn page(self, id: CollectionId, bytes_max: usize, store: &dyn Store, done: &mut Done) -> Stored<()> {
         let (mut records, mut count, mut next, mut damaged) = (Vec::new(), 0, 0, None);
+        let mut has_lost = false;
         if let Some(place) = self.place {
+            let (mut passed, mut expected) = (self.passed, self.expected.iter().copied().peekable());
+            let limit = self.expected.get(EXPECTED_MAX - 1).copied().unwrap_or(u64::MAX);
+            let mut is_lost_before = |position: u64| {
+                done.absent.extend(core::iter::from_fn(|| expected.next_if(|&at| at < position)));
+                expected.next_if_eq(&position);
+                let hole = core::mem::replace(&mut passed, position.saturating_add(1))..position;
+                !hole.is_empty() && !self.positions.is_compacted && self.positions.missed(hole) > 0
+            };
             store.read(place, &mut |position, found| {
                 if position >= self.end {
+                    return false;
+                }
+                has_lost |= is_lost_before(position);
+                if position > limit {
+                    next = limit + 1;
                     return false;
                 }
                 let record = match (found, self.lost.get(&position)) {
                     (Place::Record(record), _) => record,
                     (Place::Damaged, Some(gap)) => {
+                        has_lost = true;
                         if !gap.is_empty() {
                             let mut record = Vec::new();
                             write_gap(&mut Bytes(&mut record), gap);
@@ -162,11 +190,14 @@ impl Wanted {
                 }
                 true
             })?;
+            has_lost |= next == 0 && is_lost_before(self.end);
         }
         done.damaged = damaged;
-        if damaged.is_some() && records.is_empty() {
+        if damaged.is_some() && records.is_empty() || !done.absent.is_empty() {
             return Ok(());
         }
+        let is_dense = self.positions.is_dense;
+        let doubted = if has_lost && !is_dense { self.known.clone() } else { self.doubted };
         let known = if next == 0 { self.known } else { VersionVector::default() };
         let rules = self.recipient.as_ref().map_or(0, |recipient| recipient.access.fingerprint());
         let (to, number, start) = (self.to.0, self.fetch.number, self.fetch.place);
@@ -181,7 +212,8 @@ impl Wanted {
             records: &records,
             rules,
             is_of_newcomer: self.is_newcomer,
-            is_dense: self.is_dense,
+            is_dense,
+            doubted,
         };
         let bytes = messages::page(id, &page);
         done.letter = Some(Letter { to, bytes, may_be_lost: false });

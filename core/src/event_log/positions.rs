@@ -228,7 +228,14 @@ impl Positions {
         self.lost_tails.iter().map(returned).fold(self.count(range.clone()), u64::saturating_sub)
     }
 
-    fn count(&self, range: Range<u64>) -> u64 {
+    /// How many of those were lost with the end of the store.
+    pub fn missed_in_tails(&self, range: Range<u64>) -> u64 {
+        let missed =
+            |tail: &LostTail| self.missed(range.start.max(tail.first)..range.end.min(tail.checkpoint.position));
+        self.lost_tails.iter().map(missed).fold(0, u64::saturating_add)
+    }
+
+    pub(super) fn count(&self, range: Range<u64>) -> u64 {
         let events = |run: &Run| match run.end.min(range.end).saturating_sub(run.first.max(range.start)) {
             shared if shared == 0 || run.is_plain() => shared,
             _ => run.events,

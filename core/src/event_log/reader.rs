@@ -5,6 +5,7 @@
 //! | a damaged record | waits while the record is fetched again, and reports a gap if no member has it |
 //! | no record at positions that had one | reports a gap. [`Positions`] knows the count |
 //! | a note about events that this member never got | reports a gap |
+//! | a compacted log that has lost records | reports a gap of unknown size first, unless it resumes and so can count the holes |
 //! | the end, once the log is complete | reports [`LogNews::Ready`], once |
 //!
 //! A reader without a position begins with what is kept at that moment, so events that retention removed earlier are no gap for it.
@@ -57,7 +58,8 @@ pub enum LogNews {
     /// The reader has got all events that the members kept when it began, or a gap for them.
     Ready,
     /// Events are missing here, because retention has removed them or no member has an intact copy. The count covers all topics.
-    /// `None`: the reader's position is not one of this copy, or too old to count from. It continues with the first event that is kept.
+    /// `None`: the reader's position is not one of this copy, or too old to count from, or the disk has lost an unknown number
+    /// of events. The reader continues with the first event that is kept.
     Gap(Option<u64>),
 }
 
@@ -70,6 +72,8 @@ pub struct Extent {
     caught_up_at: u64,
     /// The log has all events from the first on.
     is_whole: bool,
+    /// A hole before this position may be a loss rather than compaction.
+    doubted_until: u64,
 }
 
 impl Log {
@@ -79,6 +83,7 @@ impl Log {
             is_complete: self.is_complete(),
             caught_up_at: self.caught_up_at,
             is_whole: self.floor().is_empty(),
+            doubted_until: self.loss.as_ref().map_or(0, |loss| loss.position),
         }
     }
 }
@@ -95,6 +100,7 @@ pub struct Reader {
     place: u64,
     is_ready: bool,
     is_stalled: bool,
+    has_lost: bool,
     backlog: Option<Backlog>,
     /// Compaction removes an event only in favour of a later one of its topic.
     is_by_topic: bool,
@@ -124,6 +130,8 @@ struct Order {
     /// The events up to this number have been queued.
     number: u64,
     is_resumed: bool,
+    /// Vacant numbers count the compacted events. Positions cannot tell which of them came after a saved place.
+    counts_numbers: bool,
     has_begun: bool,
 }
 
@@ -138,6 +146,7 @@ impl Reader {
             sorter: Sorter::new(true),
             number: resumed.unwrap_or(0),
             is_resumed: resumed.is_some(),
+            counts_numbers: resumed.is_some(),
             has_begun: false,
         });
         let backlog = (resumed.is_none() || is_ordered)
@@ -150,6 +159,7 @@ impl Reader {
             place: order.as_ref().map_or(next, |order| order.number),
             is_ready: false,
             is_stalled: false,
+            has_lost: resumed.is_none() && log.loss.is_some(),
             backlog,
             is_by_topic: keep.of_topic < u64::MAX && keep.of_member == u64::MAX,
             superseded: 0,
@@ -159,7 +169,8 @@ impl Reader {
             member: None,
             rules: log.rules,
         };
-        if from != resumed {
+        if from != resumed || reader.has_lost {
+            reader.missed = reader.has_lost.into();
             reader.queue.push_back((LogNews::Gap(None), reader.place));
         } else if next < positions.start() {
             reader.pass_hole(positions.start(), &log.extent());
@@ -186,6 +197,11 @@ impl Reader {
     /// Whether it has handed out all that it can, and waits for a repair.
     pub fn is_stalled(&self) -> bool {
         self.is_stalled && self.queue.is_empty()
+    }
+
+    /// Whether it began with a gap of unknown size because the disk has lost records.
+    pub fn has_lost(&self) -> bool {
+        self.has_lost
     }
 
     /// How many events it has found missing since the last call, not counting those that gave way to later ones of their topic.
@@ -255,7 +271,8 @@ impl Reader {
         let has_snapshot = self.backlog.as_ref().is_some_and(|backlog| backlog.kept.is_some());
         let cut =
             if has_snapshot { self.count(hole.start..split, positions) } else { positions.missed(hole.start..split) };
-        let compacted = self.count(split..end, positions);
+        let in_tails = positions.missed_in_tails(split..end);
+        let compacted = self.count(split..end, positions).max(in_tails);
         self.next = end;
         if positions.has_forgotten(hole.start) {
             self.order.iter_mut().for_each(|order| order.sorter.skip());
@@ -263,7 +280,9 @@ impl Reader {
         } else {
             self.lose(cut);
         }
-        self.pass_compacted(compacted);
+        if !self.counts_numbers() {
+            self.pass_compacted(compacted, in_tails > 0 || split < extent.doubted_until);
+        }
         true
     }
 
@@ -284,7 +303,7 @@ impl Reader {
             order.sorter.skip();
         }
         match Record::read(record) {
-            Ok(Record::Event(event)) if event.topic == CUT_TOPIC => self.take_cut(event),
+            Ok(Record::Event(event)) if event.topic == CUT_TOPIC => self.take_cut(event, extent),
             Ok(Record::Event(event)) if is_wanted(event.topic, &self.prefix) => {
                 let Some(made) = self.make(&event) else { return self.lose(1) };
                 match &mut self.order {
@@ -300,8 +319,9 @@ impl Reader {
             }
             Ok(gap @ Record::Gap(_)) => self.lose(gap.events()),
             Ok(note @ (Record::Removed(_) | Record::Skipped(_))) => {
-                if self.backlog.as_ref().is_none_or(|backlog| position >= backlog.end.max(extent.caught_up_at)) {
-                    self.pass_compacted(note.events());
+                let is_new = |backlog: &Backlog| position >= backlog.end.max(extent.caught_up_at);
+                if self.backlog.as_ref().is_none_or(is_new) && !self.counts_numbers() {
+                    self.pass_compacted(note.events(), false);
                 }
             }
             Ok(Record::Unknown) => {}
@@ -310,9 +330,16 @@ impl Reader {
     }
 
     /// Takes one of the log's own events that establish the total order.
-    fn take_cut(&mut self, event: Event<'_>) {
+    fn take_cut(&mut self, event: Event<'_>, extent: &Extent) {
         let Some(order) = &mut self.order else { return };
-        let sorted = Cut::read(event.payload).map(|cut| order.sorter.cut(cut)).unwrap_or_default();
+        let cut = Cut::read(event.payload).ok();
+        // Within a cut, an event that is still there may have moved to a number that the reader has passed.
+        let is_within = cut.as_ref().is_some_and(|cut| cut.before < order.number);
+        let may_be_lost = is_within || self.next <= extent.doubted_until;
+        let sorted = cut.map(|cut| order.sorter.cut(cut)).unwrap_or_default();
+        let mut vacant = core::mem::take(&mut order.sorter.vacant);
+        let is_counted = order.counts_numbers && !self.rules.lack(Mutant::SkipsNumbers);
+        vacant.retain(|numbers| is_counted && numbers.end - 1 > order.number);
         order.sorter.take(known(event), None);
         let (after, is_resumed) = (order.number, order.is_resumed);
         if let Some(left_out) = order.sorter.left_out.take().filter(|left_out| left_out.last > after) {
@@ -322,10 +349,24 @@ impl Reader {
             self.missed = self.missed.saturating_add(count);
             self.push_gap(count, left_out.last);
         }
+        let mut vacant = vacant.into_iter().map(|numbers| numbers.start.max(after + 1)..numbers.end).peekable();
         for (number, event) in sorted.into_iter().filter(|(number, _)| *number > after) {
+            while let Some(numbers) = vacant.next_if(|numbers| numbers.start < number) {
+                self.pass_vacant(numbers, may_be_lost);
+            }
             self.push_event(event, self.queued_place(), number);
             self.order.iter_mut().for_each(|order| (order.number, order.is_resumed) = (number, false));
         }
+        vacant.for_each(|numbers| self.pass_vacant(numbers, may_be_lost));
+    }
+
+    fn counts_numbers(&self) -> bool {
+        self.order.as_ref().is_some_and(|order| order.counts_numbers)
+    }
+
+    fn pass_vacant(&mut self, numbers: Range<u64>, may_be_lost: bool) {
+        self.order.iter_mut().for_each(|order| order.number = numbers.end - 1);
+        self.pass_compacted(numbers.end - numbers.start, may_be_lost);
     }
 
     fn make(&mut self, event: &Event<'_>) -> Option<LogEvent> {
@@ -362,8 +403,9 @@ impl Reader {
         }
     }
 
-    fn pass_compacted(&mut self, count: u64) {
-        if self.is_by_topic {
+    /// `may_be_lost`: no later event need replace them, so the gap cannot wait for one.
+    fn pass_compacted(&mut self, count: u64, may_be_lost: bool) {
+        if self.is_by_topic && !may_be_lost {
             self.superseded = self.superseded.saturating_add(count);
         } else {
             self.missed = self.missed.saturating_add(count);

@@ -8,13 +8,14 @@
 //! Members may keep events for different times. One that no longer has what is asked for says so, and the next one is asked. If
 //! nobody has it, the member that keeps most sends the rest, and readers are told of the gap.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::broken_rules::Mutant;
 use super::log::{Log, Outcome};
 use super::messages::{self, Fetch, Message, Page};
-use super::pages::{Job, Sought, Wanted};
+use super::pages::{EXPECTED_MAX, Job, Sought, Wanted};
 use super::record::Record;
 use crate::collection::acks::Heard;
 use crate::collection::messages::{self as common, Compare, Outline, RECENT_MAX, Wants};
@@ -61,6 +62,10 @@ pub struct Repair {
     rounds: u32,
     /// Missing events that the members asked so far have cut off.
     cut_off: VersionVector,
+    /// Events up to these that the current fetch leaves out may be lost rather than compacted.
+    doubted: VersionVector,
+    /// A page has come that may have left out compacted events.
+    pub(super) is_sparse: bool,
 }
 
 /// How much of a page was taken in.
@@ -256,6 +261,7 @@ impl Log {
 
     fn start_fetch(&mut self, now: Now, from: RunId, short: Vec<(RunId, u64)>, takes_gap: bool, out: &mut Outcome) {
         let (place, until, began) = (0, now.mono, now.mono);
+        self.repair.doubted = VersionVector::default();
         if short.is_empty() {
             self.repair.cut_off = VersionVector::default();
         }
@@ -354,11 +360,12 @@ impl Log {
                 self.take_gap(missing);
             }
         }
-        if !is_strange && !self.rules.lack(Mutant::ForgetsSkipped) {
-            self.take_skipped(self.left_out_of(page.records));
+        self.repair.is_sparse |= !page.is_dense;
+        if !self.rules.lack(Mutant::IgnoresDoubt) {
+            self.repair.doubted.join(&page.doubted);
         }
         let before = self.counts.events_in;
-        let taken = self.take_records(page.records, name, takes_gap, is_strange);
+        let taken = self.take_records(page, name, takes_gap, is_strange);
         let count = self.counts.events_in - before;
         self.circle.has_received(now, from, count);
         let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
@@ -381,6 +388,12 @@ impl Log {
             return;
         }
         let fetched = (fetching.began, fetching.received);
+        let doubted: Vec<_> = page.known.iter().filter_map(|last| self.doubted_upto(last)).collect();
+        match doubted.first() {
+            Some(&(first, _)) if !takes_gap => return self.seek_event(now, (from, 1), first, out),
+            Some(_) => self.take_gap(doubted),
+            None => {}
+        }
         let removed: Vec<_> = lacking(&self.taken, &page.known).collect();
         if let Some(&(first, _)) = removed.first() {
             match is_strange {
@@ -424,9 +437,32 @@ impl Log {
 
     /// Takes in the records of a page. `is_strange`: its sender has other rules than this member or does not compact, so what it left
     /// out may exist elsewhere.
-    fn take_records(&mut self, records: &[u8], from: &NodeName, mut takes_gap: bool, is_strange: bool) -> Taken {
-        for record in messages::records(records) {
+    fn take_records(&mut self, page: &Page<'_>, from: &NodeName, mut takes_gap: bool, is_strange: bool) -> Taken {
+        // A compacted log has too many holes to ask all members about each.
+        let takes_doubted = takes_gap;
+        for record in messages::records(page.records) {
             let read = record.and_then(|record| Ok((record, Record::read(record)?)));
+            let before = |dot: Dot| Dot { seq: dot.seq - 1, ..dot };
+            if let Ok((_, Record::Withheld(event))) = &read
+                && page.is_dense
+            {
+                self.repair.doubted.raise(before(event.dot));
+            }
+            let doubted: Vec<_> = match &read {
+                _ if self.repair.doubted.is_empty() => Vec::new(),
+                Ok((_, Record::Event(event) | Record::Withheld(event))) => {
+                    self.doubted_upto(before(event.dot)).into_iter().collect()
+                }
+                Ok((_, Record::Removed(ranges))) => {
+                    ranges.iter().filter_map(|&(first, _)| self.doubted_upto(before(first))).collect()
+                }
+                _ => Vec::new(),
+            };
+            match doubted.first() {
+                Some(&(first, _)) if !takes_doubted => return Taken::Upto(first),
+                Some(_) => self.take_gap(doubted),
+                None => {}
+            }
             let has_room = match read {
                 Ok((record, Record::Event(event))) => {
                     while is_strange && let Some(needed) = self.needed(&event) {
@@ -451,6 +487,9 @@ impl Log {
                 Ok((_, Record::Gap(gap))) => {
                     let mut gap = self.unknown_part(gap);
                     // One note may name the events of several damaged records. The intact ones between them are still to come.
+                    if !is_strange {
+                        gap.iter().for_each(|&(first, last)| self.repair.doubted.raise(Dot { seq: last, ..first }));
+                    }
                     gap.retain(|(first, _)| first.seq == self.taken.get(first.writer) + 1);
                     if let Some(&(first, last)) = gap.first() {
                         // Where not all may read everything, the sender may have asked only members without the right.
@@ -489,8 +528,9 @@ impl Log {
     fn seek_event(&mut self, now: Now, from: (RunId, u64), dot: Dot, out: &mut Outcome) {
         let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
         let mut short = core::mem::take(&mut fetching.short);
-        if self.repair.sought.replace(dot) != Some(dot) {
-            // Those that did not have the last one may have this one.
+        let last = self.repair.sought.replace(dot);
+        if last != Some(dot) && (fetching.received > 0 || last.is_none_or(|last| self.taken.covers(last))) {
+            // Those that did not have the last one may have this one. Without progress, they would stop where they did before.
             short.clear();
         }
         short.push(from);
@@ -538,29 +578,10 @@ impl Log {
         events.into_iter().filter_map(unknown).collect()
     }
 
-    /// How many new events a page passes over without a note.
-    fn left_out_of(&self, records: &[u8]) -> u64 {
-        let (mut passed, mut count) = (BTreeMap::new(), 0u64);
-        let mut pass = |first: Dot, last: u64, is_gap: bool| {
-            let known = passed.entry(first.writer).or_insert_with(|| self.taken.get(first.writer));
-            let skipped = first.seq.saturating_sub(*known).saturating_sub(1);
-            // `take_records` ignores a gap that does not follow on.
-            if !is_gap || skipped == 0 {
-                (count, *known) = (count.saturating_add(skipped), last.max(*known));
-            }
-        };
-        for record in messages::records(records).flatten() {
-            if let Some(dot) = Record::dot(record) {
-                pass(dot, dot.seq, false);
-                continue;
-            }
-            match Record::read(record) {
-                Ok(Record::Gap(ranges)) => ranges.into_iter().for_each(|(first, last)| pass(first, last, true)),
-                Ok(Record::Removed(ranges)) => ranges.into_iter().for_each(|(first, last)| pass(first, last, false)),
-                _ => {}
-            }
-        }
-        count
+    /// The missing events of a writer up to `last` that the member being asked may have lost.
+    fn doubted_upto(&self, last: Dot) -> Option<(Dot, u64)> {
+        let (known, seq) = (self.taken.get(last.writer), last.seq.min(self.repair.doubted.get(last.writer)));
+        (known < seq).then(|| (Dot { seq: known + 1, ..last }, seq))
     }
 
     fn start_at(&mut self, floor: &VersionVector, out: &mut Outcome) {
@@ -594,18 +615,26 @@ impl Log {
         let (place, known) = if is_short { (None, VersionVector::default()) } else { (place, known) };
         let (lost, recipient) = (self.mending.lost().clone(), self.recipient(name));
         let (to, fetch) = ((from, name.clone()), Fetch { pages: fetch.pages.min(self.settings.pages), ..fetch });
-        out.jobs.push(Job::Page(Wanted {
+        let mut doubted = VersionVector::default();
+        let unknown = self.loss.iter().flat_map(|loss| loss.dots()).filter(|&dot| !fetch.known.covers(dot));
+        unknown.for_each(|dot| doubted.raise(dot));
+        let trusted = self.loss.as_ref().map_or(0, |loss| loss.position);
+        let expected = place.iter().flat_map(|&place| self.last_ones.current(place.max(trusted)));
+        out.jobs.push(Job::Page(Box::new(Wanted {
             to,
             fetch,
             place,
             end: if self.rules.lack(Mutant::ServesUncommitted) { u64::MAX } else { self.range().end },
-            is_dense: self.positions.is_dense,
+            passed: place.map_or(0, |place| self.index.end_before(place).max(self.positions.start())),
+            positions: self.positions.clone(),
+            expected: expected.take(EXPECTED_MAX).collect(),
+            doubted,
             floor,
             known,
             is_newcomer: !self.is_complete(),
             lost,
             recipient,
-        }));
+        })));
     }
 
     pub(super) fn on_seek(&mut self, (from, name): (RunId, &NodeName), number: u64, dots: &[Dot], out: &mut Outcome) {

@@ -126,11 +126,11 @@ impl Group {
 }
 
 impl LastOnes {
-    /// Reads the whole log before `until`, if there is a limit. The index then counts only the records that are there.
-    pub fn load(store: &dyn Store, keep: &Keep, index: &mut Index, until: u64) -> Stored<LastOnes> {
+    /// Reads the whole log before `until`, if it is compacted. The index then counts only the records that are there.
+    pub fn load(store: &dyn Store, keep: &Keep, is_compacted: bool, index: &mut Index, until: u64) -> Stored<LastOnes> {
         let (topics, members) = (Group::new(keep.of_topic), Group::new(keep.of_member));
         let mut last = LastOnes { is_used: keep.removes_single(), topics, members, ..LastOnes::default() };
-        if last.is_used {
+        if is_compacted {
             index.count_anew();
             store.read(0, &mut |position, found| {
                 if position >= until {
@@ -197,6 +197,11 @@ impl LastOnes {
         kept.sort();
         kept.dedup();
         kept
+    }
+
+    /// The positions of the events that are within the limits, from a position on.
+    pub fn current(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.events.range(from..).map(|(&position, _)| position)
     }
 
     /// The records that may go.

@@ -5,10 +5,13 @@
 //! descriptions one after the other. The events between two cuts are sorted by a rule that needs nothing but the events: one comes
 //! after all that its writer had, then the time of creation counts, then the writer.
 //!
-//! Events are numbered in this order. The numbers are the same at all members, and grow with gaps.
+//! Events are numbered in this order. The numbers are the same at all members, and grow with gaps. An event that compaction has
+//! removed keeps a number: the last one that causality allows. So further removals can lower the number of a concurrent event, and the
+//! numbers that are left over tell a reader that it has missed something.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::record::{read_vector, vector_bytes};
 use crate::collection::vector::{Dot, VersionVector, Writer};
@@ -78,6 +81,8 @@ pub struct LeftOut {
 #[derive(Debug)]
 pub struct Sorter<T> {
     pub left_out: Option<LeftOut>,
+    /// The numbers of the last cut whose events are gone, in order.
+    pub vacant: Vec<Range<u64>>,
     last: Cut,
     /// False until the first cut whose events are all there.
     has_begun: bool,
@@ -87,7 +92,13 @@ pub struct Sorter<T> {
 impl<T> Sorter<T> {
     /// `is_whole`: the log has all events from the first on.
     pub fn new(is_whole: bool) -> Sorter<T> {
-        Sorter { left_out: None, last: Cut::default(), has_begun: is_whole, waiting: BTreeMap::new() }
+        Sorter {
+            left_out: None,
+            vacant: Vec::new(),
+            last: Cut::default(),
+            has_begun: is_whole,
+            waiting: BTreeMap::new(),
+        }
     }
 
     /// Events are missing here. The order goes on with the cut after the next one.
@@ -102,6 +113,7 @@ impl<T> Sorter<T> {
 
     /// The next description of a cut in the log. Returns its events in order, each with its number.
     pub fn cut(&mut self, cut: Cut) -> Vec<(u64, T)> {
+        self.vacant.clear();
         if cut.number <= self.last.number {
             // Another member had described it, too.
             return Vec::new();
@@ -118,12 +130,27 @@ impl<T> Sorter<T> {
             return Vec::new();
         }
         let (mut done, mut sorted, mut number) = (last.covered, Vec::new(), first);
+        let is_covered = |(known, _): &&(Known, Option<T>)| self.last.covered.covers(known.dot);
+        let present: usize = self.waiting.values().map(|events| events.iter().take_while(is_covered).count()).sum();
+        let mut gone = self.last.size.saturating_sub(present as u64);
         while let Some(writer) = self.next(&done) {
             let events = self.waiting.get_mut(&writer).expect("it was found there");
             let (known, event) = events.pop_front().expect("it was found there");
+            let before = known.seen.iter().copied().chain([Dot { seq: known.dot.seq - 1, ..known.dot }]);
+            for dot in before.filter(|&dot| self.last.covered.covers(dot)) {
+                let count = dot.seq.saturating_sub(done.get(dot.writer)).min(gone);
+                if count > 0 {
+                    done.raise(dot);
+                    self.vacant.push(number + 1..number + 1 + count);
+                    (number, gone) = (number + count, gone - count);
+                }
+            }
             done.raise(known.dot);
             number += 1;
             sorted.extend(event.map(|event| (number, event)));
+        }
+        if gone > 0 {
+            self.vacant.push(number + 1..number + 1 + gone);
         }
         self.waiting.retain(|_, events| !events.is_empty());
         sorted

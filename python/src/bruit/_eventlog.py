@@ -45,7 +45,8 @@ class LogEvent:
     """How many events are missing before this one, because retention has removed them or no member has an intact copy.
 
     The count covers all topics, whatever the reader's filter. 0: none. -1: the number is unknown, because this member's log does
-    not have the reader's position. Then this is the first event that is kept, and the reader may get events again.
+    not have the reader's position, or its disk has lost records of a compacted log.
+    Then this is the first event that is kept, and the reader may get events again.
     """
     position: int
     """Where a reader goes on after this event. It is valid only for this member's copy of the log."""
@@ -149,8 +150,9 @@ class LogReader(Stream[LogEvent]):
                 return
         missing, position = native.trailing_gap(True)
         if missing:
+            which = f"the last {missing}" if missing > 0 else "an unknown number of"
             error = LostError(
-                f"{log}: the last {missing} events are missing, because retention removed them or no member has an intact copy; "
+                f"{log}: {which} events are missing, because retention removed them or no member has an intact copy; "
                 f"continue at position {position}"
             )
             error.missing, error.position = missing, position

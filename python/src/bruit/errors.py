@@ -281,7 +281,7 @@ class LostError(BruitError, LookupError):
     code = -27
     name = "E_LOST"
     missing: int
-    """From a `LogReader`: how many events are missing after its last one."""
+    """From a `LogReader`: how many events are missing after its last one. -1: the number is unknown."""
     position: int
     """From a `LogReader`: the position after those events."""
 

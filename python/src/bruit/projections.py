@@ -179,7 +179,7 @@ class Projection(Generic[S]):
         self._unidentified = unidentified
 
     def _pass_gap(self, gap: LostError) -> None:
-        self._count_missing(gap.missing, 0)
+        self._count_missing(max(gap.missing, 1), 0)
         self.position = gap.position
 
     def catch_up(self, timeout: Optional[Duration] = None) -> Projection[S]:

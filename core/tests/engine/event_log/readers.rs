@@ -1,6 +1,7 @@
 //! A reader gets every event or a gap with a count, whatever retention, compaction, damage, partitions and restarts do to its log.
 
 use bruit_core::event_log::reader::{LogNews, Reader};
+use bruit_core::event_log::total::{CUT_TOPIC, Cut};
 
 use super::*;
 
@@ -140,8 +141,7 @@ fn a_reader_gets_every_event_or_a_counted_gap(seed: u64, rules: Rules) -> Verdic
         let expected = if prefix.is_empty() { world.written.len() } else { wanted.len() };
         let missed = (expected - got.len()) as u64;
         // With a filter the count includes other topics. After damage, a member may count an event that it gets later after all.
-        // Rarely, events that another member has compacted away are counted twice.
-        let is_exact = prefix.is_empty() && !is_harmed && (!keep.removes_single() || world.members.len() == 1);
+        let is_exact = prefix.is_empty() && !is_harmed;
         let is_right = if is_exact { *told == missed } else { *told >= missed };
         if !is_right || keep == Keep::ALL && !is_harmed && *told > 0 {
             return Err(format!(
@@ -233,6 +233,158 @@ fn a_new_reader_of_a_compacted_log_gets_no_gap() {
             assert!(all.len() >= 3 && all.iter().all(|news| matches!(news, LogNews::Event(_))), "{all:?}");
         }
     }
+}
+
+/// What a reader gets at a member within two minutes, with the place after each item.
+fn news_at(world: &mut World, at: usize, from: Option<u64>, is_ordered: bool) -> Vec<(LogNews, u64)> {
+    let (mut reader, mut all) = (Reader::new(&world.members[at].log, "", from, is_ordered), Vec::new());
+    for _ in 0..40 {
+        let (extent, store) = (world.members[at].log.extent(), world.members[at].store.clone());
+        loop {
+            let (before, mut is_lost) = (all.len(), false);
+            if let Some(position) = reader.fill(&extent, &*store).unwrap() {
+                world.act(at, |log, _, out| is_lost = log.is_lost(position, out));
+            }
+            if is_lost {
+                reader.pass_lost(&extent);
+            }
+            all.extend(std::iter::from_fn(|| reader.pop()));
+            if all.len() == before && !is_lost {
+                break;
+            }
+        }
+        world.run(Duration::from_secs(3));
+    }
+    all
+}
+
+fn dots(news: &[(LogNews, u64)]) -> BTreeSet<Dot> {
+    news.iter().filter_map(|(news, _)| if let LogNews::Event(event) = news { Some(event.dot) } else { None }).collect()
+}
+
+fn has_gap(news: &[(LogNews, u64)]) -> bool {
+    news.iter().any(|(news, _)| matches!(news, LogNews::Gap(_)))
+}
+
+fn restart_first(world: &mut World) {
+    let old = world.members.remove(0);
+    world.join(old.name[1..].parse().unwrap(), old.store);
+}
+
+/// Invariant: new readers and new members get a gap if the only copy has lost a current event, and none if it is healthy.
+fn a_loss_is_not_taken_for_compaction(seed: u64, rules: Rules) -> Verdict {
+    let keeps = [Keep { of_topic: 1, ..Keep::ALL }, Keep { of_member: 12, ..Keep::ALL }, Keep::ALL];
+    let (keep, harm, is_released) = (keeps[(seed % 3) as usize], seed / 3 % 4, seed % 3 == 2);
+    let mut world = World::under(rules, seed, 1, keep);
+    for _ in 0..30 + world.rng.below(90) {
+        let topic = world.rng.below(12).to_string();
+        world.append(0, &topic);
+        if world.rng.chance(1, 30) && !is_released {
+            restart_first(&mut world);
+        }
+    }
+    let store = world.members[0].store.clone();
+    if is_released {
+        // Earlier releases store neither value.
+        ["positions", "checkpoint"].iter().for_each(|name| store.set(name, &[]).unwrap());
+    }
+    // Those are current events, and the last one stays so that a store without a checkpoint knows its end.
+    let positions = store.positions();
+    let position = match harm {
+        1 if is_released && seed % 2 == 0 => positions[0],
+        _ => positions[positions.len() - 2 - world.rng.index(2)],
+    };
+    match harm {
+        0 => {}
+        1 | 2 => store.remove(&[position]).unwrap(),
+        _ => _ = store.damaged.lock().unwrap().insert(position),
+    }
+    if harm != 2 || is_released {
+        (0..2).for_each(|_| restart_first(&mut world));
+    }
+    let mut first = None;
+    // The third member has only the second one to ask.
+    for n in 0..3 {
+        if n > 0 {
+            world.members.drain(..n - 1);
+            world.join(n, Arc::default());
+        }
+        let news = news_at(&mut world, n.min(1), None, false);
+        let is_ready = news.iter().any(|(news, _)| *news == LogNews::Ready);
+        if has_gap(&news) != (harm > 0) || !is_ready || *first.get_or_insert_with(|| dots(&news)) != dots(&news) {
+            return Err(format!(
+                "harm {harm}, member {n}: gap {}, ready {is_ready}, {} items",
+                has_gap(&news),
+                news.len()
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn losses_in_compacted_logs_and_in_those_of_earlier_releases_are_gaps() {
+    holds_and_catches(a_loss_is_not_taken_for_compaction, 120, &[Mutant::TakesNoCensus, Mutant::IgnoresDoubt]);
+}
+
+#[test]
+fn a_newcomer_prefers_an_intact_copy_of_a_compacted_log() {
+    for seed in 0..20 {
+        let mut world = World::new(seed, 2, Keep { of_topic: 1, ..Keep::ALL });
+        (0..50).for_each(|n| world.append(0, ["a", "b", "c"][n % 3]));
+        world.run(Duration::from_secs(10));
+        let store = world.members[0].store.clone();
+        store.remove(&[*store.positions().iter().rev().nth(1).unwrap()]).unwrap();
+        restart_first(&mut world);
+        world.join(2, Arc::default());
+        let news = news_at(&mut world, 2, None, false);
+        assert!(!has_gap(&news), "seed {seed}: {news:?}");
+        assert_eq!(dots(&news), dots(&news_at(&mut world, 0, None, false)));
+    }
+}
+
+/// Invariant: a reader that resumes in total order gets each later event or counts it. With one writer the count is exact.
+fn a_resumed_reader_in_total_order_counts_compacted_events(seed: u64, rules: Rules) -> Verdict {
+    let keep = [Keep { of_topic: 1, ..Keep::ALL }, Keep { of_member: 8, ..Keep::ALL }][(seed % 2) as usize];
+    let members = 1 + (seed / 2 % 3) as usize;
+    let mut world = World::under(rules, seed, members, keep);
+    world.run(Duration::from_secs(1));
+    let (mut cut, mut topics) = (Cut::default(), 0..);
+    let mut write_and_cut = |world: &mut World, is_new: bool| {
+        for _ in 0..6 {
+            let (at, old) = (world.rng.index(members), world.rng.below(6));
+            let topic = if is_new { topics.next().unwrap() } else { old };
+            world.append(at, &topic.to_string());
+            let pause = world.rng.below(2_000);
+            world.run(Duration::from_micros(pause));
+        }
+        world.run(Duration::from_secs(5));
+        cut = cut.next(world.members[0].log.known(), world.members[0].log.floor());
+        world.act(0, |log, now, _| _ = log.append(now.wall, CUT_TOPIC, &cut.bytes()));
+    };
+    write_and_cut(&mut world, true);
+    let early = news_at(&mut world, 0, None, true);
+    let read = 1 + world.rng.index(6);
+    (0..1 + world.rng.below(3)).for_each(|_| write_and_cut(&mut world, false));
+    write_and_cut(&mut world, true);
+    let news = news_at(&mut world, 0, Some(early[read - 1].1), true);
+    let count = |(news, _): &(LogNews, u64)| if let LogNews::Gap(count) = news { count.unwrap() } else { 0 };
+    let told: u64 = news.iter().map(count).sum();
+    let missed = (world.written.len() - read - dots(&news).len()) as u64;
+    let repeats = !dots(&news).is_disjoint(&dots(&early[..read]));
+    if told != missed || members == 1 && repeats {
+        return Err(format!("{members} members: it missed {missed}, and was told {told}; repeats: {repeats}"));
+    }
+    let last = news.iter().rev().find(|(news, _)| matches!(news, LogNews::Event(_))).unwrap().1;
+    match &news_at(&mut world, 0, Some(last), true)[..] {
+        [(LogNews::Ready, _)] => Ok(()),
+        other => Err(format!("after the last event: {other:?}")),
+    }
+}
+
+#[test]
+fn resumed_readers_in_total_order_never_skip_silently() {
+    holds_and_catches(a_resumed_reader_in_total_order_counts_compacted_events, 120, &[Mutant::SkipsNumbers]);
 }
 
 /// Each of the two others found that the other had cut off nothing, and neither ever took the gap or the events after it.

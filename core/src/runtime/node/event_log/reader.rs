@@ -134,6 +134,11 @@ impl LogReader {
         self.cursor.lock().reader.is_stalled()
     }
 
+    /// Whether its gap of unknown size stands for records that the disk has lost, and not only for a foreign position.
+    pub fn has_lost(&self) -> bool {
+        self.cursor.lock().reader.has_lost()
+    }
+
     /// Calls `f` now, whenever an event comes after [`LogReader::try_next`] has found none, and when the log is closed. `f` must
     /// not wait.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {

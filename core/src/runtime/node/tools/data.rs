@@ -104,8 +104,8 @@ fn list(job: &mut Job, map: &Collection, prefix: &str, follow: bool) -> Result<(
     Ok(())
 }
 
-fn read_log(node: &Node, job: &mut Job, (log, prefix): (&str, &str), follow: bool, new: bool) -> Result<()> {
-    let log = node.log(log)?;
+fn read_log(node: &Node, job: &mut Job, (name, prefix): (&str, &str), follow: bool, new: bool) -> Result<()> {
+    let log = node.log(name)?;
     let reader = log.read(prefix, None)?;
     reader.on_ready(job.bell());
     job.begin()?;
@@ -133,7 +133,13 @@ fn read_log(node: &Node, job: &mut Job, (log, prefix): (&str, &str), follow: boo
         job.flush()?;
         job.rest(None)?;
     }
-    Ok(())
+    if is_new {
+        return Ok(());
+    }
+    let text = format!(
+        "the log {name:?} was closed, or its member stopped, before all events were read; read it again at a member that has it open"
+    );
+    Err(Error::new(Code::State, text))
 }
 
 fn agreed(node: &Node, job: &mut Job, name: &str) -> Result<()> {
