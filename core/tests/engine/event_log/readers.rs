@@ -104,12 +104,12 @@ fn a_reader_gets_every_event_or_a_counted_gap(seed: u64, rules: Rules) -> Verdic
                 world.join(old.name[1..].parse().unwrap(), old.store);
             }
             // Often the last record, and often one that no other member has.
-            drawn @ (3 | 4) if seed % 4 == 0 => {
+            drawn @ (3 | 4) if seed.is_multiple_of(4) => {
                 let (store, back) = (&world.members[at].store, world.rng.index(3) * world.rng.index(10));
                 if let Some(&position) = store.positions().iter().rev().nth(back) {
                     is_harmed = true;
                     match drawn {
-                        4 if seed % 5 == 0 && world.members.len() == 1 => store.remove(&[position]).unwrap(),
+                        4 if seed.is_multiple_of(5) && world.members.len() == 1 => store.remove(&[position]).unwrap(),
                         _ => _ = store.damaged.lock().unwrap().insert(position),
                     }
                 }
@@ -288,11 +288,16 @@ fn a_loss_is_not_taken_for_compaction(seed: u64, rules: Rules) -> Verdict {
         // Earlier releases store neither value.
         ["positions", "checkpoint"].iter().for_each(|name| store.set(name, &[]).unwrap());
     }
-    // Those are current events, and the last one stays so that a store without a checkpoint knows its end.
-    let positions = store.positions();
+    // The last record stays, so that a store without a checkpoint knows its end.
+    let (positions, mut topics) = (store.positions(), BTreeSet::new());
+    let is_newest_of_topic = |at: &u64| match Record::read(&store.bytes(*at).unwrap()) {
+        Ok(Record::Event(event)) => topics.insert(event.topic.to_owned()),
+        _ => false,
+    };
+    let current: Vec<u64> = positions.iter().rev().copied().filter(is_newest_of_topic).collect();
     let position = match harm {
-        1 if is_released && seed % 2 == 0 => positions[0],
-        _ => positions[positions.len() - 2 - world.rng.index(2)],
+        1 if is_released && seed.is_multiple_of(2) => positions[0],
+        _ => current[1 + world.rng.index(2)],
     };
     match harm {
         0 => {}
