@@ -142,8 +142,7 @@ fn without_a_key_no_adopted_socket_may_be_reached_from_outside() {
 
 #[test]
 fn adopted_sockets_have_their_old_options_after_a_stop() {
-    let address = free_address();
-    let (udp, tcp) = (UdpSocket::bind(address).unwrap(), TcpListener::bind(address).unwrap());
+    let (address, udp, tcp) = crate::support::bound_sockets();
     let node = adopting("a", &udp, &tcp);
     node.start().unwrap();
     assert!(is_blocking(&udp), "no call of ours waits, whatever the flag");

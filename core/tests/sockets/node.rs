@@ -355,8 +355,7 @@ fn ipv6_works_and_one_socket_serves_both_families() {
 
 #[test]
 fn adopted_sockets_are_used_and_not_closed() {
-    let address = free_address();
-    let (udp, tcp) = (UdpSocket::bind(address).unwrap(), TcpListener::bind(address).unwrap());
+    let (address, udp, tcp) = crate::support::bound_sockets();
     let adopt = Adopt { udp: Some(udp.as_raw_fd()), tcp: Some(tcp.as_raw_fd()) };
     let node = Node::new_with(&config("a", &[]), None, adopt, None).unwrap();
     node.start().unwrap();

@@ -134,7 +134,10 @@ fn recorded_traffic_is_refused_everywhere() {
         let other = (to + 1) % 3;
         rejects_records(&nodes[other], relay.real(other), "a stream of another member", &bytes);
         let small: Vec<_> = bytes.into_iter().filter(|record| record.len() <= configs[to].max_datagram).collect();
-        rejects(&nodes[to], relay.real(to), "a record that comes by datagram", &small);
+        // A stream may have carried large records only.
+        if !small.is_empty() {
+            rejects(&nodes[to], relay.real(to), "a record that comes by datagram", &small);
+        }
     }
 
     // Altered: every byte of the shortest and the longest datagram, and cut off everywhere.

@@ -92,6 +92,11 @@ pub fn set(config: &mut Config, key: &str, value: &str) {
 /// A loopback address whose UDP and TCP ports were free a moment ago. The port is below the range from which systems
 /// choose free ports, so it is still free when its node comes back to it.
 pub fn free_address() -> SocketAddr {
+    bound_sockets().0
+}
+
+/// Sockets at such an address. Closing and binding them again can fail, because another test's child process has them until its exec.
+pub fn bound_sockets() -> (SocketAddr, UdpSocket, TcpListener) {
     const LOWEST: u32 = 10_000;
     const COUNT: u32 = 20_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -99,8 +104,8 @@ pub fn free_address() -> SocketAddr {
         // Test processes that run at the same time begin at different ports.
         let turn = std::process::id().wrapping_mul(137).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         let addr = SocketAddr::from(([127, 0, 0, 1], (LOWEST + turn % COUNT) as u16));
-        if UdpSocket::bind(addr).is_ok() && TcpListener::bind(addr).is_ok() {
-            return addr;
+        if let (Ok(udp), Ok(tcp)) = (UdpSocket::bind(addr), TcpListener::bind(addr)) {
+            return (addr, udp, tcp);
         }
     }
 }
