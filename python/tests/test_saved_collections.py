@@ -134,3 +134,16 @@ def test_an_asyncio_node_raises_too(tmp_path: Path) -> None:
 
     with pytest.raises(bruit.IoError, match="set-tags"):
         asyncio.run(main())
+
+
+@pytest.mark.parametrize("writes_again", [False, True])
+def test_a_file_that_was_removed_meanwhile_is_written_again(tmp_path: Path, writes_again: bool) -> None:
+    with alone(data_dir=tmp_path) as node:
+        flags = node.map("flags")
+        flags["before"] = b"1"
+        until(lambda: [file for file in tmp_path.glob("map-*.bruit") if b"before" in file.read_bytes()])[0].unlink()
+        if writes_again:
+            flags["after"] = b"2"
+        shown = flags.snapshot()
+    with alone(data_dir=tmp_path) as node:
+        assert node.map("flags").snapshot() == shown

@@ -227,12 +227,18 @@ impl Saved {
     }
 
     fn try_flush(&self, writing: &mut Writing, replica: &WithReplica<'_>, is_last: bool) -> io::Result<()> {
+        let before = writing.file.as_ref().map(RecordFile::len);
         if let Err(e) = writing.append(replica) {
             // Nothing is known about the end of the file now, so the next attempt writes a new one.
             writing.file = None;
             if !is_last {
                 return Err(e);
             }
+        }
+        // A program may remove its whole directory before it stops. That loses nothing that it still wanted.
+        let matters = |file: &RecordFile| Some(file.len()) != before || is_last && self.disk.dir.exists();
+        if writing.file.as_ref().is_some_and(|file| matters(file) && !file.is_at(&self.path)) {
+            (writing.file, writing.has_unsynced) = (None, true);
         }
         let limit = (writing.first_len * GROWN).max(writing.first_len + GROWN_LEAST);
         let is_pausing = !is_last && writing.retry.is_some_and(|(at, _)| Clock::now() < at);

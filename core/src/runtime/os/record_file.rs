@@ -6,6 +6,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 const MAGIC: [u8; 4] = [0xb5, b'r', b'u', b'\n'];
@@ -103,6 +104,15 @@ impl RecordFile {
     /// Returns when the whole file is on the disk.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
+    }
+
+    /// False if somebody has removed or replaced the file.
+    pub fn is_at(&self, path: &Path) -> bool {
+        let identity = |of: std::fs::Metadata| (of.dev(), of.ino());
+        match std::fs::metadata(path) {
+            Ok(there) => self.file.metadata().map_or(true, |own| identity(own) == identity(there)),
+            Err(e) => e.kind() != io::ErrorKind::NotFound,
+        }
     }
 
     pub fn len(&self) -> u64 {
