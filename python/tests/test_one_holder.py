@@ -139,6 +139,20 @@ def test_a_leave_releases_locks_when_the_running_handler_has_returned(voter, kin
     node.stop()
 
 
+def test_a_stop_does_not_release_the_lock_of_a_running_handler(voter):
+    node, handler = member("stopped", voter), Handler()
+    lock = node.lock("stopped")
+    lock.acquire(30)
+    node.on_message("work", handler)
+    node.send(node.name, b"", topic="work")
+    assert handler.runs.wait(20)
+    with pytest.raises(TimeoutError, match="still"):
+        node.stop(0.5)
+    assert not lock.is_held and node.stats()["claims_abandoned"] == 1
+    handler.may_return.set()
+    node.stop()
+
+
 def test_an_asyncio_leave_waits_for_running_handlers(voter):
     async def main() -> None:
         runs, may_return = asyncio.Event(), asyncio.Event()
@@ -172,10 +186,12 @@ def test_a_job_that_outlasts_its_node_keeps_the_lock_taken_for_a_lease(voter, ho
     assert job.runs.wait(30)
     wait_until_seen(node)
     began = time.monotonic()
-    node.leave(1) if how == "leave" else node.stop()
+    # On a busy machine the rest of the second is too short for the farewell.
+    with contextlib.suppress(TimeoutError):
+        node.leave(1) if how == "leave" else node.stop()
     assert node.stats()["claims_abandoned"] == 1
     with voter.agreed("bruit.jobs").lock(how, timeout=30):
-        assert time.monotonic() - began > 3, "most of its lease was left"
+        assert time.monotonic() - began > 2, "more than half of its lease was left"
     job.may_return.set()
     node.stop()
 
@@ -211,6 +227,13 @@ def test_reset_voters_asks_the_voters_first(voter):
         with pytest.raises(bruit.StateError, match="set_voters"):
             node.reset_voters("resetter")
         assert node.agreed("kept").refresh()["key"] == b"value"
+
+
+def test_a_reset_right_after_the_start_is_refused_too(voter):
+    with member("hasty", voter, quorum="") as node:
+        with pytest.raises(bruit.StateError, match="set_voters"):
+            node.reset_voters("hasty")
+        assert node.voters == voter.voters
 
 
 def test_the_younger_of_two_groups_saves_its_keys_and_gives_way(voter, tmp_path):

@@ -142,9 +142,9 @@ impl Agreement {
         self.groups.is_any_working
     }
 
-    /// Neither the options nor any member say who votes.
+    /// Neither the options nor any member say who votes, and no reset is under way.
     pub fn is_unused(&self) -> bool {
-        self.arbiter.roster().seats.is_empty() && self.group.is_none()
+        self.arbiter.roster().seats.is_empty() && self.group.is_none() && !matches!(self.reset, Reset::Asking { .. })
     }
 
     #[inline]

@@ -134,7 +134,12 @@ impl Engine {
     }
 
     fn is_awaiting_application(&self) -> bool {
-        !self.leave.unanswered.is_empty() || self.leave.work > 0 && self.agreement.client.holds_any()
+        !self.leave.unanswered.is_empty() || self.is_working_under_claims()
+    }
+
+    /// Whether a handler or job is running while this node holds a lock.
+    pub fn is_working_under_claims(&self) -> bool {
+        self.leave.work > 0 && self.agreement.client.holds_any()
     }
 
     /// Answers are accepted until the farewell begins.

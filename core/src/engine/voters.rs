@@ -21,8 +21,9 @@ use crate::wire::quorum::{Generation, Roster, Voter};
 /// For how many election timeouts a reset asks the voters: 2 s by default. Chosen: enough to try five voters, or for two elections.
 const ASKING: u32 = 4;
 
-/// For how many election timeouts it waits while gossip reports a working group that this node cannot reach: a minute. Chosen.
-const ASKING_MAX: u32 = 120;
+/// For how many election timeouts it waits while gossip reports a working group that this node cannot reach: 15 s. Chosen:
+/// by then dead voters are suspected.
+const ASKING_MAX: u32 = 30;
 
 pub(super) const MAJORITY_LIVES: &str =
     "a majority of the voters is working; change the voters with set_voters instead; nothing changed";
@@ -30,7 +31,7 @@ pub(super) const MAJORITY_LIVES: &str =
 /// The application's last call of [`Engine::reset_voters`].
 #[derive(Debug, Default)]
 pub(super) enum Reset {
-    /// There was none, or the new voters are founding their generation.
+    /// There was none, or it is done.
     #[default]
     Idle,
     /// The voters have been asked `since` then. `next`: when their silence is judged.
@@ -39,6 +40,11 @@ pub(super) enum Reset {
         since: Instant,
         next: Instant,
     },
+    /// The new voters are founding a generation in the place of `replaced`.
+    Founding {
+        seats: Vec<NodeName>,
+        replaced: Generation,
+    },
     Refused,
 }
 
@@ -46,7 +52,7 @@ impl Reset {
     pub fn deadline(&self) -> Option<Instant> {
         match self {
             Reset::Asking { next, .. } => Some(*next),
-            Reset::Idle | Reset::Refused => None,
+            Reset::Idle | Reset::Founding { .. } | Reset::Refused => None,
         }
     }
 }
@@ -80,11 +86,21 @@ impl Engine {
         if hears || self.reaches_quorum(now.mono) {
             return Err(Error::new(Code::State, MAJORITY_LIVES));
         }
-        let asks = !self.roster().seats.is_empty() && !self.agreement.rules.lack(Mutant::ResetsUnasked);
+        // A node that has just started may not have heard of the voters yet.
+        let is_alone = self.members.live_len() == 1 && self.contacts.is_first_round_over();
+        let is_first = self.roster().seats.is_empty() && (self.settled || is_alone);
+        let asks = !is_first && !self.agreement.rules.lack(Mutant::ResetsUnasked);
         let next = now.mono + timing(&self.config).election * if asks { ASKING } else { 0 };
         self.agreement.reset = Reset::Asking { seats, since: now.mono, next };
         self.agree(now, out, |agreement, cx, _| asks.then(|| agreement.client.probe(cx.now)));
         Ok(())
+    }
+
+    /// The caller of [`Engine::reset_voters`] waits no longer. If gossip reports a working majority, the reset is refused now.
+    pub fn end_reset_wait(&mut self) {
+        if matches!(self.agreement.reset, Reset::Asking { .. }) && self.agreement.is_any_working() {
+            self.agreement.reset = Reset::Refused;
+        }
     }
 
     /// `E_STATE` if a majority of the voters has answered since the last [`Engine::reset_voters`], which therefore changed nothing.
@@ -166,20 +182,36 @@ impl Agreement {
     /// Begins the new generation once the old voters have been silent for long enough. True: the reset was refused just now.
     pub fn continue_reset(&mut self, cx: &mut Cx<'_>, events: &mut Vec<Agreed>) -> bool {
         let is_any_working = self.is_any_working() && !self.rules.lack(Mutant::ResetsUnasked);
-        let Reset::Asking { seats, since, next } = &mut self.reset else { return false };
-        if self.client.heard() >= Some(*since) || is_any_working && *since + cx.timing.election * ASKING_MAX <= cx.now {
+        if is_any_working {
+            // An order must not wait for the working group's next failure.
+            self.group.iter_mut().for_each(|group| group.cancel_order());
+        }
+        let roster = self.arbiter.roster();
+        let is_refused = match &mut self.reset {
+            Reset::Idle | Reset::Refused => false,
+            Reset::Asking { since, .. } if self.client.heard() >= Some(*since) => true,
+            Reset::Asking { next, .. } if cx.now < *next => false,
+            Reset::Asking { since, next, .. } if is_any_working => {
+                *next = cx.now + cx.timing.election;
+                *since + cx.timing.election * ASKING_MAX <= cx.now
+            }
+            Reset::Asking { seats, .. } => {
+                let seats = core::mem::take(seats);
+                self.reset = Reset::Founding { seats: seats.clone(), replaced: roster.group };
+                self.join(cx).begin_anew(cx, seats);
+                false
+            }
+            Reset::Founding { seats, replaced } if roster.group != *replaced && roster.has_seats(seats) => {
+                self.reset = Reset::Idle;
+                false
+            }
+            Reset::Founding { .. } => is_any_working,
+        };
+        if is_refused {
             self.reset = Reset::Refused;
             events.push(Agreed::Voters);
-            return true;
         }
-        if *next <= cx.now && is_any_working {
-            *next = cx.now + cx.timing.election;
-        } else if *next <= cx.now {
-            let seats = core::mem::take(seats);
-            self.reset = Reset::Idle;
-            self.join(cx).begin_anew(cx, seats);
-        }
-        false
+        is_refused
     }
 
     /// All seats whose holders matter to this node.

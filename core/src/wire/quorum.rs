@@ -259,6 +259,11 @@ impl Configuration {
 }
 
 impl Roster {
+    /// Whether it has exactly these seats, in any order. No name is among them twice.
+    pub fn has_seats(&self, seats: &[NodeName]) -> bool {
+        self.seats.len() == seats.len() && seats.iter().all(|seat| self.seats.contains(seat))
+    }
+
     pub fn write(&self, w: &mut Writer<'_>) {
         write_generation(w, self.group);
         w.varint(self.change);

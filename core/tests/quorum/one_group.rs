@@ -258,3 +258,23 @@ fn a_shorter_lease_does_not_cut_the_last_one_short() {
     cluster.until("the next has it", secs(30), |world| world.fence(2, next).is_some()).unwrap();
     assert_eq!(cluster.world.fence(1, held), None);
 }
+
+/// The order waited for a minute, and dismissed the voters when they next lost their leader.
+#[test]
+fn a_pending_reset_ends_when_a_working_majority_shows_up() {
+    let (mut cluster, version) = grown(4, None).unwrap();
+    cluster.world.part(&[3, 4], &[0, 1, 2]);
+    cluster.world.run_for(secs(30));
+    cluster.world.pause(3);
+    cluster.world.call(4, |engine, now, out| engine.reset_voters(now, &["n3", "n4"], out)).unwrap();
+    cluster.world.run_for(secs(3));
+    cluster.world.heal();
+    cluster.join(4);
+    cluster.until("it is refused", secs(20), |world| world.engine(4).reset_refusal().is_some()).unwrap();
+    cluster.world.resume(3);
+    cluster.world.run_for(secs(5));
+    [1, 2].into_iter().for_each(|i| cluster.world.pause(i));
+    cluster.world.run_for(secs(15));
+    [1, 2].into_iter().for_each(|i| cluster.world.resume(i));
+    majority_stays(&mut cluster, version).unwrap();
+}

@@ -830,7 +830,7 @@ class NodeBase:
             raise DeadlockError("stop() in a callback of the same node would wait for itself; use stop(timeout=0)")
 
     def _declare_work(self) -> None:
-        """Before a leave: keep the node's locks until its running handlers have returned."""
+        """Before a leave or a stop: the node's locks must not be released while its handlers are running."""
         self._check_fork()
         self._end_own_job()
         if self._callbacks is not None:
@@ -864,6 +864,7 @@ class NodeBase:
         if self._pid != os.getpid():
             return
         try:
+            self._declare_work()
             stopping = self._native.stop(_EXIT_SECONDS)
             self._quiet()
             has_stopped = stopping.wait(_EXIT_SECONDS)
@@ -1054,7 +1055,7 @@ class Node(NodeBase):
         patience = seconds(timeout, "timeout")
         self._check_fork()
         self._check_stop(patience)
-        self._end_own_job()
+        self._declare_work()
         began = time.monotonic()
         stopping = self._native.stop(patience)
         self._quiet()

@@ -153,10 +153,13 @@ class Node(NodeBase):
     async def leave(self, timeout: Optional[Duration] = 5.0) -> None:
         """As `bruit.Node.leave`. If it is cancelled, it continues in the background."""
         patience = seconds(timeout, "timeout")
+        self._declare_work_in_loop()
+        await finished(self._native.leave(patience))
+
+    def _declare_work_in_loop(self) -> None:
         self._declare_work()
         for subscription in list(self._handlers):
             subscription._declare_work(self._native)
-        await finished(self._native.leave(patience))
 
     async def stop(self, timeout: Optional[Duration] = 5.0) -> None:
         """As `bruit.Node.stop`. Streams end, and a handler that still runs after the timeout is cancelled.
@@ -167,6 +170,7 @@ class Node(NodeBase):
         loop = asyncio.get_running_loop()
         patience = seconds(timeout, "timeout")
         until = None if patience is None else loop.time() + patience
+        self._declare_work_in_loop()
         stopping = self._native.stop(patience)
         self._quiet()
         unflushed = None

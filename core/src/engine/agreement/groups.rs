@@ -125,8 +125,7 @@ impl Engine {
     /// Warns if this member has found a group with other voters than its option `quorum` names.
     fn check_option(&mut self, now: Now, roster: &Roster, out: &mut Outbox) {
         let configured: Vec<NodeName> = self.config.seats().collect();
-        let is_same = configured.len() == roster.seats.len() && configured.iter().all(|s| roster.seats.contains(s));
-        if !configured.is_empty() && !is_same {
+        if !configured.is_empty() && !roster.has_seats(&configured) {
             self.counters.quorum_mismatches += 1;
             let (option, voters) = (names(&configured), names(&roster.seats));
             let text = || {

@@ -180,6 +180,10 @@ impl Group {
         self.raft.allow_founding(may_found);
     }
 
+    pub fn cancel_order(&mut self) {
+        self.raft.cancel_order();
+    }
+
     /// Begins a new generation with these seats, because others are lost for good.
     pub fn begin_anew(&mut self, cx: &mut Cx<'_>, seats: Vec<NodeName>) {
         raft!(self, cx, |raft, inner| raft.begin_anew(inner, seats));

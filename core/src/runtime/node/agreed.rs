@@ -120,6 +120,8 @@ pub(super) struct Agreements {
     copies: BTreeMap<Bytes, Copied>,
     /// Those that wait until other members vote.
     pub changers: Vec<Sender<()>>,
+    /// Those that wait until a [`Work`] has ended.
+    stoppers: Vec<Sender<()>>,
     /// Nanoseconds of the monotonic clock. Handles read it without a lock.
     valid_until: Arc<AtomicU64>,
 }

@@ -152,6 +152,8 @@ impl Shared {
             return Err(Error::new(Code::Timeout, "the node stops when this callback has returned"));
         }
         let deadline = wait.deadline();
+        self.work_while_callbacks_run();
+        self.await_work(deadline);
         self.begin_stop();
         if self.finish_stop(deadline) {
             Ok(())
@@ -161,6 +163,7 @@ impl Shared {
     }
 
     pub(super) fn release(self: &Arc<Self>) {
+        self.work_while_callbacks_run();
         self.begin_stop();
         self.callbacks.clear_if_idle();
     }

@@ -68,8 +68,8 @@ impl Node {
     /// The old voters are asked first, for about two seconds. With `Wait::Now` a later refusal is a WARNING.
     ///
     /// `E_STATE`: a majority of the voters has answered, and [`Node::set_voters`] can change them; `E_INVALID`, `E_NOT_FOUND` as there, and
-    /// `E_INVALID` if this node is not among them: nothing changed then. `E_TIMEOUT`: not all of them have agreed. They may do so
-    /// within a minute.
+    /// `E_INVALID` if this node is not among them: nothing changed then. `E_TIMEOUT`, `E_NO_QUORUM`: not all of them have agreed.
+    /// They may do so within a minute, unless a working majority shows up first.
     pub fn reset_voters(&self, names: &[&str], wait: Wait) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
@@ -81,11 +81,16 @@ impl Node {
         if wait == Wait::Now {
             return Ok(());
         }
-        self.await_roster(until, |engine| {
+        let done = self.await_roster(until, |engine| {
             let Roster { group, seats, .. } = engine.roster();
             let is_done = *group != before && seats.len() == names.len() && seats.iter().all(|s| names.contains(&&**s));
             engine.reset_refusal().map(Err).or(is_done.then_some(Ok(())))
-        })
+        });
+        let refusal = |live: &mut Live| {
+            live.engine.end_reset_wait();
+            live.engine.reset_refusal()
+        };
+        done.map_err(|late| shared.peek(refusal).flatten().unwrap_or(late))
     }
 
     /// Waits until what is known of the voters gives a result.

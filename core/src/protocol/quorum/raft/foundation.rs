@@ -88,6 +88,11 @@ impl Raft {
         self.due = cx.now;
     }
 
+    /// Forgets an order. If another seat still has it, this run takes it again.
+    pub fn cancel_order(&mut self) {
+        self.order = Order::default();
+    }
+
     pub fn allow_founding(&mut self, may_found: bool) {
         self.may_found = may_found;
     }

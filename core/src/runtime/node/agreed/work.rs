@@ -1,9 +1,16 @@
 //! Work of the application that relies on this node's claims, and must end before `leave` releases them.
 
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
-use super::super::{Node, Shared};
+use crossbeam_channel::bounded;
+
+use super::super::{Live, Node, Shared, receive};
 use crate::error::Result;
+
+/// How long `stop` waits for work under a lock, so that a handler that is just returning does not cost the next holder a lease.
+/// It cannot wait for long: the handler may be blocked in a call that only the stop interrupts. Chosen.
+const LAST_MOMENT: Duration = Duration::from_millis(250);
 
 /// While it exists, [`Node::leave`] keeps this node's claims valid. See [`Node::begin_work`].
 #[must_use = "the work ends when this is dropped"]
@@ -34,13 +41,30 @@ impl Shared {
             self.callbacks.keep_while_busy(Box::new(work));
         }
     }
+
+    /// Before a stop: gives work under a lock a moment to end.
+    pub(in super::super) fn await_work(self: &Arc<Self>, deadline: Option<Instant>) {
+        let until = deadline.into_iter().fold(Instant::now() + LAST_MOMENT, Instant::min);
+        loop {
+            let (tell, told) = bounded(1);
+            let listen =
+                |live: &mut Live| live.engine.is_working_under_claims().then(|| live.agreements.stoppers.push(tell));
+            if self.peek(listen).flatten().is_none() || receive(&told, Some(until)).is_err() {
+                return;
+            }
+        }
+    }
 }
 
 impl Drop for Work {
     fn drop(&mut self) {
         if let Some(node) = self.0.upgrade().filter(|node| !node.is_elsewhere()) {
             // An error says that the node has stopped.
-            let _ = node.call(|live, out, now| live.engine.end_work(now, out));
+            let stoppers = node.call(|live, out, now| {
+                live.engine.end_work(now, out);
+                std::mem::take(&mut live.agreements.stoppers)
+            });
+            stoppers.into_iter().flatten().for_each(|stopper| _ = stopper.try_send(()));
         }
     }
 }
