@@ -71,9 +71,12 @@ impl Pending {
         let shared = self.shared.clone();
         let run = move || {
             let result = call();
-            *shared.result.lock().expect("no thread panics under this lock") = Some(result);
-            shared.ended.notify_all();
+            let mut stored = shared.result.lock().expect("no thread panics under this lock");
+            *stored = Some(result);
+            // Under the lock, so that a caller that has the result finds the descriptor closed.
             drop(notify);
+            drop(stored);
+            shared.ended.notify_all();
         };
         std::thread::Builder::new().name("bruit-wait".into()).spawn(run).map(drop)
     }

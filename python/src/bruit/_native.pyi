@@ -49,6 +49,7 @@ __all__ = [
     "Text",
     "VectorClock",
     "Watch",
+    "Work",
     "__version__",
     "certify",
     "check_store",
