@@ -160,8 +160,8 @@ pub unsafe extern "C" fn bruit_data_open(
     })
 }
 
-/// Closes a collection at this node. The last handle waits up to 5 s until another member that has it open has this
-/// node's writes; a WARNING event says if none does. Callbacks that were
+/// Closes a collection at this node. The call does not wait for other members: this node's writes are handed over in
+/// the background, and a WARNING event says if no replica takes them. Callbacks that were
 /// subscribed with this handle end as by bruit_node_unsubscribe(), which waits for a call that another thread is
 /// making. If another thread waits in bruit_data_wait() with this handle, it gets BRUIT_E_CANCELED. What the handle
 /// holds by bruit_data_claim() is given back, and a thread that waits in that function gets BRUIT_E_CANCELED.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
+import threading
 
 import bruit
 import bruit.aio
@@ -35,6 +36,14 @@ def write_to_map(node):
 
 def write_to_log(node):
     return node.log("data").append(b"event")
+
+
+def holding(write):
+    return "has 1 0" if write is write_to_map else "has 0 1"
+
+
+def handle(node, write):
+    return node.map("data") if write is write_to_map else node.log("data")
 
 
 both_kinds = pytest.mark.parametrize("write", [write_to_map, write_to_log], ids=["map", "log"])
@@ -69,7 +78,7 @@ def test_a_newcomer_confirms_nothing_until_a_seed_answers(replica, write):
         assert node.stats()["replica_sets_unknown"] > 0
         seed.send(signal.SIGCONT)
         written.wait("all", timeout=30)
-        seed.expect("has 1 0" if write is write_to_map else "has 0 1")
+        seed.expect(holding(write))
 
 
 @both_kinds
@@ -150,3 +159,104 @@ def test_the_last_replica_leaves_without_an_error_and_says_what_it_takes_along(w
             node.leave(None)
         assert node.stats()["hand_overs_failed"] == 1
     assert any(r.levelno == logging.WARNING and "no member that stays" in r.getMessage() for r in caplog.records)
+
+
+@both_kinds
+@pytest.mark.parametrize("has_joined", [False, True], ids=["failed-join", "declared-dead"])
+def test_leave_waits_for_a_replica_that_is_only_paused(replica, write, has_joined):
+    service = replica("service")
+    if not has_joined:
+        freeze(service)
+    with alone(seeds=[service.address], **OPTIONS) as node:
+        if has_joined:
+            until(lambda: len(node.members()) == 2)
+            freeze(service)
+            until(lambda: any(str(member.state) == "dead" for member in node.members()), 30)
+        node.settled(20)
+        write(node)
+        resume = threading.Timer(0.5, service.send, [signal.SIGCONT])
+        resume.start()
+        node.leave(60)
+        resume.join()
+        assert node.stats()["hand_overs_failed"] == 0
+    service.expect(holding(write))
+
+
+@both_kinds
+def test_close_returns_while_the_replica_is_paused_and_the_hand_over_follows(replica, write):
+    service = replica("service")
+    freeze(service)
+
+    async def main():
+        async with bruit.aio.Node(bind="127.0.0.1:0", profile="local", seeds=[service.address], **OPTIONS) as node:
+            written = write(node)
+            if write is write_to_log:
+                await written
+            handle(node, write).close()
+            stats = node.stats()
+            assert (stats["collections"], stats["event_logs"], stats["hand_overs_failed"]) == (0, 0, 0)
+            service.send(signal.SIGCONT)
+            await node.leave(60)
+
+    asyncio.run(main())
+    service.expect(holding(write))
+
+
+@both_kinds
+@pytest.mark.parametrize("is_stored", [False, True], ids=["memory", "data_dir"])
+def test_opening_again_right_after_close_loses_nothing(replica, write, is_stored, tmp_path):
+    service = replica("service")
+    with alone("writer", seeds=[service.address], **OPTIONS, **({"data_dir": tmp_path} if is_stored else {})) as node:
+        write(node)
+        handle(node, write).close()
+        handle(node, write)
+        service.expect(holding(write))
+        write(node).wait("all", timeout=20)
+
+
+@both_kinds
+def test_a_seed_that_has_not_opened_its_stored_copy_does_not_deny_the_replica_set(write, tmp_path):
+    with alone("seed", data_dir=tmp_path, **OPTIONS) as seed:
+        write(seed)
+    with alone("seed", data_dir=tmp_path, **OPTIONS) as seed, alone("new", seeds=[seed.address], **OPTIONS) as node:
+        node.map("another").put("key", "value").wait("all", timeout=20)
+        written = write(node)
+
+        def is_refused():
+            with pytest.raises(bruit.TimeoutError) as raised:
+                written.wait("all", timeout=0.1)
+            return "in the data_dir of seed" in str(raised.value)
+
+        until(is_refused)
+        handle(seed, write)
+        written.wait("all", timeout=20)
+
+
+@pytest.mark.parametrize(
+    ("lost", "cause"), [(["values"], "missing from the replica set: other"), (["values", "replicas"], "has writes of other")]
+)
+def test_a_log_that_has_lost_its_replica_set_is_no_majority_by_itself(lost, cause, tmp_path):
+    with alone("first", data_dir=tmp_path, **OPTIONS) as node:
+        with alone("other", seeds=[node.address], **OPTIONS) as other:
+            write_to_log(node)
+            write_to_log(other).wait(1, timeout=20)
+            write_to_log(node).wait(1, timeout=20)
+            node.stop()
+    for name in lost:
+        (path,) = tmp_path.glob(f"log-*/{name}")
+        path.unlink()
+    with alone("first", data_dir=tmp_path, **OPTIONS) as node:
+        written = write_to_log(node)
+        with pytest.raises(bruit.TimeoutError, match=cause):
+            written.wait("majority", timeout=0.5)
+        node.forget("other")
+        written.wait("all", timeout=20)
+    with alone("first", data_dir=tmp_path, **OPTIONS) as node:
+        write_to_log(node).wait("all", timeout=20)
+
+
+@both_kinds
+def test_a_lone_node_stays_a_majority_under_a_new_name(write, tmp_path):
+    for name in None, None, "one", "one", "two", "two":
+        with alone(name, data_dir=tmp_path, **OPTIONS) as node:
+            write(node).wait("all", timeout=20)

@@ -40,12 +40,26 @@ pub struct Answer {
     pub is_leaving: bool,
     /// It has all of [`Question::hand_over`].
     pub has_all: bool,
+    /// It began with data from its store.
+    pub is_resumed: bool,
 }
+
+/// Follows a LIST.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Inquiry {
+    pub store: StoreKey,
+}
+
+/// Identifies the file of a collection or a log. A member can compute it from a directory listing, unlike a collection's id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StoreKey(pub u32);
 
 /// The body of LISTED: the replicas in a member's table, dead ones included.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Testimony {
     pub standing: Standing,
+    /// The member has a stored copy that it has not opened, so a replica set exists that it cannot list.
+    pub has_closed_store: bool,
     pub set: Vec<Record>,
 }
 

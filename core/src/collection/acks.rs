@@ -11,7 +11,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::ack_messages::{self, Answer, Question};
+use super::ack_messages::{self, Answer, Inquiry, Question, StoreKey};
 use super::census::Standing;
 use super::circle::Copies;
 use super::enrollment::{Enrollment, Errand, Mutant};
@@ -42,6 +42,8 @@ pub struct Acks {
     /// When a question is repeated.
     patience: Duration,
     pub replicas: Enrollment,
+    /// Under which a witness would have stored this collection.
+    pub store_key: StoreKey,
     waits: BTreeMap<u64, (u64, Copies)>,
     last: u64,
     holders: BTreeMap<RunId, Holder>,
@@ -93,6 +95,7 @@ impl Acks {
             writer,
             patience,
             replicas: Enrollment::new(writer, patience),
+            store_key: StoreKey::default(),
             waits: BTreeMap::new(),
             last: 0,
             holders: BTreeMap::new(),
@@ -148,7 +151,18 @@ impl Acks {
     pub fn shortfall(&self, seq: u64, copies: Copies) -> String {
         let is_of_set = !matches!(copies, Copies::Others(_));
         let mut causes = Vec::new();
-        if is_of_set && self.replicas.others().is_none() {
+        let founding = self.replicas.founding().filter(|_| is_of_set);
+        if let Some(founding) = founding.filter(|founding| !founding.co_writers.is_empty()) {
+            causes.push(format!(
+                "the replica set is unknown, and the stored data has writes of {}: start another replica, or forget those that are gone for good",
+                list(&founding.co_writers.iter().collect::<Vec<_>>())
+            ));
+        } else if let Some(founding) = founding.filter(|founding| !founding.keepers.is_empty()) {
+            causes.push(format!(
+                "the replica set is unknown, and it is stored in the data_dir of {}: open it there, or join a member that has it open",
+                list(&founding.keepers.iter().collect::<Vec<_>>())
+            ));
+        } else if is_of_set && self.replicas.others().is_none() {
             causes.push(String::from(match self.replicas.census().map(|census| census.seeds) {
                 Some(seeds) if seeds.standing == Standing::Unjoined => {
                     "the replica set is unknown, because no seed has answered: start one, or correct the option seeds"
@@ -269,7 +283,10 @@ impl Acks {
                 let question = Question { set: Some(self.replicas.records()), ..Question::default() };
                 Letter { to, bytes: self.question(0, question), may_be_lost: false }
             }
-            Errand::AskWitness(to) => Letter { to, bytes: messages::list_replicas(self.id), may_be_lost: true },
+            Errand::AskWitness(to) => {
+                let bytes = ack_messages::append(messages::list_replicas(self.id), &Inquiry { store: self.store_key });
+                Letter { to, bytes, may_be_lost: true }
+            }
         }));
     }
 
@@ -314,6 +331,9 @@ impl Acks {
             if digest != self.replicas.digest() && self.replicas.may_reply(now.mono) {
                 errands.push(Errand::Tell(from));
             }
+        }
+        if answer.as_ref().is_some_and(|answer| answer.is_resumed) {
+            self.replicas.on_resumed_mate();
         }
         // An earlier release has no set to tell: the member table is all that there is to learn.
         let is_settled = answer.as_ref().is_none_or(|answer| answer.is_settled);
@@ -394,18 +414,19 @@ impl Acks {
         let (digest, is_settled) = (self.replicas.digest(), self.replicas.others().is_some());
         let set = (digest != theirs).then(|| self.replicas.records()).filter(|set| !set.is_empty());
         let may_be_lost = set.is_none();
-        let answer = Answer { writer: self.writer.get(), digest, set, is_settled, is_leaving, has_all };
+        let is_resumed = self.replicas.is_resumed();
+        let answer = Answer { writer: self.writer.get(), digest, set, is_settled, is_leaving, has_all, is_resumed };
         Some(Letter { to, bytes: ack_messages::append(bytes, &answer), may_be_lost })
     }
 
     // --- leaving ---
 
     /// From now on this replica counts as no copy, and looks for one that has `known` and the own writes up to `own`.
-    /// [`Acks::verdict`] has the result at `until` at the latest. A second call can only bring `until` forward.
+    /// [`Acks::verdict`] has the result at `until` at the latest. A second call only replaces `until`.
     pub fn hand_over(&mut self, now: Now, until: Instant, own: u64, known: &VersionVector) {
         self.replicas.stop_saving();
         let hand_over = self.hand_over.get_or_insert_with(|| HandOver::new(now.mono, until, own, known));
-        hand_over.until = hand_over.until.min(until);
+        hand_over.until = until;
         self.judge(now.mono);
     }
 
@@ -417,6 +438,12 @@ impl Acks {
     /// Whether a hand-over has begun and has no verdict yet.
     pub fn is_handing_over(&self) -> bool {
         self.hand_over.as_ref().is_some_and(|hand_over| hand_over.verdict.is_none())
+    }
+
+    /// Whether a hand-over has own writes and no live replica to offer them to.
+    pub fn is_stranded(&self) -> bool {
+        let has_writes = self.hand_over.as_ref().is_some_and(|hand_over| hand_over.own > 0);
+        has_writes && self.is_handing_over() && self.replicas.live().next().is_none()
     }
 
     /// The verdict, once.
@@ -471,6 +498,8 @@ impl Acks {
             let is_silent = !mate.is_live && listed.is_some_and(|listed| listed.refused_at.is_none());
             is_silent && asked.contains(&mate.run) && stays(mate) && !self.has(mate, own)
         };
+        let is_leaving = |name: &NodeName| self.replicas.mates().iter().any(|mate| mate.name == *name && !stays(mate));
+        let is_unconfirmed = || !self.replicas.mates().iter().any(|mate| self.has(mate, own));
         let verdict = match (has_heirs, is_over) {
             (true, false) => return,
             (true, true) if own == 0 || self.heirs(began).any(|mate| self.has(mate, own)) => Verdict::Partial,
@@ -478,6 +507,7 @@ impl Acks {
             // What it has came from others or from its store, and there is nobody to offer it to.
             (false, _) if own == 0 => Verdict::Done,
             (false, false) if is_searching => return,
+            (false, false) if is_unconfirmed() && self.replicas.may_find_replica(is_leaving) => return,
             (false, true) if is_searching && !is_unjoined => Verdict::TimedOut,
             (false, _) if self.replicas.mates().iter().any(fell_silent) => Verdict::TimedOut,
             (false, _) if is_searching || self.replicas.is_cut_off() => Verdict::SeedsSilent,

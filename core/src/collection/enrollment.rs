@@ -8,6 +8,7 @@
 //! change and while seats are absent, and polls all peers before it lets a seat expire: the failure detector alone would report a
 //! majority for a while on the small side of a partition.
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -43,6 +44,8 @@ pub enum Mutant {
     ExpiresInMinority,
     /// A replica that leaves still counts as a copy.
     CountsWhileLeaving,
+    /// A newcomer founds a set although a witness has a stored copy.
+    IgnoresClosedStores,
 }
 
 #[derive(Debug)]
@@ -69,6 +72,8 @@ pub struct Enrollment {
     storage: Storage,
     /// It began with data or a set from its store.
     is_resumed: bool,
+    /// Its store has writes of other members, so even an empty set is worth storing.
+    was_shared: bool,
     #[cfg(feature = "sim")]
     pub mutant: Option<Mutant>,
 }
@@ -117,6 +122,7 @@ impl Enrollment {
             reply_at: Instant::ZERO,
             storage: Storage::Current(0, false),
             is_resumed: false,
+            was_shared: false,
             #[cfg(feature = "sim")]
             mutant: None,
         }
@@ -163,6 +169,31 @@ impl Enrollment {
         self.census().is_some_and(|census| census.seeds.standing == Standing::Unjoined && census.seeds.has_silent)
     }
 
+    /// Whether a replica may be running that this node cannot reach at present. Only a refused connection shows that a process
+    /// is gone: a member that was declared dead may be paused. `is_leaving`: the member has said that it is leaving.
+    pub fn may_find_replica(&self, is_leaving: impl Fn(&NodeName) -> bool) -> bool {
+        let Some(census) = self.census() else { return false };
+        let is_silent = |name: &NodeName| match census.get(name) {
+            Some(listed) => !listed.is_live() && listed.refused_at.is_none() && !is_leaving(name),
+            // A stored set says nothing about who is running now.
+            None => !self.is_resumed,
+        };
+        let expects_set = |founding: &Founding| census.seeds.has_silent || !founding.keepers.is_empty();
+        self.is_cut_off() || self.founding().is_some_and(expects_set) || self.missing.iter().any(is_silent)
+    }
+
+    /// `None` once this replica has learned the set.
+    pub fn founding(&self) -> Option<&Founding> {
+        match &self.stage {
+            Stage::Newcomer(founding) => Some(founding),
+            _ => None,
+        }
+    }
+
+    pub fn is_resumed(&self) -> bool {
+        self.is_resumed
+    }
+
     /// Whether a replica that sees no other one may call its copy complete.
     pub fn may_be_complete_alone(&self) -> bool {
         self.is_resumed || !self.is_cut_off()
@@ -205,13 +236,29 @@ impl Enrollment {
         Ok(())
     }
 
+    /// Whether the store had data, but no set that this replica had learned. Then call [`Enrollment::infer_from_writers`].
+    pub fn lacks_stored_set(&self) -> bool {
+        self.is_resumed && matches!(self.storage, Storage::Current(_, false))
+    }
+
+    /// Takes the names under which the stored data was written. If `me` is among them, the others were replicas together with this
+    /// one, and it founds no set. Otherwise they may be this node's own earlier names. Returns whether founding is ruled out.
+    pub fn infer_from_writers(&mut self, mut writers: BTreeSet<NodeName>, me: &NodeName) -> bool {
+        let has_own = writers.remove(me);
+        self.was_shared = !writers.is_empty();
+        let (Stage::Newcomer(founding), true) = (&mut self.stage, has_own && self.was_shared) else { return false };
+        founding.co_writers = writers;
+        true
+    }
+
     /// The record to store with the data, if it has changed since the last call.
     pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         let (version, is_settled) = (self.set.version(), !matches!(self.stage, Stage::Newcomer(_)));
+        let is_trivial = version == 0 && !self.was_shared;
         match &mut self.storage {
             Storage::Final(last) => last.take(),
             // A replica that has never met another one has nothing to remember.
-            Storage::Current(saved, was_settled) if version == 0 || (*saved, *was_settled) == (version, is_settled) => {
+            Storage::Current(saved, was_settled) if is_trivial || (*saved, *was_settled) == (version, is_settled) => {
                 None
             }
             Storage::Current(..) => {
@@ -224,7 +271,7 @@ impl Enrollment {
     /// The store has refused the last record, so [`Enrollment::take_unsaved`] returns it again.
     pub fn save_failed(&mut self) {
         if let Storage::Current(saved, _) = &mut self.storage {
-            *saved = 0;
+            *saved = u64::MAX;
         }
     }
 
@@ -261,6 +308,13 @@ impl Enrollment {
         self.refresh(now);
     }
 
+    /// A mate that has loaded data from its store has answered. Together they are all that is known of the old set.
+    pub fn on_resumed_mate(&mut self) {
+        if let Stage::Newcomer(founding) = &mut self.stage {
+            founding.co_writers.clear();
+        }
+    }
+
     /// A live mate has answered, and its set is merged.
     pub fn on_answer(&mut self, now: Instant, from: RunId, is_settled: bool, errands: &mut Vec<Errand>) {
         if matches!(self.stage, Stage::Settled) {
@@ -292,16 +346,23 @@ impl Enrollment {
         may
     }
 
-    pub fn on_testimony(&mut self, now: Instant, from: RunId, Testimony { standing, set }: Testimony) {
+    pub fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
+        let Testimony { standing, has_closed_store, set } = testimony;
+        // A replica with a stored copy of its own knows as much as that witness.
+        let is_keeper = has_closed_store && !self.is_resumed && !self.is(Mutant::IgnoresClosedStores);
         if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {
-            founding.on_answer(census, from, standing);
+            founding.on_answer(census, from, standing, is_keeper);
             self.merge(now, set);
         }
     }
 
     /// An operator has forgotten a member that the member table does not list. Returns whether it was in the set.
     pub fn forget(&mut self, now: Instant, name: &NodeName, errands: &mut Vec<Errand>) -> bool {
-        let was_in_set = self.set.vacate(now, name);
+        let was_in_the_way = match &mut self.stage {
+            Stage::Newcomer(founding) => founding.forget(name),
+            _ => false,
+        };
+        let was_in_set = self.set.vacate(now, name) || was_in_the_way;
         if was_in_set {
             self.announce(now, errands);
         }

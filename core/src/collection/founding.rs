@@ -4,11 +4,14 @@
 //! may have reached no seed, or only members without the collection, and a joiner does not get the dead entries of a member table.
 //! So it asks a few *witnesses* which replicas they list (LIST, LISTED), and adds those to its set. It relies on the answers only
 //! if they do not come from an island of other newcomers; see [`Standing`].
+//!
+//! Two things show that a set exists although nobody lists it: a witness with a stored copy that it has not opened, and writes of
+//! other members in this replica's own store. Either rules out founding, until a replica answers or an operator forgets them.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::census::{Census, Standing, Witness};
-use crate::id::RunId;
+use crate::id::{NodeName, RunId};
 
 /// After this many rounds of questions the witnesses that have answered are enough. Chosen.
 const ROUNDS_FOR_ALL: u32 = 3;
@@ -17,6 +20,10 @@ const ROUNDS_FOR_ALL: u32 = 3;
 pub struct Founding {
     answers: BTreeMap<RunId, Standing>,
     rounds: u32,
+    /// The witnesses that have a stored copy and have not opened it.
+    pub keepers: BTreeSet<NodeName>,
+    /// The other members whose writes this replica has loaded without a replica set.
+    pub co_writers: BTreeSet<NodeName>,
 }
 
 impl Founding {
@@ -28,10 +35,21 @@ impl Founding {
         unasked.map(|witness| witness.run)
     }
 
-    pub fn on_answer(&mut self, census: &Census, from: RunId, standing: Standing) {
-        if census.witnesses.iter().any(|witness| witness.run == from) {
-            self.answers.insert(from, standing);
+    pub fn on_answer(&mut self, census: &Census, from: RunId, standing: Standing, is_keeper: bool) {
+        let is_witness = census.witnesses.iter().any(|witness| witness.run == from);
+        let Some(listed) = census.members.iter().find(|listed| is_witness && listed.run == from) else { return };
+        if is_keeper {
+            self.keepers.insert(listed.name.clone());
+        } else {
+            self.keepers.remove(&listed.name);
         }
+        // A keeper's answer carries no weight, so it is asked again in each round.
+        self.answers.insert(from, if is_keeper { Standing::Unjoined } else { standing });
+    }
+
+    /// Returns whether the member had stood in the way of founding.
+    pub fn forget(&mut self, name: &NodeName) -> bool {
+        self.keepers.remove(name) | self.co_writers.remove(name)
     }
 
     /// Whether enough witnesses have answered, whatever their answers are worth.
@@ -47,7 +65,8 @@ impl Founding {
         // A node that is alone now has only its own experience.
         let best = best.unwrap_or(seeds.standing);
         let is_rooted = seeds.standing.max(best) == Standing::Rooted || seeds.standing.min(best) == Standing::Anchored;
-        is_rooted && !seeds.is_calling && self.has_heard_enough(census)
+        let is_refuted = !self.keepers.is_empty() || !self.co_writers.is_empty();
+        is_rooted && !is_refuted && !seeds.is_calling && self.has_heard_enough(census)
     }
 
     /// A member of an earlier release cannot be asked. Its member table has arrived with the join, and has to do.

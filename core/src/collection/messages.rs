@@ -472,9 +472,9 @@ pub fn listed(id: CollectionId) -> Vec<u8> {
     start(id, LISTED)
 }
 
-/// The collection that a LIST asks about; `None` for other messages.
-pub fn asks_for_list(bytes: &[u8]) -> Option<CollectionId> {
-    if bytes.get(8) == Some(&LIST) { collection(bytes) } else { None }
+/// The collection that a LIST asks about, and the part that follows; `None` for other messages.
+pub fn asks_for_list(bytes: &[u8]) -> Option<(CollectionId, &[u8])> {
+    if bytes.get(8) == Some(&LIST) { Some((collection(bytes)?, &bytes[9..])) } else { None }
 }
 
 /// Whose message it is.

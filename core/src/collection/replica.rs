@@ -352,6 +352,11 @@ impl Replica {
         self.circle.acks.replicas.resume(&stored, has_data, &self.settings.name).is_ok()
     }
 
+    /// The names under which earlier openings and other members have written, as far as they are known.
+    pub fn writer_names(&self) -> impl Iterator<Item = &NodeName> {
+        self.names.iter().filter(|(writer, _)| **writer != self.settings.writer).map(|(_, name)| name)
+    }
+
     /// See [`Acks::forget`]. Returns whether the member was in the replica set.
     pub fn forget(&mut self, now: Now, name: &NodeName, out: &mut Outcome) -> bool {
         let confirmed = self.circle.acks.forget(now, name, &mut out.letters);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bruit_core::collection::ack_messages::StoreKey;
 use bruit_core::collection::circle::Copies;
 use bruit_core::collection::enrollment::Mutant;
 use bruit_core::collection::hand_over::Verdict;
@@ -119,9 +120,13 @@ impl Cluster {
     }
 
     fn begin_leave(&mut self, i: NodeIndex) {
+        self.begin_leave_within(i, SECOND * 5);
+    }
+
+    fn begin_leave_within(&mut self, i: NodeIndex, timeout: Duration) {
         self.world.call(i, |engine, now, out| {
             engine.await_hand_over();
-            engine.leave(now, SECOND * 5, out).unwrap();
+            engine.leave(now, timeout, out).unwrap();
         });
     }
 
@@ -276,6 +281,46 @@ fn a_member_without_the_collection_tells_a_newcomer_of_dead_replicas() {
     assert_eq!(cluster.missing(newcomer), ["n0", "n1"]);
 }
 
+#[test]
+fn a_seed_with_a_closed_store_lets_no_newcomer_found_a_set() {
+    for mutant in [None, Some(Mutant::IgnoresClosedStores)] {
+        let mut cluster = Cluster::of(3);
+        cluster.mutant = mutant;
+        cluster.world.part(&[0], &[1, 2]);
+        let stored = cluster.restart_without_opening(0);
+        cluster.world.call(0, |engine, _, _| engine.set_stored(StoreKey::default(), true));
+        let newcomer = cluster.replica(&[0]);
+        cluster.world.part(&[newcomer], &[1, 2]);
+        assert_eq!(cluster.confirms(newcomer, Copies::All), mutant.is_some());
+        if mutant.is_none() {
+            assert!(cluster.map(newcomer).acks().shortfall(1, Copies::All).contains("data_dir of n0"));
+            cluster.open(0, stored);
+            cluster.world.run_for(SECOND * 10);
+            assert_eq!(cluster.missing(newcomer), ["n1", "n2"]);
+        }
+    }
+}
+
+#[test]
+fn data_of_several_writers_without_a_set_confirms_nothing_until_another_such_replica_answers() {
+    let mut cluster = Cluster::new(1, None);
+    let upgraded = |cluster: &mut Cluster, seeds: &[NodeIndex]| {
+        let i = cluster.member(seeds);
+        let [me, other] = [format!("n{i}"), "script".into()].map(|name| NodeName::new(&name).unwrap());
+        let load = |replica: &mut Replica| {
+            let replicas = &mut replica.acks_mut().replicas;
+            replicas.resume(&[], true, &me).unwrap();
+            assert!(replicas.lacks_stored_set() && replicas.infer_from_writers([me.clone(), other].into(), &me));
+        };
+        cluster.world.open_collection_with(i, MAP, Kind::Map, load).unwrap();
+        i
+    };
+    let first = upgraded(&mut cluster, &[]);
+    assert!(!cluster.confirms(first, Copies::Majority));
+    let second = upgraded(&mut cluster, &[first]);
+    assert!(cluster.confirms(first, Copies::All) && cluster.confirms(second, Copies::All));
+}
+
 // --- shrinking it ---
 
 #[test]
@@ -386,6 +431,37 @@ fn a_leaving_replica_passes_on_the_writes_of_members_that_left_before() {
     cluster.begin_leave(1);
     cluster.world.run_until(SECOND * 5, |world| world.replica(1, MAP).unwrap().acks().verdict().is_some());
     assert!(cluster.has_had(2, dot));
+}
+
+#[test]
+fn a_hand_over_outlasts_a_replica_that_is_declared_dead_and_a_failed_join() {
+    for (has_joined, head_start) in [(true, Duration::ZERO), (true, A_WHILE), (false, Duration::ZERO)] {
+        let mut cluster = Cluster::of(1);
+        let leaver = cluster.replica(&[0]);
+        if has_joined {
+            cluster.world.run_for(SECOND * 5);
+        }
+        cluster.world.part(&[0], &[leaver]);
+        cluster.world.run_for(head_start);
+        let dot = cluster.put(leaver);
+        cluster.begin_leave_within(leaver, A_WHILE * 4);
+        cluster.world.run_for(A_WHILE);
+        assert_eq!(cluster.map(leaver).acks().verdict(), None);
+        cluster.world.heal();
+        cluster.world.run_for(A_WHILE * 3);
+        assert_eq!(cluster.map(leaver).acks().verdict(), Some(Verdict::Done));
+        assert!(cluster.has_had(0, dot));
+    }
+}
+
+#[test]
+fn a_replica_without_writes_of_its_own_does_not_wait_for_dead_ones() {
+    let mut cluster = Cluster::of(2);
+    assert!(cluster.confirms(1, Copies::All));
+    cluster.world.power_off(1);
+    cluster.world.run_for(A_WHILE);
+    cluster.begin_leave_within(0, A_WHILE);
+    assert_eq!(cluster.map(0).acks().verdict(), Some(Verdict::Done));
 }
 
 #[test]

@@ -2,12 +2,12 @@
 //!
 //! Any member answers LIST, whether or not it has the collection open, because only the member table remembers dead replicas.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::collection::ack_messages::{self, Testimony};
+use crate::collection::ack_messages::{self, Inquiry, StoreKey, Testimony};
 use crate::collection::census::{Census, Listed, Seeds, Standing, Witness};
 use crate::collection::messages;
 use crate::collection::replica_set::{Record, SEATS_MAX};
@@ -18,15 +18,20 @@ use crate::message::{Body, DATA_TOPIC, Delivery};
 use crate::outbox::{Outbox, Via};
 use crate::protocol::ordered_lanes::Letter;
 use crate::rng::mix;
-use crate::time::{Instant, Now};
+use crate::time::{Duration, Instant, Now};
 use crate::wire::frame::{ItemKind, LISTS_REPLICAS, Traits};
 
 /// How many seeds a newcomer asks, and how many of the oldest members, whose tables go back the furthest. Chosen.
 const WITNESSES: usize = 3;
 
+/// The longest pause between calls to seeds and lost members while writes wait for a replica. Chosen.
+const SEEK_EVERY: Duration = Duration::from_secs(1);
+
 #[derive(Debug, Default)]
 pub(super) struct CensusState {
-    /// When the address of a live replica last refused a connection.
+    /// The stored collections and logs whose replicas the member table may not list.
+    stores: BTreeSet<StoreKey>,
+    /// When the address of a replica last refused a connection.
     refusals: BTreeMap<RunId, Instant>,
     refusals_seen: u64,
     hold: Hold,
@@ -51,6 +56,16 @@ impl Engine {
             let flags = flags | LISTS_REPLICAS;
             entry.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof: &[] });
         });
+    }
+
+    /// Says whether this node has a stored copy whose replica set may have members that the member table does not list. While
+    /// that copy is not open, newcomers are told that a set exists.
+    pub fn set_stored(&mut self, key: StoreKey, is_stored: bool) {
+        if is_stored {
+            self.open.census.stores.insert(key);
+        } else {
+            self.open.census.stores.remove(&key);
+        }
     }
 
     /// Changes whenever [`Engine::replicas`] or [`Engine::census`] may have changed. `None` while the member table is too
@@ -110,13 +125,20 @@ impl Engine {
 
     /// Passes a message on to the replicas, unless it is a question for the member table.
     pub(in crate::engine) fn on_data(&mut self, now: Now, delivery: Delivery, out: &mut Outbox) {
-        let Some(id) = messages::asks_for_list(delivery.body.data()) else { return out.data.push(delivery) };
+        let Some((id, rest)) = messages::asks_for_list(delivery.body.data()) else { return out.data.push(delivery) };
         let Some(to) = self.home(delivery.run, Via::Datagram).filter(|_| self.must_be_there().is_ok()) else { return };
         let replicas = self.members.iter().filter(|(_, entry)| !entry.has_left()).filter_map(|(_, entry)| {
             let (_, writer) = entry.metadata.collections().find(|(open, _)| *open == id)?;
             Some(Record::new(&self.listed(entry), writer))
         });
-        let testimony = Testimony { standing: self.seeds_reached().standing, set: replicas.take(SEATS_MAX).collect() };
+        let is_open = self.open.collections.iter().chain(&self.open.logs).any(|(open, _)| *open == id);
+        let is_stored =
+            matches!(ack_messages::read(rest), Ok(Some(Inquiry { store })) if self.open.census.stores.contains(&store));
+        let testimony = Testimony {
+            standing: self.seeds_reached().standing,
+            has_closed_store: is_stored && !is_open,
+            set: replicas.take(SEATS_MAX).collect(),
+        };
         let bytes = ack_messages::append(messages::listed(id), &testimony);
         let letter = Letter { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, &bytes) };
         self.send_if_room(now, to, letter, out);
@@ -124,8 +146,8 @@ impl Engine {
 
     /// Nobody accepts connections at that address, so a hand-over does not wait for a replica there. It stays in the replica set.
     pub(in crate::engine) fn note_refusing_replica(&mut self, now: Now, addr: SocketAddr) {
-        let replica = self.members.live().find(|(_, entry)| entry.is_at(addr) && entry.metadata.is_replica());
-        if let Some((_, entry)) = replica {
+        let is_there = |entry: &Entry| !entry.has_left() && entry.is_at(addr) && entry.metadata.is_replica();
+        for (_, entry) in self.members.iter().filter(|(_, entry)| is_there(entry)) {
             self.open.census.refusals.retain(|&run, _| self.members.find(run).is_some());
             self.open.census.refusals.insert(entry.run, now.mono);
             self.open.census.refusals_seen += 1;
@@ -137,6 +159,11 @@ impl Engine {
     /// Makes the next [`Engine::leave`] wait for [`Engine::end_hand_over`], within its timeout.
     pub fn await_hand_over(&mut self) {
         self.open.census.hold = Hold::Held;
+    }
+
+    /// Call it repeatedly while a hand-over waits for a replica, so that a long backoff does not outlast the hand-over.
+    pub fn seek_replicas(&mut self, now: Now) {
+        self.contacts.call_again_by(now.mono + SEEK_EVERY);
     }
 
     pub fn has_anything_open(&self) -> bool {

@@ -5,6 +5,7 @@ use core::net::SocketAddr;
 use super::{Contacts, Seed, Silence};
 use crate::config::Config;
 use crate::members::Members;
+use crate::time::Instant;
 
 /// What is known of a seed's addresses, over all its resolutions.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,6 +67,12 @@ impl Contacts {
             count.has_silent |= !is_reached && matches!(seed.silence, Silence::Silent | Silence::Undecided);
         }
         count
+    }
+
+    /// Calls silent seeds and lost members again at that time at the latest, however long the pauses have become.
+    pub fn call_again_by(&mut self, at: Instant) {
+        self.retry = self.retry.map(|retry| retry.min(at));
+        self.heal = self.heal.min(at);
     }
 
     pub fn is_seed(&self, addr: SocketAddr) -> bool {

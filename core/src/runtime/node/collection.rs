@@ -190,8 +190,8 @@ impl Collection {
     }
 
     /// Closes this handle and its clones. Threads that wait through them get `E_CANCELED`, and their handlers are
-    /// dropped as by [`Node::unsubscribe`]. The entries can still be read. The last handle closes the collection,
-    /// after waiting up to 5 s until another replica has this node's writes. Closing twice does nothing.
+    /// dropped as by [`Node::unsubscribe`]. The entries can still be read. The last handle closes the collection;
+    /// its writes are handed over to another replica in the background. Closing twice does nothing.
     ///
     /// `E_IO`: the collection is closed, but its file in `data_dir` lacks the latest changes. If the last handle is dropped instead,
     /// [`Node::stop`] returns this error.

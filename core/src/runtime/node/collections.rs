@@ -26,6 +26,7 @@ pub(super) use exchanging::{ExchangedFn, Exchanging, await_exchange, too_many};
 use siphasher::sip::SipHasher13;
 
 use super::saving::{Disk, Failure, Saved};
+use super::stored_sets::collection_key;
 use super::{Live, Shared};
 use crate::collection::blob::Blob;
 use crate::collection::messages::{self, CollectionId};
@@ -91,7 +92,7 @@ thread_local! {
 pub(super) struct Collections {
     open: Mutex<BTreeMap<CollectionId, Arc<Opened>>>,
     /// Held while a collection is opened or closed, because the engine is called in between.
-    opening: Mutex<()>,
+    pub opening: Mutex<()>,
     is_any: AtomicBool,
     arrived: Mutex<Vec<Delivery>>,
     /// There is work to do. `working`: a thread is doing it.
@@ -116,6 +117,8 @@ pub(super) struct Opened {
     pub window: Duration,
     handles: AtomicUsize,
     is_closed: AtomicBool,
+    /// Closed for the application and on disk, but it still answers other replicas.
+    is_lingering: AtomicBool,
     /// Not yet seen by the thread that tells replicas about members.
     is_new: AtomicBool,
     inner: Mutex<Inner>,
@@ -280,6 +283,14 @@ impl Opened {
         Ok(())
     }
 
+    pub fn is_lingering(&self) -> bool {
+        self.is_lingering.load(Acquire)
+    }
+
+    pub fn is_stored(&self) -> bool {
+        self.saved.is_some()
+    }
+
     fn flush_soon(&self) {
         self.saved.iter().for_each(Saved::flush_soon);
     }
@@ -289,7 +300,7 @@ impl Opened {
         let (mut ready, mut out) = (Vec::new(), Outcome::default());
         let (value, over, exchanged) = {
             let mut inner = self.inner.lock();
-            if self.check_open().is_err() {
+            if self.check_open().is_err() && !self.is_lingering() {
                 return Default::default();
             }
             let was_complete = inner.replica.is_complete();
@@ -476,12 +487,15 @@ impl Shared {
         let full_name = full_name(name, window);
         let id = id_of(kind, &full_name);
         let _opening = self.collections.opening.lock();
+        self.make_way(id, self.opened().iter().map(Into::into));
         let open = self.opened();
         if let Some(opened) = open.iter().find(|opened| opened.id == id) {
             opened.handles.fetch_add(1, AcqRel);
             return Ok(opened.clone());
         }
-        if let Some(other) = open.iter().find(|opened| opened.name == name && opened.window == window) {
+        if let Some(other) =
+            open.iter().find(|opened| opened.name == name && opened.window == window && !opened.is_lingering())
+        {
             let text = format!("{name:?} is open here as a {}, not as a {}", other.kind.name(), kind.name());
             return Err(Error::new(Code::State, text));
         }
@@ -507,12 +521,8 @@ impl Shared {
         self.warn_of_ignored_data_dir(name, options);
         let mut replica = Replica::new(settings, seed);
         let saved = self.load_collection(&config.data_dir, kind, &full_name, &mut replica)?;
-        if !replica.resume_replica_set() {
-            self.warn(format!(
-                "{} {name:?}: the stored replica set is unreadable; this node learns it anew",
-                kind.name()
-            ));
-        }
+        replica.acks_mut().store_key = collection_key(kind, &full_name);
+        self.resume_collection_set(&format!("{} {name:?}", kind.name()), &mut replica);
         self.call(|live, out, now| live.engine.open_collections(now, &all, out))??;
         let inner = Inner {
             replica,
@@ -530,6 +540,7 @@ impl Shared {
             window,
             handles: AtomicUsize::new(1),
             is_closed: AtomicBool::new(false),
+            is_lingering: AtomicBool::new(false),
             is_new: AtomicBool::new(true),
             inner: Mutex::new(inner),
             is_sending: AtomicBool::new(false),
@@ -553,16 +564,23 @@ impl Shared {
             return Ok(());
         }
         self.send_last_writes(opened, Clock::now() + LAST_WRITES);
-        self.hand_over_before_closing(opened);
+        self.begin_closing(&opened.into());
+        opened.is_lingering.store(true, Release);
         opened.close();
         // While it is still listed, so that a concurrent stop waits for this flush.
         let flushed = self.save_collection(opened, true);
+        self.continue_closing(&opened.into());
+        flushed
+    }
+
+    /// Removes a closed collection whose hand-over is over. Called with [`Collections::opening`] held.
+    pub(super) fn remove_collection(self: &Arc<Self>, opened: &Opened) {
         self.collections.open.lock().remove(&opened.id);
+        opened.is_lingering.store(false, Release);
         self.keep_counts(opened);
         let rest: Vec<_> = self.opened().iter().map(|opened| (opened.id, opened.read(Replica::writer))).collect();
         // A node that has stopped need not tell other members; then this call fails.
         let _ = self.call(|live, out, now| live.engine.open_collections(now, &rest, out));
-        flushed
     }
 
     /// Called when the node ends.
@@ -624,23 +642,26 @@ impl Shared {
 
     /// The names of the collections that cannot be written to disk at present.
     pub(super) fn unsaved_collections(&self) -> Vec<String> {
-        let unsaved = self.opened().into_iter().filter(|opened| opened.saved.as_ref().is_some_and(Saved::is_failing));
+        let open = self.opened().into_iter().filter(|opened| !opened.is_lingering());
+        let unsaved = open.filter(|opened| opened.saved.as_ref().is_some_and(Saved::is_failing));
         unsaved.map(|opened| opened.name.clone()).collect()
     }
 
     /// Adds the counters of open and closed collections.
     pub(super) fn count_collections(&self, runtime: &mut RuntimeCounters) {
         let open = self.opened();
-        runtime.collections = open.len() as u64;
+        runtime.collections = open.iter().filter(|opened| !opened.is_lingering()).count() as u64;
         runtime.collections_unsaved = self.unsaved_collections().len() as u64;
         self.count_replica_sets(runtime);
         for opened in &open {
             let (size, behind, counts) =
                 opened.read(|replica| ((replica.len(), replica.bytes()), replica.behind(), replica.counts()));
             let (keys, bytes) = size;
-            runtime.collections_behind += behind;
-            runtime.collection_keys += keys as u64;
-            runtime.collection_bytes += bytes as u64;
+            if !opened.is_lingering() {
+                runtime.collections_behind += behind;
+                runtime.collection_keys += keys as u64;
+                runtime.collection_bytes += bytes as u64;
+            }
             runtime.collection_deltas += counts.deltas_in;
             runtime.collection_deltas_dropped += counts.deltas_dropped;
             runtime.collection_messages_bad += counts.malformed;
@@ -657,7 +678,7 @@ impl Shared {
     }
 
     pub(super) fn has_collection(&self, id: CollectionId) -> bool {
-        self.collections.open.lock().contains_key(&id)
+        self.collections.open.lock().get(&id).is_some_and(|opened| !opened.is_lingering())
     }
 
     pub(super) fn opened(&self) -> Vec<Arc<Opened>> {

@@ -27,7 +27,7 @@ use crate::time::Duration;
 const HANDOVER: Duration = Duration::from_secs(10);
 const HANDOVER_POLL: Duration = Duration::from_millis(1);
 
-const LOG_PREFIX: &str = "log-";
+pub(super) const LOG_PREFIX: &str = "log-";
 
 /// The number of nodes in this process that are stopping and still own their directory.
 static STOPPING: AtomicUsize = AtomicUsize::new(0);
@@ -111,9 +111,13 @@ impl Ownership {
         self.try_lock(data_dir).map_err(|cause| error(data_dir, cause))
     }
 
+    pub fn log_directory(&self, data_dir: &str, name: &str) -> Result<PathBuf> {
+        Ok(self.directory(data_dir)?.join(format!("{LOG_PREFIX}{}", file_stem(name))))
+    }
+
     /// Opens the store of a log. Errors as for [`Ownership::directory`].
     pub fn open_log(&self, data_dir: &str, name: &str) -> Result<Arc<Segments>> {
-        let directory = self.directory(data_dir)?.join(format!("{LOG_PREFIX}{}", file_stem(name)));
+        let directory = self.log_directory(data_dir, name)?;
         let store = Arc::new(Segments::open(directory).map_err(|e| Error::new(Code::Io, e.0))?);
         let mut stores = self.stores.lock();
         stores.retain(|_, store| store.strong_count() > 0);

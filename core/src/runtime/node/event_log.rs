@@ -19,7 +19,7 @@ use siphasher::sip::SipHasher13;
 
 use self::reader::Cursor;
 use super::collections::{HandleId, await_exchange};
-use super::logs::{OpenLog, REPLICA_SET};
+use super::logs::{Home, OpenLog};
 use super::{Node, Shared, receive};
 use crate::collection::circle::Copies;
 use crate::collection::exchange::Exchange;
@@ -189,6 +189,7 @@ impl Shared {
             return Err(self.why_not());
         }
         let _opening = self.logs.opening.lock();
+        self.make_way(id_of(name), self.open_logs().iter().map(Into::into));
         if let Some(log) = self.open_logs().into_iter().find(|log| log.name == name) {
             if !access.is_empty() && log.read(|log| log.access() != Some(&access)) {
                 let text = format!("log {name:?} is open here with other rules for its topics; nothing changed");
@@ -218,6 +219,11 @@ impl Shared {
             self.can_order()?;
         }
         let ownership = self.data_dir.share()?;
+        let home = match store {
+            Some(_) => Home::Application,
+            None if is_in_memory => Home::Memory,
+            None => Home::Directory(ownership.log_directory(&config.data_dir, name)?),
+        };
         let store: Arc<dyn Store> = match store {
             Some(store) => store,
             None if is_in_memory => Arc::new(Memory::default()),
@@ -227,12 +233,10 @@ impl Shared {
         // Far above the numbers of a total order, and with room for the jumps of later openings.
         let mut log = Log::open(settings, &*store, at >> 2 | 1 << 62, seed).map_err(|e| io(&e))?;
         self.warn_of_recovery(name, &log);
-        if !log.resume_replica_set(&store.get(REPLICA_SET).map_err(|e| io(&e))?.unwrap_or_default()) {
-            self.warn(format!("log {name:?}: the stored replica set is unreadable; this node learns it anew"));
-        }
+        self.resume_log_set(name, &mut log, &*store, &home).map_err(|e| io(&e))?;
         log.limit_access(access);
         let is_ordered = options.unwrap_or(&config).one_order;
-        let log = self.add_log(OpenLog::new(log, name, store, page, is_ordered, is_in_memory))?;
+        let log = self.add_log(OpenLog::new(log, name, store, page, is_ordered, home))?;
         if is_ordered {
             self.order(&log)?;
         }
@@ -271,8 +275,8 @@ impl EventLog {
         &self.0.log.name
     }
 
-    /// Closes this handle and its clones, and ends their handlers. The last handle closes the log, after waiting up to 5 s until
-    /// another replica has this node's events. Closing twice does nothing.
+    /// Closes this handle and its clones, and ends their handlers. The last handle closes the log; its events are handed over to
+    /// another replica in the background. Closing twice does nothing.
     ///
     /// `E_IO`: the log is closed, but the store did not take the places of its named readers. They get some events again.
     pub fn close(&self) -> Result<()> {

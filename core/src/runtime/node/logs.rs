@@ -8,6 +8,7 @@
 //! Order of locks: the engine's lock and a log's lock are never held together, and the store is called without either.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::*};
 use std::thread::JoinHandle;
@@ -15,6 +16,7 @@ use std::time::Instant as Clock;
 
 use super::collections::{ConfirmedFn, ExchangedFn, Exchanging, HandleId, LAST_WRITES, LOOK_AGAIN, too_many};
 use super::data_dir::Ownership;
+use super::stored_sets::back_up_set;
 use super::{Live, Shared};
 use crate::collection::messages::{self, CollectionId};
 use crate::collection::partners::Choice;
@@ -81,6 +83,17 @@ struct Work {
     has_ended: bool,
 }
 
+/// Where a log's store is.
+#[derive(PartialEq)]
+pub(super) enum Home {
+    /// It ends with the process.
+    Memory,
+    /// In `data_dir`.
+    Directory(PathBuf),
+    /// The application's own, which must not be used after `close` has returned.
+    Application,
+}
+
 /// An open log. All handles of this node share it.
 pub(super) struct OpenLog {
     pub id: CollectionId,
@@ -91,8 +104,7 @@ pub(super) struct OpenLog {
     pub is_closed: AtomicBool,
     /// Readers get the events in one order, which is the same at all members.
     pub is_ordered: bool,
-    /// Its store ends with the process.
-    pub is_in_memory: bool,
+    pub home: Home,
     /// Held while the replica set is written, so that the latest one wins. True after a failure that was reported.
     saving_replicas: Mutex<bool>,
     /// It was told which members have it open. A log may be opened while the thread tells the others.
@@ -132,14 +144,7 @@ pub(super) struct Inner {
 }
 
 impl OpenLog {
-    pub fn new(
-        log: Log,
-        name: &str,
-        store: Arc<dyn Store>,
-        page: usize,
-        is_ordered: bool,
-        is_in_memory: bool,
-    ) -> OpenLog {
+    pub fn new(log: Log, name: &str, store: Arc<dyn Store>, page: usize, is_ordered: bool, home: Home) -> OpenLog {
         OpenLog {
             id: log.id(),
             name: name.into(),
@@ -148,7 +153,7 @@ impl OpenLog {
             handles: AtomicUsize::new(1),
             is_closed: AtomicBool::new(false),
             is_ordered,
-            is_in_memory,
+            home,
             saving_replicas: Mutex::new(false),
             knows_members: AtomicBool::new(false),
             inner: Mutex::new(Inner {
@@ -348,17 +353,22 @@ impl Shared {
         }
         self.write_events(log);
         self.send_last_events(log, Clock::now() + LAST_WRITES);
-        self.hand_over_before_closing(log);
+        self.begin_closing(&log.into());
         self.save_replica_set(log);
         let flushed = self.flush_log(log);
+        log.close();
+        self.continue_closing(&log.into());
+        flushed
+    }
+
+    /// Removes a closed log whose hand-over is over. Called with [`Logs::opening`] held.
+    pub(super) fn remove_log(self: &Arc<Self>, log: &OpenLog) {
         self.logs.open.lock().remove(&log.id);
         self.keep_log_counts(log);
-        log.close();
         self.data_dir.close_log(&log.name);
         let rest = self.announced();
         // A node that has stopped need not tell other members; then this call fails.
         let _ = self.call(|live, out, now| live.engine.open_logs(now, &rest, out));
-        flushed
     }
 
     /// Writes the last checkpoint and the places of readers. Only these can be lost: `E_IO`. A second call does nothing.
@@ -380,7 +390,8 @@ impl Shared {
     fn save_replica_set(self: &Arc<Self>, log: &OpenLog) {
         let mut has_failed = log.saving_replicas.lock();
         let Some(record) = log.inner.lock().log.circle.acks.replicas.take_unsaved() else { return };
-        let Err(error) = log.store.set(REPLICA_SET, &record) else { return *has_failed = false };
+        let saved = log.store.set(REPLICA_SET, &record).and_then(|()| back_up_set(&log.home, &record));
+        let Err(error) = saved else { return *has_failed = false };
         log.inner.lock().log.circle.acks.replicas.save_failed();
         if !std::mem::replace(&mut *has_failed, true) {
             drop(has_failed);
@@ -399,13 +410,15 @@ impl Shared {
 
     /// Adds the counters of open and closed logs.
     pub(super) fn count_logs(&self, runtime: &mut RuntimeCounters) {
-        let open = self.open_logs();
-        runtime.event_logs = open.len() as u64;
-        for log in &open {
+        runtime.event_logs = 0;
+        for log in &self.open_logs() {
             let ((records, bytes), behind, counts) = log.read(|log| (log.size(), log.behind(), log.counts()));
-            runtime.event_log_records += records;
-            runtime.event_logs_behind += behind;
-            runtime.event_log_bytes += bytes;
+            if !log.is_closed.load(Acquire) || self.state() == NodeState::Stopped {
+                runtime.event_logs += 1;
+                runtime.event_log_records += records;
+                runtime.event_logs_behind += behind;
+                runtime.event_log_bytes += bytes;
+            }
             runtime.event_log_in += counts.events_in;
             runtime.event_log_dropped += counts.events_dropped;
             runtime.event_log_messages_bad += counts.malformed;

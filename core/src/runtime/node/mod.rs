@@ -63,6 +63,7 @@ mod agreed;
 mod bell;
 mod candidates;
 mod carried;
+mod closing;
 mod collection;
 mod collections;
 mod configure;
@@ -97,6 +98,7 @@ mod replica_sets;
 mod runtime;
 mod saving;
 mod settle;
+mod stored_sets;
 mod stream;
 pub mod testing;
 mod throughput;
@@ -483,6 +485,7 @@ pub(crate) struct Shared {
     gossip_watches: GossipWatches,
     logs: Logs,
     hand_overs: replica_sets::HandOvers,
+    closer: closing::Closer,
     #[cfg(feature = "http")]
     http: super::http::Server,
     callbacks: Callbacks,
@@ -604,6 +607,7 @@ impl Shared {
             gossip_watches: GossipWatches::default(),
             logs: Logs::default(),
             hand_overs: replica_sets::HandOvers::default(),
+            closer: closing::Closer::default(),
             #[cfg(feature = "http")]
             http: super::http::Server::default(),
             log: LogRing::new(log.as_ref().map(|sink| sink.max_level)),

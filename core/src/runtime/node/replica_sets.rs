@@ -1,12 +1,12 @@
-//! What the node does alike for the replica sets of collections and logs: hand-overs at `leave` and `close`, `forget`, and metrics.
+//! What the node does alike for the replica sets of collections and logs: hand-overs, `forget`, and metrics.
 //!
 //! The decisions are made in [`Acks`]. This file waits for them, and reports them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::*};
 
-use super::collections::{LAST_WRITES, LOOK_AGAIN, Opened};
-use super::logs::OpenLog;
+use super::collections::Opened;
+use super::logs::{Home, OpenLog};
 use super::{Live, Shared};
 use crate::collection::acks::Acks;
 use crate::collection::hand_over::Verdict;
@@ -15,12 +15,8 @@ use crate::runtime::app::log::level;
 use crate::runtime::os::clock;
 use crate::runtime::os::lock::Mutex;
 use crate::runtime::stats::RuntimeCounters;
-use crate::runtime::types::NodeState;
 use crate::time::{Duration, Instant};
 use crate::view::{Event, EventKind};
-
-/// How long `close` waits for a hand-over if this opening has written nothing. Chosen.
-const OTHERS_WRITES: Duration = Duration::from_secs(1);
 
 /// Replicas give up at most this much earlier than the engine, so that their verdicts reach it in time. Chosen.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
@@ -52,14 +48,34 @@ impl From<&Arc<OpenLog>> for Replicated {
 }
 
 impl Replicated {
-    fn read<T>(&self, f: impl FnOnce(&Acks) -> T) -> T {
+    pub fn read<T>(&self, f: impl FnOnce(&Acks) -> T) -> T {
         match self {
             Replicated::Collection(opened) => opened.read(|replica| f(replica.acks())),
             Replicated::Log(log) => log.read(|log| f(&log.circle.acks)),
         }
     }
 
-    fn has_written(&self) -> bool {
+    /// The application has closed it, and it stays listed only for its hand-over.
+    pub fn is_closed(&self) -> bool {
+        match self {
+            Replicated::Collection(opened) => opened.is_lingering(),
+            Replicated::Log(log) => log.is_closed.load(Acquire),
+        }
+    }
+
+    /// Whether its data outlasts the opening.
+    pub fn is_stored(&self) -> bool {
+        match self {
+            Replicated::Collection(opened) => opened.is_stored(),
+            Replicated::Log(log) => log.home != Home::Memory,
+        }
+    }
+
+    pub fn is_in_application_store(&self) -> bool {
+        matches!(self, Replicated::Log(log) if log.home == Home::Application)
+    }
+
+    pub fn has_written(&self) -> bool {
         match self {
             Replicated::Collection(opened) => opened.read(|replica| replica.last_write() > 0),
             Replicated::Log(log) => log.read(|log| log.known().get(log.writer()) > 0),
@@ -78,7 +94,12 @@ impl Shared {
     pub(super) fn begin_hand_overs(self: &Arc<Self>) {
         let Some(Some(end)) = self.peek(|live| live.engine.hand_over_deadline(clock::mono())) else { return };
         let until = end - (end.since(clock::mono()) / 10).min(MARGIN_MAX);
-        self.replicated().iter().for_each(|replicated| self.begin_hand_over(replicated, until));
+        for replicated in self.replicated() {
+            // A closed replica without writes of its own keeps its short deadline.
+            if !replicated.is_closed() || replicated.has_written() {
+                self.begin_hand_over(&replicated, until);
+            }
+        }
         self.hand_overs.is_awaited.store(true, SeqCst);
         self.continue_leaving();
     }
@@ -90,13 +111,24 @@ impl Shared {
             return;
         }
         let all = self.replicated();
-        if all.iter().any(|one| one.read(Acks::is_handing_over)) || !hand_overs.is_awaited.swap(false, SeqCst) {
+        if all.iter().any(|one| one.read(Acks::is_handing_over)) {
+            return self.seek_replicas(&all);
+        }
+        if !hand_overs.is_awaited.swap(false, SeqCst) {
             return;
         }
         all.iter().for_each(|replicated| self.report_hand_over(replicated));
         let has_lost_writes = hand_overs.loss.lock().is_some();
         // An error says that the node has stopped.
         let _ = self.call(|live, out, now| live.engine.end_hand_over(now, has_lost_writes, out));
+    }
+
+    /// Keeps calling seeds and lost members while writes of this node have no live replica to go to.
+    pub(super) fn seek_replicas(self: &Arc<Self>, all: &[Replicated]) {
+        if all.iter().any(|one| one.read(Acks::is_stranded)) {
+            // An error says that the node has stopped.
+            let _ = self.call(|live, _, now| live.engine.seek_replicas(now));
+        }
     }
 
     /// Why a leave has failed, if writes are the reason.
@@ -106,27 +138,6 @@ impl Shared {
         let loss =
             loss.unwrap_or_else(|| "no replica confirmed its last writes in time; allow a longer timeout".into());
         Some(format!("the node has left, but {loss}"))
-    }
-
-    /// Called before the last handle closes a collection or a log. Waits for the verdict, for at most [`LAST_WRITES`].
-    pub(super) fn hand_over_before_closing(self: &Arc<Self>, closing: impl Into<Replicated>) {
-        let replicated = &closing.into();
-        let is_member = || matches!(self.state(), NodeState::Running | NodeState::Leaving);
-        if !is_member() {
-            return;
-        }
-        let until = clock::mono() + if replicated.has_written() { LAST_WRITES } else { OTHERS_WRITES };
-        self.begin_hand_over(replicated, until);
-        while is_member() && replicated.read(Acks::is_handing_over) {
-            if clock::mono() >= until {
-                // The thread that works for the replica is late, so the verdict is drawn here.
-                self.begin_hand_over(replicated, until);
-            } else {
-                std::thread::sleep(LOOK_AGAIN);
-            }
-        }
-        self.report_hand_over(replicated);
-        self.continue_leaving();
     }
 
     /// Takes a member that the member table does not list out of all replica sets. Returns whether any had it.
@@ -141,19 +152,19 @@ impl Shared {
     }
 
     pub(super) fn count_replica_sets(&self, runtime: &mut RuntimeCounters) {
-        for replicated in self.replicated() {
+        for replicated in self.replicated().iter().filter(|replicated| !replicated.is_closed()) {
             let (others, missing) = replicated.read(|acks| (acks.replicas.others(), acks.replicas.missing().len()));
             runtime.replica_sets_unknown += u64::from(others.is_none());
             runtime.replicas_missing += missing as u64;
         }
     }
 
-    fn replicated(&self) -> Vec<Replicated> {
+    pub(super) fn replicated(&self) -> Vec<Replicated> {
         let collections = self.opened().into_iter().map(Replicated::Collection);
         collections.chain(self.open_logs().into_iter().map(Replicated::Log)).collect()
     }
 
-    fn begin_hand_over(self: &Arc<Self>, replicated: &Replicated, until: Instant) {
+    pub(super) fn begin_hand_over(self: &Arc<Self>, replicated: &Replicated, until: Instant) {
         match replicated {
             Replicated::Collection(opened) => {
                 self.drive_collection(opened, |replica, _| replica.hand_over(clock::now(), until));
@@ -162,16 +173,16 @@ impl Shared {
         }
     }
 
-    fn report_hand_over(self: &Arc<Self>, replicated: &Replicated) {
-        let has_data_dir = !self.config.lock().data_dir.is_empty();
-        let (verdict, what, is_stored) = match replicated {
+    pub(super) fn report_hand_over(self: &Arc<Self>, replicated: &Replicated) {
+        let is_stored = replicated.is_stored();
+        let (verdict, what) = match replicated {
             Replicated::Collection(opened) => {
                 let verdict = self.drive_collection(opened, |replica, _| replica.acks_mut().take_verdict());
-                (verdict, format!("{} {:?}", opened.kind.name(), opened.name), has_data_dir)
+                (verdict, format!("{} {:?}", opened.kind.name(), opened.name))
             }
             Replicated::Log(log) => {
                 let verdict = self.drive_log(log, |log, _| log.circle.acks.take_verdict());
-                (verdict, format!("log {:?}", log.name), !log.is_in_memory)
+                (verdict, format!("log {:?}", log.name))
             }
         };
         let (cause, is_error) = match verdict {
@@ -182,6 +193,12 @@ impl Shared {
             }
             Some(Verdict::OthersDown) => ("the other replicas or the seeds are down; start one first", false),
             Some(Verdict::SeedsSilent) => ("no seed has answered; check the option seeds and the network", !is_stored),
+            Some(Verdict::TimedOut) if replicated.is_in_application_store() && replicated.is_closed() => {
+                ("no replica answered before it was closed; wait for the events first", false)
+            }
+            Some(Verdict::TimedOut) if replicated.is_closed() => {
+                ("no replica answered in time after it was closed; wait for the writes first", true)
+            }
             Some(Verdict::TimedOut) => ("no replica answered in time; allow a longer timeout", true),
             Some(Verdict::Partial) => {
                 self.tally.hand_overs_failed.fetch_add(1, Relaxed);

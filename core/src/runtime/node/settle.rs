@@ -48,7 +48,12 @@ impl Node {
         let is_replica = || NodeName::new(member).is_ok_and(|name| shared.forget_replica(&name));
         match shared.call(|live, out, now| live.engine.forget(now, member, out))? {
             Err(e) if e.code == Code::NotFound && is_replica() => Ok(()),
-            forgotten => forgotten,
+            // A replica that has not learned its set may be waiting for this member too.
+            Ok(()) => {
+                is_replica();
+                Ok(())
+            }
+            refused => refused,
         }
     }
 }

@@ -129,6 +129,9 @@ impl World {
         }
         engine.send_data(now, &work.letters, out);
         let replicas = || collections.replicas.values();
+        if replicas().any(|replica| replica.acks().is_stranded()) {
+            engine.seek_replicas(now);
+        }
         if engine.hand_over_deadline(now.mono).is_some() && !replicas().any(|replica| replica.acks().is_handing_over())
         {
             let has_lost_writes = replicas().any(|replica| replica.acks().verdict() == Some(Verdict::TimedOut));

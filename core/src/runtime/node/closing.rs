@@ -1,0 +1,155 @@
+//! The hand-over of a collection or a log whose last handle is closed.
+//!
+//! `close` runs on event loops, in callbacks and in destructors, so it does not wait for other members. It flushes the replica and
+//! closes it for the application. The replica then *lingers*: it stays listed and serves its data until its hand-over has a verdict,
+//! and a background thread removes it. A `leave` takes over the hand-overs that are still running.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use super::Shared;
+use super::collections::{LAST_WRITES, LOOK_AGAIN};
+use super::replica_sets::Replicated;
+use crate::collection::acks::Acks;
+use crate::collection::messages::CollectionId;
+use crate::collection::metadata::COLLECTIONS_MAX;
+use crate::runtime::os::{clock, spawn};
+use crate::runtime::types::NodeState;
+use crate::time::Duration;
+
+/// How long a replica lingers if it has written nothing. Chosen.
+const OTHERS_WRITES: Duration = Duration::from_secs(1);
+
+/// How long a caller waits for a verdict if the replica cannot linger, and no write is at stake. Chosen: many round trips.
+const BRIEFLY: Duration = Duration::from_millis(200);
+
+/// How often the thread looks for verdicts. Chosen.
+const POLL: Duration = Duration::from_millis(2);
+
+#[derive(Default)]
+pub(super) struct Closer {
+    has_thread: AtomicBool,
+}
+
+impl Replicated {
+    fn id(&self) -> CollectionId {
+        match self {
+            Replicated::Collection(opened) => opened.id,
+            Replicated::Log(log) => log.id,
+        }
+    }
+
+    fn is_pending(&self) -> bool {
+        self.read(Acks::is_handing_over)
+    }
+}
+
+impl Shared {
+    /// Called by the last handle, before the last flush.
+    pub(super) fn begin_closing(self: &Arc<Self>, closing: &Replicated) {
+        // A leave may have begun the hand-over, with a deadline of its own.
+        if self.is_in_cluster() && !closing.is_pending() {
+            let time = if closing.has_written() { LAST_WRITES } else { OTHERS_WRITES };
+            self.begin_hand_over(closing, clock::mono() + time);
+        }
+    }
+
+    /// Called after the last flush, with the opening lock held.
+    pub(super) fn continue_closing(self: &Arc<Self>, closed: &Replicated) {
+        if closed.is_in_application_store() {
+            self.end_closing(closed, BRIEFLY);
+        } else if !closed.is_pending() || !self.is_in_cluster() || !self.start_closer() {
+            self.end_closing(closed, LAST_WRITES);
+        }
+    }
+
+    /// Called before `id` is opened, with the opening lock of `open` held. Removes its lingering predecessor, or another
+    /// lingering replica if the node is at its limit.
+    pub(super) fn make_way(self: &Arc<Self>, id: CollectionId, open: impl Iterator<Item = Replicated>) {
+        let open: Vec<Replicated> = open.collect();
+        match open.iter().find(|one| one.id() == id) {
+            Some(same) if !same.is_closed() => {}
+            // The new opening loads the same data.
+            Some(same) if same.is_stored() && same.is_pending() => self.remove_closed(same),
+            Some(same) => self.end_closing(same, if same.has_written() { LAST_WRITES } else { BRIEFLY }),
+            None if self.replicated().len() < COLLECTIONS_MAX => {}
+            None => {
+                open.iter().filter(|one| one.is_closed()).take(1).for_each(|one| self.end_closing(one, LAST_WRITES))
+            }
+        }
+    }
+
+    fn is_in_cluster(&self) -> bool {
+        matches!(self.state(), NodeState::Running | NodeState::Leaving)
+    }
+
+    /// Waits at most that long for the verdict, reports it, and removes the replica.
+    fn end_closing(self: &Arc<Self>, closed: &Replicated, patience: Duration) {
+        let until = clock::mono() + patience;
+        while self.is_in_cluster() && closed.is_pending() {
+            if clock::mono() >= until {
+                self.begin_hand_over(closed, until);
+                break;
+            }
+            std::thread::sleep(LOOK_AGAIN);
+        }
+        self.report_hand_over(closed);
+        self.remove_closed(closed);
+        self.continue_leaving();
+    }
+
+    fn remove_closed(self: &Arc<Self>, closed: &Replicated) {
+        let (key, knows_more) = closed.read(|acks| {
+            let replicas = &acks.replicas;
+            (acks.store_key, replicas.is_resumed() && replicas.others().is_none() || !replicas.missing().is_empty())
+        });
+        self.peek(|live| live.engine.set_stored(key, knows_more && closed.is_stored()));
+        match closed {
+            Replicated::Collection(opened) => self.remove_collection(opened),
+            Replicated::Log(log) => self.remove_log(log),
+        }
+    }
+
+    /// Returns whether the thread runs.
+    fn start_closer(self: &Arc<Self>) -> bool {
+        if self.closer.has_thread.swap(true, SeqCst) {
+            return true;
+        }
+        let node = self.clone();
+        let is_started = spawn::spawn("bruit-close", move || node.run_closer()).is_ok();
+        if !is_started {
+            self.closer.has_thread.store(false, SeqCst);
+        }
+        is_started
+    }
+
+    /// Ends when nothing lingers, or when the node leaves or stops.
+    fn run_closer(self: &Arc<Self>) {
+        let lingering = || self.replicated().into_iter().filter(Replicated::is_closed).collect::<Vec<_>>();
+        while self.state() == NodeState::Running {
+            let closed = lingering();
+            if closed.is_empty() {
+                self.closer.has_thread.store(false, SeqCst);
+                // A close may have counted on this thread just now.
+                if lingering().is_empty() || self.closer.has_thread.swap(true, SeqCst) {
+                    return;
+                }
+            }
+            self.seek_replicas(&closed);
+            closed.iter().filter(|one| !one.is_pending()).for_each(|one| self.remove_if_listed(one));
+            std::thread::sleep(POLL);
+        }
+    }
+
+    fn remove_if_listed(self: &Arc<Self>, closed: &Replicated) {
+        let (_opening, is_listed) = match closed {
+            Replicated::Collection(opened) => (self.collections.opening.lock(), opened.is_lingering()),
+            Replicated::Log(log) => {
+                (self.logs.opening.lock(), self.open_logs().iter().any(|one| Arc::ptr_eq(one, log)))
+            }
+        };
+        if is_listed && self.state() == NodeState::Running {
+            self.end_closing(closed, Duration::ZERO);
+        }
+    }
+}
