@@ -277,6 +277,19 @@ def test_a_missing_segment_file_is_not_taken_for_compaction(bruit_cluster, tmp_p
 # Retention.
 
 
+def test_a_member_that_keeps_everything_is_told_what_was_compacted_while_it_was_away(bruit_cluster, tmp_path):
+    nodes = bruit_cluster(1)
+    theirs = nodes[0].log("orders", keep_of_member=10)
+    for total, batch in [(5, numbered(5)), (105, numbered(100, 5)), (105, [])]:
+        if batch:
+            theirs.append_all(batch)
+        until(lambda: len(theirs) < 20, 20)
+        with bruit.Node("b", seeds=nodes.seeds(), data_dir=tmp_path, **nodes.options) as node:
+            node.settled(timeout=20)
+            events = list(node.log("orders").read(timeout=20))
+        assert len(events) < 20 and len(events) + sum(event.missing for event in events) == total
+
+
 def test_a_reader_that_resumes_in_total_order_is_told_of_compaction():
     with alone("a", quorum="a", quorum_lease="1s") as node:
         orders = node.log("orders", one_order=True, keep_of_topic=1)

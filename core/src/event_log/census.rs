@@ -14,12 +14,14 @@ use super::store::{Found, Store, Stored};
 use crate::collection::vector::{Dot, VersionVector};
 
 /// Stored after the [`Mark`] in the value `checkpoint`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Census {
     /// `None`: the log is not compacted, so its positions reveal every loss.
     count: Option<Count>,
     /// The end of the log when a loss was last found.
     pub loss: Option<Mark>,
+    /// The catch-up that filled the empty store brought the records before it.
+    pub joined_at: u64,
 }
 
 /// The number of records from a position up to the checkpoint.
@@ -32,9 +34,14 @@ struct Count {
 }
 
 impl Census {
-    pub fn new(index: &Index, positions: &Positions, loss: Option<Mark>) -> Census {
+    pub fn new(index: &Index, positions: &Positions, loss: Option<Mark>, joined_at: u64) -> Census {
         let count = |from| Count { from, records: index.size().0, cut_off: cut_off(index) };
-        Census { count: index.first().filter(|_| positions.is_compacted).map(count), loss }
+        Census { count: index.first().filter(|_| positions.is_compacted).map(count), loss, joined_at }
+    }
+
+    /// Stands in if a store that ends at `end` has none.
+    pub fn absent(end: u64) -> Census {
+        Census { count: None, loss: None, joined_at: end }
     }
 
     /// How many of the records before `checkpoint` the store no longer has.

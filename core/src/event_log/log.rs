@@ -136,6 +136,8 @@ pub struct Log {
     /// The end when the log last got records before it was complete.
     pub(super) caught_up_at: u64,
     is_caught_up: bool,
+    /// `caught_up_at` of the opening that found the store empty. `None`: that is this one.
+    joined_at: Option<u64>,
     /// The end at the last checkpoint.
     checkpoint: u64,
     /// The store has not confirmed the last list of positions.
@@ -192,7 +194,8 @@ impl Log {
         let until = rollback.first().unwrap_or(end);
         let known = index.complete(store, until, &checkpoint, &settings)?;
         let mut positions = Positions::load(store, &index, &checkpoint, until)?;
-        let census = recovery::load::<(Mark, Census)>(store, CHECKPOINT).unwrap_or_default().1;
+        let census =
+            recovery::load::<(Mark, Census)>(store, CHECKPOINT).map_or(Census::absent(end), |(_, census)| census);
         // A lost tail is fetched again, and `positions` accounts for it.
         let is_short =
             census.shortfall(store, &index, checkpoint.position)? > positions.count(end..checkpoint.position);
@@ -225,6 +228,7 @@ impl Log {
             loss,
             caught_up_at: 0,
             is_caught_up: false,
+            joined_at: (end > 0).then_some(census.joined_at),
             checkpoint: checkpoint.position,
             are_positions_unsaved: false,
             looked_at: 0,
@@ -291,6 +295,11 @@ impl Log {
     pub fn range(&self) -> Range<u64> {
         let end = self.positions.end();
         self.index.first().unwrap_or(end)..end
+    }
+
+    /// The notes before this position stand for events that were gone before this member first had the log.
+    pub(super) fn joined_at(&self) -> u64 {
+        self.joined_at.unwrap_or(self.caught_up_at)
     }
 
     // --- own events ---
@@ -513,7 +522,7 @@ impl Log {
         }
         self.are_positions_unsaved |= is_changed;
         let positions = self.are_positions_unsaved.then(|| recovery::encode(&self.positions));
-        let census = Census::new(&self.index, &self.positions, self.loss.clone());
+        let census = Census::new(&self.index, &self.positions, self.loss.clone(), self.joined_at());
         let checkpoint = recovery::encode(&(Mark::new(end, recent), census));
         out.jobs.push(Job::Checkpoint { positions, checkpoint, surplus });
     }

@@ -70,6 +70,8 @@ pub struct Extent {
     is_complete: bool,
     /// The first catch-up brought the records before it.
     caught_up_at: u64,
+    /// See [`Log::joined_at`].
+    joined_at: u64,
     /// The log has all events from the first on.
     is_whole: bool,
     /// A hole before this position may be a loss rather than compaction.
@@ -82,6 +84,7 @@ impl Log {
             positions: self.positions.clone(),
             is_complete: self.is_complete(),
             caught_up_at: self.caught_up_at,
+            joined_at: self.joined_at(),
             is_whole: self.floor().is_empty(),
             doubted_until: self.loss.as_ref().map_or(0, |loss| loss.position),
         }
@@ -319,7 +322,11 @@ impl Reader {
             }
             Ok(gap @ Record::Gap(_)) => self.lose(gap.events()),
             Ok(note @ (Record::Removed(_) | Record::Skipped(_))) => {
-                let is_new = |backlog: &Backlog| position >= backlog.end.max(extent.caught_up_at);
+                let is_new = |backlog: &Backlog| match backlog.kept {
+                    Some(_) => position >= backlog.end.max(extent.caught_up_at),
+                    // This member does not compact, so it would have kept what it missed.
+                    None => position >= extent.joined_at,
+                };
                 if self.backlog.as_ref().is_none_or(is_new) && !self.counts_numbers() {
                     self.pass_compacted(note.events(), false);
                 }
