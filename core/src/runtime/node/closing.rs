@@ -56,6 +56,13 @@ impl Shared {
 
     /// Called after the last flush, with the opening lock held.
     pub(super) fn continue_closing(self: &Arc<Self>, closed: &Replicated) {
+        // One that was opened just now may be about to hear that it is the only replica. Then it need not linger.
+        let until = clock::mono() + BRIEFLY;
+        let has_view = self.peek(|live| live.engine.replicas_version()).flatten().is_some();
+        while has_view && closed.is_pending() && !closed.read(|acks| acks.replicas.has_mates()) && clock::mono() < until
+        {
+            std::thread::sleep(LOOK_AGAIN);
+        }
         if closed.is_in_application_store() {
             self.end_closing(closed, BRIEFLY);
         } else if !closed.is_pending() || !self.is_in_cluster() || !self.start_closer() {
