@@ -143,6 +143,7 @@ impl Agreement {
     }
 
     /// Neither the options nor any member say who votes, and no reset is under way.
+    #[inline]
     pub fn is_unused(&self) -> bool {
         self.arbiter.roster().seats.is_empty() && self.group.is_none() && !matches!(self.reset, Reset::Asking { .. })
     }
@@ -152,6 +153,8 @@ impl Agreement {
         if self.is_unused() { None } else { self.next(config) }
     }
 
+    /// Not inlined, so that [`Agreement::deadline`] is: most nodes have no voters.
+    #[inline(never)]
     fn next(&self, config: &Config) -> Option<Instant> {
         let timing = timing(config);
         let group = self.group.as_ref().map(|group| group.deadline(timing));
