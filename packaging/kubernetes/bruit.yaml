@@ -13,7 +13,7 @@ metadata:
   labels: {app: bruit}
 spec:
   clusterIP: None
-  # A member is ready when it has joined, and joins through members that may not be ready yet.
+  # A member is ready when it runs, even before it has joined. It joins through members that may not be ready yet.
   publishNotReadyAddresses: true
   selector: {app: bruit}
   ports:

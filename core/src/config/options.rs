@@ -156,11 +156,11 @@ group "Identity and addresses" {
     transport: Transport as Transport = "both", from "memberlist needs both; `tcp` is ours";
     /// `false`: no other member can connect to this node, because its network lets out a connection to some member and nothing else. The members that it has links with then pass packets on, and it is a full member all the same. See docs/TRANSPORTS.md.
     reachable: bool as Bool = true, from "chosen: a relay doubles the way of each packet";
-    /// All links of this node go through this proxy: `socks5://[user:password@]host:port`, or `http://[user:password@]host:port` for one that knows the method CONNECT. The proxy resolves the names of seeds. The node sends no datagrams then. Write `%40` for an `@` in a password. See docs/TRANSPORTS.md.
+    /// All links of this node go through this proxy: `socks5://[user:password@]host:port`, or `http://[user:password@]host:port` for one that knows the method CONNECT. The proxy resolves the names of seeds. The node sends no datagrams to members then. Write `%40` for an `@` in a password. See docs/TRANSPORTS.md.
     proxy: String as ProxyUrl = "", from "chosen: most nodes reach each other directly";
     /// Allows a node without keys to listen beyond the loopback interface. Anyone who can reach the port can then read and forge packets, and join.
     insecure_plaintext: bool as Bool = false, from "departure from memberlist and Serf, which send plaintext by default";
-    /// The file with this node's identity, which it makes if there is none. A member with an identity keeps its name for itself: nobody else can speak as that member, also with the cluster's key. See docs/IDENTITY.md.
+    /// The file with this node's identity, which it makes if there is none. A member with an identity keeps its name for itself: no other member can take it, even with the cluster's key. docs/IDENTITY.md lists what an identity does not protect.
     identity: String as Path = "", from "ours; nobody expects a file that nobody asked for";
     /// Refuses members without an identity. Set it when all members have one.
     identity_required: bool as Bool = false, from "chosen: an existing cluster gets identities one by one";
@@ -360,15 +360,15 @@ group "Shared collections" {
 }
 
 group "Event logs" {
-    /// How long an event log keeps its events; 0: for ever. These options can also be given when a log is opened. The tightest of them counts, and a log may keep somewhat more. Members may have different limits.
+    /// How long an event log keeps its events; 0: for ever. These options can also be given when a log is opened. The tightest of them counts, and a log may keep much more: see docs/LOG.md. Members may have different limits.
     keep_time: Duration as Time = "0", in "0" to "87840h", from "chosen: a log that forgets without being told to is a surprise";
     /// How many bytes of events a log keeps; 0: 256 MiB in memory, and no limit with `data_dir`.
     keep_bytes: usize as Size = "0", in "0" to "1024GiB", from "chosen by feel: memory has to have a limit";
     /// How many events a log keeps; 0: no limit.
     keep_events: usize as Count = 0, in 0 to 1000000000000, unit "events", from "chosen: as `keep_time`";
-    /// Readers get all events in one order, which is the same at all members that set this. An event comes a moment later then, and a majority of the members that `quorum` names is needed. Otherwise members may differ in the order of events that did not know of each other.
+    /// Readers get all events in one order, which is the same at all members that set this. An event comes a moment later then, and a majority of the members that `quorum` names is needed. Otherwise members may differ in the order of concurrent events. docs/LOG.md lists the limits of this total order.
     one_order: bool as Bool = false, from "chosen: the log works in every partition";
-    /// How many events of each topic a log keeps; 0: no limit. With 1 and a topic for each thing, the log has the newest state of all things.
+    /// How many events of each topic a log keeps; 0: no limit. With 1 and a topic per object, the log keeps the last event of each. Members may keep different ones of concurrent events: see docs/LOG.md.
     keep_of_topic: usize as Count = 0, in 0 to 1000000000, unit "events", from "chosen: as `keep_time`";
     /// How many events of each member a log keeps; 0: no limit. So a member that writes much does not push out what the others wrote. Its restarts count together.
     keep_of_member: usize as Count = 0, in 0 to 1000000000, unit "events", from "chosen: as `keep_time`";
@@ -421,7 +421,7 @@ group "Limits and resources" {
     dispatch: Dispatch as Dispatch = "thread", from "chosen: works without an event loop";
     /// How often the node writes a log line with what it received and sent. 0: never. See docs/INSIGHT.md.
     log_stats: Duration as Time = "0", in "0" to "24h", from "chosen: gossip.cr writes one each minute", live;
-    /// What the command-line tool `bruit` may do through this node. `all`: everything that this program's node could do. `read`: only look. `none`: nothing. A tool needs the cluster's key. Where packets in clear are accepted, and where this node has an identity, only tools on the same machine may do more than look. See docs/CLI.md.
+    /// What the command-line tool `bruit` may do through this node. `all`: everything that this program's node could do. `read`: only look. `none`: nothing. A tool needs the cluster's key. Where packets in clear are accepted, and where this node has an identity, only tools that connect from a local address may do more than look. See docs/CLI.md.
     tools: Tools as Tools = "all", from "chosen: who has the key can join, and do the same as a member", live;
     /// Serves metrics, members and a status page by HTTP: see docs/MONITORING.md. A port alone, `9100`, can be reached from this machine only, and `0.0.0.0:9100` from everywhere. If it is empty, there is no server, and no thread for it.
     http: String as HttpAddress = "", from "ours: off, because a program should open no port that nobody asked for";
