@@ -56,6 +56,11 @@ impl Shared {
 
     /// Called after the last flush, with the opening lock held.
     pub(super) fn continue_closing(self: &Arc<Self>, closed: &Replicated) {
+        // A node that is alone by intent has nobody to wait for, even before its first view is complete. Its data is on disk.
+        let is_alone = self.peek(|live| live.engine.live() == 1 && live.engine.seeds().is_empty()) == Some(true);
+        if is_alone && closed.is_stored() && closed.is_pending() && !closed.read(|acks| acks.replicas.has_mates()) {
+            return self.remove_closed(closed);
+        }
         // One that was opened just now may be about to hear that it is the only replica. Then it need not linger.
         let until = clock::mono() + BRIEFLY;
         let has_view = self.peek(|live| live.engine.replicas_version()).flatten().is_some();
