@@ -217,8 +217,10 @@ fn a_leader_that_was_stopped_does_not_answer_from_memory() {
         world.nodes.get_mut(&leader).unwrap().paused = until;
         world.cut = vec![leader, members[0]];
         let written = world.written;
+        // A session can expire during the election, which leaves the outcome of its writes unknown. So write afterwards.
+        world.run_for(LEASE)?;
         world.write(members[1], REGISTER, false)?;
-        world.until("it is written", Duration::from_secs(3), |w| w.written > written)?;
+        world.until("it is written", Duration::from_millis(1500), |w| w.written > written)?;
         world.read(members[0], REGISTER)?;
         world.run_for(Duration::from_secs(5))?;
         world.cut.clear();
