@@ -19,7 +19,8 @@ use siphasher::sip::SipHasher13;
 
 use self::reader::Cursor;
 use super::collections::{HandleId, await_exchange};
-use super::logs::{Home, OpenLog};
+use super::logs::OpenLog;
+use super::stored_sets::Home;
 use super::{Node, Shared, receive};
 use crate::collection::circle::Copies;
 use crate::collection::exchange::Exchange;

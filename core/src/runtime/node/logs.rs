@@ -8,7 +8,6 @@
 //! Order of locks: the engine's lock and a log's lock are never held together, and the store is called without either.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::*};
 use std::thread::JoinHandle;
@@ -16,7 +15,7 @@ use std::time::Instant as Clock;
 
 use super::collections::{ConfirmedFn, ExchangedFn, Exchanging, HandleId, LAST_WRITES, LOOK_AGAIN, too_many};
 use super::data_dir::Ownership;
-use super::stored_sets::back_up_set;
+use super::stored_sets::{Home, REPLICA_SET, back_up_set};
 use super::{Live, Shared};
 use crate::collection::messages::{self, CollectionId};
 use crate::collection::partners::Choice;
@@ -50,9 +49,6 @@ const TIDY_EVERY: Duration = Duration::from_millis(500);
 /// How long the thread waits before it tries again to send what the neighbours had no room for.
 const AGAIN: Duration = Duration::from_millis(1);
 
-/// The name under which a store keeps the replica set.
-pub(super) const REPLICA_SET: &str = "replicas";
-
 /// The name under which a store keeps the place of a reader.
 pub(super) fn place_name(reader: &str) -> String {
     format!("reader/{reader}")
@@ -81,17 +77,6 @@ struct Work {
     /// The node is closing: the thread does the rest, and ends.
     is_last: bool,
     has_ended: bool,
-}
-
-/// Where a log's store is.
-#[derive(PartialEq)]
-pub(super) enum Home {
-    /// It ends with the process.
-    Memory,
-    /// In `data_dir`.
-    Directory(PathBuf),
-    /// The application's own, which must not be used after `close` has returned.
-    Application,
 }
 
 /// An open log. All handles of this node share it.

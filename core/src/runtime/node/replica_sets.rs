@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::*};
 
 use super::collections::Opened;
-use super::logs::{Home, OpenLog};
+use super::logs::OpenLog;
+use super::stored_sets::Home;
 use super::{Live, Shared};
 use crate::collection::acks::Acks;
 use crate::collection::hand_over::Verdict;

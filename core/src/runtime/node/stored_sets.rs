@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Shared;
 use super::data_dir::{LOG_PREFIX, file_stem};
-use super::logs::{Home, REPLICA_SET};
 use crate::collection::ack_messages::StoreKey;
 use crate::collection::enrollment::Enrollment;
 use crate::collection::replica::{Kind, Replica};
@@ -15,6 +15,20 @@ use crate::event_log::log::Log;
 use crate::event_log::record::Record;
 use crate::event_log::store::{Found, Store, StoreError, Stored};
 use crate::id::NodeName;
+
+/// The name under which a store keeps the replica set.
+pub(super) const REPLICA_SET: &str = "replicas";
+
+/// Where a log's store is.
+#[derive(PartialEq)]
+pub(super) enum Home {
+    /// It ends with the process.
+    Memory,
+    /// In `data_dir`.
+    Directory(PathBuf),
+    /// The application's own, which must not be used after `close` has returned.
+    Application,
+}
 
 /// The file in a log's directory with a second copy of its replica set. All other named values can be rebuilt if they are lost.
 const BACKUP: &str = "replicas";
