@@ -87,7 +87,7 @@ struct Run<'a> {
     grace: Duration,
     supervisor: Supervisor,
     job_control: JobControl,
-    /// Why the command may not go on.
+    /// Why the command has to end.
     lost: Option<Failure>,
 }
 

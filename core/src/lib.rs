@@ -33,7 +33,7 @@
 //!
 //! | floor | modules | |
 //! |---|---|---|
-//! | 0 words | [`time`] [`rng`] [`id`] [`error`] [`config`] [`message`] | numbers, names, all options in one table, and the messages of applications |
+//! | 0 words | [`time`] [`rng`] [`id`] [`error`] [`config`] [`message`] [`mutation`] | numbers, names, all options in one table, the messages of applications, and mutants for tests |
 //! | 1 bytes | [`wire`]: [`frame`](wire::frame) [`cursor`](wire::cursor) [`envelope`](wire::envelope) [`stream`](wire::stream) | all frames; sealed packets; records on a stream |
 //! | 2 contact | [`view`] [`outbox`] [`link`] [`collection::metadata`] [`event_log`] [`members`] [`entry_frames`] [`gossip_schedule`] [`vector_clock`] [`application`] | what applications see, with groups of members and who owns a key; the results of one call; one end of a link, without its socket; the member table; how its entries are put into frames; when gossip leaves; vector clocks for applications; applications that run on real and on simulated nodes |
 //! | 3 protocols | [`protocol`]: [`probe`](protocol::probe) [`reprobe`](protocol::reprobe) [`suspicion`](protocol::suspicion) [`stall`](protocol::stall) [`rumor`](protocol::rumor) [`antientropy`](protocol::antientropy) [`join_and_heal`](protocol::join_and_heal) [`admission`](protocol::admission) [`crowd`](protocol::crowd) [`forgotten`](protocol::forgotten) [`name_conflict`](protocol::name_conflict) [`flap_damping`](protocol::flap_damping) [`suspicion_clock`](protocol::suspicion_clock) [`phi`](protocol::phi) [`hyparview`](protocol::hyparview) [`keepalive`](protocol::keepalive) [`component_root`](protocol::component_root) [`plumtree`](protocol::plumtree) [`ordered_lanes`](protocol::ordered_lanes) [`inbox_room`](protocol::inbox_room) [`request`](protocol::request) [`query`](protocol::query) [`stream`](protocol::stream) [`quorum`](protocol::quorum) | one idea per file; no protocol uses another |
@@ -100,6 +100,7 @@ pub mod key_memory;
 pub mod link;
 pub mod members;
 pub mod message;
+pub mod mutation;
 pub mod outbox;
 pub mod protocol;
 pub mod rng;

@@ -127,7 +127,7 @@ impl JobControl {
             return group.signal(SIGCONT);
         }
         let was_forwarded = mem::take(&mut self.has_forwarded_stop);
-        // Otherwise somebody has stopped just the command, for example with a debugger. The lock stays held.
+        // Otherwise only the command was stopped, for example by a debugger. The lock stays held.
         if !(self.take_terminal(group) || needs_terminal || was_forwarded) {
             return;
         }

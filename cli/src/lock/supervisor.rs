@@ -187,7 +187,7 @@ impl Shared {
         let is_suspended = self.is_suspended();
         if uptime() >= self.terminate_at.get() {
             if is_suspended {
-                // For processes that ignored SIGTSTP, or that somebody has continued.
+                // For processes that ignored SIGTSTP, or that were continued since.
                 group.signal(libc::SIGSTOP);
             } else {
                 self.has_expired.store(true, SeqCst);

@@ -1,6 +1,6 @@
 //! Acknowledgements: waiting until other replicas of a collection or a log have a write.
 //!
-//! A writer asks (ASK) only if somebody waits, and a replica answers (HAVE) when it has the write. Either may get lost, so the
+//! A writer asks (ASK) only if a caller waits, and a replica answers (HAVE) when it has the write. Either may get lost, so the
 //! writer retries. After a write that was waited for, the question goes out with the next write, which saves a round trip.
 //!
 //! A copy counts while the opening that confirmed it is live and not leaving. "Majority" and "all" refer to the replica set
@@ -50,7 +50,7 @@ pub struct Acks {
     ask_at: Option<Instant>,
     /// Up to which own write all have been asked.
     asked_upto: u64,
-    /// Somebody has waited since a question went with a write.
+    /// A wait has begun since the last write that carried a question.
     is_awaited: bool,
     /// The delta that is being sent carries a question.
     is_asking_ahead: bool,
@@ -399,7 +399,7 @@ impl Acks {
         letters.extend(askers.into_iter().filter_map(|asker| self.have(asker, known, false)));
     }
 
-    /// The same for all writers that somebody has asked about.
+    /// The same for all writers with pending questions.
     pub fn answer_all(&mut self, known: impl Fn(Writer) -> u64, letters: &mut Vec<Letter>) {
         let writers: Vec<Writer> = self.asked.keys().copied().collect();
         writers.into_iter().for_each(|writer| self.answer(Dot { writer, seq: known(writer) }, letters));
@@ -453,7 +453,7 @@ impl Acks {
     }
 
     fn is_leaving(&self) -> bool {
-        self.hand_over.is_some() && !self.replicas.is(Mutant::CountsWhileLeaving)
+        self.hand_over.is_some() && !self.replicas.rules.lack(Mutant::CountsWhileLeaving)
     }
 
     /// The live replicas that stay, as far as this one knows.

@@ -19,6 +19,7 @@ use super::replica::Mate;
 use super::replica_set::{Record, ReplicaSet};
 use super::vector::Writer;
 use crate::id::{NodeName, RunId};
+use crate::mutation::mutants;
 use crate::time::{Duration, Instant, earliest};
 use crate::wire::cursor::{Malformed, Read};
 
@@ -33,9 +34,7 @@ const WHILE_ABSENT: u32 = 25;
 const LEARNING_MAX: u32 = 16;
 const POLL: u32 = 4;
 
-/// Rules that a simulated replica can be made to break, to show that the tests notice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutant {
+mutants! {
     /// A newcomer takes the replicas that it happens to see for the whole set.
     FoundsBlindly,
     /// The stored set is ignored.
@@ -74,8 +73,7 @@ pub struct Enrollment {
     is_resumed: bool,
     /// Its store has writes of other members, so even an empty set is worth storing.
     was_shared: bool,
-    #[cfg(feature = "sim")]
-    pub mutant: Option<Mutant>,
+    pub rules: Rules,
 }
 
 #[derive(Debug)]
@@ -123,8 +121,7 @@ impl Enrollment {
             storage: Storage::Current(0, false),
             is_resumed: false,
             was_shared: false,
-            #[cfg(feature = "sim")]
-            mutant: None,
+            rules: Rules::default(),
         }
     }
 
@@ -153,7 +150,7 @@ impl Enrollment {
     /// How many other members the set has. `None` while this replica has not learned it.
     pub fn others(&self) -> Option<usize> {
         let is_settled = !matches!(self.stage, Stage::Newcomer(_)) || self.census.is_none();
-        (self.has_mates() && (is_settled || self.is(Mutant::FoundsBlindly)))
+        (self.has_mates() && (is_settled || self.rules.lack(Mutant::FoundsBlindly)))
             .then(|| self.live().count() + self.missing.len())
     }
 
@@ -210,20 +207,13 @@ impl Enrollment {
         records
     }
 
-    pub fn is(&self, mutant: Mutant) -> bool {
-        #[cfg(feature = "sim")]
-        return self.mutant == Some(mutant);
-        #[cfg(not(feature = "sim"))]
-        return mutant as u8 == u8::MAX;
-    }
-
     // --- storage ---
 
     /// Starts from what [`Enrollment::take_unsaved`] returned in an earlier opening; empty if there was none. `has_data`: the store
     /// had writes. After an error the replica is a newcomer.
     pub fn resume(&mut self, stored: &[u8], has_data: bool, me: &NodeName) -> Read<()> {
         self.is_resumed = has_data || !stored.is_empty();
-        if stored.is_empty() || self.is(Mutant::ForgetsStoredSet) {
+        if stored.is_empty() || self.rules.lack(Mutant::ForgetsStoredSet) {
             return Ok(());
         }
         let Remembered { is_settled, set } = ack_messages::read(stored)?.ok_or(Malformed)?;
@@ -349,7 +339,7 @@ impl Enrollment {
     pub fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
         let Testimony { standing, has_closed_store, set } = testimony;
         // A replica with a stored copy of its own knows as much as that witness.
-        let is_keeper = has_closed_store && !self.is_resumed && !self.is(Mutant::IgnoresClosedStores);
+        let is_keeper = has_closed_store && !self.is_resumed && !self.rules.lack(Mutant::IgnoresClosedStores);
         if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {
             founding.on_answer(census, from, standing, is_keeper);
             self.merge(now, set);
@@ -473,7 +463,7 @@ impl Enrollment {
 
     /// Whether this replica and so many others are more than half of the set.
     fn is_majority(&self, others: usize) -> bool {
-        others >= (self.live().count() + self.missing.len()).div_ceil(2) || self.is(Mutant::ExpiresInMinority)
+        others >= (self.live().count() + self.missing.len()).div_ceil(2) || self.rules.lack(Mutant::ExpiresInMinority)
     }
 
     fn end_poll_if_won(&mut self, now: Instant, errands: &mut Vec<Errand>) {

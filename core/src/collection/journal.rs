@@ -3,7 +3,7 @@
 //! The journal records state, not messages. [`Entries`](super::entries::Entries) notes every key that changes, whether by a local
 //! write, a delta or a catch-up. A *transaction* has the current entry of each such key, then the version vectors and the
 //! attachment, and ends with a commit. Its last records are made in one call, in which no changed key is left over. So each commit
-//! describes a state that the replica really had, and writes may go on between the calls before it.
+//! describes a state that the replica really had, and writes may continue between the calls before it.
 //!
 //! The first transaction of a file begins with a snapshot of all entries. It is fuzzy (as in ARIES, Mohan et al. 1992): keys that
 //! change during the scan follow it before the commit.
@@ -77,7 +77,7 @@ pub enum Progress {
     /// The transaction needs further calls.
     Partial,
     Committed,
-    /// The replica has dropped its list of changed keys, which had grown too long. Go on with [`Journal::start`].
+    /// The replica has dropped its list of changed keys, which had grown too long. Call [`Journal::start`] next.
     Overflow,
 }
 

@@ -1,23 +1,10 @@
-//! Rules that a simulated engine can be made to break. So the checks of `sim` show that they notice it.
-//!
-//! Only a build with the feature `sim` has them, and a node with real sockets can never use them.
+//! The mutants of the engine, which the invariants of `sim` have to catch.
 
 use super::Engine;
 use crate::id::Incarnation;
 use crate::members::{Ruling, ruling};
+use crate::mutation::mutants;
 use crate::view::MemberState;
-
-macro_rules! mutants {
-    ($($(#[$doc:meta])* $mutant:ident,)*) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Mutant { $($(#[$doc])* $mutant,)* }
-
-        #[cfg(feature = "sim")]
-        impl Mutant {
-            pub const ALL: &'static [Mutant] = &[$(Mutant::$mutant),*];
-        }
-    };
-}
 
 mutants! {
     /// Dead members come back when outdated news says that they are alive.
@@ -60,15 +47,12 @@ impl Engine {
     /// From now on this engine breaks that rule.
     #[cfg(feature = "sim")]
     pub(crate) fn mutate(&mut self, mutant: Option<Mutant>) {
-        self.mutant = mutant;
+        self.rules = Rules::without(mutant);
     }
 
     #[inline]
     pub(super) fn is(&self, mutant: Mutant) -> bool {
-        #[cfg(feature = "sim")]
-        return self.mutant == Some(mutant);
-        #[cfg(not(feature = "sim"))]
-        return mutant as u8 == u8::MAX;
+        self.rules.lack(mutant)
     }
 
     pub(super) fn rule(&self, known: (MemberState, Incarnation), news: (MemberState, Incarnation)) -> Ruling {

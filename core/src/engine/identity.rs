@@ -235,7 +235,7 @@ impl Engine {
         let Some(claimed) = Statement::of(&record.traits).filter(|claimed| claimed.public == known.public) else {
             return Some(Objection::Unproven);
         };
-        // An earlier run stays an earlier one, whatever epoch somebody gives it. An accepted JOIN would give it a higher one.
+        // An earlier run stays an earlier one, whatever epoch a peer gives it. An accepted JOIN would give it a higher one.
         let would_win = record.epoch > entry.epoch || matches!(frame, Frame::Join { .. });
         let is_earlier = entry.run != record.run && claimed.start <= known.start;
         (is_earlier && would_win).then_some(Objection::Replaced { by: peer })

@@ -234,8 +234,7 @@ pub struct Engine {
     unread: Unread,
     /// Memory for the messages that one item completes.
     arrived: Vec<ArrivedMessage>,
-    #[cfg(feature = "sim")]
-    mutant: Option<Mutant>,
+    rules: broken_rules::Rules,
     #[cfg(feature = "sim")]
     imitates_memberlist: bool,
 }
@@ -347,8 +346,7 @@ impl Engine {
             refused: BTreeSet::new(),
             unread: Unread::default(),
             arrived: Vec::new(),
-            #[cfg(feature = "sim")]
-            mutant: None,
+            rules: Default::default(),
             #[cfg(feature = "sim")]
             imitates_memberlist: false,
             config,

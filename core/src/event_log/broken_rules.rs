@@ -1,9 +1,8 @@
-//! Rules that a simulated log can be made to break, so that tests show that they would notice.
-//!
-//! Only a build with the feature `sim` can break one, and no node that runs on sockets does.
+//! The mutants of event logs.
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutant {
+use crate::mutation::mutants;
+
+mutants! {
     /// Recovery keeps the part of a batch that reached the store before a crash.
     KeepsTornBatch,
     /// Recovery keeps a batch whose append returned an error.
@@ -24,26 +23,4 @@ pub enum Mutant {
     IgnoresDoubt,
     /// A reader that resumes in total order passes over the numbers of removed events.
     SkipsNumbers,
-}
-
-/// The rules that are kept: all, except the one that a test breaks.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Rules {
-    #[cfg(feature = "sim")]
-    broken: Option<Mutant>,
-}
-
-impl Rules {
-    #[cfg(feature = "sim")]
-    pub fn without(broken: Option<Mutant>) -> Rules {
-        Rules { broken }
-    }
-
-    #[inline]
-    pub fn lack(self, mutant: Mutant) -> bool {
-        #[cfg(feature = "sim")]
-        return self.broken == Some(mutant);
-        #[cfg(not(feature = "sim"))]
-        return mutant as u8 == u8::MAX;
-    }
 }

@@ -90,7 +90,7 @@ pub struct Outcome {
     pub confirmed: Vec<u64>,
     /// To be done with the store, without the log's lock.
     pub jobs: Vec<Job>,
-    /// Readers that stopped before a damaged record may be able to go on.
+    /// Readers that stopped before a damaged record may be able to resume.
     pub has_news: bool,
     /// What members have fetched from each other.
     pub exchanged: Vec<Ended>,
@@ -848,7 +848,7 @@ impl Log {
         self.follow_acks(now, None, heard, out);
     }
 
-    /// Call it after opening, to go on with the replica set that the store has. False: that record is unreadable.
+    /// Call it after opening, to restore the stored replica set. False: that record is unreadable.
     pub fn resume_replica_set(&mut self, stored: &[u8]) -> bool {
         self.circle.acks.replicas.resume(stored, !self.stored.is_empty(), &self.settings.name).is_ok()
     }

@@ -135,7 +135,7 @@ impl Job {
 
 impl Wanted {
     /// A damaged record ends the page. Nothing is sent if the page would begin with that one: the other member asks again, and the
-    /// record may be mended until then. Nor is a page sent from which an expected record is absent: the log has to judge that first.
+    /// record may be repaired by then. Nor is a page sent from which an expected record is absent: the log has to judge that first.
     fn page(self, id: CollectionId, bytes_max: usize, store: &dyn Store, done: &mut Done) -> Stored<()> {
         let (mut records, mut count, mut next, mut damaged) = (Vec::new(), 0, 0, None);
         let mut has_lost = false;

@@ -13,6 +13,7 @@ const FLOORS: &[(&str, u32)] = &[
     ("key_memory", 0),
     ("config", 0),
     ("message", 0),
+    ("mutation", 0),
     ("wire", 1),
     ("view", 2),
     ("outbox", 2),

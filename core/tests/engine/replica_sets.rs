@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bruit_core::collection::ack_messages::StoreKey;
 use bruit_core::collection::circle::Copies;
-use bruit_core::collection::enrollment::Mutant;
+use bruit_core::collection::enrollment::{Mutant, Rules};
 use bruit_core::collection::hand_over::Verdict;
 use bruit_core::collection::messages::CollectionId;
 use bruit_core::collection::replica::{Kind, Outcome, Replica};
@@ -65,7 +65,7 @@ impl Cluster {
 
     fn open(&mut self, i: NodeIndex, stored: Vec<u8>) {
         let load = |replica: &mut Replica| {
-            replica.acks_mut().replicas.mutant = self.mutant;
+            replica.acks_mut().replicas.rules = Rules::without(self.mutant);
             replica.set_attachment(stored);
             assert!(replica.resume_replica_set());
         };

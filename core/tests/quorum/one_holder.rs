@@ -20,7 +20,7 @@ use super::{Check, catches, each_seed};
 const LOCK: &[u8] = b"lock";
 const VOTERS: usize = 3;
 
-/// Somebody who relies on a grant without checking it again.
+/// A process that relies on a grant without checking it again.
 struct Worker {
     node: NodeIndex,
     fence: u64,

@@ -39,7 +39,7 @@ pub struct Loader {
 
 #[derive(Debug)]
 pub struct Loaded {
-    /// Tells whether the replica has changed since, and goes on with the file if `can_append`.
+    /// Tracks later changes of the replica, and appends to the file if `can_append`.
     pub journal: Journal,
     /// The file is of the current format, and ends with a commit. Otherwise a new file has to replace it.
     pub can_append: bool,

@@ -175,7 +175,7 @@ impl Engine {
         self.is_handing_over().then(|| self.closing_deadline().unwrap_or(now))
     }
 
-    /// The leave goes on. `has_lost_writes`: it ends with `E_TIMEOUT`.
+    /// Resumes the leave. `has_lost_writes`: it ends with `E_TIMEOUT`.
     pub fn end_hand_over(&mut self, now: Now, has_lost_writes: bool, out: &mut Outbox) {
         self.open.census.hold = if has_lost_writes { Hold::Failed } else { Hold::Released };
         if self.is_closing() {
@@ -187,7 +187,7 @@ impl Engine {
         self.open.census.hold == Hold::Held
     }
 
-    /// Also true if the leave had to go on before the replicas reported.
+    /// Also true if the leave timed out before the replicas reported.
     pub fn has_lost_writes(&self) -> bool {
         self.open.census.hold != Hold::Released
     }

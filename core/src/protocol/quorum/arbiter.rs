@@ -37,7 +37,7 @@ pub struct Sighting {
     pub state: MemberState,
 }
 
-/// Who holds a seat, according to the member table.
+/// The holder of a seat, according to the member table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seat {
     Vacant,

@@ -1,18 +1,6 @@
-//! Rules that simulated voters and clients can be made to break, so that tests show that they would notice.
-//!
-//! Only a build with the feature `sim` has them, and no node that runs on sockets can be given one.
+//! The mutants of voters and their clients.
 
-macro_rules! mutants {
-    ($($(#[$doc:meta])* $mutant:ident,)*) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Mutant { $($(#[$doc])* $mutant,)* }
-
-        #[cfg(feature = "sim")]
-        impl Mutant {
-            pub const ALL: &'static [Mutant] = &[$(Mutant::$mutant),*];
-        }
-    };
-}
+use crate::mutation::mutants;
 
 mutants! {
     // Raft.
@@ -78,26 +66,4 @@ mutants! {
     Gullible,
     /// What voters and members say to each other waits until the application has read its messages.
     StandsInLine,
-}
-
-/// The rules that are kept: all, but for the one that a test breaks.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Rules {
-    #[cfg(feature = "sim")]
-    broken: Option<Mutant>,
-}
-
-impl Rules {
-    #[cfg(feature = "sim")]
-    pub fn without(broken: Option<Mutant>) -> Rules {
-        Rules { broken }
-    }
-
-    #[inline]
-    pub fn lack(self, mutant: Mutant) -> bool {
-        #[cfg(feature = "sim")]
-        return self.broken == Some(mutant);
-        #[cfg(not(feature = "sim"))]
-        return mutant as u8 == u8::MAX;
-    }
 }

@@ -47,7 +47,7 @@ pub struct JournalFile {
 }
 
 impl JournalFile {
-    /// Loads records of that format into a new replica, and goes on as a node does.
+    /// Loads records of that format into a new replica, and resumes journaling as a node does.
     pub fn open(
         replica: &mut Replica,
         now: Now,

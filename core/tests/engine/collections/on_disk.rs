@@ -270,7 +270,7 @@ fn format_1_loads_any_number_of_pages_with_different_vectors() {
     assert_eq!(loaded.known(), saved.known());
 }
 
-/// Somebody has changed the file of a collection.
+/// The file of a collection was edited.
 #[test]
 fn records_in_another_order_count_as_damage() {
     let mut stores = Stores::new(World::with_pages(1, Kind::Map, 1, 80), None);
