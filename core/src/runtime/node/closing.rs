@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use super::Shared;
-use super::collections::{LAST_WRITES, LOOK_AGAIN};
+use super::collections::LAST_WRITES;
 use super::replica_sets::Replicated;
 use crate::collection::acks::Acks;
 use crate::collection::messages::CollectionId;
 use crate::collection::metadata::COLLECTIONS_MAX;
+use crate::runtime::os::event_count::EventCount;
 use crate::runtime::os::{clock, spawn};
 use crate::runtime::types::NodeState;
 use crate::time::Duration;
@@ -23,12 +24,11 @@ const OTHERS_WRITES: Duration = Duration::from_secs(1);
 /// How long a caller waits for a verdict if the replica cannot linger, and no write is at stake. Chosen: many round trips.
 const BRIEFLY: Duration = Duration::from_millis(200);
 
-/// How often the thread looks for verdicts. Chosen.
-const POLL: Duration = Duration::from_millis(2);
-
 #[derive(Default)]
 pub(super) struct Closer {
     has_thread: AtomicBool,
+    /// Advances when replicas have worked, when one is closed or removed, and when the node's state changes.
+    pub progress: EventCount,
 }
 
 impl Replicated {
@@ -62,11 +62,9 @@ impl Shared {
             return self.remove_closed(closed);
         }
         // One that was opened just now may be about to hear that it is the only replica. Then it need not linger.
-        let until = clock::mono() + BRIEFLY;
-        let has_view = self.peek(|live| live.engine.replicas_version()).flatten().is_some();
-        while has_view && closed.is_pending() && !closed.read(|acks| acks.replicas.has_mates()) && clock::mono() < until
-        {
-            std::thread::sleep(LOOK_AGAIN);
+        if self.peek(|live| live.engine.replicas_version()).flatten().is_some() {
+            let has_heard = || !closed.is_pending() || closed.read(|acks| acks.replicas.has_mates());
+            self.closer.progress.wait(Some(BRIEFLY), has_heard);
         }
         if closed.is_in_application_store() {
             self.end_closing(closed, BRIEFLY);
@@ -97,13 +95,8 @@ impl Shared {
 
     /// Waits at most that long for the verdict, reports it, and removes the replica.
     fn end_closing(self: &Arc<Self>, closed: &Replicated, patience: Duration) {
-        let until = clock::mono() + patience;
-        while self.is_in_cluster() && closed.is_pending() {
-            if clock::mono() >= until {
-                self.begin_hand_over(closed, until);
-                break;
-            }
-            std::thread::sleep(LOOK_AGAIN);
+        if !self.closer.progress.wait(Some(patience), || !self.is_in_cluster() || !closed.is_pending()) {
+            self.begin_hand_over(closed, clock::mono());
         }
         self.report_hand_over(closed);
         self.remove_closed(closed);
@@ -120,11 +113,13 @@ impl Shared {
             Replicated::Collection(opened) => self.remove_collection(opened),
             Replicated::Log(log) => self.remove_log(log),
         }
+        self.closer.progress.advance();
     }
 
     /// Returns whether the thread runs.
     fn start_closer(self: &Arc<Self>) -> bool {
         if self.closer.has_thread.swap(true, SeqCst) {
+            self.closer.progress.advance();
             return true;
         }
         let node = self.clone();
@@ -138,19 +133,20 @@ impl Shared {
     /// Ends when nothing lingers, or when the node leaves or stops.
     fn run_closer(self: &Arc<Self>) {
         let lingering = || self.replicated().into_iter().filter(Replicated::is_closed).collect::<Vec<_>>();
-        while self.state() == NodeState::Running {
-            let closed = lingering();
-            if closed.is_empty() {
-                self.closer.has_thread.store(false, SeqCst);
-                // A close may have counted on this thread just now.
-                if lingering().is_empty() || self.closer.has_thread.swap(true, SeqCst) {
-                    return;
-                }
+        self.closer.progress.wait(None, || {
+            if self.state() != NodeState::Running {
+                return true;
             }
+            let closed = lingering();
             self.seek_replicas(&closed);
             closed.iter().filter(|one| !one.is_pending()).for_each(|one| self.remove_if_listed(one));
-            std::thread::sleep(POLL);
-        }
+            if !closed.is_empty() {
+                return false;
+            }
+            self.closer.has_thread.store(false, SeqCst);
+            // A close may have counted on this thread just now.
+            lingering().is_empty() || self.closer.has_thread.swap(true, SeqCst)
+        });
     }
 
     fn remove_if_listed(self: &Arc<Self>, closed: &Replicated) {

@@ -171,6 +171,7 @@ pub(super) fn file_stem(name: &str) -> String {
 }
 
 /// A node that was dropped or released flushes in the background. Its successor in the same process waits for that.
+/// It polls, because a fork could leave the mutex of a process-wide condition variable locked.
 fn lock_after_handover(path: &Path) -> std::result::Result<FileLock, LockError> {
     let until = Clock::now() + HANDOVER;
     loop {

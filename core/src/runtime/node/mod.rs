@@ -672,6 +672,7 @@ impl Shared {
     fn set_state(&self, new: NodeState) {
         let stays = |old| (old != NodeState::Stopped as i32).then_some(new as i32);
         let _ = self.state.fetch_update(AcqRel, Acquire, stays);
+        self.closer.progress.advance();
         #[cfg(feature = "http")]
         if new == NodeState::Stopped {
             self.http.end();

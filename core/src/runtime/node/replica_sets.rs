@@ -105,8 +105,9 @@ impl Shared {
         self.continue_leaving();
     }
 
-    /// Called after replicas have worked: lets a leave go on once all of them have a verdict.
+    /// Called after replicas have worked: wakes the threads that close them, and resumes a leave once all have a verdict.
     pub(super) fn continue_leaving(self: &Arc<Self>) {
+        self.closer.progress.advance();
         let hand_overs = &self.hand_overs;
         if !hand_overs.is_awaited.load(SeqCst) {
             return;
@@ -149,7 +150,9 @@ impl Shared {
             }
             Replicated::Log(log) => self.drive_log(log, |log, out| log.forget(clock::now(), name, out)),
         };
-        self.replicated().iter().filter(forget).count() > 0
+        let was_in_set = self.replicated().iter().filter(forget).count() > 0;
+        self.continue_leaving();
+        was_in_set
     }
 
     pub(super) fn count_replica_sets(&self, runtime: &mut RuntimeCounters) {

@@ -16,6 +16,7 @@
 //! | `udp`, `tcp` | sockets: datagrams in batches, and links that carry records |
 //! | `poll` | waiting until sockets are ready |
 //! | `lock` | mutexes and condition variables that work after a fork |
+//! | `event_count` | waiting for a condition that no single mutex guards |
 //! | `wakeup` | a sleep that another thread or a signal handler can end |
 //! | `tasks` | tasks of any executor that wait for a change |
 //! | `signal` | a descriptor that an application puts into its own poll loop |
@@ -40,6 +41,7 @@ pub(crate) mod descriptors;
 #[cfg(feature = "discovery")]
 pub(crate) mod dns;
 pub(crate) mod durable;
+pub(crate) mod event_count;
 #[allow(unsafe_code)]
 pub(crate) mod file_lock;
 #[allow(unsafe_code)]

@@ -106,7 +106,7 @@ impl RecordFile {
         self.file.sync_data()
     }
 
-    /// False if somebody has removed or replaced the file.
+    /// False if the file was removed or replaced.
     pub fn is_at(&self, path: &Path) -> bool {
         let identity = |of: std::fs::Metadata| (of.dev(), of.ino());
         match std::fs::metadata(path) {
