@@ -197,7 +197,7 @@ test-docs: $(LIB) $(VENV)/wheel $(VENV)/tested-with
 test-faults: $(VENV)/wheel $(VENV)/tested-with linearizable
 	$(SAY) 'faults in a cluster of real processes'
 	$(BIN)/python -m pytest -q tests/faults
-	$(FAULTS) --seed 1 --steps reset,pause+kill-one,slow-reader,short-lives,start-cut-off,reset-voters,drop+restart-all,kill-all
+	$(FAULTS) --seed 1 --steps reset,pause+kill-one,slow-reader,short-lives,start-cut-off,reset-voters,drop+restart-all,power-cut,kill-all
 
 test-install: tools
 	@$(MAKE) --no-print-directory release PROFILE=plain

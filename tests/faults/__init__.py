@@ -6,6 +6,7 @@
     recovery   waits until a healed cluster works again and its replicas have converged
     cluster    starts, stops and signals members, and records what that may legitimately cost
     machines   network and PID namespaces, and the firewall between them
+    disks      file systems that can lose power
     member     the program that each member runs
     workloads  what members do with locks, agreed keys, maps and logs
     history    the records that all of them write

@@ -16,6 +16,7 @@ from pathlib import Path
 from . import trial
 from .checks import coverage
 from .checks.keys import CHECKER
+from .disks import why_no_disks
 from .machines import why_no_namespaces
 from .nemesis import FAULTS, Step
 
@@ -24,8 +25,8 @@ FINDINGS_SHOWN = 3
 
 def main() -> int:
     arguments = parse()
-    # Unwind, so that the members are killed.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, interrupt)
     settings = settle(arguments)
     deadline = time.monotonic() + 60 * arguments.minutes
     totals: Counter[str] = Counter()
@@ -46,6 +47,13 @@ def main() -> int:
     findings = coverage.check(totals)
     print("\n".join(f"FAILED, {finding.kind}: {finding.detail}" for finding in findings) or "no findings")
     return 1 if findings else 0
+
+
+def interrupt(*_: object) -> None:
+    """Unwind, so that the members are killed. A second signal must not interrupt that: their namespaces wait for them."""
+    for number in signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, signal.SIG_IGN)
+    raise KeyboardInterrupt
 
 
 def parse() -> argparse.Namespace:
@@ -84,17 +92,22 @@ def settle(arguments: argparse.Namespace) -> trial.Settings:
     if not CHECKER.exists():
         sys.exit(f"the linearizability checker {CHECKER} is missing; `make faults` builds it")
     obstacle = "--loopback was given" if arguments.loopback else why_no_namespaces()
+    disk_obstacle = obstacle or why_no_disks()
     settings = trial.Settings(
         python=arguments.python or sys.executable,
         previous=arguments.previous,
         output=arguments.output.absolute(),
         patience=arguments.patience,
         has_namespaces=obstacle is None,
+        has_disks=disk_obstacle is None,
         steps=arguments.steps,
     )
     if obstacle:
-        skipped = ", ".join(name for name, fault in FAULTS.items() if fault.needs_firewall)
+        skipped = ", ".join(name for name, fault in FAULTS.items() if fault.needs_firewall or fault.needs_disks)
         print(f"note: {obstacle}. Members run on 127.0.0.1, and these faults are skipped: {skipped}")
+    elif disk_obstacle:
+        skipped = ", ".join(name for name, fault in FAULTS.items() if fault.needs_disks)
+        print(f"note: {disk_obstacle}. These faults are skipped: {skipped}")
     if settings.previous:
         skipped = ", ".join(name for name, fault in FAULTS.items() if fault.defeats_previous)
         print(f"note: the previous release does not withstand these faults, so they are skipped: {skipped}")

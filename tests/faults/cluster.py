@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Callable, Literal
 
+from .disks import Disk
 from .history import Finding, History, Recorder, Violation
 from .machines import Loopback, Machine, Network
 
@@ -59,12 +60,16 @@ class Member:
     """False for the previous release: it has to interoperate, but its own promises are not checked."""
     is_durable: bool
     since: float
+    disk: Disk | None = None
     run: Run | None = None
     numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
 
 
 class Cluster:
-    def __init__(self, directory: Path, network: Network | Loopback, seed: int, python: str, patience: float) -> None:
+    def __init__(
+        self, directory: Path, network: Network | Loopback, seed: int, python: str, patience: float, has_disks: bool
+    ) -> None:
+        """has_disks: each `data_dir` is on a `Disk` of its own."""
         self.directory, self.network, self.patience = directory, network, patience
         self.members: list[Member] = []
         """The members that should be running once all faults have ended."""
@@ -76,6 +81,7 @@ class Cluster:
             (directory / name).mkdir(parents=True)
         self.record = Recorder(directory / "history", "controller", "controller")
         self._seed, self._python, self._key = seed, python, secrets.token_hex(32)
+        self._has_disks = has_disks
         self._everyone: list[Member] = []
         self._timers: list[tuple[float, Callable[[], object]]] = []
         self._ended: set[str] = set()
@@ -95,8 +101,11 @@ class Cluster:
     def create(self, *, durable: bool = True, previous: str | None = None) -> Member:
         """A new name on a new machine. `previous` is the Python of an earlier release."""
         name, machine = f"m{len(self._everyone) + 1}", self.network.add_machine()
-        self._everyone.append(Member(name, machine, previous or self._python, previous is None, durable, time.monotonic()))
-        return self._everyone[-1]
+        member = Member(name, machine, previous or self._python, previous is None, durable, time.monotonic())
+        if durable and self._has_disks and machine.processes is not None:
+            member.disk = Disk(machine.processes, self.directory / "data" / name)
+        self._everyone.append(member)
+        return member
 
     def running(self) -> list[Member]:
         return [member for member in self.members if member.run is not None]
@@ -115,7 +124,7 @@ class Cluster:
             "seeds": [other.machine.address for other in self.members if other is not member],
             "keys": [self._key],
             "quorum": ",".join(quorum or self.voters),
-            **({"data_dir": str(self.directory / "data" / member.name)} if member.is_durable else {}),
+            **({"data_dir": str(self.directory / "data" / member.name / "bruit")} if member.is_durable else {}),
         }
         settings = {"member": member.name, "run": run, "seed": self._seed, "era": self._era, "role": role}
         argument = json.dumps({**settings, "history": str(self.directory / "history"), "options": options})
@@ -140,6 +149,13 @@ class Cluster:
             run.process.communicate()
             member.run = None
             self.record("loss", of=member.name, since=run.since, disk=not member.is_durable)
+
+    def cut_power(self, *members: Member) -> None:
+        """A kill that also loses the page cache. The checks excuse no more than after a kill."""
+        self.kill(*members)
+        for member in members:
+            assert member.disk is not None, "this fault lacks needs_disks"
+            member.disk.cut_power()
 
     def stop(self, *members: Member) -> None:
         """Let members leave and stop, all at once, and wait until they have exited."""

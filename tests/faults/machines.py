@@ -17,7 +17,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 CLONE_NEWPID = 0x20000000
 PORT = 7946
@@ -41,9 +41,10 @@ class Namespaces:
         if not self._keeper.stdout.readline():
             raise OSError(self._keeper.communicate()[1].decode().strip())
 
-    def run(self, *command: str, script: str = "") -> None:
-        """Run a command in the network namespace."""
-        done = subprocess.run(["nsenter", f"--net={self.path('net')}", *command], input=script, text=True, capture_output=True)
+    def run(self, *command: str, script: str = "", kind: Literal["net", "mnt"] = "net") -> None:
+        """Run a command in the network namespace, or in the mount namespace."""
+        option = "--net" if kind == "net" else "--mount"
+        done = subprocess.run(["nsenter", f"{option}={self.path(kind)}", *command], input=script, text=True, capture_output=True)
         if done.returncode != 0:
             raise OSError(f"{command[0]}: {done.stderr.strip()}")
 

@@ -6,6 +6,7 @@ line of standard output. The first line reports that the node has started. The p
 
 from __future__ import annotations
 
+import itertools
 import json
 import logging
 import os
@@ -30,9 +31,9 @@ class Member:
     """The public methods are the commands."""
 
     def __init__(self, settings: dict[str, Any], record: Recorder) -> None:
-        self._record = record
-        self._node = bruit.Node(settings["member"], **settings["options"]).start()
-        self._workloads = Workloads(self._node, record, settings["run"], settings["seed"], settings["era"])
+        self._settings, self._record, self._restarts = settings, record, itertools.count(1)
+        self._start_node(settings["run"])
+        record("opened", entries=self._workloads.opened_with)
         if settings["role"] == "script":
             self.leave()
         self._in_background(self._watch_for_stalls)
@@ -80,10 +81,28 @@ class Member:
     def append_large_batches(self) -> None:
         self._in_background(self._workloads.append_large_batches)
 
+    def restart_node(self, times: int) -> None:
+        """For an idle member: each node writes once and leaves, and the next one starts in the same process."""
+        for _ in range(times):
+            self._workloads.write_once()
+            self._stop_node()
+            self._start_node(f"{self._settings['run']}+{next(self._restarts)}")
+
     def leave(self) -> None:
         """Exit gracefully, directly after a write that nobody waits for."""
         self._workloads.write_once()
         call, entries = time.monotonic(), self._workloads.entries()
+        self._stop_node()
+        self._record("stopped", entries=entries, call=call)
+        os._exit(0)
+
+    def _start_node(self, name: str) -> None:
+        settings = self._settings
+        self._node = bruit.Node(settings["member"], **settings["options"]).start()
+        self._workloads = Workloads(self._node, self._record, name, settings["seed"], settings["era"])
+
+    def _stop_node(self) -> None:
+        call = time.monotonic()
         self._record("leave_attempt")
         self._workloads.leaving.set()
         try:
@@ -93,8 +112,6 @@ class Member:
         else:
             self._record("left", call=call)
         self._node.stop(STOP_TIMEOUT)
-        self._record("stopped", entries=entries, call=call)
-        os._exit(0)
 
     def _in_background(self, loop: Callable[[], None]) -> None:
         threading.Thread(target=self._guarded, args=[loop], daemon=True).start()

@@ -21,6 +21,7 @@ from .machines import VERDICTS, Cut, Network
 from .recovery import recover
 
 STEPS = 8
+RESTARTS, RESTARTS_PER_COMMAND = 2000, 20
 Step = tuple[str, ...]
 
 
@@ -30,14 +31,18 @@ class Fault:
     lasts: bool = False
     """It can be the first of a pair."""
     needs_firewall: bool = False
+    needs_disks: bool = False
     needs_responsive_voters: bool = False
     """Its guarantee holds only while a majority answers. It is never paired, and a stall of the machine voids its findings."""
     defeats_previous: bool = False
     """A member of the previous release would break the guarantee for everybody."""
+    is_slow: bool = False
+    """It takes minutes, so it runs only if `--steps` names it."""
 
 
 def schedule(random: Random, names: list[str]) -> list[Step]:
     """Half of the steps are pairs. No fault is the main one twice."""
+    names = [name for name in names if not FAULTS[name].is_slow]
     lasting = [name for name in names if FAULTS[name].lasts]
     steps: list[Step] = []
     for name in random.sample(names, min(STEPS, len(names))):
@@ -104,18 +109,28 @@ def end_one(cluster: Cluster, random: Random, gracefully: bool) -> None:
 def kill_voters(cluster: Cluster, random: Random) -> None:
     """A majority of the voters, or all of them, while other members may still hold leases."""
     names = random.sample(cluster.voters, random.randint(len(cluster.voters) // 2 + 1, len(cluster.voters)))
-    kill_and_restart(cluster, random, [member for member in cluster.members if member.name in names])
+    kill_and_restart(cluster, random, [member for member in cluster.members if member.name in names], cluster.kill)
 
 
 def kill_all(cluster: Cluster, random: Random) -> None:
-    kill_and_restart(cluster, random, cluster.members)
+    kill_and_restart(cluster, random, cluster.members, cluster.kill)
 
 
-def kill_and_restart(cluster: Cluster, random: Random, members: list[Member]) -> None:
+def power_cut(cluster: Cluster, random: Random) -> None:
+    """All machines lose power, directly after a clean stop or while one of them appends large batches."""
+    if random.random() < 0.3:
+        cluster.stop(*cluster.members)
+    else:
+        cluster.ask(random.choice(cluster.running()), "append_large_batches")
+        cluster.sleep(random.uniform(0.002, 0.05))
+    kill_and_restart(cluster, random, cluster.members, cluster.cut_power)
+
+
+def kill_and_restart(cluster: Cluster, random: Random, members: list[Member], kill: Callable[..., None]) -> None:
     # If all machines are new, even old data is among the last moments that a crash may lose.
     if cluster.dead:
         cluster.sleep(min(member.since for member in cluster.members) + 2 * SAVE_DELAY - time.monotonic())
-    cluster.kill(*members)
+    kill(*members)
     for member in members:
         cluster.later(random.uniform(0, 1), partial(cluster.start, member))
 
@@ -130,13 +145,25 @@ def restart_all(cluster: Cluster, random: Random) -> None:
 
 
 def crash_loop(cluster: Cluster, random: Random) -> None:
-    """Many restarts of one writer. Each run lives for a moment."""
+    """A dozen restarts of one writer. Each run lives for a moment."""
     member = victim(cluster, random)
     for _ in range(12):
         cluster.stop(member) if random.random() < 0.3 else cluster.kill(member)
         cluster.start(member)
         cluster.await_start(member)
         cluster.sleep(random.choice([0, 0.05, 0.3]))
+
+
+def many_restarts(cluster: Cluster, random: Random) -> None:
+    """One writer with a disk restarts its node thousands of times. Then all restart, and a late joiner catches up."""
+    writer = cluster.create()
+    cluster.start(writer, role="idle")
+    for _ in range(RESTARTS // RESTARTS_PER_COMMAND):
+        cluster.ask(writer, "restart_node", RESTARTS_PER_COMMAND)
+    cluster.retire(writer, gracefully=True)
+    recover(cluster)
+    restart_all(cluster, random)
+    late_joiner(cluster, random)
 
 
 def kill_in_append(cluster: Cluster, random: Random) -> None:
@@ -267,7 +294,9 @@ FAULTS = {
     "kill-voters": Fault(kill_voters),
     "restart-all": Fault(restart_all),
     "kill-all": Fault(kill_all),
+    "power-cut": Fault(power_cut, needs_disks=True),
     "crash-loop": Fault(crash_loop),
+    "many-restarts": Fault(many_restarts, is_slow=True),
     "kill-in-append": Fault(kill_in_append),
     "short-lives": Fault(short_lives),
     "slow-reader": Fault(slow_reader),

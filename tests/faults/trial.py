@@ -26,12 +26,14 @@ class Settings:
     output: Path
     patience: float
     has_namespaces: bool
+    has_disks: bool
     steps: list[Step] | None
     """None: the seed selects them."""
 
     def allows(self, name: str) -> bool:
         fault = FAULTS[name]
-        return (self.has_namespaces or not fault.needs_firewall) and not (self.previous and fault.defeats_previous)
+        is_equipped = (self.has_namespaces or not fault.needs_firewall) and (self.has_disks or not fault.needs_disks)
+        return is_equipped and not (self.previous and fault.defeats_previous)
 
 
 @dataclass(frozen=True)
@@ -56,9 +58,11 @@ def run(settings: Settings, seed: int, deadline: float) -> Outcome:
     where = "loopback" if not settings.has_namespaces else "one PID namespace" if one_kernel else "separate PID namespaces"
     print(f"seed {seed}: {SIZE} members, {voters} voters, {where}", flush=True)
 
+    has_disks = any(FAULTS[name].needs_disks for step in steps for name in step)
     network = Network(one_kernel) if settings.has_namespaces else Loopback()
     with contextlib.closing(network):
-        with contextlib.closing(Cluster(directory, network, seed, settings.python, settings.patience)) as cluster:
+        cluster = Cluster(directory, network, seed, settings.python, settings.patience, has_disks)
+        with contextlib.closing(cluster):
             # With a previous release, it runs on a voter and on the last member.
             cluster.members = [cluster.create(previous=settings.previous if n in (0, SIZE - 1) else None) for n in range(SIZE)]
             cluster.voters = [member.name for member in cluster.members[:voters]]

@@ -43,7 +43,7 @@ class Workloads:
         self._random = random.Random(f"{seed} {run}")
         self._numbers = itertools.count(1)
         self._map = node.map("map")
-        record("opened", entries=self.entries())
+        self.opened_with = self.entries()
         self._log = node.log("log")
         self._feed = node.log("feed", keep_events=FEED_KEEPS)
 
