@@ -278,3 +278,23 @@ fn a_pending_reset_ends_when_a_working_majority_shows_up() {
     [1, 2].into_iter().for_each(|i| cluster.world.resume(i));
     majority_stays(&mut cluster, version).unwrap();
 }
+
+/// The new runs raised their epochs above those of their predecessors, and then did not recognize themselves as seat holders.
+#[test]
+fn voters_that_restart_with_clocks_set_back_grant_locks_again() {
+    each_seed(12, |seed| {
+        let voters = 1 + 2 * (seed as usize % 2);
+        let mut cluster = Cluster::formed(seed, voters + 1, &VOTERS[..voters].join(","), None)?;
+        let client = cluster.nodes[voters];
+        for i in cluster.nodes[..voters].to_vec() {
+            cluster.world.kill(i);
+            cluster.world.step_wall(i, -3_600_000);
+            cluster.restart(i);
+        }
+        // Sometimes a lone voter founds its group before it hears of its predecessor.
+        cluster.world.run_for(secs(seed % 3 * 5));
+        cluster.nodes.clone().into_iter().for_each(|i| cluster.join(i));
+        cluster.world.run_for(secs(30));
+        cluster.lock(client, b"again").map(drop)
+    });
+}

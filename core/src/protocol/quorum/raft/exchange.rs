@@ -121,7 +121,7 @@ impl Raft {
 
     /// The run that holds that voter's seat now, if it is a later one.
     fn successor(&self, voter: &Voter) -> Option<&Voter> {
-        self.holder(&voter.seat).filter(|holder| holder.epoch > voter.epoch)
+        self.holder(&voter.seat).filter(|holder| holder.run != voter.run && holder.epoch > voter.epoch)
     }
 
     /// Another run holds its seat now. It may not know that yet, and must not lead anybody.

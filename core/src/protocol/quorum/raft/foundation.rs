@@ -136,7 +136,9 @@ impl Raft {
             return None;
         };
         let voters: Vec<Voter> = seats.iter().map(|seat| self.holder(seat).cloned()).collect::<Option<_>>()?;
-        (voters.contains(&self.me) && (self.is_ordered(&voters) || !self.is_survived(&voters))).then_some(voters)
+        // Not by its epoch, which rises if this run's clock is behind that of its predecessor.
+        let has_me = voters.iter().any(|voter| voter.run == self.me.run);
+        (has_me && (self.is_ordered(&voters) || !self.is_survived(&voters))).then_some(voters)
     }
 
     /// These are the seats that a person has ordered to begin.
