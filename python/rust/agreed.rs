@@ -218,6 +218,15 @@ impl Work {
 
 #[pymethods]
 impl Work {
+    /// This work is about to block in `leave`: invalidates the node's claims without releasing them.
+    fn abandon_claims(&self, py: Python<'_>) {
+        if !self.1.is_forked() {
+            py.detach(|| {
+                self.0.lock().expect("no thread panics under this lock").iter().for_each(runtime::Work::abandon_claims)
+            });
+        }
+    }
+
     /// The work has ended. A second call does nothing.
     fn release(&self, py: Python<'_>) {
         if !self.1.is_forked() {

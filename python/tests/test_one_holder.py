@@ -153,6 +153,71 @@ def test_a_stop_does_not_release_the_lock_of_a_running_handler(voter):
     node.stop()
 
 
+@pytest.mark.parametrize("where", ["message", "log", "job"])
+@pytest.mark.parametrize(("call", "timeout"), [("leave", 0), ("leave", 60), ("stop", 0)])
+def test_a_handler_that_ends_its_own_node_releases_no_lock_while_it_runs(voter, where, call, timeout):
+    name = f"{where}-{call}-{timeout}"
+    node, handler = member(name, voter), Handler()
+    lock = node.lock(name)
+    lock.acquire(30)
+
+    def end_node(_: object = None) -> None:
+        with contextlib.suppress(TimeoutError):
+            getattr(node, call)(timeout)
+        handler()
+
+    if where == "message":
+        node.on_message("quit", end_node)
+        node.send(node.name, b"", topic="quit")
+    elif where == "log":
+        node.log(name).on_event(end_node)
+        node.log(name).append(b"")
+    else:
+        every(node, "1s", name=name)(end_node)
+    assert handler.runs.wait(30)
+    if (call, timeout) == ("leave", 0):
+        assert lock.is_held or node.stats()["claims_abandoned"] == 1
+    else:
+        until(lambda: node.stats()["claims_abandoned"] == 1)
+        assert not lock.is_held
+    handler.may_return.set()
+    until(lambda: not lock.is_held)
+    node.stop()
+
+
+@pytest.mark.parametrize("where", ["handler", "cancelled job"])
+def test_an_asyncio_node_releases_no_lock_while_its_coroutine_runs(voter, where):
+    async def main() -> None:
+        runs, may_return = asyncio.Event(), asyncio.Event()
+        node = bruit.aio.Node(f"aio {where}", bind="127.0.0.1:0", seeds=[voter.address], quorum="voter")
+
+        async def leave(_: bruit.Message) -> None:
+            await node.leave(60)
+            runs.set()
+            await may_return.wait()
+
+        async def job() -> None:
+            runs.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                await may_return.wait()
+
+        await node.start()
+        await node.lock(where).acquire(30)
+        if where == "handler":
+            node.on_message("quit", leave)
+            await node.send(node.name, b"", topic="quit")
+        else:
+            every(node, "1s", name=where)(job)
+        await runs.wait()
+        await node.stop(1)
+        assert node.stats()["claims_abandoned"] == 1
+        may_return.set()
+
+    asyncio.run(main())
+
+
 def test_an_asyncio_leave_waits_for_running_handlers(voter):
     async def main() -> None:
         runs, may_return = asyncio.Event(), asyncio.Event()

@@ -391,7 +391,7 @@ impl Engine {
         if is_working && self.agreement.client.holds_any() {
             self.counters.claims_abandoned += 1;
             let text = "a handler or job was still running when this node left or stopped. Its locks are invalid now, and other \
-                        members get them after quorum_lease. Give leave a longer timeout";
+                        members get them after quorum_lease. Give leave a longer timeout, or in a handler or job a timeout of 0";
             self.warn(now, Warning::Claims, || text.into(), out);
         }
         self.agree(now, out, |agreement, cx, events| {

@@ -94,6 +94,14 @@ impl Engine {
         }
     }
 
+    /// Work that relies on the claims is about to block in a leave, which therefore cannot wait for it. Invalidates the claims
+    /// now, and leaves them to their lease.
+    pub fn abandon_claims(&mut self, now: Now, out: &mut Outbox) {
+        if matches!(self.life, Life::Member) && self.is_working_under_claims() {
+            self.retire(now, true, out);
+        }
+    }
+
     /// The application will not answer the requests that it has, so a leave does not wait for that.
     pub fn forgo_requests(&mut self) {
         self.leave.unanswered.clear();

@@ -115,12 +115,14 @@ class OwnThread(Subscription):
         if self._thread is not None and not self._thread.is_current():
             self._thread.join(None)
 
-    def declare_work(self, native: _native.Node) -> None:
+    def declare_work(self, native: _native.Node, blocks: bool) -> None:
         """See `Callbacks.declare_work`."""
-        if self._is_calling and self._thread is not None and not self._thread.is_current():
+        if self._is_calling and self._thread is not None:
             self._work.append(work := native.begin_work())
             if not self._is_calling:
                 work.release()
+            elif blocks and self._thread.is_current():
+                work.abandon_claims()
 
     def _run(self) -> None:
         try:
@@ -246,14 +248,19 @@ class Callbacks:
             # Polled, because a notification by the queue would cost time for each message.
             time.sleep(0.001)
 
-    def declare_work(self, native: _native.Node) -> None:
-        """Make a leave keep the node's claims until the handlers that run on other threads have returned."""
-        if self._running is not None and not self.is_current():
+    def declare_work(self, native: _native.Node, blocks: bool) -> None:
+        """Make a leave keep the node's claims until the running handlers have returned.
+
+        blocks: the caller will wait for the leave. If it is a handler itself, the claims are left to their lease.
+        """
+        if self._running is not None:
             self._waiters.append(work := native.begin_work())
             if self._running is None:
                 work.release()
+            elif blocks and self.is_current():
+                work.abandon_claims()
         for one in list(self._own_threads):
-            one.declare_work(native)
+            one.declare_work(native, blocks)
 
     def close(self) -> None:
         """Start no further call."""

@@ -88,7 +88,7 @@ class LogReader(Stream[LogEvent]):
       and where to continue. `follow` with a `topic` or `own` leaves this to its next event.
     - `TimeoutError`: `timeout` passed during a repair, or before `read` reached the end. You can iterate again.
     - `CanceledError`: the log or the node was closed before `read` reached the end.
-    - `IoError`: the store cannot be read.
+    - `IoError`: the store cannot be read, or it has failed and cannot take the events of other members.
     """
 
     def __init__(

@@ -447,6 +447,7 @@ class Claim:
 
 @final
 class Work:
+    def abandon_claims(self) -> None: ...
     def release(self) -> None: ...
 
 @final

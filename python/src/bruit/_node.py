@@ -829,17 +829,16 @@ class NodeBase:
         if timeout != 0 and self._callbacks is not None and self._callbacks.is_current():
             raise DeadlockError("stop() in a callback of the same node would wait for itself; use stop(timeout=0)")
 
-    def _declare_work(self) -> None:
-        """Before a leave or a stop: the node's locks must not be released while its handlers are running."""
-        self._check_fork()
-        self._end_own_job()
-        if self._callbacks is not None:
-            self._callbacks.declare_work(self._native)
+    def _declare_work(self, blocks: bool = False) -> None:
+        """Before a leave or a stop: the node's locks must not be released while its handlers or jobs are running.
 
-    def _end_own_job(self) -> None:
-        """A job that ends its own node does not wait for itself."""
-        if (work := self._jobs.pop(_threads.current_id(), None)) is not None:
-            work.release()
+        blocks: the caller will wait for a leave, so the leave cannot wait for the caller.
+        """
+        self._check_fork()
+        if blocks and (job := self._jobs.get(_threads.current_id())) is not None:
+            job.abandon_claims()
+        if self._callbacks is not None:
+            self._callbacks.declare_work(self._native, blocks)
 
     def _quiet(self) -> None:
         """Start no further callback."""
@@ -1032,13 +1031,14 @@ class Node(NodeBase):
 
         It also waits until another replica has its writes to collections and logs, and warns if there is none.
 
-        timeout: 0: begin, and return at once; a `LeaveDone` event follows.
+        timeout: 0: begin, and return at once; a `LeaveDone` event follows. Use that in a handler or job: with another timeout
+            the leave cannot wait for its caller, and the locks are left to their lease.
 
         `TimeoutError`: messages or writes were given up, or not enough members have confirmed in time. The node has left
         all the same.
         """
         patience = seconds(timeout, "timeout")
-        self._declare_work()
+        self._declare_work(blocks=patience != 0)
         self._native.leave(patience).wait_result()
 
     def stop(self, timeout: Optional[Duration] = 5.0) -> None:

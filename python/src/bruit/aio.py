@@ -153,13 +153,13 @@ class Node(NodeBase):
     async def leave(self, timeout: Optional[Duration] = 5.0) -> None:
         """As `bruit.Node.leave`. If it is cancelled, it continues in the background."""
         patience = seconds(timeout, "timeout")
-        self._declare_work_in_loop()
+        self._declare_work_in_loop(blocks=patience != 0)
         await finished(self._native.leave(patience))
 
-    def _declare_work_in_loop(self) -> None:
-        self._declare_work()
+    def _declare_work_in_loop(self, blocks: bool = False) -> None:
+        self._declare_work(blocks)
         for subscription in list(self._handlers):
-            subscription._declare_work(self._native)
+            subscription._declare_work(self._native, blocks)
 
     async def stop(self, timeout: Optional[Duration] = 5.0) -> None:
         """As `bruit.Node.stop`. Streams end, and a handler that still runs after the timeout is cancelled.
@@ -721,17 +721,20 @@ class Subscription:
         """Does this subscription handle messages, in this event loop?"""
         return isinstance(self._stream, MessageStream) and self._task is not None and self._task.get_loop() is loop
 
-    def _declare_work(self, native: _native.Node) -> None:
-        """Make a leave keep the node's claims until the calls that run in other tasks of this event loop have ended."""
+    def _declare_work(self, native: _native.Node, blocks: bool) -> None:
+        """As `Callbacks.declare_work`, for the calls that run in this event loop."""
         loop, here = asyncio.get_running_loop(), asyncio.current_task()
         if self._task is None or self._task.get_loop() is not loop:
             return
-        running: list[asyncio.Future[None]] = [call for call in self._calls if call is not here]
-        if self._is_calling and self._task is not here:
-            running.append(loop.create_future())
-            self._waiters.append(running[-1])
-        for call in running:
-            call.add_done_callback(functools.partial(_end_work, native.begin_work()))
+        # For each call: what ends with it, and its task.
+        running: list[tuple[asyncio.Future[None], object]] = [(call, call) for call in self._calls]
+        if self._is_calling:
+            self._waiters.append(ended := loop.create_future())
+            running.append((ended, self._task))
+        for ended, task in running:
+            ended.add_done_callback(functools.partial(_end_work, work := native.begin_work()))
+            if blocks and task is here:
+                work.abandon_claims()
 
     async def _finish(self) -> None:
         """Wait until the handler has handled what has arrived by now."""

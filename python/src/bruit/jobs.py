@@ -20,8 +20,11 @@ But while members come or go, and in a partition, a job may run twice, or be lef
 from __future__ import annotations
 
 import contextlib
+import inspect
 import logging
+import threading
 import time
+from collections.abc import Awaitable
 from typing import Callable, Optional, TypeVar
 
 from bruit import _convert, _log, _threads
@@ -116,8 +119,9 @@ class _Job:
         keys = AgreedKeys(self._node, _KEYS, self._node._agreed_keys(_KEYS, keep=True))
         # This waits while another member runs the job.
         with contextlib.ExitStack() as work, keys.lock(self._name) as lock:
-            self._node._jobs[_threads.current_id()] = self._node._native.begin_work()
-            work.callback(self._node._end_own_job)
+            jobs, thread = self._node._jobs, _threads.current_id()
+            jobs[thread] = self._node._native.begin_work()
+            work.callback(lambda: jobs.pop(thread).release())
             if int(keys.refresh().get(self._name, b"0")) < number:
                 lock.check()
                 self._call()
@@ -130,6 +134,26 @@ class _Job:
 
     def _call(self) -> None:
         try:
-            self._node._finding.result(self._fn())
+            if inspect.isawaitable(outcome := self._fn()):
+                self._await(outcome)
         except Exception as error:
             _log.say(logging.ERROR, "job %s failed", self._name, error=error)
+
+    def _await(self, outcome: Awaitable[object]) -> None:
+        """Run a coroutine in the node's event loop. `stop` cancels it, and the job lasts until it has cleaned up."""
+        finding, idle = self._node._finding, threading.Event()
+        idle.set()
+
+        async def run() -> None:
+            idle.clear()
+            try:
+                await outcome
+            finally:
+                idle.set()
+
+        try:
+            finding.result(run())
+        finally:
+            # An event loop that has ended gives no notice, and will not resume the coroutine.
+            while finding.loop is not None and finding.loop.is_running() and not idle.wait(_RETRY):
+                pass

@@ -171,7 +171,9 @@ impl Node {
 impl Shared {
     pub(super) fn agreed(self: &Arc<Self>, name: &str) -> Result<AgreedKeys> {
         self.check()?;
-        let (node, name) = (self.clone(), NodeName::new(name)?);
+        let invalid =
+            |_| Error::new(Code::Invalid, format!("name {name:?}: expected 1 to 255 bytes without control characters"));
+        let (node, name) = (self.clone(), NodeName::new(name).map_err(invalid)?);
         let prefix: Vec<u8> = [&[name.len() as u8], name.as_bytes()].concat();
         Ok(AgreedKeys(Arc::new(Keys { node, prefix: prefix.into(), is_copied: OnceLock::new() })))
     }

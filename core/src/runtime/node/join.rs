@@ -158,6 +158,7 @@ impl Shared {
                     // Such requests wait for this callback or for later ones, so waiting for their answers would be a
                     // deadlock.
                     live.engine.forgo_requests();
+                    live.engine.abandon_claims(now, out);
                 }
                 self.hold_leave(live);
                 live.engine.leave(now, timeout, out)?;

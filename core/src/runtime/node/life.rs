@@ -148,6 +148,7 @@ impl Shared {
             if wait != Wait::Now {
                 return self.check_outside();
             }
+            self.work_while_callbacks_run();
             self.begin_stop();
             return Err(Error::new(Code::Timeout, "the node stops when this callback has returned"));
         }

@@ -33,11 +33,9 @@ impl Shared {
         Ok(Work(Arc::downgrade(self)))
     }
 
-    /// Keeps the claims valid until the callbacks that run on another thread have returned.
+    /// Keeps the claims from being released until the callbacks that are running have returned, the caller's included.
     pub(in super::super) fn work_while_callbacks_run(self: &Arc<Self>) {
-        if !self.callbacks.inside()
-            && let Ok(work) = self.begin_work()
-        {
+        if let Ok(work) = self.begin_work() {
             self.callbacks.keep_while_busy(Box::new(work));
         }
     }
@@ -52,6 +50,17 @@ impl Shared {
             if self.peek(listen).flatten().is_none() || receive(&told, Some(until)).is_err() {
                 return;
             }
+        }
+    }
+}
+
+impl Work {
+    /// Call it before this work itself blocks in [`Node::leave`], which would otherwise wait for it until the timeout. The node's
+    /// claims become invalid at once, and other members get them when the lease has run out.
+    pub fn abandon_claims(&self) {
+        if let Some(node) = self.0.upgrade().filter(|node| !node.is_elsewhere()) {
+            // An error says that the node has stopped.
+            let _ = node.call(|live, out, now| live.engine.abandon_claims(now, out));
         }
     }
 }
