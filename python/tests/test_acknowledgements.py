@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import signal
 import threading
@@ -148,7 +149,7 @@ def test_leave_fails_if_a_replica_does_not_take_the_writes_in_time(replica, writ
         with pytest.raises(bruit.TimeoutError, match='"data": no other member has confirmed'):
             node.leave(1.0)
         assert node.stats()["hand_overs_failed"] >= 1
-        until(lambda: any(r.levelno == logging.WARNING and "may be lost" in r.getMessage() for r in caplog.records))
+        until(lambda: any(r.levelno == logging.ERROR and "may be lost" in r.getMessage() for r in caplog.records))
 
 
 @both_kinds
@@ -260,3 +261,71 @@ def test_a_lone_node_stays_a_majority_under_a_new_name(write, tmp_path):
     for name in None, None, "one", "one", "two", "two":
         with alone(name, data_dir=tmp_path, **OPTIONS) as node:
             write(node).wait("all", timeout=20)
+
+
+@both_kinds
+@pytest.mark.parametrize("writer", ["first", "other"])
+def test_a_first_node_that_is_killed_right_after_an_acknowledgement_remembers_its_peer(script, write, writer, tmp_path):
+    program = """
+        import os, signal, sys, bruit
+        node = bruit.Node("first", bind="127.0.0.1:0", profile="local", cluster="acknowledgements", data_dir=sys.argv[1]).start()
+        data = node.map("data") if sys.argv[2] == "map" else node.log("data")
+        print("address", node.address)
+        if sys.argv[3] == "first":
+            (data.put("key", "value") if sys.argv[2] == "map" else data.append(b"event")).wait(1, timeout=60)
+            os.kill(os.getpid(), signal.SIGKILL)
+        signal.pause()
+    """
+    first = script(program, str(tmp_path), "map" if write is write_to_map else "log", writer)
+    with alone("other", seeds=[first.expect("address")], **OPTIONS) as other:
+        if writer == "other":
+            write(other).wait(1, timeout=20)
+            first.process.kill()
+        else:
+            handle(other, write)
+        first.process.wait(60)
+    with alone("first", data_dir=tmp_path, **OPTIONS) as node:
+        node.settled(20)
+        with pytest.raises(bruit.TimeoutError, match="missing from the replica set: other"):
+            write(node).wait("majority", timeout=0.3)
+
+
+@both_kinds
+def test_a_successor_that_has_only_just_opened_takes_over_and_restarts_as_a_majority(write, tmp_path):
+    with alone("old", **OPTIONS) as old:
+        write(old).wait("all", timeout=20)
+        with alone("new", seeds=[old.address], data_dir=tmp_path, **OPTIONS) as new:
+            old.wait_for(2, timeout=20)
+            write(new)
+            old.leave(20)
+            assert old.stats()["hand_overs_failed"] == 0 and len(handle(new, write)) == 2
+            write(new).wait("all", timeout=20)
+    with alone("new", data_dir=tmp_path, **OPTIONS) as new:
+        write(new).wait("all", timeout=20)
+
+
+def test_members_that_may_not_read_an_event_are_no_copies_of_it(caplog):
+    rules = {"salary": ("a,d", "a")}
+    with alone("a", **OPTIONS) as a, alone("b", seeds=[a.address], **OPTIONS) as b:
+        with alone("c", seeds=[a.address], **OPTIONS) as c, alone("d", seeds=[a.address], **OPTIONS) as d:
+            logs = [node.log("data", rules=rules) for node in (a, b, c, d)]
+            logs[0].append(b"first", "salary").wait(3, timeout=20)
+            d.stop()
+            with pytest.raises(bruit.TimeoutError, match="the rules let only a, d store"):
+                logs[0].append(b"second", "salary").wait("majority", timeout=0.5)
+            with contextlib.suppress(bruit.TimeoutError):
+                a.leave()
+            assert a.stats()["hand_overs_failed"] == 1
+            until(lambda: "no other member has confirmed this node's last writes" in caplog.text)
+
+
+def test_a_script_without_logging_says_on_standard_error_that_its_write_is_lost(replica, script):
+    seed = replica("seed")
+    freeze(seed)
+    program = """
+        import sys, bruit
+        with bruit.Node(bind="127.0.0.1:0", cluster="acknowledgements", seeds=sys.argv[1:], leave_timeout=1) as node:
+            node.map("data")["key"] = "value"
+    """
+    status, _, errors = script(program, seed.address).finish()
+    assert status == 0 and 'map "data": no other member has confirmed' in errors and "may be lost" in errors

@@ -216,6 +216,66 @@ def test_a_timeout_or_a_close_during_a_repair_is_an_error(bruit_cluster):
         bruit.testing.heal()
 
 
+def test_a_damaged_record_waits_for_a_replica_that_was_down_at_the_start(tmp_path):
+    quick = {"gossip_interval": "5ms"}
+    with alone("a", data_dir=tmp_path / "a", **quick) as a:
+        with alone("b", data_dir=tmp_path / "b", seeds=[a.address], **quick) as b:
+            b.log("orders")
+            a.log("orders").append_all(numbered(20)).wait(1, timeout=20)
+            a.stop()
+    damage(tmp_path / "a", b"<7>")
+    with alone("a", data_dir=tmp_path / "a", **quick) as a:
+        # Without b, the search would end after three rounds of 50 ms.
+        with pytest.raises(bruit.TimeoutError, match="damaged"):
+            list(a.log("orders").read(timeout=1))
+        with alone("b", data_dir=tmp_path / "b", seeds=[a.address], **quick) as b:
+            b.log("orders")
+            assert [event.missing for event in a.log("orders").read(timeout=30)] == [0] * 20
+
+
+def test_a_late_joiner_gets_a_gap_for_history_that_a_missing_replica_may_have(tmp_path):
+    with alone("a") as a:
+        orders = a.log("orders", keep_events=10)
+        with alone("b", seeds=[a.address]) as b:
+            b.log("orders")
+            for _ in range(10):
+                orders.append_all([("", bytes(2000))] * 100).wait(1, timeout=20)
+            b.stop()
+        until(lambda: len(orders) < 1000)
+        with alone("late", seeds=[a.address], data_dir=tmp_path) as late:
+            events = list(late.log("orders").read(timeout=30))
+            assert events[0].missing == 1000 - len(events) > 0
+
+
+def test_a_reader_fails_instead_of_ending_early_once_its_store_drops_events(bruit_cluster):
+    writer, failing = bruit_cluster(2)
+    store = Interrupted()
+    theirs, orders = failing.log("orders", store=store), writer.log("orders")
+    orders.append(b"stored").wait(1, timeout=20)
+    reader = theirs.follow(timeout=60)
+    assert next(reader).data == b"stored"
+    store.left, store.share = 0, 0
+    orders.append(b"dropped")
+    with pytest.raises(bruit.IoError, match="the disk is gone.*until the log is opened again"):
+        next(reader)
+    reader = theirs.read(timeout=20)
+    assert next(reader).data == b"stored"
+    with pytest.raises(bruit.IoError):
+        next(reader)
+
+
+def test_a_log_that_cannot_open_names_its_directory_and_the_remedy(tmp_path):
+    for _ in range(2):
+        with alone("a", data_dir=tmp_path) as node:
+            node.log("orders").append(b"event")
+    (values,) = tmp_path.glob("log-*/values")
+    with values.open("r+b") as file:
+        file.write(bytes(512))
+    with alone("a", data_dir=tmp_path) as node, pytest.raises(bruit.IoError, match="move it out of data_dir") as raised:
+        node.log("orders")
+    assert str(values.parent) in str(raised.value)
+
+
 def test_a_missing_segment_file_is_a_gap(tmp_path):
     with alone("a", data_dir=tmp_path) as node:
         for _ in range(8):

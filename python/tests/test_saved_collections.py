@@ -147,3 +147,12 @@ def test_a_file_that_was_removed_meanwhile_is_written_again(tmp_path: Path, writ
         shown = flags.snapshot()
     with alone(data_dir=tmp_path) as node:
         assert node.map("flags").snapshot() == shown
+
+
+def test_a_file_that_was_truncated_to_nothing_opens_with_a_warning(tmp_path: Path) -> None:
+    with alone("a", data_dir=tmp_path) as node:
+        node.map("data")["key"] = "value"
+    (path,) = tmp_path.glob("*.bruit")
+    path.write_bytes(b"")
+    with alone("a", data_dir=tmp_path) as node:
+        assert len(node.map("data")) == 0 and node.stats()["collection_files_damaged"] == 1

@@ -4,15 +4,18 @@
 //! writer retries. After a write that was waited for, the question goes out with the next write, which saves a round trip.
 //!
 //! A copy counts while the opening that confirmed it is live and not leaving. "Majority" and "all" refer to the replica set
-//! ([`Enrollment`]), and are never reached before this replica has learned it.
+//! ([`Enrollment`]), and are never reached before this replica has learned it. A write that only an [`Audience`] may read needs its
+//! copies within that audience too, because the other replicas store a placeholder.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
-use super::ack_messages::{self, Answer, Inquiry, Question, StoreKey};
-use super::census::Standing;
+use super::ack_messages::{self, Answer, Inquiry, Question, StoreKey, Testimony};
+use super::audience::Audience;
+use super::census::{Listed, Standing};
 use super::circle::Copies;
 use super::enrollment::{Enrollment, Errand, Mutant};
 use super::hand_over::{HandOver, Verdict};
@@ -32,6 +35,9 @@ const HEIRS: usize = 3;
 /// From this round of a hand-over on, a COMPARE goes with the question: only that makes an earlier release fetch what it lacks.
 const COMPARE_FROM_ROUND: u32 = 3;
 
+/// How many members without the collection a last replica asks whether they have just opened it. Chosen.
+const CANVASSED_MAX: usize = 32;
+
 /// How many members an error names.
 const NAMED_MAX: usize = 5;
 
@@ -47,6 +53,9 @@ pub struct Acks {
     waits: BTreeMap<u64, (u64, Copies)>,
     last: u64,
     holders: BTreeMap<RunId, Holder>,
+    /// The audiences of the restricted writes that this opening has stored, each with the first own one; `u64::MAX` without any.
+    /// There is at most one for each access rule.
+    audiences: BTreeMap<Audience, u64>,
     ask_at: Option<Instant>,
     /// Up to which own write all have been asked.
     asked_upto: u64,
@@ -68,6 +77,8 @@ struct Holder {
     /// It has this replica's writes up to here.
     has: u64,
     is_leaving: bool,
+    /// It has confirmed everything that the hand-over asked for, and was not leaving then.
+    has_all: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +110,7 @@ impl Acks {
             waits: BTreeMap::new(),
             last: 0,
             holders: BTreeMap::new(),
+            audiences: BTreeMap::new(),
             ask_at: None,
             asked_upto: 0,
             is_awaited: false,
@@ -129,6 +141,23 @@ impl Acks {
 
     pub fn stop_waiting(&mut self, id: u64) {
         self.waits.remove(&id);
+    }
+
+    /// This replica has stored a write that only `audience` may read.
+    pub fn restrict(&mut self, dot: Dot, audience: &Audience) {
+        let seq = if dot.writer == self.writer { dot.seq } else { u64::MAX };
+        match self.audiences.get_mut(audience) {
+            Some(first) => *first = seq.min(*first),
+            None => _ = self.audiences.insert(audience.clone(), seq),
+        }
+    }
+
+    /// The driver has stored the replica set as of [`Enrollment::unstored_growth`], or has reported that it cannot. Returns the
+    /// waits that are over.
+    pub fn on_set_stored(&mut self, growth: u64, known: &VersionVector, letters: &mut Vec<Letter>) -> Vec<u64> {
+        self.replicas.on_stored(growth);
+        self.answer_all(|writer| known.get(writer), letters);
+        self.over()
     }
 
     /// The questions that go with the own writes up to `seq`.
@@ -173,6 +202,12 @@ impl Acks {
                 _ => "this node has not learned the replica set yet",
             }));
         }
+        if is_of_set && self.replicas.unstored_growth().is_some() {
+            causes.push("the replica set has grown, and is not on disk yet".into());
+        }
+        if let Some(audience) = self.own_audiences(seq).find(|&one| !self.has_copies(seq, copies, Some(one))) {
+            causes.push(format!("the rules let only {} store some of the events", audience.names().join(", ")));
+        }
         let lacking: Vec<_> = self.replicas.live().filter(|mate| !self.has(mate, seq)).map(|mate| &mate.name).collect();
         if !lacking.is_empty() {
             causes.push(format!("no confirmation from {}", list(&lacking)));
@@ -199,11 +234,25 @@ impl Acks {
     }
 
     fn is_confirmed(&self, seq: u64, copies: Copies) -> bool {
-        let count = self.replicas.live().filter(|mate| self.has(mate, seq)).count();
+        self.has_copies(seq, copies, None) && self.own_audiences(seq).all(|one| self.has_copies(seq, copies, Some(one)))
+    }
+
+    /// The audiences of the own writes up to `seq`.
+    fn own_audiences(&self, seq: u64) -> impl Iterator<Item = &Audience> {
+        self.audiences.iter().filter(move |(_, first)| **first <= seq).map(|(audience, _)| audience)
+    }
+
+    /// Whether enough replicas have the own writes up to `seq`: of all, or of an audience.
+    fn has_copies(&self, seq: u64, copies: Copies, audience: Option<&Audience>) -> bool {
+        let counts = |name: &NodeName| audience.is_none_or(|audience| audience.has(name));
+        let count = self.replicas.live().filter(|mate| self.has(mate, seq) && counts(&mate.name)).count();
+        let size = || self.replicas.names().filter(|name| counts(name)).count();
+        let is_set_firm = || self.replicas.others().is_some() && self.replicas.unstored_growth().is_none();
         match copies {
-            Copies::Others(wanted) => count >= wanted,
-            Copies::Majority => self.replicas.others().is_some_and(|others| count >= others.div_ceil(2)),
-            Copies::All => self.replicas.others().is_some_and(|others| count >= others),
+            // One write for a small audience must not block all later waits.
+            Copies::Others(wanted) => count >= wanted || audience.is_some() && count >= size(),
+            Copies::Majority => count >= size().div_ceil(2) && is_set_firm(),
+            Copies::All => count >= size() && is_set_firm(),
         }
     }
 
@@ -309,13 +358,21 @@ impl Acks {
             Message::Have(dot, rest) => self.on_have(now, from, dot, ack_messages::read(rest)?, letters),
             Message::Listed(rest) => {
                 if let Some(testimony) = ack_messages::read(rest)? {
-                    self.replicas.on_testimony(now.mono, from, testimony);
+                    self.on_testimony(now.mono, from, testimony);
                 }
             }
             _ => {}
         }
         self.judge(now.mono);
         Ok(Heard { confirmed: self.over(), should_fetch, to_compare: Vec::new() })
+    }
+
+    fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
+        if let Some(hand_over) = self.hand_over.as_mut().filter(|hand_over| hand_over.verdict.is_none()) {
+            hand_over.canvassed.insert(from);
+            self.replicas.merge(now, testimony.set.clone());
+        }
+        self.replicas.on_testimony(now, from, testimony);
     }
 
     fn on_have(&mut self, now: Now, from: RunId, dot: Dot, mut answer: Option<Answer>, letters: &mut Vec<Letter>) {
@@ -339,14 +396,13 @@ impl Acks {
         let is_settled = answer.as_ref().is_none_or(|answer| answer.is_settled);
         self.replicas.on_answer(now.mono, from, is_settled, &mut errands);
         self.run(errands, letters);
-        let holder = self.holders.entry(from).or_insert(Holder { writer, has: 0, is_leaving: false });
+        let holder = self.holders.entry(from).or_insert(Holder { writer, has: 0, is_leaving: false, has_all: false });
         holder.has = holder.has.max(dot.seq);
         holder.is_leaving |= answer.as_ref().is_some_and(|answer| answer.is_leaving);
-        if let Some(hand_over) = self.hand_over.as_mut().filter(|_| !holder.is_leaving)
-            && dot.seq >= hand_over.own
-            && answer.is_none_or(|answer| answer.has_all)
-        {
-            hand_over.verdict.get_or_insert(Verdict::Done);
+        let covers_own = self.hand_over.as_ref().is_some_and(|hand_over| dot.seq >= hand_over.own);
+        holder.has_all |= covers_own && !holder.is_leaving && answer.is_none_or(|answer| answer.has_all);
+        if holder.has_all && self.audiences.keys().all(|audience| self.is_handed_over(Some(audience))) {
+            self.hand_over.iter_mut().for_each(|hand_over| _ = hand_over.verdict.get_or_insert(Verdict::Done));
         }
     }
 
@@ -372,6 +428,8 @@ impl Acks {
             letters.extend(self.have(asker, has, has_all));
             return is_urgent && !has_all && !self.is_leaving();
         }
+        // A replica that crashed now would not remember the asker, and could restart as a majority by itself.
+        let has = if self.replicas.unstored_growth().is_some() { Dot { seq: 0, ..has } } else { has };
         if has.seq >= dot.seq {
             letters.extend(self.have(asker, has, false));
         } else if self.asked_len < ASKED_MAX {
@@ -390,6 +448,9 @@ impl Acks {
     /// Answers those that have asked. `known`: the last of a writer's writes that this member has now.
     pub fn answer(&mut self, known: Dot, letters: &mut Vec<Letter>) {
         let Some(asked) = self.asked.get_mut(&known.writer) else { return };
+        if self.replicas.unstored_growth().is_some() {
+            return;
+        }
         let mut askers: Vec<Asker> = asked.extract_if(.., |(seq, _)| *seq <= known.seq).map(|(_, by)| by).collect();
         self.asked_len -= askers.len();
         if asked.is_empty() {
@@ -456,14 +517,39 @@ impl Acks {
         self.hand_over.is_some() && !self.replicas.rules.lack(Mutant::CountsWhileLeaving)
     }
 
-    /// The live replicas that stay, as far as this one knows.
+    /// Whether a replica that stays has confirmed the hand-over: any, or one of an audience.
+    fn is_handed_over(&self, audience: Option<&Audience>) -> bool {
+        let has_all = |mate: &&Mate| self.holder(mate).is_some_and(|holder| holder.has_all);
+        self.replicas.mates().iter().filter(has_all).any(|mate| audience.is_none_or(|one| one.has(&mate.name)))
+    }
+
+    /// Whether that member could take something that the hand-over has not placed yet.
+    fn is_needed(&self, name: &NodeName) -> bool {
+        !self.is_handed_over(None) || self.audiences.keys().any(|one| one.has(name) && !self.is_handed_over(Some(one)))
+    }
+
+    /// The live members that are not listed as replicas, and have not yet told this hand-over whether they are one. An opening
+    /// takes a moment to reach the member table, and a replacement often opens just before its predecessor leaves.
+    fn bystanders(&self, now: Instant) -> Vec<RunId> {
+        let (Some(hand_over), Some(census)) = (&self.hand_over, self.replicas.census()) else { return Vec::new() };
+        let is_mate =
+            |listed: &Listed| self.replicas.mates().binary_search_by(|mate| mate.name.cmp(&listed.name)).is_ok();
+        let is_early = now < hand_over.began + self.patience * 2;
+        let may_answer = |listed: &&Listed| is_early && listed.is_live() && listed.lists_replicas && !is_mate(listed);
+        let mut youngest: Vec<&Listed> = census.members.iter().filter(may_answer).collect();
+        youngest.sort_unstable_by_key(|listed| Reverse((listed.epoch, listed.run)));
+        let runs = youngest.iter().take(CANVASSED_MAX).map(|listed| listed.run);
+        runs.filter(|run| !hand_over.canvassed.contains(run)).collect()
+    }
+
+    /// The live replicas that stay and are still needed, as far as this one knows.
     fn heirs(&self, since: Instant) -> impl Iterator<Item = &Mate> + Clone {
         let refuses = move |mate: &Mate| {
             let listed = self.replicas.census().and_then(|census| census.get(&mate.name));
             listed.is_some_and(|listed| listed.refused_at.is_some_and(|at| at >= since))
         };
         let leaves = move |mate: &Mate| self.holder(mate).is_some_and(|holder| holder.is_leaving);
-        self.replicas.live().filter(move |mate| !leaves(mate) && !refuses(mate))
+        self.replicas.live().filter(move |mate| !leaves(mate) && !refuses(mate) && self.is_needed(&mate.name))
     }
 
     /// Returns the replicas that should get a COMPARE too.
@@ -473,7 +559,10 @@ impl Acks {
         let heirs = self.heirs(hand_over.began);
         let count = heirs.clone().count();
         let turn = (self.writer.get() as usize).wrapping_add(round as usize * HEIRS);
-        let Some(first) = turn.checked_rem(count) else { return Vec::new() };
+        let Some(first) = turn.checked_rem(count) else {
+            self.run(self.bystanders(now).into_iter().map(Errand::AskWitness).collect(), letters);
+            return Vec::new();
+        };
         let asked: Vec<RunId> = heirs.cycle().skip(first).take(count.min(HEIRS)).map(|mate| mate.run).collect();
         let question =
             Question { hand_over: Some(hand_over.vector.clone()), is_urgent: round > 0, ..Question::default() };
@@ -504,6 +593,7 @@ impl Acks {
             (true, false) => return,
             (true, true) if own == 0 || self.heirs(began).any(|mate| self.has(mate, own)) => Verdict::Partial,
             (true, true) => Verdict::TimedOut,
+            (false, false) if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() => return,
             // What it has came from others or from its store, and there is nobody to offer it to.
             (false, _) if own == 0 => Verdict::Done,
             (false, false) if is_searching => return,
@@ -511,6 +601,9 @@ impl Acks {
             (false, true) if is_searching && !is_unjoined => Verdict::TimedOut,
             (false, _) if self.replicas.mates().iter().any(fell_silent) => Verdict::TimedOut,
             (false, _) if is_searching || self.replicas.is_cut_off() => Verdict::SeedsSilent,
+            (false, _) if self.is_handed_over(None) && !self.replicas.names().any(|name| self.is_needed(name)) => {
+                Verdict::LastReplica
+            }
             (false, _) if self.replicas.live().any(stays) || !self.replicas.missing().is_empty() => Verdict::OthersDown,
             (false, _) if is_unjoined && self.replicas.census().is_some() => Verdict::OthersDown,
             (false, _) => Verdict::LastReplica,

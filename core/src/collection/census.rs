@@ -34,6 +34,8 @@ pub struct Listed {
     pub version: Version,
     /// When its address last refused a connection.
     pub refused_at: Option<Instant>,
+    /// It answers LIST. Members of earlier releases do not.
+    pub lists_replicas: bool,
 }
 
 #[derive(Clone, Copy, Debug)]

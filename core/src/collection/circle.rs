@@ -54,9 +54,10 @@ impl Circle {
         self.live().any(|mate| mate.run == run)
     }
 
-    /// Whether these are all others that have it open, also those that cannot be reached.
+    /// Whether these are all other members of the replica set, including those that are down.
     pub fn are_all(&self, runs: &[RunId]) -> bool {
-        self.acks.replicas.has_mates() && self.acks.replicas.mates().iter().all(|mate| runs.contains(&mate.run))
+        let replicas = &self.acks.replicas;
+        replicas.has_mates() && replicas.missing().is_empty() && replicas.live().all(|mate| runs.contains(&mate.run))
     }
 
     /// Whether no other replica is live, and none may be hiding behind a seed that does not answer.

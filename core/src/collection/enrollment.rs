@@ -45,6 +45,8 @@ mutants! {
     CountsWhileLeaving,
     /// A newcomer founds a set although a witness has a stored copy.
     IgnoresClosedStores,
+    /// Acknowledgements do not wait until a grown set is on disk.
+    AcksBeforeStoring,
 }
 
 #[derive(Debug)]
@@ -69,9 +71,11 @@ pub struct Enrollment {
     /// Until then no peer is sent this set in reply to its own.
     reply_at: Instant,
     storage: Storage,
+    /// The set's growth that is known to be on disk. `u64::MAX` if nothing waits for that.
+    stored_growth: u64,
     /// It began with data or a set from its store.
     is_resumed: bool,
-    /// Its store has writes of other members, so even an empty set is worth storing.
+    /// Its store may have writes of other members, so even an empty set is worth storing.
     was_shared: bool,
     pub rules: Rules,
 }
@@ -119,6 +123,7 @@ impl Enrollment {
             poll_at: None,
             reply_at: Instant::ZERO,
             storage: Storage::Current(0, false),
+            stored_growth: u64::MAX,
             is_resumed: false,
             was_shared: false,
             rules: Rules::default(),
@@ -147,6 +152,11 @@ impl Enrollment {
         &self.missing
     }
 
+    /// The other members of the set.
+    pub fn names(&self) -> impl Iterator<Item = &NodeName> {
+        self.live().map(|mate| &mate.name).chain(&self.missing)
+    }
+
     /// How many other members the set has. `None` while this replica has not learned it.
     pub fn others(&self) -> Option<usize> {
         let is_settled = !matches!(self.stage, Stage::Newcomer(_)) || self.census.is_none();
@@ -158,7 +168,12 @@ impl Enrollment {
     pub fn is_searching(&self) -> bool {
         let Some(census) = self.census() else { return !self.has_mates() };
         let is_asking = matches!(&self.stage, Stage::Newcomer(founding) if !founding.has_heard_enough(census));
-        census.seeds.is_calling || is_asking || self.set.awaits_metadata(census)
+        census.seeds.is_calling || is_asking || self.awaits_metadata()
+    }
+
+    /// Whether a live member is known to be a replica, although the member table does not show that yet.
+    pub fn awaits_metadata(&self) -> bool {
+        self.census().is_some_and(|census| self.set.awaits_metadata(census))
     }
 
     /// Whether this node has reached no member, while one may be running at a seed.
@@ -258,6 +273,24 @@ impl Enrollment {
         }
     }
 
+    /// For a driver that stores the record in the background, after loading. From now on the replica gives and takes no
+    /// acknowledgement while [`Enrollment::unstored_growth`] returns a value.
+    pub fn store_in_background(&mut self) {
+        if !self.rules.lack(Mutant::AcksBeforeStoring) {
+            self.stored_growth = self.set.growth();
+        }
+    }
+
+    /// `Some` if the set has members that the disk lacks. The driver stores the record, and passes the value to
+    /// [`Acks::on_set_stored`](super::acks::Acks::on_set_stored).
+    pub fn unstored_growth(&self) -> Option<u64> {
+        Some(self.set.growth()).filter(|&growth| growth > self.stored_growth)
+    }
+
+    pub(super) fn on_stored(&mut self, growth: u64) {
+        self.stored_growth = self.stored_growth.max(growth);
+    }
+
     /// The store has refused the last record, so [`Enrollment::take_unsaved`] returns it again.
     pub fn save_failed(&mut self) {
         if let Storage::Current(saved, _) = &mut self.storage {
@@ -268,6 +301,7 @@ impl Enrollment {
     /// The replica begins to leave: later changes are not stored.
     pub fn stop_saving(&mut self) {
         self.storage = Storage::Final(self.take_unsaved());
+        self.stored_growth = u64::MAX;
     }
 
     // --- input ---
@@ -288,6 +322,11 @@ impl Enrollment {
         } else if has_changed {
             self.ask_by(now + self.patience * AFTER_CHANGE);
         }
+    }
+
+    /// Another member has sent a message. Its writes can arrive even if it leaves before it gets a seat.
+    pub fn on_message(&mut self) {
+        self.was_shared = true;
     }
 
     /// Merges a peer's set.

@@ -31,7 +31,10 @@ impl Replica {
             if until == at {
                 out.changed.push(key.clone());
             }
-            if self.deletes_for(dot.writer) {
+            if dot.writer != self.settings.writer && !self.circle.acks.replicas.has_mates() {
+                // A loaded value has aged by the wall clock, which may be wrong. Its writer may be alive and know better.
+                self.lifetimes.insert((now.mono + self.settings.patience, dot), key);
+            } else if self.deletes_for(dot.writer) {
                 self.delete_expired(now, &key, dot.writer);
             } else {
                 self.lifetimes.insert((now.mono + self.settings.compare_every, dot), key);

@@ -3,6 +3,7 @@
 //! It covers the writes of other members too, because this replica may be the copy that their writers relied on when they left.
 //! The question carries a version vector, and is repeated to a few replicas in turn until one has all of it.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::vector::VersionVector;
@@ -24,6 +25,8 @@ pub struct HandOver {
     pub until: Instant,
     /// The replicas that were asked last.
     pub asked: Vec<RunId>,
+    /// The members that have said which replicas they list, because this one knew of none.
+    pub canvassed: BTreeSet<RunId>,
     ask_at: Instant,
     rounds: u32,
     pub verdict: Option<Verdict>,
@@ -57,6 +60,7 @@ impl HandOver {
             began: now,
             until,
             asked: Vec::new(),
+            canvassed: BTreeSet::new(),
             ask_at: now,
             rounds: 0,
             verdict,

@@ -15,6 +15,7 @@
 //! | [`repair`] | finding out what a replica lacks, and taking it over |
 //! | [`circle`] | the other members that have the collection open |
 //! | [`acks`] | waiting until they have a write |
+//! | [`audience`] | the members that may have a write, where not all may |
 //! | [`replica_set`] | the members over which a majority is counted |
 //! | [`enrollment`], [`founding`], [`census`] | how a replica learns that set, when it may found one, and what the member table says |
 //! | [`hand_over`] | waiting for another copy before a replica leaves |
@@ -30,6 +31,7 @@
 pub mod ack_messages;
 pub mod acks;
 pub mod apply;
+pub mod audience;
 pub mod batch;
 pub mod blob;
 pub mod census;

@@ -279,6 +279,7 @@ impl Replica {
     pub fn receive(&mut self, now: Now, from: (RunId, &NodeName), bytes: &[u8], out: &mut Outcome) {
         let (run, name) = from;
         self.write_text();
+        self.circle.acks.replicas.on_message();
         match Message::read(bytes) {
             Err(_) => self.counts.malformed += 1,
             Ok(None) => self.counts.unknown += 1,
@@ -291,9 +292,9 @@ impl Replica {
                     Ok(heard) => self.follow_acks(now, Some(run), heard, out),
                     Err(_) => self.counts.malformed += 1,
                 }
-                self.save_replica_set();
             }
         }
+        self.save_replica_set();
         if self.settings.kind == Kind::Text {
             self.edit_text(out);
         }
@@ -350,6 +351,11 @@ impl Replica {
     pub fn resume_replica_set(&mut self) -> bool {
         let (stored, has_data) = (self.attachment().to_vec(), !self.known.common().is_empty());
         self.circle.acks.replicas.resume(&stored, has_data, &self.settings.name).is_ok()
+    }
+
+    /// See [`Acks::on_set_stored`].
+    pub fn on_set_stored(&mut self, growth: u64, out: &mut Outcome) {
+        out.confirmed.extend(self.circle.acks.on_set_stored(growth, self.known.common(), &mut out.letters));
     }
 
     /// The names under which earlier openings and other members have written, as far as they are known.

@@ -58,6 +58,8 @@ pub struct ReplicaSet {
     digest: u64,
     /// Counts changes of the records.
     version: u64,
+    /// The version at which a seat was last taken that had been free.
+    growth: u64,
 }
 
 #[derive(Debug)]
@@ -112,6 +114,10 @@ impl Seat {
 impl ReplicaSet {
     pub fn version(&self) -> u64 {
         self.version
+    }
+
+    pub fn growth(&self) -> u64 {
+        self.growth
     }
 
     /// The same at two replicas whose sets have the same openings. `own`: this replica's opening.
@@ -229,6 +235,9 @@ impl ReplicaSet {
             (self.taken, self.digest) = (self.taken + 1, self.digest.wrapping_add(mix(record.writer)));
         }
         self.version += 1;
+        if old.is_none() && record.is_taken() {
+            self.growth = self.version;
+        }
         let since = old.map_or(now, |(_, since)| since);
         self.seats.insert(name, Seat { record, since, changed: self.version, absent_since: None, successor: None });
         if self.seats.len() - self.taken > VACATED_MAX {

@@ -17,6 +17,7 @@ use core::cmp::Reverse;
 
 use super::record::{Event, Record};
 use super::total::CUT_TOPIC;
+use crate::collection::audience::Audience;
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::message::is_topic;
@@ -38,34 +39,8 @@ pub struct Access {
 struct Rule {
     /// It is for all topics that begin with this.
     topic: String,
-    readers: Names,
-    writers: Names,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Names(Vec<String>);
-
-impl Names {
-    /// `E_INVALID` for a text that is no list of names.
-    fn read(what: &str, text: &str) -> Result<Names> {
-        let names = text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(ToOwned::to_owned);
-        let mut names: Vec<String> = names.collect();
-        names.sort();
-        names.dedup();
-        if let Some(wrong) = names.iter().find(|name| !NodeName::is_valid(name)) {
-            let text = format!("{what}: {wrong:?} is no name of a member; no rule was added");
-            return Err(Error::new(Code::Invalid, text));
-        }
-        Ok(Names(names))
-    }
-
-    fn has(&self, member: &str) -> bool {
-        self.0.iter().any(|name| name.strip_suffix('*').map_or(name == member, |start| member.starts_with(start)))
-    }
-
-    fn has_all(&self) -> bool {
-        self.0.iter().any(|name| name == "*")
-    }
+    readers: Audience,
+    writers: Audience,
 }
 
 impl Access {
@@ -80,7 +55,7 @@ impl Access {
                 format!("topic {topic:?}: expected at most 64 bytes without control characters; no rule was added");
             return Err(Error::new(Code::Invalid, text));
         }
-        let (readers, writers) = (Names::read("readers", readers)?, Names::read("writers", writers)?);
+        let (readers, writers) = (Audience::parse("readers", readers)?, Audience::parse("writers", writers)?);
         let rest: Vec<Rule> = self.rules.iter().filter(|rule| rule.topic != topic).cloned().collect();
         if rest.len() == RULES_MAX {
             return Err(Error::new(Code::Limit, format!("a log has at most {RULES_MAX} rules; no rule was added")));
@@ -108,7 +83,7 @@ impl Access {
         for Rule { topic, readers, writers } in &self.rules {
             add(topic);
             for names in [readers, writers] {
-                names.0.iter().for_each(|name| add(name));
+                names.names().iter().for_each(|name| add(name));
                 add("");
             }
         }
@@ -130,7 +105,12 @@ impl Access {
 
     /// Whether there may be members that may not read the topic.
     pub fn is_limited(&self, topic: &str) -> bool {
-        self.rule(topic).is_some_and(|rule| !rule.readers.has_all())
+        self.audience(topic).is_some()
+    }
+
+    /// The members that may read the topic. `None`: all may.
+    pub fn audience(&self, topic: &str) -> Option<&Audience> {
+        self.rule(topic).map(|rule| &rule.readers).filter(|readers| !readers.has_all())
     }
 
     /// Whether a member should have this event with its data. Nobody takes the data of an event that its writer may not write.

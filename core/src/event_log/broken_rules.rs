@@ -23,4 +23,6 @@ mutants! {
     IgnoresDoubt,
     /// A reader that resumes in total order passes over the numbers of removed events.
     SkipsNumbers,
+    /// A member that may not read an event counts as a copy of it.
+    CountsPlaceholders,
 }

@@ -157,6 +157,8 @@ pub struct Log {
     pub(super) mending: Mending,
     pub(super) counts: Counts,
     failure: Option<String>,
+    /// Since the failure, events of other members could not be stored.
+    is_stuck: bool,
     /// [`Outcome::written`] is wanted.
     pub is_observed: bool,
     /// `None`: all members may read and write everything.
@@ -243,6 +245,7 @@ impl Log {
             mending: Mending::default(),
             counts: Counts { rolled_back: rollback.records(), gaps: has_lost.into(), ..Counts::default() },
             failure,
+            is_stuck: false,
             is_observed: false,
             access: None,
             is_limited: false,
@@ -424,6 +427,13 @@ impl Log {
                     self.index.note(position, Some(dot), created, record.len(), span);
                     self.positions.event(position);
                     self.last_ones.note(position, record);
+                    if let Some(access) = &self.access
+                        && let Ok(Record::Event(event)) = Record::read(record)
+                        && let Some(audience) = access.audience(event.topic)
+                        && !self.rules.lack(Mutant::CountsPlaceholders)
+                    {
+                        self.circle.acks.restrict(dot, audience);
+                    }
                     if dot.writer == me {
                         self.send_later(record);
                     }
@@ -457,6 +467,7 @@ impl Log {
     /// The store did not write a batch. What is on disk stays readable, and goes on to be sent; nothing is added any more.
     pub fn fail(&mut self, error: &StoreError) {
         self.failure = Some(error.0.clone());
+        self.is_stuck |= self.taken.iter().any(|dot| dot.writer != self.settings.writer && !self.stored.covers(dot));
         (self.queue, self.queued_bytes) = (VecDeque::new(), 0);
         (self.taken, self.unfinished) = (self.stored.clone(), Unfinished::default());
         (self.waiting, self.waiting_bytes) = (BTreeMap::new(), 0);
@@ -469,6 +480,11 @@ impl Log {
 
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()
+    }
+
+    /// The failure of the store, once it keeps events of other members from this member's readers.
+    pub(super) fn obstacle(&self) -> Option<&str> {
+        self.failure().filter(|_| self.is_stuck)
     }
 
     /// Between which positions an event is.
@@ -602,6 +618,7 @@ impl Log {
 
     /// A message from another member, by broadcast or directly.
     pub fn receive(&mut self, now: Now, (from, name): (RunId, &NodeName), bytes: &[u8], out: &mut Outcome) {
+        self.circle.acks.replicas.on_message();
         match Message::read(bytes) {
             Err(_) => self.counts.malformed += 1,
             Ok(Some(Message::Events(records))) => self.on_events(now, name, records),
@@ -618,6 +635,7 @@ impl Log {
             }
             Ok(Some(Message::Common(_)) | None) => {}
         }
+        out.has_news |= self.is_stuck;
     }
 
     fn on_events(&mut self, now: Now, from: &NodeName, records: &[u8]) {
@@ -687,6 +705,7 @@ impl Log {
         let is_one_too_many = self.taken.get(event.dot.writer) == 0 && self.taken.len() >= WRITERS_MAX;
         if self.queued_bytes > QUEUE_MAX || self.failure.is_some() || is_one_too_many {
             self.counts.events_dropped += 1;
+            self.is_stuck = self.failure.is_some();
             return false;
         }
         for &seen in &event.seen {
@@ -856,6 +875,7 @@ impl Log {
     /// See [`Acks::forget`](crate::collection::acks::Acks::forget). Returns whether the member was in the replica set.
     pub fn forget(&mut self, now: Now, name: &NodeName, out: &mut Outcome) -> bool {
         let confirmed = self.circle.acks.forget(now, name, &mut out.letters);
+        self.seek_again(now);
         confirmed.map(|confirmed| out.confirmed.extend(confirmed)).is_some()
     }
 

@@ -6,6 +6,7 @@
 //! | no record at positions that had one | reports a gap. [`Positions`] knows the count |
 //! | a note about events that this member never got | reports a gap |
 //! | a compacted log that has lost records | reports a gap of unknown size first, unless it resumes and so can count the holes |
+//! | the end, while a failed store drops the events of other members | fails |
 //! | the end, once the log is complete | reports [`LogNews::Ready`], once |
 //!
 //! A reader without a position begins with what is kept at that moment, so events that retention removed earlier are no gap for it.
@@ -14,6 +15,7 @@
 //! A reader uses the store without the log's lock. All that it needs of the log is in an [`Extent`].
 
 use alloc::collections::VecDeque;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -22,7 +24,7 @@ use super::broken_rules::{Mutant, Rules};
 use super::log::Log;
 use super::positions::Positions;
 use super::record::{Event, Record};
-use super::store::{Found, Store, Stored};
+use super::store::{Found, Store, StoreError, Stored};
 use super::total::{CUT_TOPIC, Cut, Known, Sorter};
 use crate::collection::blob::Blob;
 use crate::collection::vector::{Dot, Writer};
@@ -76,6 +78,8 @@ pub struct Extent {
     is_whole: bool,
     /// A hole before this position may be a loss rather than compaction.
     doubted_until: u64,
+    /// See [`Log::obstacle`].
+    obstacle: Option<String>,
 }
 
 impl Log {
@@ -87,6 +91,7 @@ impl Log {
             joined_at: self.joined_at(),
             is_whole: self.floor().is_empty(),
             doubted_until: self.loss.as_ref().map_or(0, |loss| loss.position),
+            obstacle: self.obstacle().map(String::from),
         }
     }
 }
@@ -244,6 +249,11 @@ impl Reader {
             }
         }
         let is_at_end = !self.is_stalled || self.rules.lack(Mutant::EndsAtDamage);
+        if let Some(failure) = extent.obstacle.as_ref().filter(|_| self.queue.is_empty() && is_at_end) {
+            return Err(StoreError(format!(
+                "{failure}; later events of other members cannot be stored or read until the log is opened again"
+            )));
+        }
         if self.queue.is_empty() && is_at_end && extent.is_complete && !self.is_ready {
             self.is_ready = true;
             self.queue.push_back((LogNews::Ready, self.queued_place()));

@@ -17,6 +17,7 @@ use super::log::{Log, Outcome};
 use super::messages::{self, Fetch, Message, Page};
 use super::pages::{EXPECTED_MAX, Job, Sought, Wanted};
 use super::record::Record;
+use super::retention::Keep;
 use crate::collection::acks::Heard;
 use crate::collection::messages::{self as common, Compare, Outline, RECENT_MAX, Wants};
 use crate::collection::newcomers::{Newcomers, Next};
@@ -353,7 +354,10 @@ impl Log {
             return self.ask_next(now, short, out);
         }
         if !missing.is_empty() {
-            if !self.repair.is_complete && self.taken.iter().all(|dot| dot.writer == self.settings.writer) {
+            let is_new = !self.repair.is_complete && self.taken.iter().all(|dot| dot.writer == self.settings.writer);
+            // This member would have kept the events, and so may one that is down.
+            let may_exist = self.settings.keep == Keep::ALL && !self.circle.acks.replicas.missing().is_empty();
+            if is_new && !may_exist {
                 // Nothing was missed: the log begins with the first event that is still kept.
                 self.start_at(&page.floor, out);
             } else {

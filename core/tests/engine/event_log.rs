@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
+use bruit_core::collection::circle::Copies;
 use bruit_core::collection::exchange::{Broken, Ended, Exchange};
+use bruit_core::collection::hand_over;
 use bruit_core::collection::messages::CollectionId;
 use bruit_core::collection::partners::Choice;
 use bruit_core::collection::replica::Mate;
@@ -763,6 +765,49 @@ fn a_member_of_an_earlier_version_goes_on_among_members_with_rules() {
         assert!(world.members.iter().all(|member| member.log.known() == world.members[0].log.known()));
         assert!(world.members[1..].iter().all(|member| kept(member).0.len() == 120));
     }
+}
+
+/// Some of the readers of a topic are cut off from its writer. A wait or a hand-over succeeds exactly if enough of them are left.
+fn only_members_that_may_read_an_event_count_as_its_copies(seed: u64, rules: Rules) -> Verdict {
+    let mut world = World::under(rules, seed, 0, Keep::ALL);
+    let readers = 1 + world.rng.index(3);
+    let reachable = world.rng.index(readers + 1);
+    let names: Vec<String> = (0..=readers).map(|n| format!("n{n}")).collect();
+    world.access.limit("secret", &names.join(","), "*").unwrap();
+    (0..7).for_each(|n| world.join(n, Arc::default()));
+    world.run(Duration::from_secs(1));
+    (reachable + 1..=readers).for_each(|n| _ = world.parts.insert(world.members[n].run, 1));
+    let open = world.append_all(0, &["open"]);
+    let secret = world.append_all(0, &["secret", "open"]);
+    let expected = [
+        (open, Copies::Majority, true),
+        (secret, Copies::Majority, reachable >= readers.div_ceil(2)),
+        (secret, Copies::Others(2), reachable >= readers.min(2)),
+    ];
+    for (dot, copies, is_expected) in expected {
+        // The first wait asks.
+        let mut is_confirmed = false;
+        for _ in 0..2 {
+            world.run(Duration::from_secs(2));
+            world.act(0, |log, now, out| {
+                is_confirmed = log.circle.acks.wait(now, dot.seq, copies, &mut out.letters).is_none();
+            });
+        }
+        if is_confirmed != is_expected {
+            return Err(format!("{copies:?} is confirmed: {is_confirmed}, with {reachable} of {readers} readers"));
+        }
+    }
+    world.act(0, |log, now, _| log.hand_over(now, now.mono + Duration::from_secs(5)));
+    world.run(Duration::from_secs(6));
+    match world.members[0].log.circle.acks.verdict() {
+        verdict if (verdict == Some(hand_over::Verdict::Done)) == (reachable > 0) => Ok(()),
+        verdict => Err(format!("the hand-over ends with {verdict:?}, with {reachable} readers")),
+    }
+}
+
+#[test]
+fn placeholders_of_restricted_events_are_no_copies() {
+    holds_and_catches(only_members_that_may_read_an_event_count_as_its_copies, 30, &[Mutant::CountsPlaceholders]);
 }
 
 /// The events that a member has, with their topics and whether it has their data. Fails if one comes twice, if one is missing, or if one

@@ -233,6 +233,38 @@ fn the_invariant_catches_its_mutants() {
     }
 }
 
+/// The first node stores its set after a random delay, and crashes as soon as a write of either replica is confirmed. Returns
+/// whether it restarts as a majority by itself.
+fn forgets_its_peer(seed: u64, mutant: Option<Mutant>) -> bool {
+    let (mut cluster, mut rng) = (Cluster::new(seed, mutant), Rng::new(seed));
+    cluster.replica(&[]);
+    cluster.world.use_replica(0, MAP, |map, _| map.acks_mut().replicas.store_in_background());
+    cluster.replica(&[0]);
+    cluster.world.run_for(SECOND * 5);
+    let (writer, mut on_disk) = (rng.index(2), Vec::new());
+    let dot = cluster.put(writer);
+    let is_confirmed = (0..100).any(|_| {
+        if rng.chance(1, 4) {
+            on_disk = cluster.map(0).attachment().to_vec();
+            let (growth, mut out) = (cluster.map(0).acks().replicas.unstored_growth(), Outcome::default());
+            cluster.world.use_replica(0, MAP, |map, _| map.on_set_stored(growth.unwrap_or(0), &mut out));
+            cluster.world.call(0, |engine, now, outbox| engine.send_data(now, &out.letters, outbox));
+        }
+        cluster.wait(writer, dot, Copies::All, SECOND)
+    });
+    assert!(is_confirmed, "seed {seed}");
+    cluster.world.part(&[0], &[1]);
+    cluster.restart_without_opening(0);
+    cluster.open(0, on_disk);
+    cluster.confirms(0, Copies::Majority)
+}
+
+#[test]
+fn a_replica_remembers_every_peer_of_an_acknowledgement_after_a_crash() {
+    assert_eq!((0..20).find(|&seed| forgets_its_peer(seed, None)), None);
+    assert!((0..20).any(|seed| forgets_its_peer(seed, Some(Mutant::AcksBeforeStoring))));
+}
+
 // --- learning the set ---
 
 #[test]
@@ -418,6 +450,20 @@ fn a_hand_over_succeeds_only_if_a_member_that_stays_has_the_writes() {
         assert_eq!(false_hand_over(seed, None), None, "seed {seed}");
     }
     assert!((0..60).any(|seed| false_hand_over(seed, Some(Mutant::CountsWhileLeaving)).is_some()));
+}
+
+#[test]
+fn a_hand_over_finds_a_replica_that_has_only_just_opened() {
+    for is_own in [true, false] {
+        let mut cluster = Cluster::of(2);
+        let successor = cluster.member(&[0]);
+        let dot = cluster.put(usize::from(!is_own));
+        cluster.world.run_for(SECOND * 5);
+        assert_eq!(cluster.leave(1), Verdict::Done);
+        cluster.open(successor, Vec::new());
+        assert_eq!(cluster.leave(0), Verdict::Done);
+        assert!(cluster.has_had(successor, dot), "own write: {is_own}");
+    }
 }
 
 #[test]

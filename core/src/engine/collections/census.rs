@@ -104,7 +104,8 @@ impl Engine {
     fn listed(&self, entry: &Entry) -> Listed {
         let &Entry { run, epoch, status: state, .. } = entry;
         let refused_at = self.open.census.refusals.get(&run).copied();
-        Listed { name: entry.name.clone(), run, epoch, state, version: entry.metadata.have(), refused_at }
+        let (version, lists_replicas) = (entry.metadata.have(), entry.metadata.traits().flags & LISTS_REPLICAS != 0);
+        Listed { name: entry.name.clone(), run, epoch, state, version, refused_at, lists_replicas }
     }
 
     fn seeds_reached(&self) -> Seeds {

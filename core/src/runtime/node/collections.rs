@@ -298,7 +298,7 @@ impl Opened {
     /// Passes input to the replica, and tells watches and waiting threads the result. Returns the messages to be sent.
     fn work<T: Default>(&self, f: impl FnOnce(&mut Replica, &mut Outcome) -> T) -> (T, Vec<Letter>) {
         let (mut ready, mut out) = (Vec::new(), Outcome::default());
-        let (value, over, exchanged) = {
+        let (value, over, exchanged, awaits_disk) = {
             let mut inner = self.inner.lock();
             if self.check_open().is_err() && !self.is_lingering() {
                 return Default::default();
@@ -314,9 +314,10 @@ impl Opened {
                 ready.extend(inner.watches.iter().filter(|watch| watch.push(position, Note::Ready)).cloned());
             }
             let over: Vec<_> = out.confirmed.iter().filter_map(|id| inner.waits.remove(id)).collect();
-            (value, over, inner.exchanges.over(&out.exchanged))
+            let awaits_disk = inner.replica.acks().replicas.unstored_growth().is_some();
+            (value, over, inner.exchanges.over(&out.exchanged), awaits_disk)
         };
-        self.flush_soon();
+        self.saved.iter().for_each(if awaits_disk { Saved::flush_now } else { Saved::flush_soon });
         ready.iter().for_each(|watch| watch.announce());
         over.into_iter().for_each(|waiting| (waiting.confirmed)());
         exchanged.into_iter().for_each(|(f, result)| f(result));
@@ -523,6 +524,9 @@ impl Shared {
         let saved = self.load_collection(&config.data_dir, kind, &full_name, &mut replica)?;
         replica.acks_mut().store_key = collection_key(kind, &full_name);
         self.resume_collection_set(&format!("{} {name:?}", kind.name()), &mut replica);
+        if saved.is_some() {
+            replica.acks_mut().replicas.store_in_background();
+        }
         self.call(|live, out, now| live.engine.open_collections(now, &all, out))??;
         let inner = Inner {
             replica,
@@ -631,7 +635,12 @@ impl Shared {
     /// Fails only if changes are lost, which is not known before the last flush.
     fn save_collection(self: &Arc<Self>, opened: &Opened, is_last: bool) -> Result<()> {
         let Some(saved) = &opened.saved else { return Ok(()) };
+        let growth = opened.read(|replica| replica.acks().replicas.unstored_growth());
         let failure = saved.flush(&|f| f(&mut opened.inner.lock().replica), is_last);
+        // Also after a failure: the collection then works in memory, with a WARNING.
+        if let Some(growth) = growth.filter(|_| !is_last) {
+            self.drive_collection(opened, |replica, out| replica.on_set_stored(growth, out));
+        }
         let Some(Failure { error, is_repeated, has_lost_changes }) = failure else { return Ok(()) };
         self.tally.collection_disk_errors.fetch_add(1, Relaxed);
         if has_lost_changes || !is_repeated {

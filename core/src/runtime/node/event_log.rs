@@ -231,10 +231,15 @@ impl Shared {
             None => ownership.open_log(&config.data_dir, name)?,
         };
         self.warn_of_ignored_data_dir(name, options);
+        let unopened = |error: StoreError| {
+            let Home::Directory(directory) = &home else { return io(&error) };
+            let remedy = "if it is damaged, move it out of data_dir, and the node fetches the log from other members";
+            Error::new(Code::Io, format!("log {name:?} in {}: {error}; {remedy}", directory.display()))
+        };
         // Far above the numbers of a total order, and with room for the jumps of later openings.
-        let mut log = Log::open(settings, &*store, at >> 2 | 1 << 62, seed).map_err(|e| io(&e))?;
+        let mut log = Log::open(settings, &*store, at >> 2 | 1 << 62, seed).map_err(unopened)?;
         self.warn_of_recovery(name, &log);
-        self.resume_log_set(name, &mut log, &*store, &home).map_err(|e| io(&e))?;
+        self.resume_log_set(name, &mut log, &*store, &home).map_err(unopened)?;
         log.limit_access(access);
         let is_ordered = options.unwrap_or(&config).one_order;
         let log = self.add_log(OpenLog::new(log, name, store, page, is_ordered, home))?;
@@ -464,7 +469,7 @@ impl EventLog {
         };
         let mut cursor = Cursor::new(&self.0, prefix, from, Box::new(ready));
         let (queue, log, weak) = (cursor.queue.clone(), self.0.log.clone(), Arc::downgrade(node));
-        let own = queue.clone();
+        let (own, mut last_error) = (queue.clone(), None);
         let next = move || {
             own.pop();
             match cursor.next() {
@@ -474,6 +479,8 @@ impl EventLog {
                     f(news, place);
                 }
                 Ok(None) => {}
+                // A failed store gives the same error at every wake-up.
+                Err(e) if last_error.replace(e.text.clone()).is_some_and(|last| last == e.text) => {}
                 Err(e) => {
                     weak.upgrade().into_iter().for_each(|node| node.warn(format!("log {:?}: {e}", cursor.log.name)))
                 }

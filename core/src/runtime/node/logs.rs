@@ -530,6 +530,8 @@ impl Shared {
         while inner.log.known().get(writer) < last {
             if let Some(failure) = inner.log.failure() {
                 let text = format!("{failure}; no reader and no other member gets the events");
+                drop(inner);
+                self.follow_all(log, written);
                 return Err(Error::new(Code::Io, text));
             }
             inner = self.write_next(log, inner, &mut written).unwrap_or_else(|mut inner| {
@@ -570,7 +572,11 @@ impl Shared {
                 }
                 written.push(Written { out, readers });
             }
-            Err(error) => inner.log.fail(&error),
+            Err(error) => {
+                inner.log.fail(&error);
+                let readers = inner.readers.iter().filter(|reader| reader.note_news()).cloned().collect();
+                written.push(Written { out: Outcome::default(), readers });
+            }
         }
         log.moved.notify_all();
         Ok(inner)
@@ -608,9 +614,11 @@ impl Shared {
     /// Does what a call of the log concluded.
     pub(super) fn follow(self: &Arc<Self>, log: &OpenLog, out: Outcome) {
         let Outcome { mut letters, confirmed, jobs, mut has_news, mut exchanged, .. } = out;
-        if !confirmed.is_empty() {
-            // A restart must remember the replicas whose copies are confirmed here.
+        if !confirmed.is_empty() || !letters.is_empty() {
+            // A restart must remember the replicas that this one has acknowledged, or counted as copies.
             self.save_replica_set(log);
+        }
+        if !confirmed.is_empty() {
             let mut inner = log.inner.lock();
             let over: Vec<_> = confirmed.iter().filter_map(|id| inner.waits.remove(id)).collect();
             drop(inner);

@@ -217,12 +217,15 @@ impl Shared {
             self.hand_overs.loss.lock().get_or_insert_with(|| text.clone());
         }
         let is_alone = replicated.read(|acks| acks.replicas.census().is_some_and(|census| census.witnesses.is_empty()));
-        if verdict == Some(Verdict::LastReplica) && is_alone && self.config.lock().seeds.is_empty() {
+        let level = match verdict {
             // Every program that runs a single node ends this way, and its standard error should stay empty.
-            self.tell(&Event::new(EventKind::Warning, self.version.load(Acquire)).text(text.as_str()));
-            self.log(level::INFO, "bruit::node", || text);
-        } else {
-            self.warn(text);
-        }
+            Some(Verdict::LastReplica) if is_alone && self.config.lock().seeds.is_empty() => level::INFO,
+            Some(Verdict::LastReplica) => level::WARNING,
+            _ if is_stored => level::WARNING,
+            // Python shows only errors by default, and the end of `with` raises nothing.
+            _ => level::ERROR,
+        };
+        self.tell(&Event::new(EventKind::Warning, self.version.load(Acquire)).text(text.as_str()));
+        self.log(level, "bruit::node", || text);
     }
 }

@@ -48,6 +48,8 @@ pub(super) struct Disk {
     /// Gone once the node has unlocked the directory.
     ownership: Weak<Ownership>,
     is_dirty: AtomicBool,
+    /// Acknowledgements wait for the next flush, so it does not wait for further changes.
+    is_urgent: AtomicBool,
     ending: Mutex<Ending>,
     changed: Condvar,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -100,6 +102,7 @@ impl Disk {
             dir: ownership.directory(dir)?,
             ownership: Arc::downgrade(&ownership),
             is_dirty: AtomicBool::new(false),
+            is_urgent: AtomicBool::new(false),
             ending: Mutex::default(),
             changed: Condvar::new(),
             thread: Mutex::new(None),
@@ -149,7 +152,8 @@ impl Disk {
                 self.changed.wait(&mut ending);
             }
             let until = Clock::now() + TOGETHER;
-            while ending.last.is_none() && !self.changed.wait_until(&mut ending, until).timed_out() {}
+            let may_wait = |ending: &Ending| ending.last.is_none() && !self.is_urgent.swap(false, SeqCst);
+            while may_wait(&ending) && !self.changed.wait_until(&mut ending, until).timed_out() {}
             if let Some(last) = ending.last.take() {
                 break last;
             }
@@ -189,6 +193,14 @@ impl Saved {
     /// Called when the replica may have changed.
     pub fn flush_soon(&self) {
         self.disk.wake();
+    }
+
+    /// The same without the usual delay.
+    pub fn flush_now(&self) {
+        let _ending = self.disk.ending.lock();
+        self.disk.is_urgent.store(true, SeqCst);
+        self.disk.is_dirty.store(true, SeqCst);
+        self.disk.changed.notify_all();
     }
 
     /// Whether the last attempt to write has failed.
@@ -346,6 +358,8 @@ fn load(path: &Path, head: &[u8], replica: &mut Replica) -> Result<(Journal, Opt
         }
         opened => opened.map_err(|e| failed(&e))?,
     };
+    // A file gets its name only after its first commit.
+    let is_empty = loader.is_none();
     let loader = loader.unwrap_or_else(|| if cut == 0 { Ok(Loader::new(FORMAT)) } else { Err(not_ours()) });
     let loader = loader.map_err(|e| Error::new(e.code, format!("{}: {}", path.display(), e.text)))?;
     let Loaded { journal, can_append, is_damaged } = loader.finish(replica);
@@ -359,12 +373,14 @@ fn load(path: &Path, head: &[u8], replica: &mut Replica) -> Result<(Journal, Opt
         );
         return Ok((journal, None, Some(text)));
     }
-    let problem = (cut > 0).then(|| {
-        format!(
-            "{}: the last {cut} bytes are torn or damaged; their changes come from other members, if they have them",
-            path.display()
-        )
-    });
+    let problem = match cut {
+        0 if is_empty => Some("the file is empty; its data comes from other members, if they have it".into()),
+        0 => None,
+        _ => Some(format!(
+            "the last {cut} bytes are torn or damaged; their changes come from other members, if they have them"
+        )),
+    };
+    let problem = problem.map(|text: String| format!("{}: {text}", path.display()));
     if can_append {
         file.cut().map_err(|e| failed(&e))?;
     }

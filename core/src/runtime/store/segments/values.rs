@@ -124,7 +124,7 @@ impl Values {
         let at = found.map_or(0, |(position, _)| position + 1);
         if known.damage.is_some_and(|damage| damage >= at) {
             return Err(StoreError(format!(
-                "a damaged record in the file {NAME:?} may be the newest value of {name:?}; set it again"
+                "a damaged record in the file {NAME:?} may be the newest value of {name:?}"
             )));
         }
         Ok(found.map(|(_, value)| value.clone()).filter(|value| !value.is_empty()))
