@@ -17,6 +17,7 @@ mod group;
 mod job_control;
 mod lease;
 mod supervisor;
+mod tripwire;
 
 use std::io::{ErrorKind, Write};
 use std::process::{Command, ExitStatus};
@@ -76,6 +77,7 @@ pub fn lock(args: &Args) -> Result<u8> {
         }
         None => {
             lease.release();
+            run.job_control.follow_interrupt(status);
             Ok(crate::exit_code(status))
         }
     }
@@ -151,7 +153,9 @@ impl Run<'_> {
         self.supervisor.terminate();
         if let Some(left) = self.supervisor.time_until_kill() {
             let left = left.as_secs_f64();
-            self.say(&format!("{why}; sent SIGTERM to the command's process group, SIGKILL follows in {left:.1} s"));
+            self.say(&format!(
+                "{why}; sent SIGTERM to the command's process group, SIGKILL follows in {left:.1} s at the earliest"
+            ));
         }
         self.lost = Some(why);
     }

@@ -16,7 +16,7 @@ use std::{io, ptr, thread};
 
 use bruit_core::runtime::Wait;
 use libc::{SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, c_int, pid_t};
-use support::{Cluster, LIMIT, PATIENCE, Running, VOTER, bruit, eventually};
+use support::{Cluster, Folder, LIMIT, PATIENCE, Running, VOTER, bruit, eventually};
 
 /// A shell and its background job, which both ignore SIGTERM. It prints the job's process ID.
 const STUBBORN: &str = "trap '' TERM; sleep 100 & echo $!; wait";
@@ -375,6 +375,40 @@ fn a_suspended_job_is_frozen_when_its_lease_ends_and_continues_if_the_lock_is_st
     eventually("the process that ignores SIGTSTP is frozen", || state(job) == Some('T'));
     terminal.enter("fg\n1\n", "got=1");
     terminal.enter("echo status=$?\n", "status=0");
+}
+
+#[test]
+fn a_frozen_group_does_not_run_again_when_its_cli_is_killed() {
+    let (mut terminal, folder) = (Terminal::open("orphaned"), Folder::new());
+    let trace = folder.file("trace", "");
+    let script = format!("trap \"\" HUP TERM; echo ids=$$,$PPID.; while :; do echo >>{trace}; done");
+    terminal.enter(&format!("$lock sh -c '{script}'\n"), "ids=");
+    let [job, cli] = [",", "."].map(|end| terminal.expect(end).parse().unwrap());
+    terminal.enter("\x1a", "prompt> ");
+    let written = fs::read(&trace).unwrap().len();
+    signal(cli, SIGKILL);
+    eventually("the job is killed", || !is_alive(job));
+    assert_eq!(fs::read(&trace).unwrap().len(), written);
+}
+
+#[test]
+fn sigterm_ends_a_suspended_command_that_reads_the_terminal() {
+    let mut terminal = Terminal::open("killed-reader");
+    terminal.enter("$lock sh -c 'echo ids=$$,$PPID.; exec cat'\n", "ids=");
+    let [job, cli] = [",", "."].map(|end| terminal.expect(end).parse().unwrap());
+    terminal.enter("\x1a", "prompt> ");
+    // As `kill %1` does in bash.
+    [SIGTERM, SIGCONT].into_iter().for_each(|one| signal(cli, one));
+    eventually("both have ended", || !is_alive(job) && !is_alive(cli));
+    assert!(!is_held("killed-reader"));
+}
+
+#[test]
+fn ctrl_c_ends_a_bash_script() {
+    let mut terminal = Terminal::open("bash");
+    terminal.enter("bash -c \"$lock sh -c 'echo ready; exec sleep 100'; echo next\"\n", "ready");
+    assert!(!terminal.enter("\x03", "prompt> ").contains("next"));
+    assert!(!is_held("bash"));
 }
 
 #[test]

@@ -20,6 +20,7 @@ use libc::{SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU,
 
 use super::group::Group;
 use super::supervisor::Supervisor;
+use super::tripwire::Tripwire;
 use crate::terminal::Signals;
 
 /// The CLI blocks these and takes them one by one. Blocking SIGTTOU also lets it move the foreground from the background.
@@ -37,6 +38,9 @@ pub struct JobControl {
     wants_terminal: bool,
     has_forwarded_stop: bool,
     has_forwarded_interrupt: bool,
+    /// Armed while the job is suspended. If the CLI is killed then, the kernel continues the orphaned group, whose lock may
+    /// have passed on. The watchdog would be too late.
+    tripwire: Option<Tripwire>,
 }
 
 impl JobControl {
@@ -60,7 +64,14 @@ impl JobControl {
                 Ok(())
             })
         };
-        JobControl { terminal, own, wants_terminal, has_forwarded_stop: false, has_forwarded_interrupt: false }
+        JobControl {
+            terminal,
+            own,
+            wants_terminal,
+            has_forwarded_stop: false,
+            has_forwarded_interrupt: false,
+            tripwire: None,
+        }
     }
 
     /// A child that failed to `exec` may have taken the foreground with it.
@@ -117,7 +128,8 @@ impl JobControl {
     /// Handles a stop of the command. If the job is suspended, this returns when the shell continues it, and the command
     /// stays stopped until [`JobControl::resume`], for one `lease` at most.
     pub fn on_stop(&mut self, signal: c_int, supervisor: &Supervisor, lease: Duration) {
-        if supervisor.is_suspended() {
+        // A stopped CLI could not release the lock after the grace period.
+        if supervisor.is_suspended() || supervisor.time_until_kill().is_some() {
             return;
         }
         let group = supervisor.group();
@@ -132,6 +144,9 @@ impl JobControl {
             return;
         }
 
+        if self.tripwire.is_none() {
+            self.tripwire = Tripwire::new().ok().inspect(|tripwire| tripwire.armer()(group.id()));
+        }
         supervisor.suspend_for(SUSPENSION_MAX);
         let signal = if needs_terminal { signal } else { SIGTSTP };
         if was_forwarded {
@@ -152,12 +167,29 @@ impl JobControl {
         }
     }
 
-    pub fn resume(&self, supervisor: &Supervisor) {
+    pub fn resume(&mut self, supervisor: &Supervisor) {
+        self.tripwire.take().into_iter().for_each(Tripwire::disarm);
         supervisor.suspend_for(Duration::ZERO);
         if self.wants_terminal {
             self.give_terminal(supervisor.group());
         }
         supervisor.group().signal(SIGCONT);
+        // `kill %1` continues the job with SIGTERM pending, and the command may stop again at its next read.
+        self.forward_signals(supervisor);
+    }
+
+    /// Ends this process by SIGINT if a Ctrl-C has ended the command. A shell abandons its script or loop only then.
+    pub fn follow_interrupt(&self, status: ExitStatus) {
+        // SAFETY: the calls take numbers only.
+        let has_shell = unsafe { libc::getsid(0) != libc::getpid() };
+        if status.signal() == Some(SIGINT) && has_shell && self.foreground() == Some(self.own) {
+            // SAFETY: the same.
+            unsafe {
+                libc::signal(SIGINT, libc::SIG_DFL);
+                libc::raise(SIGINT);
+            }
+            Signals(&[SIGINT]).unblock();
+        }
     }
 
     /// Takes the foreground from the group. Returns false if the group does not have it.

@@ -3,12 +3,11 @@
 //! The CLI forks a watchdog. Both processes run [`Shared::enforce`] on state in shared memory, so either one suffices,
 //! and the group gets SIGTERM only once. The watchdog has a process group of its own, blocks all signals and writes no
 //! output, so whatever stops or stalls the CLI does not affect it. It keeps the connection open until the group is
-//! empty. If both processes are killed, a [`tripwire`] makes Linux kill the group.
+//! empty. If both processes are killed, a [`Tripwire`] makes Linux kill the group.
 //!
 //! All points in time are values of [`uptime`].
 
-use std::io::{self, PipeReader, PipeWriter};
-use std::os::fd::AsRawFd;
+use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt, parent_id};
 use std::process::{self, Command, ExitStatus};
 use std::sync::atomic::Ordering::SeqCst;
@@ -21,13 +20,14 @@ use libc::{c_int, pid_t};
 use super::TICK;
 use super::group::Group;
 use super::lease::Deadlines;
+use super::tripwire::Tripwire;
 use crate::terminal::uptime;
 
 pub struct Supervisor {
     shared: &'static Shared,
     group: Group,
     watchdog: Option<Watchdog>,
-    _tripwire: (PipeReader, PipeWriter),
+    _tripwire: Tripwire,
 }
 
 pub enum ChildEvent {
@@ -68,20 +68,25 @@ impl Supervisor {
         let shared = Shared::map(grace)?;
         shared.extend(deadlines);
         adopt_orphans();
-        let pipe = io::pipe()?;
+        let tripwire = Tripwire::new()?;
         let watchdog = Watchdog::fork(shared)?;
-        let (cli, ends) = (process::id(), [pipe.0.as_raw_fd(), pipe.1.as_raw_fd()]);
+        let (cli, arm) = (process::id(), tripwire.armer());
         // The child registers itself, so it never runs unsupervised, not even if the CLI is stopped right after the fork.
         let register = move || {
             let leader = process::id() as pid_t;
             shared.leader.store(leader, SeqCst);
-            tripwire(ends, leader);
+            arm(leader);
             let is_safe = parent_id() == cli && uptime() < shared.terminate_at.get();
             if is_safe { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ETIMEDOUT)) }
         };
         // SAFETY: the closure uses only atomics and async-signal-safe calls.
         let child = unsafe { command.process_group(0).pre_exec(register) }.spawn()?;
-        Ok(Supervisor { shared, group: Group::led_by(child.id() as pid_t), watchdog: Some(watchdog), _tripwire: pipe })
+        Ok(Supervisor {
+            shared,
+            group: Group::led_by(child.id() as pid_t),
+            watchdog: Some(watchdog),
+            _tripwire: tripwire,
+        })
     }
 
     pub fn group(&self) -> &Group {
@@ -303,24 +308,3 @@ fn adopt_orphans() {
         libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong);
     }
 }
-
-/// Makes the kernel send SIGKILL to the group when the last process that holds this pipe exits.
-///
-/// Whichever end is closed first raises an I/O signal on the other (fcntl(2): `O_ASYNC`, `F_SETOWN`, `F_SETSIG`).
-#[cfg(target_os = "linux")]
-fn tripwire(ends: [c_int; 2], group: pid_t) {
-    // From <asm-generic/fcntl.h>; the crate libc lacks it for glibc.
-    const F_SETSIG: c_int = 10;
-    for end in ends {
-        // SAFETY: the calls take numbers only.
-        unsafe {
-            libc::fcntl(end, libc::F_SETOWN, -group);
-            libc::fcntl(end, F_SETSIG, libc::SIGKILL);
-            libc::fcntl(end, libc::F_SETFL, libc::O_ASYNC);
-        }
-    }
-}
-
-/// Other systems cannot choose the signal.
-#[cfg(not(target_os = "linux"))]
-fn tripwire(_: [c_int; 2], _: pid_t) {}

@@ -286,7 +286,7 @@ fn voters_that_restart_with_clocks_set_back_grant_locks_again() {
         let voters = 1 + 2 * (seed as usize % 2);
         let mut cluster = Cluster::formed(seed, voters + 1, &VOTERS[..voters].join(","), None)?;
         let client = cluster.nodes[voters];
-        for i in cluster.nodes[..voters].to_vec() {
+        for i in cluster.nodes.clone().into_iter().take(voters) {
             cluster.world.kill(i);
             cluster.world.step_wall(i, -3_600_000);
             cluster.restart(i);
