@@ -40,6 +40,9 @@ const FIRST: Duration = Duration::from_secs(10);
 /// How often to tell the program that somebody still reads.
 const SIGN: Duration = Duration::from_secs(2);
 
+/// A program drops the questions of a tool that has been silent for this long.
+const SILENCE: Duration = Duration::from_secs(30);
+
 /// The program is told how far its answer was read when so much is new.
 const READ: u64 = 16 << 10;
 
@@ -86,6 +89,8 @@ struct Answer {
     has_begun: bool,
     is_over: bool,
     since: Option<Clock>,
+    /// When this tool noticed that the program must have dropped the question.
+    lapsed: Option<Clock>,
 }
 
 /// Seals and opens packets under one key.
@@ -305,6 +310,13 @@ impl Program {
             if is_over(first, read_at) {
                 return Err(self.lost("the program does not answer: it is stalled, or its version has no tools"));
             }
+            // What had been sent before is read by then.
+            if is_over(answer.lapsed.map(|lapsed| lapsed + SIGN), read_at) {
+                return Err(self.lost(format!(
+                    "the answer is incomplete, because this tool was blocked or stopped for {} s; write its output to a file",
+                    SILENCE.as_secs()
+                )));
+            }
             if is_over(until, read_at) {
                 return Ok(Next::Nothing);
             }
@@ -343,7 +355,11 @@ impl Program {
     }
 
     fn sign(&mut self) -> Result<()> {
-        self.signed = Clock::now();
+        let now = Clock::now();
+        if std::mem::replace(&mut self.signed, now) + SILENCE <= now {
+            let is_older = |answer: &&mut Answer| answer.since.is_some_and(|since| since + SILENCE <= now);
+            self.answers.values_mut().filter(is_older).for_each(|answer| _ = answer.lapsed.get_or_insert(now));
+        }
         let open: Vec<(u64, u64)> = self.answers.iter().map(|(&id, answer)| (id, answer.come)).collect();
         open.into_iter().try_for_each(|(id, upto)| self.send(&Tool::Read { id, upto }))
     }

@@ -198,6 +198,22 @@ fn maps_and_logs_are_used_where_a_program_has_them_open() {
 }
 
 #[test]
+fn a_reader_that_its_program_has_dropped_fails_instead_of_hanging() {
+    let cluster = Cluster::new(1, &[]);
+    let log = cluster.nodes[0].log("orders").unwrap();
+    log.append("", b"first").unwrap();
+    let mut follow = Running(cluster.command("log follow orders").spawn().unwrap());
+    let mut output = BufReader::new(follow.0.stdout.take().unwrap());
+    output.read_line(&mut String::new()).unwrap();
+    follow.signal(libc::SIGSTOP);
+    // The limit for a silent tool is fixed, and nothing shows that it has passed.
+    std::thread::sleep(std::time::Duration::from_secs(31));
+    follow.signal(libc::SIGCONT);
+    eventually("the tool exits", || follow.0.try_wait().unwrap().is_some());
+    assert_eq!(follow.0.wait().unwrap().code(), Some(3));
+}
+
+#[test]
 fn a_command_runs_while_no_other_member_has_the_lock() {
     let cluster = Cluster::new(2, &VOTER);
     let lock = cluster.run("lock nightly -- sh -c env");

@@ -121,8 +121,8 @@ fn read_log(node: &Node, job: &mut Job, (name, prefix): (&str, &str), follow: bo
                     });
                     job.item_with(&item, &event.data)?;
                 }
-                LogNews::Event(_) => {}
-                LogNews::Gap(count) => job.item(&json!({ "gap": count }))?,
+                LogNews::Gap(count) if is_new || !new => job.item(&json!({ "gap": count }))?,
+                LogNews::Event(_) | LogNews::Gap(_) => {}
                 LogNews::Ready if !follow => return Ok(()),
                 LogNews::Ready => {
                     is_new = true;
