@@ -2182,6 +2182,7 @@ public:
         return detail::check(bruit_data_compare(raw_, event.raw(), other.raw()));
     }
     using collection::close;
+    using collection::close_checked;
     using collection::raw;
 
 private:

@@ -329,3 +329,17 @@ def test_a_script_without_logging_says_on_standard_error_that_its_write_is_lost(
     """
     status, _, errors = script(program, seed.address).finish()
     assert status == 0 and 'map "data": no other member has confirmed' in errors and "may be lost" in errors
+
+
+@both_kinds
+def test_leave_reports_writes_of_an_earlier_opening_that_no_replica_has(replica, write, tmp_path):
+    service = replica("service")
+    with alone("writer", seeds=[service.address], data_dir=tmp_path, **OPTIONS) as node:
+        write(node).wait("all", timeout=20)
+        freeze(service)
+        write(node)
+        handle(node, write).close()
+        handle(node, write)
+        with contextlib.suppress(bruit.TimeoutError):
+            node.leave(4)
+        assert node.stats()["hand_overs_failed"] >= 1

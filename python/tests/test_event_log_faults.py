@@ -264,6 +264,16 @@ def test_a_reader_fails_instead_of_ending_early_once_its_store_drops_events(brui
         next(reader)
 
 
+def test_a_log_whose_directory_was_removed_takes_no_more_events(tmp_path):
+    with alone("a", data_dir=tmp_path) as node:
+        orders = node.log("orders")
+        orders.append(b"before")
+        (directory,) = tmp_path.glob("log-*")
+        directory.rename(tmp_path / "elsewhere")
+        with pytest.raises(bruit.IoError, match="was removed"):
+            orders.append(b"after")
+
+
 def test_a_log_that_cannot_open_names_its_directory_and_the_remedy(tmp_path):
     for _ in range(2):
         with alone("a", data_dir=tmp_path) as node:

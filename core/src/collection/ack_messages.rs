@@ -10,10 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use super::census::Standing;
 use super::replica_set::Record;
+use super::vector::{VersionVector, Writer};
+use crate::rng::mix;
 use crate::wire::cursor::{Malformed, Read};
 
 /// docs/ABI.md names the commit that introduced each version.
 const VERSION: u8 = 1;
+
+/// How many writers a question names, so that it fits into one message. The asker's own writes are always covered.
+const WRITERS_MAX: usize = 32 << 10;
 
 /// Follows an ASK.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -21,10 +26,33 @@ pub struct Question {
     /// Of the sender's replica set.
     pub digest: u64,
     pub set: Option<Vec<Record>>,
-    /// The sender is leaving, and asks whether the receiver has all of this version vector.
-    pub hand_over: Option<Vec<(u64, u64)>>,
+    /// Whether the receiver has all of this version vector: for a hand-over, or for the writes of earlier openings.
+    pub vector: Option<Frontier>,
     /// Broadcasts have had their time, so the receiver should fetch what it lacks.
     pub is_urgent: bool,
+}
+
+/// A version vector as writers and sequence numbers.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Frontier(Vec<(u64, u64)>);
+
+impl Frontier {
+    pub fn of(known: &VersionVector) -> Frontier {
+        Frontier(known.iter().take(WRITERS_MAX).map(|dot| (dot.writer.get(), dot.seq)).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn is_covered_by(&self, known: &VersionVector) -> bool {
+        self.0.iter().all(|&(writer, seq)| Writer::new(writer).is_some_and(|writer| known.get(writer) >= seq))
+    }
+
+    /// Matches an answer to its question.
+    pub fn digest(&self) -> u64 {
+        self.0.iter().fold(0, |digest, &(writer, seq)| mix(digest ^ mix(writer) ^ seq))
+    }
 }
 
 /// Follows a HAVE.
@@ -38,8 +66,8 @@ pub struct Answer {
     /// The sender has learned the replica set.
     pub is_settled: bool,
     pub is_leaving: bool,
-    /// It has all of [`Question::hand_over`].
-    pub has_all: bool,
+    /// The [digest](Frontier::digest) of [`Question::vector`], if it has all of that.
+    pub covers: Option<u64>,
     /// It began with data from its store.
     pub is_resumed: bool,
 }

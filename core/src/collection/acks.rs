@@ -7,17 +7,18 @@
 //! ([`Enrollment`]), and are never reached before this replica has learned it. A write that only an [`Audience`] may read needs its
 //! copies within that audience too, because the other replicas store a placeholder.
 
+mod leaving;
+
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 
-use super::ack_messages::{self, Answer, Inquiry, Question, StoreKey, Testimony};
+use super::ack_messages::{self, Answer, Frontier, Inquiry, Question, StoreKey, Testimony};
 use super::audience::Audience;
-use super::census::{Listed, Standing};
+use super::census::Standing;
 use super::circle::Copies;
-use super::enrollment::{Enrollment, Errand, Mutant};
+use super::enrollment::{Enrollment, Errand};
 use super::hand_over::{HandOver, Verdict};
 use super::messages::{self, CollectionId, Message};
 use super::replica::{Letter, Mate};
@@ -28,15 +29,6 @@ use crate::wire::cursor::Read;
 
 /// How many questions of others are kept until the write has come. Further ones are asked again.
 const ASKED_MAX: usize = 4096;
-
-/// How many replicas one round of a hand-over asks. Chosen.
-const HEIRS: usize = 3;
-
-/// From this round of a hand-over on, a COMPARE goes with the question: only that makes an earlier release fetch what it lacks.
-const COMPARE_FROM_ROUND: u32 = 3;
-
-/// How many members without the collection a last replica asks whether they have just opened it. Chosen.
-const CANVASSED_MAX: usize = 32;
 
 /// How many members an error names.
 const NAMED_MAX: usize = 5;
@@ -50,7 +42,9 @@ pub struct Acks {
     pub replicas: Enrollment,
     /// Under which a witness would have stored this collection.
     pub store_key: StoreKey,
-    waits: BTreeMap<u64, (u64, Copies)>,
+    waits: BTreeMap<u64, Goal>,
+    /// What the store had at the opening. The writes of this node's earlier openings are part of it.
+    inherited: Frontier,
     last: u64,
     holders: BTreeMap<RunId, Holder>,
     /// The audiences of the restricted writes that this opening has stored, each with the first own one; `u64::MAX` without any.
@@ -70,6 +64,23 @@ pub struct Acks {
     hand_over: Option<HandOver>,
 }
 
+/// What a wait is for.
+#[derive(Clone, Copy, Debug)]
+pub struct Goal {
+    /// The own writes up to here.
+    pub seq: u64,
+    /// Also those of earlier openings, as far as the store had them.
+    pub is_total: bool,
+    pub copies: Copies,
+}
+
+impl Goal {
+    /// For the write with that number, where 0 stands for everything that this node has written. `last`: this opening's last write.
+    pub fn new(write: u64, last: u64, copies: Copies) -> Goal {
+        Goal { seq: if write == 0 { last } else { write }, is_total: write == 0, copies }
+    }
+}
+
 /// What one opening of another replica has answered.
 #[derive(Clone, Copy, Debug)]
 struct Holder {
@@ -79,6 +90,7 @@ struct Holder {
     is_leaving: bool,
     /// It has confirmed everything that the hand-over asked for, and was not leaving then.
     has_all: bool,
+    has_inherited: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +120,7 @@ impl Acks {
             replicas: Enrollment::new(writer, patience),
             store_key: StoreKey::default(),
             waits: BTreeMap::new(),
+            inherited: Frontier::default(),
             last: 0,
             holders: BTreeMap::new(),
             audiences: BTreeMap::new(),
@@ -123,18 +136,35 @@ impl Acks {
 
     // --- waiting ---
 
+    /// Call it after loading, with what the store had.
+    pub fn inherit(&mut self, known: &VersionVector) {
+        self.inherited = Frontier::of(known);
+    }
+
     /// Waits until that many others have the own writes up to `seq`. Returns the number of the wait; `None` if they have them already.
     pub fn wait(&mut self, now: Now, seq: u64, copies: Copies, letters: &mut Vec<Letter>) -> Option<u64> {
+        self.wait_for(now, Goal { seq, is_total: false, copies }, letters)
+    }
+
+    /// The same for any goal.
+    pub fn wait_for(&mut self, now: Now, goal: Goal, letters: &mut Vec<Letter>) -> Option<u64> {
+        let goal = Goal { is_total: goal.is_total && !self.inherited.is_empty(), ..goal };
+        if goal.seq == 0 && !goal.is_total {
+            return None;
+        }
         self.is_awaited = true;
-        if self.is_confirmed(seq, copies) {
+        if self.is_confirmed(goal) {
             return None;
         }
         self.last += 1;
-        self.waits.insert(self.last, (seq, copies));
+        self.waits.insert(self.last, goal);
         // An earlier question or its answer may have been lost, so every wait needs the retry timer.
         self.ask_at.get_or_insert(now.mono + self.patience);
-        if seq > self.asked_upto {
-            self.ask(now, seq, letters);
+        if goal.seq > self.asked_upto {
+            self.ask(now, goal.seq, letters);
+        }
+        if goal.is_total {
+            self.ask_for_inherited(now, letters);
         }
         Some(self.last)
     }
@@ -176,9 +206,9 @@ impl Acks {
         }
     }
 
-    /// Why the own writes up to `seq` are not confirmed, and what to do about it.
-    pub fn shortfall(&self, seq: u64, copies: Copies) -> String {
-        let is_of_set = !matches!(copies, Copies::Others(_));
+    /// Why a goal is not reached, and what to do about it.
+    pub fn shortfall(&self, goal: Goal) -> String {
+        let is_of_set = !matches!(goal.copies, Copies::Others(_));
         let mut causes = Vec::new();
         let founding = self.replicas.founding().filter(|_| is_of_set);
         if let Some(founding) = founding.filter(|founding| !founding.co_writers.is_empty()) {
@@ -205,10 +235,11 @@ impl Acks {
         if is_of_set && self.replicas.unstored_growth().is_some() {
             causes.push("the replica set has grown, and is not on disk yet".into());
         }
-        if let Some(audience) = self.own_audiences(seq).find(|&one| !self.has_copies(seq, copies, Some(one))) {
+        if let Some(audience) = self.own_audiences(goal.seq).find(|&one| !self.has_copies(goal, Some(one))) {
             causes.push(format!("the rules let only {} store some of the events", audience.names().join(", ")));
         }
-        let lacking: Vec<_> = self.replicas.live().filter(|mate| !self.has(mate, seq)).map(|mate| &mate.name).collect();
+        let lacking: Vec<_> =
+            self.replicas.live().filter(|mate| !self.meets(mate, goal)).map(|mate| &mate.name).collect();
         if !lacking.is_empty() {
             causes.push(format!("no confirmation from {}", list(&lacking)));
         }
@@ -233,8 +264,16 @@ impl Acks {
         self.holder(mate).is_some_and(|holder| holder.has >= seq && !holder.is_leaving)
     }
 
-    fn is_confirmed(&self, seq: u64, copies: Copies) -> bool {
-        self.has_copies(seq, copies, None) && self.own_audiences(seq).all(|one| self.has_copies(seq, copies, Some(one)))
+    fn has_inherited(&self, mate: &Mate) -> bool {
+        self.inherited.is_empty() || self.holder(mate).is_some_and(|holder| holder.has_inherited)
+    }
+
+    fn meets(&self, mate: &Mate, goal: Goal) -> bool {
+        self.has(mate, goal.seq) && (!goal.is_total || self.has_inherited(mate))
+    }
+
+    fn is_confirmed(&self, goal: Goal) -> bool {
+        self.has_copies(goal, None) && self.own_audiences(goal.seq).all(|one| self.has_copies(goal, Some(one)))
     }
 
     /// The audiences of the own writes up to `seq`.
@@ -242,13 +281,13 @@ impl Acks {
         self.audiences.iter().filter(move |(_, first)| **first <= seq).map(|(audience, _)| audience)
     }
 
-    /// Whether enough replicas have the own writes up to `seq`: of all, or of an audience.
-    fn has_copies(&self, seq: u64, copies: Copies, audience: Option<&Audience>) -> bool {
+    /// Whether enough replicas meet the goal: of all, or of an audience.
+    fn has_copies(&self, goal: Goal, audience: Option<&Audience>) -> bool {
         let counts = |name: &NodeName| audience.is_none_or(|audience| audience.has(name));
-        let count = self.replicas.live().filter(|mate| self.has(mate, seq) && counts(&mate.name)).count();
+        let count = self.replicas.live().filter(|mate| self.meets(mate, goal) && counts(&mate.name)).count();
         let size = || self.replicas.names().filter(|name| counts(name)).count();
         let is_set_firm = || self.replicas.others().is_some() && self.replicas.unstored_growth().is_none();
-        match copies {
+        match goal.copies {
             // One write for a small audience must not block all later waits.
             Copies::Others(wanted) => count >= wanted || audience.is_some() && count >= size(),
             Copies::Majority => count >= size().div_ceil(2) && is_set_firm(),
@@ -264,6 +303,16 @@ impl Acks {
         }
     }
 
+    fn ask_for_inherited(&mut self, now: Now, letters: &mut Vec<Letter>) {
+        self.ask_at.get_or_insert(now.mono + self.patience);
+        // No broadcast will bring these writes.
+        let bytes =
+            self.question(0, Question { vector: Some(self.inherited.clone()), is_urgent: true, ..Question::default() });
+        for mate in self.replicas.live().filter(|mate| !self.has_inherited(mate)) {
+            letters.push(Letter { to: mate.run, bytes: bytes.clone(), may_be_lost: false });
+        }
+    }
+
     fn question(&self, seq: u64, question: Question) -> Vec<u8> {
         let ask = messages::ask(self.id, Dot { writer: self.writer, seq });
         ack_messages::append(ask, &Question { digest: self.replicas.digest(), ..question })
@@ -271,7 +320,7 @@ impl Acks {
 
     /// Removes the waits that are over, and returns them.
     fn over(&mut self) -> Vec<u64> {
-        let over = self.waits.iter().filter(|(_, (seq, copies))| self.is_confirmed(*seq, *copies));
+        let over = self.waits.iter().filter(|(_, goal)| self.is_confirmed(**goal));
         let over: Vec<u64> = over.map(|(&id, _)| id).collect();
         over.iter().for_each(|id| _ = self.waits.remove(id));
         over
@@ -311,10 +360,13 @@ impl Acks {
     pub fn tick(&mut self, now: Now, letters: &mut Vec<Letter>) -> Heard {
         if self.ask_at.take_if(|at| *at <= now.mono).is_some() {
             // A replica that has the last of these writes has the earlier ones, too.
-            let seqs = self.waits.values().map(|&(seq, _)| seq);
+            let seqs = self.waits.values().map(|goal| goal.seq);
             let (least, most) = (seqs.clone().min(), seqs.max());
             for seq in least.into_iter().chain(most.filter(|_| most != least)) {
                 self.ask(now, seq, letters);
+            }
+            if self.waits.values().any(|goal| goal.is_total) {
+                self.ask_for_inherited(now, letters);
             }
         }
         let mut errands = Vec::new();
@@ -396,11 +448,22 @@ impl Acks {
         let is_settled = answer.as_ref().is_none_or(|answer| answer.is_settled);
         self.replicas.on_answer(now.mono, from, is_settled, &mut errands);
         self.run(errands, letters);
-        let holder = self.holders.entry(from).or_insert(Holder { writer, has: 0, is_leaving: false, has_all: false });
+        let holder = self.holders.entry(from).or_insert(Holder {
+            writer,
+            has: 0,
+            is_leaving: false,
+            has_all: false,
+            has_inherited: false,
+        });
         holder.has = holder.has.max(dot.seq);
         holder.is_leaving |= answer.as_ref().is_some_and(|answer| answer.is_leaving);
-        let covers_own = self.hand_over.as_ref().is_some_and(|hand_over| dot.seq >= hand_over.own);
-        holder.has_all |= covers_own && !holder.is_leaving && answer.is_none_or(|answer| answer.has_all);
+        // An earlier release cannot be asked about a vector.
+        let covers = |vector: &Frontier| {
+            answer.as_ref().is_none_or(|answer| answer.covers.is_some_and(|digest| digest == vector.digest()))
+        };
+        let is_handed_over = |hand_over: &HandOver| dot.seq >= hand_over.own && covers(&hand_over.vector);
+        holder.has_all |= !holder.is_leaving && self.hand_over.as_ref().is_some_and(is_handed_over);
+        holder.has_inherited = holder.has_inherited || covers(&self.inherited);
         if holder.has_all && self.audiences.keys().all(|audience| self.is_handed_over(Some(audience))) {
             self.hand_over.iter_mut().for_each(|hand_over| _ = hand_over.verdict.get_or_insert(Verdict::Done));
         }
@@ -419,19 +482,19 @@ impl Acks {
         letters: &mut Vec<Letter>,
     ) -> bool {
         let asker = Asker { run, digest: question.as_ref().map(|question| question.digest) };
-        let Question { set, hand_over, is_urgent, .. } = question.unwrap_or_default();
+        let Question { set, vector, is_urgent, .. } = question.unwrap_or_default();
         set.into_iter().for_each(|set| self.replicas.merge(now.mono, set));
         let has = Dot { seq: known.get(dot.writer), ..dot };
-        if let Some(vector) = hand_over {
-            let covers = |&(writer, seq): &(u64, u64)| Writer::new(writer).is_some_and(|w| known.get(w) >= seq);
-            let has_all = has.seq >= dot.seq && vector.iter().all(covers);
-            letters.extend(self.have(asker, has, has_all));
+        // A replica that crashed now would not remember the asker, and could restart as a majority by itself.
+        let may_confirm = self.replicas.unstored_growth().is_none();
+        let confirmed = if may_confirm { has } else { Dot { seq: 0, ..has } };
+        if let Some(vector) = vector {
+            let has_all = has.seq >= dot.seq && vector.is_covered_by(known);
+            letters.extend(self.have(asker, confirmed, (has_all && may_confirm).then(|| vector.digest())));
             return is_urgent && !has_all && !self.is_leaving();
         }
-        // A replica that crashed now would not remember the asker, and could restart as a majority by itself.
-        let has = if self.replicas.unstored_growth().is_some() { Dot { seq: 0, ..has } } else { has };
-        if has.seq >= dot.seq {
-            letters.extend(self.have(asker, has, false));
+        if confirmed.seq >= dot.seq {
+            letters.extend(self.have(asker, confirmed, None));
         } else if self.asked_len < ASKED_MAX {
             let asked = self.asked.entry(dot.writer).or_default();
             match asked.iter_mut().find(|(seq, other)| (*seq, other.run) == (dot.seq, run)) {
@@ -457,7 +520,7 @@ impl Acks {
             self.asked.remove(&known.writer);
         }
         askers.dedup();
-        letters.extend(askers.into_iter().filter_map(|asker| self.have(asker, known, false)));
+        letters.extend(askers.into_iter().filter_map(|asker| self.have(asker, known, None)));
     }
 
     /// The same for all writers with pending questions.
@@ -466,7 +529,7 @@ impl Acks {
         writers.into_iter().for_each(|writer| self.answer(Dot { writer, seq: known(writer) }, letters));
     }
 
-    fn have(&self, Asker { run: to, digest: theirs }: Asker, known: Dot, has_all: bool) -> Option<Letter> {
+    fn have(&self, Asker { run: to, digest: theirs }: Asker, known: Dot, covers: Option<u64>) -> Option<Letter> {
         let (bytes, is_leaving) = (messages::have(self.id, known), self.is_leaving());
         let Some(theirs) = theirs else {
             // An earlier release would count any answer as a copy.
@@ -476,139 +539,8 @@ impl Acks {
         let set = (digest != theirs).then(|| self.replicas.records()).filter(|set| !set.is_empty());
         let may_be_lost = set.is_none();
         let is_resumed = self.replicas.is_resumed();
-        let answer = Answer { writer: self.writer.get(), digest, set, is_settled, is_leaving, has_all, is_resumed };
+        let answer = Answer { writer: self.writer.get(), digest, set, is_settled, is_leaving, covers, is_resumed };
         Some(Letter { to, bytes: ack_messages::append(bytes, &answer), may_be_lost })
-    }
-
-    // --- leaving ---
-
-    /// From now on this replica counts as no copy, and looks for one that has `known` and the own writes up to `own`.
-    /// [`Acks::verdict`] has the result at `until` at the latest. A second call only replaces `until`.
-    pub fn hand_over(&mut self, now: Now, until: Instant, own: u64, known: &VersionVector) {
-        self.replicas.stop_saving();
-        let hand_over = self.hand_over.get_or_insert_with(|| HandOver::new(now.mono, until, own, known));
-        hand_over.until = until;
-        self.judge(now.mono);
-    }
-
-    /// `None` before and during a hand-over.
-    pub fn verdict(&self) -> Option<Verdict> {
-        self.hand_over.as_ref()?.verdict
-    }
-
-    /// Whether a hand-over has begun and has no verdict yet.
-    pub fn is_handing_over(&self) -> bool {
-        self.hand_over.as_ref().is_some_and(|hand_over| hand_over.verdict.is_none())
-    }
-
-    /// Whether a hand-over has own writes and no live replica to offer them to.
-    pub fn is_stranded(&self) -> bool {
-        let has_writes = self.hand_over.as_ref().is_some_and(|hand_over| hand_over.own > 0);
-        has_writes && self.is_handing_over() && self.replicas.live().next().is_none()
-    }
-
-    /// The verdict, once.
-    pub fn take_verdict(&mut self) -> Option<Verdict> {
-        let hand_over = self.hand_over.as_mut()?;
-        hand_over.verdict.filter(|_| !core::mem::replace(&mut hand_over.is_reported, true))
-    }
-
-    fn is_leaving(&self) -> bool {
-        self.hand_over.is_some() && !self.replicas.rules.lack(Mutant::CountsWhileLeaving)
-    }
-
-    /// Whether a replica that stays has confirmed the hand-over: any, or one of an audience.
-    fn is_handed_over(&self, audience: Option<&Audience>) -> bool {
-        let has_all = |mate: &&Mate| self.holder(mate).is_some_and(|holder| holder.has_all);
-        self.replicas.mates().iter().filter(has_all).any(|mate| audience.is_none_or(|one| one.has(&mate.name)))
-    }
-
-    /// Whether that member could take something that the hand-over has not placed yet.
-    fn is_needed(&self, name: &NodeName) -> bool {
-        !self.is_handed_over(None) || self.audiences.keys().any(|one| one.has(name) && !self.is_handed_over(Some(one)))
-    }
-
-    /// The live members that are not listed as replicas, and have not yet told this hand-over whether they are one. An opening
-    /// takes a moment to reach the member table, and a replacement often opens just before its predecessor leaves.
-    fn bystanders(&self, now: Instant) -> Vec<RunId> {
-        let (Some(hand_over), Some(census)) = (&self.hand_over, self.replicas.census()) else { return Vec::new() };
-        let is_mate =
-            |listed: &Listed| self.replicas.mates().binary_search_by(|mate| mate.name.cmp(&listed.name)).is_ok();
-        let is_early = now < hand_over.began + self.patience * 2;
-        let may_answer = |listed: &&Listed| is_early && listed.is_live() && listed.lists_replicas && !is_mate(listed);
-        let mut youngest: Vec<&Listed> = census.members.iter().filter(may_answer).collect();
-        youngest.sort_unstable_by_key(|listed| Reverse((listed.epoch, listed.run)));
-        let runs = youngest.iter().take(CANVASSED_MAX).map(|listed| listed.run);
-        runs.filter(|run| !hand_over.canvassed.contains(run)).collect()
-    }
-
-    /// The live replicas that stay and are still needed, as far as this one knows.
-    fn heirs(&self, since: Instant) -> impl Iterator<Item = &Mate> + Clone {
-        let refuses = move |mate: &Mate| {
-            let listed = self.replicas.census().and_then(|census| census.get(&mate.name));
-            listed.is_some_and(|listed| listed.refused_at.is_some_and(|at| at >= since))
-        };
-        let leaves = move |mate: &Mate| self.holder(mate).is_some_and(|holder| holder.is_leaving);
-        self.replicas.live().filter(move |mate| !leaves(mate) && !refuses(mate) && self.is_needed(&mate.name))
-    }
-
-    /// Returns the replicas that should get a COMPARE too.
-    fn ask_heirs(&mut self, now: Instant, letters: &mut Vec<Letter>) -> Vec<RunId> {
-        let round = self.hand_over.as_mut().and_then(|hand_over| hand_over.next_round(now, self.patience));
-        let (Some(round), Some(hand_over)) = (round, &self.hand_over) else { return Vec::new() };
-        let heirs = self.heirs(hand_over.began);
-        let count = heirs.clone().count();
-        let turn = (self.writer.get() as usize).wrapping_add(round as usize * HEIRS);
-        let Some(first) = turn.checked_rem(count) else {
-            self.run(self.bystanders(now).into_iter().map(Errand::AskWitness).collect(), letters);
-            return Vec::new();
-        };
-        let asked: Vec<RunId> = heirs.cycle().skip(first).take(count.min(HEIRS)).map(|mate| mate.run).collect();
-        let question =
-            Question { hand_over: Some(hand_over.vector.clone()), is_urgent: round > 0, ..Question::default() };
-        let bytes = self.question(hand_over.own, question);
-        letters.extend(asked.iter().map(|&to| Letter { to, bytes: bytes.clone(), may_be_lost: false }));
-        self.hand_over.iter_mut().for_each(|hand_over| hand_over.asked.clone_from(&asked));
-        if round >= COMPARE_FROM_ROUND { asked } else { Vec::new() }
-    }
-
-    /// Ends the hand-over if nobody is left to wait for, or if its time is over.
-    fn judge(&mut self, now: Instant) {
-        let Some(&HandOver { own, began, until, ref asked, verdict: None, .. }) = self.hand_over.as_ref() else {
-            return;
-        };
-        let (has_heirs, is_over) = (self.heirs(began).next().is_some(), until <= now);
-        let is_searching = self.replicas.is_searching();
-        let is_unjoined = self.replicas.census().is_none_or(|census| census.seeds.standing == Standing::Unjoined);
-        let stays = |mate: &Mate| self.holder(mate).is_none_or(|holder| !holder.is_leaving);
-        // It was asked, and was declared dead without an answer or a refusal.
-        let fell_silent = |mate: &Mate| {
-            let listed = self.replicas.census().and_then(|census| census.get(&mate.name));
-            let is_silent = !mate.is_live && listed.is_some_and(|listed| listed.refused_at.is_none());
-            is_silent && asked.contains(&mate.run) && stays(mate) && !self.has(mate, own)
-        };
-        let is_leaving = |name: &NodeName| self.replicas.mates().iter().any(|mate| mate.name == *name && !stays(mate));
-        let is_unconfirmed = || !self.replicas.mates().iter().any(|mate| self.has(mate, own));
-        let verdict = match (has_heirs, is_over) {
-            (true, false) => return,
-            (true, true) if own == 0 || self.heirs(began).any(|mate| self.has(mate, own)) => Verdict::Partial,
-            (true, true) => Verdict::TimedOut,
-            (false, false) if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() => return,
-            // What it has came from others or from its store, and there is nobody to offer it to.
-            (false, _) if own == 0 => Verdict::Done,
-            (false, false) if is_searching => return,
-            (false, false) if is_unconfirmed() && self.replicas.may_find_replica(is_leaving) => return,
-            (false, true) if is_searching && !is_unjoined => Verdict::TimedOut,
-            (false, _) if self.replicas.mates().iter().any(fell_silent) => Verdict::TimedOut,
-            (false, _) if is_searching || self.replicas.is_cut_off() => Verdict::SeedsSilent,
-            (false, _) if self.is_handed_over(None) && !self.replicas.names().any(|name| self.is_needed(name)) => {
-                Verdict::LastReplica
-            }
-            (false, _) if self.replicas.live().any(stays) || !self.replicas.missing().is_empty() => Verdict::OthersDown,
-            (false, _) if is_unjoined && self.replicas.census().is_some() => Verdict::OthersDown,
-            (false, _) => Verdict::LastReplica,
-        };
-        self.hand_over.iter_mut().for_each(|hand_over| hand_over.verdict = Some(verdict));
     }
 }
 

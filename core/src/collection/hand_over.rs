@@ -6,6 +6,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use super::ack_messages::Frontier;
 use super::vector::VersionVector;
 use crate::id::RunId;
 use crate::time::{Duration, Instant};
@@ -13,14 +14,11 @@ use crate::time::{Duration, Instant};
 /// The pause after the first question. It doubles up to `patience`. Chosen: longer than a broadcast takes in one data centre.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 
-/// How many writers a question names, so that it fits into one message. This replica's own writes are always covered.
-const WRITERS_MAX: usize = 32 << 10;
-
 #[derive(Debug)]
 pub struct HandOver {
     /// This replica's last write; 0 if it has not written.
     pub own: u64,
-    pub vector: Vec<(u64, u64)>,
+    pub vector: Frontier,
     pub began: Instant,
     pub until: Instant,
     /// The replicas that were asked last.
@@ -46,13 +44,13 @@ pub enum Verdict {
     SeedsSilent,
     /// No replica confirmed this node's own writes in time.
     TimedOut,
-    /// A replica has this node's own writes, but did not confirm those of other members in time.
+    /// No write of this opening is at stake, but no replica has confirmed those of other members and earlier openings.
     Partial,
 }
 
 impl HandOver {
     pub fn new(now: Instant, until: Instant, own: u64, known: &VersionVector) -> HandOver {
-        let vector: Vec<_> = known.iter().take(WRITERS_MAX).map(|dot| (dot.writer.get(), dot.seq)).collect();
+        let vector = Frontier::of(known);
         let verdict = (own == 0 && vector.is_empty()).then_some(Verdict::Done);
         HandOver {
             own,

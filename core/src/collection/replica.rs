@@ -350,6 +350,7 @@ impl Replica {
     /// Call it after loading, to restore the stored replica set. False: that record is unreadable.
     pub fn resume_replica_set(&mut self) -> bool {
         let (stored, has_data) = (self.attachment().to_vec(), !self.known.common().is_empty());
+        self.circle.acks.inherit(self.known.common());
         self.circle.acks.replicas.resume(&stored, has_data, &self.settings.name).is_ok()
     }
 

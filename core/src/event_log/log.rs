@@ -869,6 +869,7 @@ impl Log {
 
     /// Call it after opening, to restore the stored replica set. False: that record is unreadable.
     pub fn resume_replica_set(&mut self, stored: &[u8]) -> bool {
+        self.circle.acks.inherit(&self.stored);
         self.circle.acks.replicas.resume(stored, !self.stored.is_empty(), &self.settings.name).is_ok()
     }
 

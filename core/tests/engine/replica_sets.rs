@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bruit_core::collection::ack_messages::StoreKey;
+use bruit_core::collection::acks::Goal;
 use bruit_core::collection::circle::Copies;
 use bruit_core::collection::enrollment::{Mutant, Rules};
 use bruit_core::collection::hand_over::Verdict;
@@ -159,7 +160,7 @@ fn false_majority(seed: u64, mutant: Option<Mutant>) -> Option<String> {
         let all: Vec<NodeIndex> = set.iter().copied().collect();
         let writer = pick(&mut rng, &all);
         if !cluster.confirms(writer, Copies::All) {
-            let why = cluster.map(writer).acks().shortfall(cluster.map(writer).last_write(), Copies::All);
+            let why = cluster.map(writer).acks().shortfall(Goal::new(0, cluster.map(writer).last_write(), Copies::All));
             assert!(mutant.is_some(), "seed {seed}, episode {episode}: n{writer} stalls in a healthy cluster: {why}");
             return None;
         }
@@ -274,7 +275,7 @@ fn a_newcomer_is_neither_complete_nor_a_majority_until_a_seed_answers() {
     cluster.world.part(&[newcomer], &[0, 1]);
     assert!(!cluster.confirms(newcomer, Copies::Majority));
     assert!(!cluster.map(newcomer).is_complete());
-    assert!(cluster.map(newcomer).acks().shortfall(1, Copies::All).contains("no seed has answered"));
+    assert!(cluster.map(newcomer).acks().shortfall(Goal::new(1, 1, Copies::All)).contains("no seed has answered"));
     cluster.world.heal();
     cluster.world.run_for(A_WHILE * 2);
     assert!(cluster.confirms(newcomer, Copies::All) && cluster.map(newcomer).is_complete());
@@ -325,7 +326,7 @@ fn a_seed_with_a_closed_store_lets_no_newcomer_found_a_set() {
         cluster.world.part(&[newcomer], &[1, 2]);
         assert_eq!(cluster.confirms(newcomer, Copies::All), mutant.is_some());
         if mutant.is_none() {
-            assert!(cluster.map(newcomer).acks().shortfall(1, Copies::All).contains("data_dir of n0"));
+            assert!(cluster.map(newcomer).acks().shortfall(Goal::new(1, 1, Copies::All)).contains("data_dir of n0"));
             cluster.open(0, stored);
             cluster.world.run_for(SECOND * 10);
             assert_eq!(cluster.missing(newcomer), ["n1", "n2"]);
@@ -501,13 +502,28 @@ fn a_hand_over_outlasts_a_replica_that_is_declared_dead_and_a_failed_join() {
 }
 
 #[test]
-fn a_replica_without_writes_of_its_own_does_not_wait_for_dead_ones() {
+fn a_replica_without_writes_of_its_own_reports_dead_ones_without_waiting() {
     let mut cluster = Cluster::of(2);
     assert!(cluster.confirms(1, Copies::All));
     cluster.world.power_off(1);
     cluster.world.run_for(A_WHILE);
     cluster.begin_leave_within(0, A_WHILE);
-    assert_eq!(cluster.map(0).acks().verdict(), Some(Verdict::Done));
+    assert_eq!(cluster.map(0).acks().verdict(), Some(Verdict::Partial));
+}
+
+#[test]
+fn the_last_holder_of_another_members_write_outlasts_a_replica_that_is_declared_dead() {
+    let mut cluster = Cluster::of(3);
+    cluster.world.part(&[0, 1], &[2]);
+    let dot = cluster.put(0);
+    assert!(cluster.wait(0, dot, Copies::Majority, SECOND));
+    cluster.world.kill(0);
+    cluster.begin_leave_within(1, A_WHILE * 4);
+    cluster.world.run_for(A_WHILE);
+    assert_eq!(cluster.map(1).acks().verdict(), None);
+    cluster.world.heal();
+    cluster.world.run_for(A_WHILE * 3);
+    assert!(cluster.map(1).acks().verdict() == Some(Verdict::Done) && cluster.has_had(2, dot));
 }
 
 #[test]

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::support::{LIMIT, Witness, calm, config, eventually, set};
+use bruit_core::collection::circle::Copies;
 use bruit_core::error::Code;
-use bruit_core::runtime::{Collection, CollectionKind, Wait};
+use bruit_core::runtime::{Collection, CollectionKind, LogNews, Wait};
 use bruit_core::view::EventKind;
 
 const LONG: Wait = Wait::For(LIMIT);
@@ -62,6 +63,33 @@ fn stop(node: Witness) {
 fn text(collection: &Collection, key: &str) -> Option<String> {
     let entry = collection.get(key.as_bytes()).unwrap()?;
     Some(String::from_utf8(entry.value?.to_vec()).unwrap())
+}
+
+#[test]
+fn a_wait_for_all_writes_includes_those_of_an_earlier_run() {
+    let scratch = Scratch::new();
+    let open =
+        |node: &Witness| (node.node.collection(CollectionKind::Map, "map").unwrap(), node.node.log("log").unwrap());
+    let a = start("a", &scratch.0, &[]);
+    let (map, log) = open(&a);
+    map.put(b"key", b"value", None).unwrap();
+    log.append("", b"event").unwrap();
+    stop(a);
+
+    let (a, one) = (start("a", &scratch.0, &[]), Copies::Others(1));
+    let (map, log) = open(&a);
+    assert_eq!(
+        [map.wait(0, one, Wait::Now), log.wait(0, one, Wait::Now)].map(|waited| waited.unwrap_err().code),
+        [Code::Timeout; 2]
+    );
+    let b = start("b", &scratch.0, &[&a.address()]);
+    let (their_map, their_log) = open(&b);
+    map.wait(0, one, LONG).unwrap();
+    assert_eq!(text(&their_map, "key").as_deref(), Some("value"));
+    log.wait(0, one, LONG).unwrap();
+    assert!(matches!(their_log.read("", None).unwrap().try_next().unwrap(), Some(LogNews::Event(_))));
+    stop(a);
+    stop(b);
 }
 
 #[test]

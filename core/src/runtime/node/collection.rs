@@ -10,6 +10,7 @@ use crossbeam_channel::{RecvTimeoutError, bounded};
 use super::bell::Bell;
 use super::collections::{BEGINNING, HandleId, Opened, Position, Reading, Step, await_exchange};
 use super::{Node, Shared, receive};
+use crate::collection::acks::Goal;
 use crate::collection::batch::{Operation, Write};
 use crate::collection::blob::Blob;
 use crate::collection::circle::Copies;
@@ -256,8 +257,8 @@ impl Collection {
         self.0.write(|opened| opened.write(keys, f))
     }
 
-    /// Returns when that many members have the write, and all earlier writes of this node. Write 0 stands for the last
-    /// one.
+    /// Returns when that many members have the write, and all earlier writes of this opening. Write 0 stands for all writes of
+    /// this node, including those that it has loaded from `data_dir`.
     ///
     /// `E_TIMEOUT`: fewer members have confirmed it so far, but more may have it. `E_CANCELED`: the node or the
     /// collection was closed in the meantime. `E_INVALID`: there is no such write.
@@ -273,9 +274,10 @@ impl Collection {
                 // The confirmation may have arrived just now.
                 told.try_recv().map_err(|_| {
                     let Opened { kind, name, .. } = &*self.0.opened;
-                    let why = self.0.opened.read(|replica| {
-                        replica.acks().shortfall(if write == 0 { replica.last_write() } else { write }, copies)
-                    });
+                    let why = self
+                        .0
+                        .opened
+                        .read(|replica| replica.acks().shortfall(Goal::new(write, replica.last_write(), copies)));
                     let text = "not enough members have confirmed the write yet; it is on its way";
                     Error::new(Code::Timeout, format!("{text}. {} {name:?}: {why}", kind.name()))
                 })
@@ -294,12 +296,11 @@ impl Collection {
             let text = format!("there is no write {write}: expected 0 or the number of one, and the last has {last}");
             return Err(Error::new(Code::Invalid, text));
         }
-        let write = if write == 0 { last } else { write };
-        if write == 0 {
-            return Ok(None);
-        }
         node.send_writes(opened);
-        let begin = |replica: &mut Replica, out: &mut Outcome| replica.wait(clock::now(), write, copies, out);
+        let goal = Goal::new(write, last, copies);
+        let begin = |replica: &mut Replica, out: &mut Outcome| {
+            replica.acks_mut().wait_for(clock::now(), goal, &mut out.letters)
+        };
         let id = node.begin_wait(opened, begin, self.0.id(), Box::new(f));
         if let Some(id) = id.filter(|_| self.0.check().is_err()) {
             // A thread that closed the handle in the meantime may have looked for waits before this one was registered.

@@ -22,6 +22,7 @@ use super::collections::{HandleId, await_exchange};
 use super::logs::OpenLog;
 use super::stored_sets::Home;
 use super::{Node, Shared, receive};
+use crate::collection::acks::Goal;
 use crate::collection::circle::Copies;
 use crate::collection::exchange::Exchange;
 use crate::collection::messages::CollectionId;
@@ -308,7 +309,7 @@ impl EventLog {
     }
 
     /// Returns when that many members have the event in their stores, and all earlier events of this node. Number 0 stands for
-    /// the last one. Errors as for [`Collection::wait`](super::Collection::wait).
+    /// all of them, including those of earlier openings. Errors as for [`Collection::wait`](super::Collection::wait).
     pub fn wait(&self, event: u64, copies: Copies, wait: Wait) -> Result<()> {
         let deadline = wait.deadline();
         let (tell, told) = bounded(1);
@@ -320,10 +321,10 @@ impl EventLog {
                 self.stop_waiting(id);
                 // The confirmation may have arrived just now.
                 told.try_recv().map_err(|_| {
-                    let why = self.0.log.read(|log| {
-                        let event = if event == 0 { log.known().get(log.writer()) } else { event };
-                        log.circle.acks.shortfall(event, copies)
-                    });
+                    let why = self
+                        .0
+                        .log
+                        .read(|log| log.circle.acks.shortfall(Goal::new(event, log.known().get(log.writer()), copies)));
                     let text = "not enough members have confirmed the event yet; it is on its way";
                     Error::new(Code::Timeout, format!("{text}. log {:?}: {why}", self.name()))
                 })
@@ -344,12 +345,8 @@ impl EventLog {
             );
             return Err(Error::new(Code::Invalid, text));
         }
-        let event = if event == 0 { last } else { event };
-        if event == 0 {
-            return Ok(None);
-        }
-        let begin =
-            |log: &mut Log, letters: &mut Vec<Letter>| log.circle.acks.wait(clock::now(), event, copies, letters);
+        let goal = Goal::new(event, last, copies);
+        let begin = |log: &mut Log, letters: &mut Vec<Letter>| log.circle.acks.wait_for(clock::now(), goal, letters);
         let id = node.begin_log_wait(log, begin, self.0.id(), Box::new(f));
         if let Some(id) = id.filter(|_| self.0.check().is_err()) {
             // A thread that closed the log in the meantime may have looked for waits before this one was registered.

@@ -558,7 +558,7 @@ impl Shared {
         let Some(batch) = inner.log.next_batch() else { return Err(inner) };
         inner.is_writing = true;
         drop(inner);
-        let result = batch.write(&*log.store);
+        let result = log.home.check().and_then(|()| batch.write(&*log.store));
         let mut inner = log.inner.lock();
         inner.is_writing = false;
         match result {

@@ -207,7 +207,7 @@ impl Shared {
             Some(Verdict::Partial) => {
                 self.tally.hand_overs_failed.fetch_add(1, Relaxed);
                 return self
-                    .warn(format!("{what}: no replica confirmed in time that it has everything in this node's copy"));
+                    .warn(format!("{what}: no replica has confirmed that it has everything in this node's copy; keep this node's data until another replica is back"));
             }
         };
         let fate = if is_stored { "they remain in this node's store" } else { "they may be lost" };

@@ -30,6 +30,18 @@ pub(super) enum Home {
     Application,
 }
 
+impl Home {
+    /// Fails if the directory was removed. Its open files would still take writes, and lose them all when they are closed.
+    pub fn check(&self) -> Stored<()> {
+        match self {
+            Home::Directory(directory) if matches!(directory.try_exists(), Ok(false)) => {
+                Err(StoreError(format!("the directory {} was removed", directory.display())))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 /// The file in a log's directory with a second copy of its replica set. All other named values can be rebuilt if they are lost.
 const BACKUP: &str = "replicas";
 
