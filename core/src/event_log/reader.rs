@@ -138,6 +138,8 @@ struct Order {
     /// The events up to this number have been queued.
     number: u64,
     is_resumed: bool,
+    /// The gaps that were reported since it resumed. The numbers will count those events again.
+    reported: u64,
     /// Vacant numbers count the compacted events. Positions cannot tell which of them came after a saved place.
     counts_numbers: bool,
     has_begun: bool,
@@ -154,6 +156,7 @@ impl Reader {
             sorter: Sorter::new(true),
             number: resumed.unwrap_or(0),
             is_resumed: resumed.is_some(),
+            reported: 0,
             counts_numbers: resumed.is_some(),
             has_begun: false,
         });
@@ -361,7 +364,8 @@ impl Reader {
         let (after, is_resumed) = (order.number, order.is_resumed);
         if let Some(left_out) = order.sorter.left_out.take().filter(|left_out| left_out.last > after) {
             // Only the numbers tell how much retention has removed since a saved place. They count the log's own events too.
-            let count = if is_resumed { left_out.last - after } else { left_out.events };
+            let count =
+                if is_resumed { (left_out.last - after).saturating_sub(order.reported) } else { left_out.events };
             (order.number, order.is_resumed) = (left_out.last, false);
             self.missed = self.missed.saturating_add(count);
             self.push_gap(count, left_out.last);
@@ -413,7 +417,10 @@ impl Reader {
     /// Events are gone, so the total order around them is unknown.
     fn lose(&mut self, count: u64) {
         if count > 0 {
-            self.order.iter_mut().for_each(|order| order.sorter.skip());
+            if let Some(order) = &mut self.order {
+                order.sorter.skip();
+                order.reported = order.reported.saturating_add(count);
+            }
             self.missed = self.missed.saturating_add(count);
             let superseded = core::mem::take(&mut self.superseded);
             self.push_gap(count.saturating_add(superseded), self.queued_place());

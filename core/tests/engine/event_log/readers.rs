@@ -237,7 +237,12 @@ fn a_new_reader_of_a_compacted_log_gets_no_gap() {
 
 /// What a reader gets at a member within two minutes, with the place after each item.
 fn news_at(world: &mut World, at: usize, from: Option<u64>, is_ordered: bool) -> Vec<(LogNews, u64)> {
-    let (mut reader, mut all) = (Reader::new(&world.members[at].log, "", from, is_ordered), Vec::new());
+    let reader = Reader::new(&world.members[at].log, "", from, is_ordered);
+    news_of(world, at, reader)
+}
+
+fn news_of(world: &mut World, at: usize, mut reader: Reader) -> Vec<(LogNews, u64)> {
+    let mut all = Vec::new();
     for _ in 0..40 {
         let (extent, store) = (world.members[at].log.extent(), world.members[at].store.clone());
         loop {
@@ -390,6 +395,27 @@ fn a_resumed_reader_in_total_order_counts_compacted_events(seed: u64, rules: Rul
 #[test]
 fn resumed_readers_in_total_order_never_skip_silently() {
     holds_and_catches(a_resumed_reader_in_total_order_counts_compacted_events, 120, &[Mutant::SkipsNumbers]);
+}
+
+/// What retention removed between the reader's creation and its first read was counted twice: by positions, and by numbers.
+#[test]
+fn a_resumed_reader_in_total_order_counts_a_late_cut_once() {
+    let (mut world, mut cut) = (World::new(1, 1, Keep { events: 30, ..Keep::ALL }), Cut::default());
+    world.run(Duration::from_secs(1));
+    let mut write_and_cut = |world: &mut World| {
+        (0..10).for_each(|_| world.append(0, "a"));
+        cut = cut.next(world.members[0].log.known(), world.members[0].log.floor());
+        world.act(0, |log, now, _| _ = log.append(now.wall, CUT_TOPIC, &cut.bytes()));
+    };
+    write_and_cut(&mut world);
+    let place = news_at(&mut world, 0, None, true)[0].1;
+    let reader = Reader::new(&world.members[0].log, "", Some(place), true);
+    (0..9).for_each(|_| write_and_cut(&mut world));
+    let news = news_of(&mut world, 0, reader);
+    let told: u64 = news.iter().map(|(news, _)| if let LogNews::Gap(count) = news { count.unwrap() } else { 0 }).sum();
+    let missed = 99 - dots(&news).len() as u64;
+    // The count includes the ten ordering records.
+    assert!(missed > 0 && (missed..=missed + 10).contains(&told), "it missed {missed}, and was told {told}");
 }
 
 /// Each of the two others found that the other had cut off nothing, and neither ever took the gap or the events after it.
