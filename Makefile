@@ -213,7 +213,7 @@ lint: tools $(VENV)/tested-with $(VENV)/wheel
 	$(BIN)/ruff check demo bench fuzz packaging tests python examples
 	@$(MAKE) --no-print-directory lint-crates
 	cd python && ../$(BIN)/mypy src
-	$(BIN)/mypy --strict --cache-dir build/mypy fuzz/guided.py tests/sanitizers.py tests/faults
+	$(BIN)/mypy --strict --cache-dir build/mypy bench/failover.py fuzz/guided.py tests/sanitizers.py tests/faults
 	cd bench/side_by_side && ../../$(BIN)/mypy --strict . ../peers/python/work.py
 	cd bench/servers && MYPYPATH=../side_by_side ../../$(BIN)/mypy --strict .
 
@@ -260,6 +260,7 @@ bench: tools build/bench/callbacks build/bench/collections build/bench/wheel
 	build/bench/callbacks
 	build/bench/collections
 	PYTHONPATH=build/bench/python $(BIN)/python bench/callbacks.py
+	PYTHONPATH=build/bench/python $(BIN)/python bench/failover.py
 
 # Each library is built or installed below build/peers, and used as its users would use it. The output names those that could not
 # be built. matplotlib draws the pictures. The servers follow, unless ARGS choose particular works or peers.
