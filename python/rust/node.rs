@@ -252,6 +252,11 @@ impl Node {
         py.detach(|| node.forget(member)).or_raise()
     }
 
+    fn has_volatile_writes(&self, py: Python<'_>) -> PyResult<bool> {
+        let node = self.node()?;
+        Ok(py.detach(|| node.has_volatile_writes()))
+    }
+
     fn leave(&self, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
         if wait == Wait::Now {

@@ -343,3 +343,56 @@ def test_leave_reports_writes_of_an_earlier_opening_that_no_replica_has(replica,
         with contextlib.suppress(bruit.TimeoutError):
             node.leave(4)
         assert node.stats()["hand_overs_failed"] >= 1
+
+
+def test_a_script_that_simply_ends_hands_its_writes_over(replica, script):
+    service = replica("service")
+    program = """
+        import sys, bruit
+        node = bruit.Node(bind="127.0.0.1:0", cluster="acknowledgements", seeds=sys.argv[1:], leave_timeout=30).start()
+        node.map("data")["key"] = "value"
+        node.log("data").append(b"event")
+    """
+    script(program, service.address).succeed(60)
+    service.expect("has 1 1")
+
+
+def test_a_task_that_is_cancelled_while_its_node_leaves_loses_nothing(replica):
+    service = replica("service")
+    freeze(service)
+
+    async def write(node):
+        async with node:
+            node.map("data")["key"] = "value"
+
+    async def main():
+        node = bruit.aio.Node(bind="127.0.0.1:0", profile="local", seeds=[service.address], leave_timeout=60, **OPTIONS)
+        task = asyncio.create_task(write(node))
+        await asyncio.to_thread(until, lambda: node.state == "leaving")
+        task.cancel()
+        service.send(signal.SIGCONT)
+        with pytest.raises(asyncio.CancelledError):
+            await task
+
+    asyncio.run(main())
+    service.expect("has 1 0")
+
+
+def test_a_reader_of_a_restricted_topic_waits_for_a_writer_that_is_down(tmp_path):
+    rules, quick = {"salary": ("a,b", "a")}, {"gossip_interval": "5ms", **OPTIONS}
+    with alone("c", **quick) as c:
+        c.log("data", rules=rules)
+        with alone("a", seeds=[c.address], data_dir=tmp_path, **quick) as a:
+            log = a.log("data", rules=rules)
+            log.append(b"open").wait(1, timeout=20)
+            with pytest.raises(bruit.TimeoutError, match="the rules let only a, b store"):
+                log.append(b"secret", "salary").wait(1, timeout=0.3)
+            log.append(b"open").wait(1, timeout=20)
+            a.stop()
+        until(lambda: len(c.members().alive) == 1, 30)
+        with alone("b", seeds=[c.address], **quick) as b:
+            with pytest.raises(bruit.TimeoutError):
+                list(b.log("data", rules=rules).read(timeout=1))
+            with alone("a", seeds=[c.address], data_dir=tmp_path, **quick) as a:
+                a.log("data", rules=rules)
+                assert [event.data for event in b.log("data").read(timeout=30)] == [b"open", b"secret", b"open"]

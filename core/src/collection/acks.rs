@@ -47,9 +47,9 @@ pub struct Acks {
     inherited: Frontier,
     last: u64,
     holders: BTreeMap<RunId, Holder>,
-    /// The audiences of the restricted writes that this opening has stored, each with the first own one; `u64::MAX` without any.
+    /// The audiences of the restricted writes that this opening has stored, each with its first and last own one.
     /// There is at most one for each access rule.
-    audiences: BTreeMap<Audience, u64>,
+    audiences: BTreeMap<Audience, Option<(u64, u64)>>,
     ask_at: Option<Instant>,
     /// Up to which own write all have been asked.
     asked_upto: u64,
@@ -175,10 +175,11 @@ impl Acks {
 
     /// This replica has stored a write that only `audience` may read.
     pub fn restrict(&mut self, dot: Dot, audience: &Audience) {
-        let seq = if dot.writer == self.writer { dot.seq } else { u64::MAX };
+        let own = (dot.writer == self.writer).then_some((dot.seq, dot.seq));
         match self.audiences.get_mut(audience) {
-            Some(first) => *first = seq.min(*first),
-            None => _ = self.audiences.insert(audience.clone(), seq),
+            Some(Some((_, last))) => *last = own.map_or(*last, |_| dot.seq),
+            Some(span) => *span = own,
+            None => _ = self.audiences.insert(audience.clone(), own),
         }
     }
 
@@ -278,7 +279,10 @@ impl Acks {
 
     /// The audiences of the own writes up to `seq`.
     fn own_audiences(&self, seq: u64) -> impl Iterator<Item = &Audience> {
-        self.audiences.iter().filter(move |(_, first)| **first <= seq).map(|(audience, _)| audience)
+        self.audiences
+            .iter()
+            .filter(move |(_, own)| own.is_some_and(|(first, _)| first <= seq))
+            .map(|(audience, _)| audience)
     }
 
     /// Whether enough replicas meet the goal: of all, or of an audience.
@@ -288,8 +292,11 @@ impl Acks {
         let size = || self.replicas.names().filter(|name| counts(name)).count();
         let is_set_firm = || self.replicas.others().is_some() && self.replicas.unstored_growth().is_none();
         match goal.copies {
-            // One write for a small audience must not block all later waits.
-            Copies::Others(wanted) => count >= wanted || audience.is_some() && count >= size(),
+            Copies::Others(wanted) => {
+                // A write that no other replica may read has no copy, but must not block the waits for later writes.
+                let is_behind = |audience| self.audiences[audience].is_some_and(|(_, last)| last < goal.seq);
+                count >= wanted || audience.is_some_and(|one| count >= size() && (count > 0 || is_behind(one)))
+            }
             Copies::Majority => count >= size().div_ceil(2) && is_set_firm(),
             Copies::All => count >= size() && is_set_firm(),
         }

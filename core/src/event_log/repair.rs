@@ -528,7 +528,7 @@ impl Log {
     }
 
     /// A member does not have an event, because it may not read it: asks the next one. If none has it that can be reached, readers are told
-    /// of a gap, but only after a while: a member that has it may just have come.
+    /// of a gap, but only after a while, and not while a replica that may have it is down.
     fn seek_event(&mut self, now: Now, from: (RunId, u64), dot: Dot, out: &mut Outcome) {
         let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
         let mut short = core::mem::take(&mut fetching.short);
@@ -539,8 +539,10 @@ impl Log {
         }
         short.push(from);
         let is_last = self.circle.live().all(|mate| short.iter().any(|(run, _)| *run == mate.run));
-        if is_last && self.repair.rounds < ROUNDS {
-            self.repair.rounds += 1;
+        // Under access rules the writer itself may be the only replica with the data, and it would count this one as a copy.
+        let awaits_replica = self.access.is_some() && !self.circle.acks.replicas.missing().is_empty();
+        if is_last && (self.repair.rounds < ROUNDS || awaits_replica) {
+            self.repair.rounds += u32::from(!awaits_replica);
             self.repair.stage = Stage::Idle;
             return self.repair.expect_news(now.mono + self.settings.compare_soon);
         }

@@ -859,11 +859,18 @@ class NodeBase:
             self._callbacks.let_go()
 
     def _at_exit(self) -> None:
-        """The interpreter ends while the node runs: stop without leaving, and let no thread run on that needs the interpreter."""
+        """The interpreter ends while the node runs: stop, and let no thread run on that needs the interpreter.
+
+        The node leaves first only if its writes would otherwise be lost.
+        """
         if self._pid != os.getpid():
             return
         try:
             self._declare_work()
+            if self._native.has_volatile_writes():
+                # The library logs what it could not hand over.
+                with contextlib.suppress(BruitError, KeyboardInterrupt):
+                    self._native.leave(self._leave_timeout).wait_result()
             stopping = self._native.stop(_EXIT_SECONDS)
             self._quiet()
             has_stopped = stopping.wait(_EXIT_SECONDS)

@@ -620,6 +620,12 @@ class Node(NodeBase):
             await self.start()
         return self
 
+    async def _leave_quietly(self) -> None:
+        try:
+            await self.leave(self._leave_timeout)
+        except BruitError as failed:
+            _log.say(logging.INFO, "%s: %s", self.name, failed)
+
     async def __aexit__(
         self,
         kind: Optional[type[BaseException]],
@@ -630,13 +636,17 @@ class Node(NodeBase):
             return
         try:
             if self._native.state == 1 and not (kind is not None and issubclass(kind, KeyboardInterrupt)):
-                await self._finish(self._leave_timeout)
                 try:
-                    await self.leave(self._leave_timeout)
-                except BruitError as failed:
-                    _log.say(logging.INFO, "%s: %s", self.name, failed)
+                    await self._finish(self._leave_timeout)
+                    await self._leave_quietly()
+                except asyncio.CancelledError:
+                    if kind is not asyncio.CancelledError and self._native.has_volatile_writes():
+                        await self._leave_quietly()
+                    raise
         except BaseException:
-            # Cancelled a second time: stop without another await.
+            # Cancelled again: stop without another await.
+            if self._native.state in (1, 2) and self._native.has_volatile_writes():
+                _log.say(logging.ERROR, "%s: cancelled while it was leaving; its last writes may be lost", self.name)
             self._native.stop(0.0)
             self._quiet()
             self._stopped(False)

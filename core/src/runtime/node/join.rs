@@ -174,7 +174,11 @@ impl Shared {
             return Ok(());
         }
         // The engine measures the timeout, so that the node is LEFT already when the caller gets E_TIMEOUT.
-        match receive(&told, deadline.and_then(|at| at.checked_add(GRACE))) {
+        let left = receive(&told, deadline.and_then(|at| at.checked_add(GRACE)));
+        if matches!(left, Ok(false) | Err(RecvTimeoutError::Timeout)) {
+            self.end_hand_overs();
+        }
+        match left {
             Ok(true) if is_all => Ok(()),
             Ok(true) => Err(Error::new(
                 Code::Timeout,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::*};
 use super::collections::Opened;
 use super::logs::OpenLog;
 use super::stored_sets::Home;
-use super::{Live, Shared};
+use super::{Live, Node, Shared};
 use crate::collection::acks::Acks;
 use crate::collection::hand_over::Verdict;
 use crate::id::NodeName;
@@ -84,6 +84,15 @@ impl Replicated {
     }
 }
 
+impl Node {
+    /// Whether this node has written to a collection or a log that it keeps only in memory. [`Node::leave`] hands such writes
+    /// over, and [`Node::stop`] may lose them.
+    pub fn has_volatile_writes(&self) -> bool {
+        let shared = self.shared();
+        shared.check().is_ok() && shared.replicated().iter().any(|one| !one.is_stored() && one.has_written())
+    }
+}
+
 impl Shared {
     /// Called under the engine's lock, just before the engine's `leave`. If that succeeds, call [`Shared::begin_hand_overs`].
     pub(super) fn hold_leave(&self, live: &mut Live) {
@@ -123,6 +132,16 @@ impl Shared {
         let has_lost_writes = hand_overs.loss.lock().is_some();
         // An error says that the node has stopped.
         let _ = self.call(|live, out, now| live.engine.end_hand_over(now, has_lost_writes, out));
+    }
+
+    /// Called when a leave has ended. Reports the hand-overs whose verdicts came too late for it.
+    pub(super) fn end_hand_overs(self: &Arc<Self>) {
+        if self.hand_overs.is_awaited.swap(false, SeqCst) {
+            for replicated in self.replicated() {
+                self.begin_hand_over(&replicated, clock::mono());
+                self.report_hand_over(&replicated);
+            }
+        }
     }
 
     /// Keeps calling seeds and lost members while writes of this node have no live replica to go to.
