@@ -240,7 +240,7 @@ def test_a_record_is_loaded_once_and_only_when_it_is_complete(tmp_path: Path) ->
         assert [stall["seconds"] for stall in loaded["stall"]] == expected
 
 
-def test_schedules_follow_from_their_seeds_and_reach_every_fault() -> None:
+def test_schedules_follow_from_their_seeds_and_reach_every_quick_fault() -> None:
     first, second = ([schedule(Random(seed), list(FAULTS)) for seed in range(30)] for _ in range(2))
     assert first == second
-    assert {step[-1] for steps in first for step in steps} == set(FAULTS)
+    assert {step[-1] for steps in first for step in steps} == {name for name, fault in FAULTS.items() if not fault.is_slow}
