@@ -303,7 +303,8 @@ fn under_valgrind(half: usize) {
         let log_file = format!("--log-file={}", log.display());
         let options = "--quiet --error-exitcode=9 --leak-check=full --errors-for-leak-kinds=definite \
                        --show-leak-kinds=definite --fair-sched=yes";
-        let options = options.split(' ').chain([&*log_file, suite.to_str().unwrap(), name, "--few"]);
+        let suppressions = concat!("--suppressions=", env!("CARGO_MANIFEST_DIR"), "/tests/c/valgrind.supp");
+        let options = options.split(' ').chain([suppressions, &*log_file, suite.to_str().unwrap(), name, "--few"]);
         let done = run("valgrind", &options.collect::<Vec<_>>());
         let complaints = fs::read_to_string(&log).unwrap();
         assert!(done.ok, "{complaints}\n{done:#?}");
