@@ -46,20 +46,20 @@ help:
 	@echo 'make lint       formatting and static checks; make fmt repairs what it can'
 	@echo 'make doc        the documentation of the Rust code, including private parts'
 	@echo 'make bench      benchmarks on this machine; about 15 minutes'
-	@echo 'make bench-peers bruit, similar libraries and servers do the same work; over two hours, or half an hour with ARGS=--quick; docs/PEERS.md'
-	@echo 'make bench-servers bruit, Redis, etcd, ZooKeeper and NATS do the same work; 20 minutes, or four with ARGS=--quick; docs/SERVERS.md'
-	@echo 'make counts     instructions of the hot paths, under valgrind; fails if one needs 10 % more than in docs/BENCHMARKS.md'
+	@echo 'make bench-peers bruit, similar libraries and servers do the same work; over two hours, or half an hour with ARGS=--quick; docs/design/comparison.md'
+	@echo 'make bench-servers bruit, Redis, etcd, ZooKeeper and NATS do the same work; 20 minutes, or four with ARGS=--quick; docs/design/servers.md'
+	@echo 'make counts     instructions of the hot paths, under valgrind; fails if one needs 10 % more than in docs/design/performance.md'
 	@echo 'make papers     simulated experiments of the papers, small; make papers-full: as large as in the papers'
 	@echo 'make soak       false deaths on a busy machine, MINUTES=$(MINUTES)'
 	@echo "make sim        simulated clusters: ARGS='nodes=100 loss=0.1 kill=3 trials=20', or files such as examples/sim/crash.scn"
-	@echo 'make swarm      random clusters with random faults, and the rules that must hold: SEEDS=$(SEEDS) FIRST=$(FIRST); docs/SWARM.md'
-	@echo 'make faults     real processes under crashes, restarts and partitions, checked for safety: MINUTES=$(MINUTES) SEED=$(SEED); docs/TESTING.md'
-	@echo "make fuzz       libFuzzer searches for bytes and calls that do harm: 90 minutes, or ARGS='--minutes 1 decoders'; docs/TESTING.md"
+	@echo 'make swarm      random clusters with random faults, and the rules that must hold: SEEDS=$(SEEDS) FIRST=$(FIRST); docs/design/testing.md'
+	@echo 'make faults     real processes under crashes, restarts and partitions, checked for safety: MINUTES=$(MINUTES) SEED=$(SEED); docs/design/testing.md'
+	@echo "make fuzz       libFuzzer searches for bytes and calls that do harm: 90 minutes, or ARGS='--minutes 1 decoders'; docs/design/testing.md"
 	@echo 'make sanitizers the C tests with ASan and TSan in the library; make miri: the wire format under Miri'
 	@echo 'make install    library, headers, pkg-config and CMake files to DESTDIR=$(DESTDIR) PREFIX=$(PREFIX)'
 	@echo 'make cli        the command-line tool, build/release/bruit; make install-cli installs it with its manual and completions'
 	@echo 'make uninstall  removes the files of make install and make install-cli'
-	@echo 'make packages   Debian packages, a wheel, one static file and the sources, in build/packages; docs/INSTALLING.md'
+	@echo 'make packages   Debian packages, a wheel, one static file and the sources, in build/packages; docs/operations/install.md'
 	@echo 'make site       docs/ and the references of all languages as a website, build/site/'
 	@echo 'make clean      removes build/, target/ and .venv'
 
@@ -229,7 +229,7 @@ lint-crates:
 	if [ -d "$${CARGO_HOME:-$$HOME/.cargo}/advisory-dbs" ]; then $(DENY) --offline check advisories; \
 	else echo 'note: `$(BIN)/cargo-deny fetch` was never run: crates are not compared with the known vulnerabilities'; fi
 
-# With these glibc asks for huge pages, and a large simulated cluster runs much faster: docs/SIMULATOR.md.
+# With these glibc asks for huge pages, and a large simulated cluster runs much faster: docs/guides/simulator.md.
 HUGE_PAGES = GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.mmap_threshold=33554432
 
 # The optimised build runs ten times as fast.

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::{env, fs};
 
-/// The name of all versions that run programs compiled for 0.1: see `docs/ABI.md`.
+/// The name of all versions that run programs compiled for 0.1: see `docs/reference/abi.md`.
 const SONAME: &str = "libbruit.so.0";
 
 fn main() {

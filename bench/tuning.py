@@ -1,4 +1,4 @@
-"""Draws the pictures of docs/TUNING.md from the sweeps of `cargo bench … --bench papers -- sweep PROFILE`.
+"""Draws the pictures of docs/operations/tuning.md from the sweeps of `cargo bench … --bench papers -- sweep PROFILE`.
 
 python bench/tuning.py FOLDER [OUT]     FOLDER holds lan.csv, wan.csv, local.csv; in a Python environment with bruit[plot]
 """

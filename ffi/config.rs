@@ -97,7 +97,7 @@ pub struct bruit_option_desc {
 pub type bruit_log_fn =
     Option<unsafe extern "C" fn(level: c_int, target: *const c_char, text: *const c_char, user: *mut c_void)>;
 
-/// Makes a configuration with the defaults of profile "lan". docs/CONFIGURATION.md and bruit_option_descs() list the
+/// Makes a configuration with the defaults of profile "lan". docs/reference/configuration.md and bruit_option_descs() list the
 /// options.
 ///
 /// \param out receives the configuration. Free it with bruit_config_free().
@@ -205,7 +205,7 @@ pub unsafe extern "C" fn bruit_option_descs(count: *mut usize) -> *const bruit_o
 ///
 /// \param address "host:port", "10.0.0.7:18946" or "[fd00::7]:18946". Without a port, the default port is used. ":7000"
 ///         is port 7000 of this machine. A host name stands for all of its addresses, and is resolved again at each
-///         attempt. Other forms find addresses, at each attempt again (docs/NETWORK.md): "srv+_name._proto.domain" by
+///         attempt. Other forms find addresses, at each attempt again (docs/operations/network.md): "srv+_name._proto.domain" by
 ///         DNS service records, "mdns+name" on this link, "file:PATH" in a file, "exec:COMMAND" by a command.
 /// \return BRUIT_OK; BRUIT_E_ADDRESS.
 #[unsafe(no_mangle)]
@@ -236,7 +236,7 @@ pub unsafe extern "C" fn bruit_config_add_key(config: *mut bruit_config, key: *c
 ///     bruit_config_add_rule(config, "salary", "hr-*,boss", "hr-*");
 ///     bruit_data_open(node, BRUIT_DATA_LOG, "staff", config, &log);
 ///
-/// A member gets an event that it may not read without its data, and its readers pass over it. docs/LOG.md says what the
+/// A member gets an event that it may not read without its data, and its readers pass over it. docs/guides/event-log.md says what the
 /// rules do not protect from.
 ///
 /// \param topic the rule is for all topics that begin with it. Of several rules that fit, the one with the longest topic

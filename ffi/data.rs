@@ -31,11 +31,11 @@ pub const BRUIT_DATA_SET: u32 = 2;
 /// a rate: a number has only what was added in this time.
 pub const BRUIT_DATA_COUNTER: u32 = 3;
 /// Events, each with a topic. Every member that has the log open gets every event once, and never before an event that
-/// its writer had read. docs/LOG.md has more.
+/// its writer had read. docs/guides/event-log.md has more.
 pub const BRUIT_DATA_LOG: u32 = 4;
 /// Keys with values that a majority of the voters (the option "quorum") decides about: each write is final when the
 /// call returns, a value can be replaced only if nobody else has changed it (BRUIT_WRITE_IF), and a member can hold a
-/// key alone (bruit_data_claim()). Without a majority nothing changes. docs/COORDINATION.md has more.
+/// key alone (bruit_data_claim()). Without a majority nothing changes. docs/guides/locks.md has more.
 pub const BRUIT_DATA_AGREED: u32 = 5;
 /// A text that members edit together, with the functions bruit_text_*(). It has no keys.
 pub const BRUIT_DATA_TEXT: u32 = 6;

@@ -9,7 +9,7 @@ use crate::convert::{put_text, text};
 use crate::error::guard;
 
 /// Reads the public key of the identity in a file, as 64 hexadecimal digits. The file is made if there is none: it is the
-/// value of the option "identity". docs/IDENTITY.md explains identities.
+/// value of the option "identity". docs/operations/security.md explains identities.
 ///
 /// \param buf receives the digits with a NUL. May be NULL if `cap` is 0, to ask for the size.
 /// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.

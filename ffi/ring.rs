@@ -11,7 +11,7 @@ use crate::error::{guard, guard_or, guard_ptr};
 use crate::members::{Shown, bruit_member, bruit_members, whole_view_of};
 
 /// Says which members own a key, as of one snapshot. It never changes. Members with equal snapshots agree without a
-/// message, and when a member ends, only its own keys move. docs/GROUPS.md says what is promised.
+/// message, and when a member ends, only its own keys move. docs/guides/groups.md says what is promised.
 ///
 /// Make a ring with bruit_ring_new() and free it with bruit_ring_free(). Several threads may use it at once, and it may
 /// outlive its snapshot.

@@ -585,7 +585,7 @@ const _: () = assert!(size_of::<bruit_stats>() == size_of::<u64>() * (1 + FIELDS
 const METRICS_ROOM: usize = 1024;
 
 /// Writes all counters, and what the node knows of its cluster, as text that Prometheus reads (format 0.0.4). The names
-/// stay. docs/METRICS.md lists them. The option "http" serves the same text at /metrics.
+/// stay. docs/reference/metrics.md lists them. The option "http" serves the same text at /metrics.
 ///
 /// \param buf receives the text with a NUL. 64 KiB are enough for most nodes. May be NULL if `cap` is 0, to ask for the
 ///         size.

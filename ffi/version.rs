@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 
 /// Counts the incompatible changes of this interface, and is part of the SONAME. There has been none since 0.1: see
-/// docs/ABI.md.
+/// docs/reference/abi.md.
 pub const BRUIT_ABI_VERSION: u32 = 0;
 
 /// The version of the loaded library: "0.1.0". Never NULL, never freed. BRUIT_VERSION is the version of the header.

@@ -37,7 +37,7 @@
  * Threads. Every function may be called from any thread. A signal handler may call bruit_node_wakeup() only. For each
  * node, bruit makes one callback at a time. With the option "dispatch" = "thread" (the default) callbacks run on a
  * thread of bruit. With "manual" they run in your bruit_node_dispatch(), which you call when bruit_node_event_fd() is
- * readable. docs/THREADING.md has the details.
+ * readable. docs/reference/threading.md has the details.
  */
 
 #ifndef BRUIT_H
@@ -65,7 +65,7 @@
 
 /**
  * Counts the incompatible changes of this interface, and is part of the SONAME. There has been none since 0.1: see
- * docs/ABI.md.
+ * docs/reference/abi.md.
  */
 #define BRUIT_ABI_VERSION 0
 
@@ -498,14 +498,14 @@
 
 /**
  * Events, each with a topic. Every member that has the log open gets every event once, and never before an event that
- * its writer had read. docs/LOG.md has more.
+ * its writer had read. docs/guides/event-log.md has more.
  */
 #define BRUIT_DATA_LOG 4
 
 /**
  * Keys with values that a majority of the voters (the option "quorum") decides about: each write is final when the
  * call returns, a value can be replaced only if nobody else has changed it (BRUIT_WRITE_IF), and a member can hold a
- * key alone (bruit_data_claim()). Without a majority nothing changes. docs/COORDINATION.md has more.
+ * key alone (bruit_data_claim()). Without a majority nothing changes. docs/guides/locks.md has more.
  */
 #define BRUIT_DATA_AGREED 5
 
@@ -657,7 +657,7 @@ typedef struct bruit_node bruit_node;
 
 /**
  * Says which members own a key, as of one snapshot. It never changes. Members with equal snapshots agree without a
- * message, and when a member ends, only its own keys move. docs/GROUPS.md says what is promised.
+ * message, and when a member ends, only its own keys move. docs/guides/groups.md says what is promised.
  *
  * Make a ring with bruit_ring_new() and free it with bruit_ring_free(). Several threads may use it at once, and it may
  * outlive its snapshot.
@@ -1767,7 +1767,7 @@ const char *bruit_last_error(void);
 int bruit_last_errno(void);
 
 /**
- * Makes a configuration with the defaults of profile "lan". docs/CONFIGURATION.md and bruit_option_descs() list the
+ * Makes a configuration with the defaults of profile "lan". docs/reference/configuration.md and bruit_option_descs() list the
  * options.
  *
  * \param out receives the configuration. Free it with bruit_config_free().
@@ -1833,7 +1833,7 @@ const bruit_option_desc *bruit_option_descs(size_t *count);
  *
  * \param address "host:port", "10.0.0.7:18946" or "[fd00::7]:18946". Without a port, the default port is used. ":7000"
  *         is port 7000 of this machine. A host name stands for all of its addresses, and is resolved again at each
- *         attempt. Other forms find addresses, at each attempt again (docs/NETWORK.md): "srv+_name._proto.domain" by
+ *         attempt. Other forms find addresses, at each attempt again (docs/operations/network.md): "srv+_name._proto.domain" by
  *         DNS service records, "mdns+name" on this link, "file:PATH" in a file, "exec:COMMAND" by a command.
  * \return BRUIT_OK; BRUIT_E_ADDRESS.
  */
@@ -1857,7 +1857,7 @@ int bruit_config_add_key(bruit_config *config, const void *key, size_t len);
  *     bruit_config_add_rule(config, "salary", "hr-*,boss", "hr-*");
  *     bruit_data_open(node, BRUIT_DATA_LOG, "staff", config, &log);
  *
- * A member gets an event that it may not read without its data, and its readers pass over it. docs/LOG.md says what the
+ * A member gets an event that it may not read without its data, and its readers pass over it. docs/guides/event-log.md says what the
  * rules do not protect from.
  *
  * \param topic the rule is for all topics that begin with it. Of several rules that fit, the one with the longest topic
@@ -3278,7 +3278,7 @@ void bruit_keys_free(bruit_keys *keys);
 
 /**
  * Reads the public key of the identity in a file, as 64 hexadecimal digits. The file is made if there is none: it is the
- * value of the option "identity". docs/IDENTITY.md explains identities.
+ * value of the option "identity". docs/operations/security.md explains identities.
  *
  * \param buf receives the digits with a NUL. May be NULL if `cap` is 0, to ask for the size.
  * \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
@@ -4113,7 +4113,7 @@ int bruit_node_stat(const bruit_node *node, const char *name, uint64_t *value);
 
 /**
  * Writes all counters, and what the node knows of its cluster, as text that Prometheus reads (format 0.0.4). The names
- * stay. docs/METRICS.md lists them. The option "http" serves the same text at /metrics.
+ * stay. docs/reference/metrics.md lists them. The option "http" serves the same text at /metrics.
  *
  * \param buf receives the text with a NUL. 64 KiB are enough for most nodes. May be NULL if `cap` is 0, to ask for the
  *         size.

@@ -1,4 +1,4 @@
-# Packages for other machines, in build/packages. docs/INSTALLING.md says what each is for. The Makefile includes this file.
+# Packages for other machines, in build/packages. docs/operations/install.md says what each is for. The Makefile includes this file.
 
 PACKAGES := build/packages
 

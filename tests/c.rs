@@ -103,7 +103,7 @@ fn lacks(program: &str, untested: &str) -> bool {
 }
 
 /// `BRUIT_UPDATE=1` adds new functions to the last version in the list. Removing a function breaks the ABI: see
-/// docs/ABI.md.
+/// docs/reference/abi.md.
 #[test]
 fn exactly_the_listed_symbols_are_exported() {
     if lacks("nm", "the names that the library exports are not compared with ffi/bruit.map") {

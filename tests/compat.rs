@@ -1,7 +1,7 @@
 //! Tests that programs of earlier versions still work. Each directory in `tests/compat` has the headers, C tests and
 //! examples of one release. They are compiled with the headers of that release, and run with the present library.
 //! (`make test-compat` does the same with the Python tests.) If a test fails here, the library has broken its promise:
-//! correct the library, and never the kept programs. See docs/ABI.md.
+//! correct the library, and never the kept programs. See docs/reference/abi.md.
 
 #[path = "support/c.rs"]
 mod c;
@@ -252,7 +252,10 @@ fn rust_types_that_came_later_can_grow() {
                 }
             };
             let can_grow = has_private || attributes.contains("#[non_exhaustive]");
-            assert!(can_grow, "core/src/{file}: {name} needs #[non_exhaustive], or a private field: see docs/ABI.md");
+            assert!(
+                can_grow,
+                "core/src/{file}: {name} needs #[non_exhaustive], or a private field: see docs/reference/abi.md"
+            );
         }
     }
     assert!(checked > 1);

@@ -12,7 +12,7 @@
 - `<!-- not run: reason -->` above a block skips it, and the reason is printed. Blocks in all other languages need this line.
 - ```sh and ```console: the `make` targets in them must exist.
 
-In addition, docs/DEPENDENCIES.md must have every crate that a manifest names, and the files and headings that a page links to or
+In addition, docs/design/dependencies.md must have every crate that a manifest names, and the files and headings that a page links to or
 names must exist.
 
     docs.py [FILE...]      in the Python that has bruit installed; needs build/debug/libbruit.so
@@ -199,8 +199,8 @@ def check(block, examples):
 
 
 def dependencies_named():
-    """Crates in the manifests that are missing in docs/DEPENDENCIES.md."""
-    text = (ROOT / "docs" / "DEPENDENCIES.md").read_text(encoding="utf-8")
+    """Crates in the manifests that are missing in docs/design/dependencies.md."""
+    text = (ROOT / "docs" / "design" / "dependencies.md").read_text(encoding="utf-8")
     missing = []
     for manifest in (ROOT / folder / "Cargo.toml" for folder in (".", "core", "cli", "python")):
         section = ""
@@ -210,7 +210,7 @@ def dependencies_named():
             elif "dependencies]" in section and (name := re.match(r"([A-Za-z0-9_-]+)\s*=", line)):
                 if not name[1].startswith("bruit-") and not re.search(rf"\b{name[1]}\b", text):
                     missing.append(f"{name[1]} ({manifest.relative_to(ROOT)})")
-    return "not in docs/DEPENDENCIES.md: " + ", ".join(missing) if missing else None
+    return "not in docs/design/dependencies.md: " + ", ".join(missing) if missing else None
 
 
 def anchors(path):

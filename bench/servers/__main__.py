@@ -1,7 +1,7 @@
 """bruit, Redis, etcd, ZooKeeper and NATS on the same works, in one run: `make bench-servers`.
 
 Fetches and unpacks the servers below build/servers, starts three of each on 127.0.0.1, measures, and ends them. Writes
-bench/results/servers-DATE.json and docs/SERVERS.md.
+bench/results/servers-DATE.json and docs/design/servers.md.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from samples import Figures, Trouble, number, outcome
 from this_machine import this_machine
 
 RESULTS = ROOT / "bench" / "results"
-PAGE = ROOT / "docs" / "SERVERS.md"
+PAGE = ROOT / "docs" / "design" / "servers.md"
 CLIENT = ROOT / "target" / "release" / "bench-servers"
 
 # Beyond the time of the work itself: starting, the last answers, and giving up.

@@ -1,4 +1,4 @@
-"""Makes docs/SERVERS.md from a result file."""
+"""Makes docs/design/servers.md from a result file."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """bruit and its peers on the same works, in one run: `make bench-peers`.
 
 Builds or installs each peer below build/peers (the first time takes a quarter of an hour), measures, prints tables, and writes
-bench/results/NAME.json, docs/PEERS.md and its pictures.
+bench/results/NAME.json, docs/design/comparison.md and its pictures.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from this_machine import this_machine
 from works import FOOTPRINT, MACHINE, TABLES, WORKS, Work
 
 RESULTS = ROOT / "bench" / "results"
-PAGE = ROOT / "docs" / "PEERS.md"
+PAGE = ROOT / "docs" / "design" / "comparison.md"
 PICTURE = ROOT / "docs" / "images" / "peers"
 
 
@@ -123,7 +123,7 @@ def main() -> int:
     parser.add_argument("--resume", metavar="FILE", type=pathlib.Path, help=text)
     parser.add_argument("--no-variants", action="store_true", help="peers with their defaults only")
     parser.add_argument("--page", metavar="FILE", type=pathlib.Path, help="measure nothing: write the page from that result file")
-    parser.add_argument("--no-page", action="store_true", help="leave docs/PEERS.md as it is")
+    parser.add_argument("--no-page", action="store_true", help="leave docs/design/comparison.md as it is")
     options = parser.parse_args()
     leave_nobody_behind()
     if options.page:

@@ -1,4 +1,4 @@
-"""Makes docs/PEERS.md from a result file."""
+"""Makes docs/design/comparison.md from a result file."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ def opening(results: Results, source: str) -> list[str]:
         "bruit encrypts and checks everything. Peers run with the defaults of their documentation, and variants are named. "
         "Peers that encrypt only on request are also measured with encryption, if that costs something (*sealed*).",
         "`make bench-peers` also measures shared keys, counters, locks and the log. The peers for these are servers, and "
-        "[SERVERS.md](SERVERS.md) has the figures.",
+        "[servers.md](servers.md) has the figures.",
         *([results.note] if results.note else []),
     ]
     bullets = [line for point in points for line in filled(f"- {point}", "  ")]
-    picture = "![Six figures of each: bars, the best above](images/peers.png)"
+    picture = "![Six figures of each: bars, the best above](../images/peers.png)"
     return ["# bruit and its peers, side by side", "", *filled(paragraph), "", picture, "", *bullets, ""]
 
 

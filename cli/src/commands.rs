@@ -1,4 +1,4 @@
-//! All commands in one table. Help, completion, the manual and the tests of docs/CLI.md are made from it.
+//! All commands in one table. Help, completion, the manual and the tests of docs/reference/cli.md are made from it.
 
 use crate::args::{Args, COMMON, Command, Opt, opt, place_of_command};
 use crate::output::{columns, line};

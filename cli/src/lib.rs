@@ -1,5 +1,5 @@
 //! The command-line tool `bruit`. It asks a running program through the program's own port, with the cluster's key, and is
-//! no member itself. docs/CLI.md describes it for users.
+//! no member itself. docs/reference/cli.md describes it for users.
 //!
 //! | file | |
 //! |---|---|

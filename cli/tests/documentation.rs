@@ -1,4 +1,4 @@
-//! docs/CLI.md lists every command, and its examples work.
+//! docs/reference/cli.md lists every command, and its examples work.
 
 mod support;
 
@@ -8,7 +8,7 @@ use bruit_core::MemberState;
 use bruit_core::runtime::{CollectionKind, Message};
 use support::{Cluster, PATIENCE, VOTER, bruit};
 
-const PAGE: &str = include_str!("../../docs/CLI.md");
+const PAGE: &str = include_str!("../../docs/reference/cli.md");
 
 /// The commands of the page, with their examples.
 fn rows() -> Vec<(&'static str, &'static str)> {

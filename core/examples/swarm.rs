@@ -1,4 +1,4 @@
-//! Runs many seeds of the swarm: `make swarm SEEDS=n FIRST=first`. docs/SWARM.md says what it does.
+//! Runs many seeds of the swarm: `make swarm SEEDS=n FIRST=first`. docs/design/testing.md says what it does.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

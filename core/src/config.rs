@@ -2,7 +2,7 @@
 //!
 //! An option has a string key for files and other languages, and a typed field for Rust. Values are text with their
 //! unit (`200ms`, `64KiB`). Each value is checked when it is set, and [`Config::validate`] checks them together. The
-//! engine relies on that and checks nothing again. `docs/CONFIGURATION.md` is made from the same rows.
+//! engine relies on that and checks nothing again. `docs/reference/configuration.md` is made from the same rows.
 
 pub(crate) mod address;
 mod builder;
@@ -399,7 +399,7 @@ impl Config {
     }
 
     /// Adds a member to contact first, `host[:port]`, or a way to find members: `srv+_name._proto.domain`, `mdns+name`,
-    /// `file:PATH` or `exec:COMMAND` (docs/NETWORK.md). The node looks for the addresses later, at each attempt. `E_ADDRESS` if it is
+    /// `file:PATH` or `exec:COMMAND` (docs/operations/network.md). The node looks for the addresses later, at each attempt. `E_ADDRESS` if it is
     /// malformed.
     pub fn add_seed(&mut self, address: &str) -> Result<()> {
         Seed::parse(address).map_err(unchanged)?;

@@ -3,7 +3,7 @@
 //! An [`Endpoint`] joins the [engine](crate::engine), the [envelope](crate::wire::envelope) and the links. The program
 //! passes in what has arrived and what time it is. The endpoint answers with what has to be sent, when it wants to be
 //! called again, and what has happened. The same calls with the same times and the same seed have the same results.
-//! `docs/SANS_IO.md` has the duties of the program.
+//! `docs/guides/sans-io.md` has the duties of the program.
 //!
 //! ```text
 //! handle_datagram ─┐                                              ┌─▶ poll_transmit

@@ -51,7 +51,7 @@
 //! - The engine does no I/O, so an I/O error cannot interrupt it half-way. It writes into an outbox, and the driver sends
 //!   after it has released the lock.
 //! - The engine does not log. It counts ([`engine::Counters`]) and reports events ([`view::Event`]).
-//! - No packet from a peer can cause a panic. All memory that peers can fill has a bound (docs/LIMITS.md).
+//! - No packet from a peer can cause a panic. All memory that peers can fill has a bound (docs/reference/limits.md).
 //!
 //! # Shared collections
 //!
@@ -73,7 +73,7 @@
 //! | what one file promises | in that file, or beside it |
 //! | whole clusters in the simulated world | `core/tests/engine/membership.rs`, and a file for each feature |
 //! | a member that its program drives | `core/tests/sockets/endpoint.rs` |
-//! | random clusters with random faults, and rules that always hold | `core/tests/engine/swarm.rs` (docs/SWARM.md, `make swarm`); `core/tests/engine/regressions.rs` has what it found |
+//! | random clusters with random faults, and rules that always hold | `core/tests/engine/swarm.rs` (docs/design/testing.md, `make swarm`); `core/tests/engine/regressions.rs` has what it found |
 //! | locks and quorum groups under random faults | `core/tests/quorum/` |
 //! | real processes under crashes and partitions | `tests/faults/` (`make faults`); docs/design/guarantees.md maps guarantees to tests |
 //! | runs as text, packet by packet | `tests/transcripts/`, checked by `core/tests/engine/transcripts.rs` |

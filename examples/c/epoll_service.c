@@ -4,7 +4,7 @@
  *
  * SIGHUP reads FILE again, SIGTERM and SIGINT leave the cluster and end the program.
  *
- * FILE has options as docs/CONFIGURATION.md lists them, for example
+ * FILE has options as docs/reference/configuration.md lists them, for example
  *
  *     name = db-1
  *     bind = 127.0.0.1:18946

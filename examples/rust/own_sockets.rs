@@ -1,5 +1,5 @@
 //! Three members in one thread, on sockets of the program's own. They find each other, exchange a broadcast and a message,
-//! and see that one of them is gone. `docs/SANS_IO.md` explains each step of [`Member::round`].
+//! and see that one of them is gone. `docs/guides/sans-io.md` explains each step of [`Member::round`].
 //!
 //! ```sh
 //! cargo run --bin own_sockets

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: rule_files: [alerts.yml]. docs/MONITORING.md says what to do about each of them.
+# Alert rules for Prometheus: rule_files: [alerts.yml]. docs/operations/monitoring.md says what to do about each of them.
 groups:
   - name: bruit
     rules:

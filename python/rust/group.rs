@@ -17,7 +17,7 @@ use crate::members::{Member, Members, state_named};
 /// Says which members own a key: ``bruit.Ring(members, "role=cache").owner("user:42")``.
 ///
 /// `Node.ring` makes one from the members of a node. A ring never changes. Members with equal lists agree without a message, and
-/// when a member ends, only its own keys move. docs/GROUPS.md says what is promised.
+/// when a member ends, only its own keys move. docs/guides/groups.md says what is promised.
 ///
 /// members: `Members`, or any `Member` objects, in a test for example.
 /// tags: the ring has only members with all of these tags, as for `Node.ring`.

@@ -1,4 +1,4 @@
-"""Workers of web servers, and periodic jobs. The servers run the programs of docs/FRAMEWORKS.md."""
+"""Workers of web servers, and periodic jobs. The servers run the programs of docs/guides/web-frameworks.md."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ import pytest
 from bruit.jobs import every
 from conftest import alone, until
 
-PAGE = (pathlib.Path(__file__).parents[2] / "docs" / "FRAMEWORKS.md").read_text(encoding="utf-8")
+PAGE = (pathlib.Path(__file__).parents[2] / "docs" / "guides" / "web-frameworks.md").read_text(encoding="utf-8")
 
 
 def from_page(name: str, folder: pathlib.Path) -> None:
     """Write a program of the page into a file: the first one after the file's name."""
     text = re.search(rf"`{re.escape(name)}`.*?```python\n(.*?)```", PAGE, re.DOTALL)
-    assert text, f"docs/FRAMEWORKS.md has no {name}"
+    assert text, f"docs/guides/web-frameworks.md has no {name}"
     (folder / name).write_text(text[1].replace("/run/shop", str(folder / "workers")).replace("timeout=5", "timeout=20"))
 
 

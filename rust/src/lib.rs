@@ -135,7 +135,7 @@ pub mod time {
     pub use bruit_core::time::{Duration, Instant};
 }
 
-/// A member that does no I/O, reads no clock and starts no thread: the program drives it. `docs/SANS_IO.md` has its duties.
+/// A member that does no I/O, reads no clock and starts no thread: the program drives it. `docs/guides/sans-io.md` has its duties.
 ///
 /// Here an array stands for the network, and time passes when the program says so:
 ///
@@ -186,14 +186,14 @@ pub use bruit_core::sim;
 mod pages {
     #[doc = include_str!("../../README.md")]
     mod readme {}
-    #[doc = include_str!("../../docs/LANGUAGES.md")]
+    #[doc = include_str!("../../docs/guides/languages.md")]
     mod languages {}
-    #[doc = include_str!("../../docs/MEMBERSHIP.md")]
+    #[doc = include_str!("../../docs/guides/membership.md")]
     mod membership {}
     #[cfg(feature = "futures-io")]
-    #[doc = include_str!("../../docs/STREAMS.md")]
+    #[doc = include_str!("../../docs/guides/streams.md")]
     mod streams {}
     #[cfg(feature = "sim")]
-    #[doc = include_str!("../../docs/SIMULATOR.md")]
+    #[doc = include_str!("../../docs/guides/simulator.md")]
     mod simulator {}
 }

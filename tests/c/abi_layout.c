@@ -1,4 +1,4 @@
-/* Where every field of every public struct is, on 64-bit machines. A change here is a change of the ABI: see docs/ABI.md. */
+/* Where every field of every public struct is, on 64-bit machines. A change here is a change of the ABI: see docs/reference/abi.md. */
 #include <bruit.h>
 
 #ifdef __cplusplus

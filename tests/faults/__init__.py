@@ -12,6 +12,6 @@
     history    the records that all of them write
     checks/    one guarantee per file, as a pure function of the history
 
-Only `member` and `workloads` import bruit, so the members can run any build. docs/TESTING.md describes the options and the
+Only `member` and `workloads` import bruit, so the members can run any build. docs/design/testing.md describes the options and the
 checks.
 """

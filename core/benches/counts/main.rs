@@ -3,7 +3,7 @@
 //!     cargo bench --package bruit-core --features sim --bench counts
 //!
 //! This program runs itself under valgrind once for each path, so that none depends on the others; what happens in
-//! [`counted`] is counted. A path that takes a tenth more than docs/BENCHMARKS.md has is a failure; `BRUIT_UPDATE=1` puts this
+//! [`counted`] is counted. A path that takes a tenth more than docs/design/performance.md has is a failure; `BRUIT_UPDATE=1` puts this
 //! run's figures there.
 //!
 //! Exit code 1: a path takes more. 2: there is no answer, for want of valgrind, or because the kept figures were made by
@@ -47,13 +47,13 @@ fn main() -> ExitCode {
 }
 
 fn judge(table: &Table, folder: &Path) -> Answer {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/BENCHMARKS.md");
-    let page = fs::read_to_string(&path).expect("docs/BENCHMARKS.md is there");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/design/performance.md");
+    let page = fs::read_to_string(&path).expect("docs/design/performance.md is there");
     let (text, answer) = table.beside(&Table::read(&page));
     println!("{text}Where they are spent: callgrind_annotate {}/…", folder.display());
     if env::var("BRUIT_UPDATE").is_ok_and(|v| v == "1") {
-        fs::write(path, table.put_into(&page)).expect("docs/BENCHMARKS.md can be written");
-        println!("docs/BENCHMARKS.md has these counts now");
+        fs::write(path, table.put_into(&page)).expect("docs/design/performance.md can be written");
+        println!("docs/design/performance.md has these counts now");
         return Answer::Holds;
     }
     answer

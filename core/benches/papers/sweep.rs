@@ -1,5 +1,5 @@
 //! The levers of failure detection, swept: how soon the dead are found, how often the living are called dead, what it
-//! costs. One line of CSV a configuration; `bench/tuning.py` draws it, docs/TUNING.md says what was chosen.
+//! costs. One line of CSV a configuration; `bench/tuning.py` draws it, docs/operations/tuning.md says what was chosen.
 //!
 //!     cargo bench --package bruit-core --features sim --bench papers -- sweep PROFILE [lines | front POINTS | OPTION=VALUE,… …] > FILE
 //!

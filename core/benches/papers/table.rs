@@ -301,13 +301,13 @@ impl Last {
     }
 }
 
-/// Puts the tables into the pages of docs/papers and into docs/SIMULATOR.md, each between its own two marks.
+/// Puts the tables into the pages of docs/design/papers and into docs/guides/simulator.md, each between its own two marks.
 pub fn write_down(tables: &[Table], last: &Last) {
     let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs");
-    let papers = std::fs::read_dir(docs.join("papers")).expect("docs/papers is there");
+    let papers = std::fs::read_dir(docs.join("design/papers")).expect("docs/design/papers is there");
     let papers = papers.map(|entry| entry.expect("it can be listed").path());
     let read = |path: PathBuf| (std::fs::read_to_string(&path).expect("a page can be read"), path);
-    let mut pages: Vec<(String, PathBuf)> = papers.chain([docs.join("SIMULATOR.md")]).map(read).collect();
+    let mut pages: Vec<(String, PathBuf)> = papers.chain([docs.join("guides/simulator.md")]).map(read).collect();
     for table in tables {
         let (begin, end) = (format!("<!-- {} -->\n", table.name), "<!-- end -->");
         let page = pages.iter_mut().find(|(text, _)| text.contains(&begin));

@@ -14,7 +14,7 @@ use super::vector::{VersionVector, Writer};
 use crate::rng::mix;
 use crate::wire::cursor::{Malformed, Read};
 
-/// docs/ABI.md names the commit that introduced each version.
+/// docs/reference/abi.md names the commit that introduced each version.
 const VERSION: u8 = 1;
 
 /// How many writers a question names, so that it fits into one message. The asker's own writes are always covered.

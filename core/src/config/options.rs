@@ -146,7 +146,7 @@ group "Identity and addresses" {
     prefer_ipv6: bool as Bool = false, from "paularlott/gossip's PreferIPv6, which is false too";
     /// The cluster's label. Nodes with different labels ignore each other, even if addresses are reused.
     cluster: String as Name = "", from "memberlist's Label, which has the same limit";
-    /// `full`: each member lists all members. `partial`: each member lists only its neighbours in the overlay, for clusters of more than about 10,000 members. All members need the same value. See docs/OVERLAY.md.
+    /// `full`: each member lists all members. `partial`: each member lists only its neighbours in the overlay, for clusters of more than about 10,000 members. All members need the same value. See docs/design/overlay.md.
     membership: Membership as Membership = "full", from "SWIM's list, and HyParView's views (Leitão et al., DSN 2007) alone";
     /// The column of defaults for every option that is not set.
     profile: Profile as Profile = "lan" / "wan" / "local", from "memberlist's three configurations";
@@ -154,13 +154,13 @@ group "Identity and addresses" {
     resources: Resources as Resources = "normal", from "chosen: the defaults suit servers with some load";
     /// `both`: data that fits into a datagram goes by UDP, and the rest by TCP. `tcp`: all data goes by TCP, for networks that block UDP.
     transport: Transport as Transport = "both", from "memberlist needs both; `tcp` is ours";
-    /// `false`: no other member can connect to this node, because its network lets out a connection to some member and nothing else. The members that it has links with then pass packets on, and it is a full member all the same. See docs/TRANSPORTS.md.
+    /// `false`: no other member can connect to this node, because its network lets out a connection to some member and nothing else. The members that it has links with then pass packets on, and it is a full member all the same. See docs/operations/transports.md.
     reachable: bool as Bool = true, from "chosen: a relay doubles the way of each packet";
-    /// All links of this node go through this proxy: `socks5://[user:password@]host:port`, or `http://[user:password@]host:port` for one that knows the method CONNECT. The proxy resolves the names of seeds. The node sends no datagrams to members then. Write `%40` for an `@` in a password. See docs/TRANSPORTS.md.
+    /// All links of this node go through this proxy: `socks5://[user:password@]host:port`, or `http://[user:password@]host:port` for one that knows the method CONNECT. The proxy resolves the names of seeds. The node sends no datagrams to members then. Write `%40` for an `@` in a password. See docs/operations/transports.md.
     proxy: String as ProxyUrl = "", from "chosen: most nodes reach each other directly";
     /// Allows a node without keys to listen beyond the loopback interface. Anyone who can reach the port can then read and forge packets, and join.
     insecure_plaintext: bool as Bool = false, from "departure from memberlist and Serf, which send plaintext by default";
-    /// The file with this node's identity, which it makes if there is none. A member with an identity keeps its name for itself: no other member can take it, even with the cluster's key. docs/IDENTITY.md lists what an identity does not protect.
+    /// The file with this node's identity, which it makes if there is none. A member with an identity keeps its name for itself: no other member can take it, even with the cluster's key. docs/operations/security.md lists what an identity does not protect.
     identity: String as Path = "", from "ours; nobody expects a file that nobody asked for";
     /// Refuses members without an identity. Set it when all members have one.
     identity_required: bool as Bool = false, from "chosen: an existing cluster gets identities one by one";
@@ -192,20 +192,20 @@ group "Joining and healing" {
 }
 
 group "Failure detection" {
-    /// How failed members are detected. `swim`: members probe each other. `phi`: members send heartbeats, and a member is suspected if its silence is unusually long for the intervals so far. See docs/FAILURE_DETECTION.md.
+    /// How failed members are detected. `swim`: members probe each other. `phi`: members send heartbeats, and a member is suspected if its silence is unusually long for the intervals so far. See docs/design/failure-detection.md.
     detector: Detector as Detector = "swim", from "chosen: SWIM's costs do not grow with the cluster; memberlist and Serf have nothing else, Akka and Cassandra have phi";
     /// Each member probes one other member in this time, which is SWIM's protocol period. If a member has problems of its own, it probes less often (`local_health_max`). With `detector = phi`: the time between two heartbeats.
     probe_interval: Duration as Time = "1s" / "2s" / "500ms", in "10ms" to "10m", from "memberlist's LAN profile (SWIM §5 has 2 s); departure: memberlist has 5s for WAN and 1s for local", live;
     /// How long a direct probe waits for its acknowledgement before other members are asked to probe. The wait has this length until a round trip was measured, and is at most this long afterwards.
-    probe_timeout: Duration as Time = "300ms" / "1500ms" / "100ms", in "1ms" to "10m", from "swept: docs/TUNING.md; below memberlist's 500ms, 3s and 200ms: a timeout that is too short costs only a few indirect probes", live;
+    probe_timeout: Duration as Time = "300ms" / "1500ms" / "100ms", in "1ms" to "10m", from "swept: docs/operations/tuning.md; below memberlist's 500ms, 3s and 200ms: a timeout that is too short costs only a few indirect probes", live;
     /// The shortest wait of a direct probe, however fast the member used to answer.
-    probe_timeout_min: Duration as Time = "100ms" / "300ms" / "50ms", in "1ms" to "10m", from "swept: docs/TUNING.md; longer than a scheduler's or a collector's usual pause", live;
+    probe_timeout_min: Duration as Time = "100ms" / "300ms" / "50ms", in "1ms" to "10m", from "swept: docs/operations/tuning.md; longer than a scheduler's or a collector's usual pause", live;
     /// Adapts the wait of a direct probe to the measured round trips of the member, between `probe_timeout_min` and `probe_timeout`.
     probe_adaptive: bool as Bool = true, from "ours; memberlist's is fixed", live;
     /// How long the indirect probes and the probe by stream wait.
     probe_indirect_timeout: Duration as Time = "300ms" / "1500ms" / "100ms", in "1ms" to "10m", from "chosen by feel: as long as the direct stage at its longest", live;
     /// How many members are asked to probe a member that did not answer: SWIM's k. 0 skips the indirect probes.
-    indirect_checks: usize as Count = 3 / 5 / 3, in 0 to 16, unit "members", from "swept: docs/TUNING.md; lan: memberlist's LAN profile; SWIM §5 measures with 1", live;
+    indirect_checks: usize as Count = 3 / 5 / 3, in 0 to 16, unit "members", from "swept: docs/operations/tuning.md; lan: memberlist's LAN profile; SWIM §5 measures with 1", live;
     /// Sends a probe by stream beside the indirect probes. A member that answers only by stream is alive, and a warning reports that UDP is blocked.
     stream_ping: bool as Bool = true, from "memberlist's TCP ping", live;
     /// The order in which members are probed. `robin`: a shuffled list. `permutation`: one order that all members compute, so that each member is probed once in a period.
@@ -215,15 +215,15 @@ group "Failure detection" {
     /// A suspected member learns of the suspicion from the next probe that it receives, whatever other news waits to be sent.
     buddy: bool as Bool = true, from "Lifeguard §IV, Buddy System", live;
     /// α: a suspicion that other members confirm lasts α · max(1, log10 n) · `probe_interval`.
-    suspicion_mult: Milli as Ratio = "1.0" / "1.5" / "1.0", in "0.1" to "100.0", from "swept: docs/TUNING.md; below the 2 to 5 of Lifeguard §V and memberlist's 4, because `suspicion_probes` give the answer sooner", live;
+    suspicion_mult: Milli as Ratio = "1.0" / "1.5" / "1.0", in "0.1" to "100.0", from "swept: docs/operations/tuning.md; below the 2 to 5 of Lifeguard §V and memberlist's 4, because `suspicion_probes` give the answer sooner", live;
     /// β: a suspicion that no other member confirms lasts β times as long.
-    suspicion_max_mult: Milli as Ratio = "3.0", in "1.0" to "100.0", from "swept: docs/TUNING.md; within the 2 to 6 of Lifeguard §V; memberlist has 6", live;
+    suspicion_max_mult: Milli as Ratio = "3.0", in "1.0" to "100.0", from "swept: docs/operations/tuning.md; within the 2 to 6 of Lifeguard §V; memberlist has 6", live;
     /// K: how many confirmations by other members shorten a suspicion to its minimum.
-    suspicion_confirmations: usize as Count = 3, in 0 to 7, unit "members", from "swept: docs/TUNING.md; Lifeguard §V (K = 3)", live;
+    suspicion_confirmations: usize as Count = 3, in 0 to 7, unit "members", from "swept: docs/operations/tuning.md; Lifeguard §V (K = 3)", live;
     /// How many members are asked to probe a suspected member at once, so that it refutes the suspicion or they confirm it. 0: none, as in SWIM.
-    suspicion_probes: usize as Count = 4, in 0 to 32, unit "members", from "swept: docs/TUNING.md; one more than `suspicion_confirmations` needs", live;
+    suspicion_probes: usize as Count = 4, in 0 to 32, unit "members", from "swept: docs/operations/tuning.md; one more than `suspicion_confirmations` needs", live;
     /// S: the worst score of local health. Probe intervals and timeouts are multiplied by 1 + score. 0 turns local health off.
-    local_health_max: usize as Count = 8, in 0 to 64, from "swept: docs/TUNING.md; Lifeguard §V (S = 8)", live;
+    local_health_max: usize as Count = 8, in 0 to 64, from "swept: docs/operations/tuning.md; Lifeguard §V (S = 8)", live;
     /// With `detector = phi`: a member is suspected when φ reaches this value. φ is minus the decimal logarithm of the probability of so long a silence. 8 means one mistake in 10^8, if the model is right.
     phi_threshold: Milli as Ratio = "8.0", in "0.5" to "300.0", from "Akka, Cassandra and chitchat; Hayashibara et al. 2004 leave it to the application", live;
     /// With `detector = phi`: the assumed distribution of the intervals. `exponential` suits heartbeats that other members pass on. `normal` suits a cluster of at most `gossip_fanout` + 1 members, where all heartbeats arrive directly.
@@ -236,23 +236,23 @@ group "Failure detection" {
     phi_min_deviation: Duration as Time = "100ms" / "500ms" / "50ms", in "0" to "1m", from "Akka and Hazelcast (lan)", live;
     /// With `detector = phi`: a longer interval counts as one of this length, so that one outage does not slow down the detector for long. 0: ten times `probe_interval`.
     phi_max_interval: Duration as Time = "0", in "0" to "1h", from "chitchat's max_interval, which is 10 s", live;
-    /// A member that dies again and again because its own link fails is kept dead for a while, instead of coming and going. Each such death counts half after this time. `0` turns this off. See docs/FAILURE_DETECTION.md.
+    /// A member that dies again and again because its own link fails is kept dead for a while, instead of coming and going. Each such death counts half after this time. `0` turns this off. See docs/design/failure-detection.md.
     flap_half_life: Duration as Time = "1m" / "2m" / "30s", in "0" to "1h", from "RFC 2439 §4.2, which has 15 min for routes; here one death has no effect, and two within a minute have one", live;
     /// If the driver thread runs later than planned by more than this time, the node counts the delay as its own fault and gives its peers that much more time.
     stall_threshold: Duration as Time = "50ms", in "1ms" to "1m", from "chosen by feel: above the usual delays of a busy machine, at most `probe_timeout_min`";
-    /// A member that was not scheduled for half a second or more reports this to the others. Suspicions of it then last at least this many times its longest stall of the last minutes. 0: no longer than those of other members. See docs/FAILURE_DETECTION.md.
+    /// A member that was not scheduled for half a second or more reports this to the others. Suspicions of it then last at least this many times its longest stall of the last minutes. 0: no longer than those of other members. See docs/design/failure-detection.md.
     stall_patience: Milli as Ratio = "2.0", in "0" to "10.0", from "ours: stalls of one machine differ by less than that most of the time", live;
 }
 
 group "Gossip" {
     /// How often this node sends the news that it still has to spread.
-    gossip_interval: Duration as Time = "100ms" / "300ms" / "50ms", in "1ms" to "1m", from "swept: docs/TUNING.md; about half of memberlist's 200ms, 500ms and 100ms", live;
+    gossip_interval: Duration as Time = "100ms" / "300ms" / "50ms", in "1ms" to "1m", from "swept: docs/operations/tuning.md; about half of memberlist's 200ms, 500ms and 100ms", live;
     /// The longest time between two rounds of gossip while this node is busy. If rounds start late, they become less frequent, up to this time. This holds for rounds of news and, with `broadcast = rumor`, of messages. A value below `gossip_interval`, such as `0`, turns this off.
-    gossip_interval_max: Duration as Time = "0", in "0" to "10m", from "departure from paularlott/gossip, which allows four times its interval: a round is a few packets here, and docs/TUNING.md says what it saves", live;
+    gossip_interval_max: Duration as Time = "0", in "0" to "10m", from "departure from paularlott/gossip, which allows four times its interval: a round is a few packets here, and docs/operations/tuning.md says what it saves", live;
     /// This node passes on news that is new to it within this time. It does so at most once in this time.
     gossip_flush: Duration as Time = "10ms" / "20ms" / "5ms", in "0" to "1s", from "chosen by feel: enough to gather a burst, too little to be noticed", live;
     /// How many members each round of gossip is sent to. Over all rounds, a piece of news goes to as many as `retransmit_mult` says.
-    gossip_fanout: usize as Count = 3, in 1 to 50, unit "members", from "swept: docs/TUNING.md; memberlist's LAN profile", live;
+    gossip_fanout: usize as Count = 3, in 1 to 50, unit "members", from "swept: docs/operations/tuning.md; memberlist's LAN profile", live;
     /// Which members a round of gossip goes to, and which one this node compares its list with. `any`: random ones. `robin`: one after the other. `oldest`: those that have waited for the longest time. `reliable`: the same, but those that miss pings wait longer, up to eleven times as long.
     gossip_order: GossipOrder as GossipOrder = "any", from "SWIM §4.1: random members give the fastest spread", live;
     /// How many bytes of gossip this node may send in a second, to all peers together. Probes do not count.
@@ -260,7 +260,7 @@ group "Gossip" {
     /// How long a dead member still receives gossip, so that it can refute its death if it is alive.
     gossip_to_dead: Duration as Time = "30s" / "1m" / "15s", in "0" to "1h", from "memberlist's profiles (GossipToTheDeadTime)", live;
     /// λ: each member sends a piece of news λ · ⌈log10(n + 1)⌉ times.
-    retransmit_mult: usize as Count = 4 / 6 / 4, in 1 to 64, from "swept: docs/TUNING.md; lan: memberlist's LAN profile; SWIM §5 has 3, with the natural logarithm";
+    retransmit_mult: usize as Count = 4 / 6 / 4, in 1 to 64, from "swept: docs/operations/tuning.md; lan: memberlist's LAN profile; SWIM §5 has 3, with the natural logarithm";
     /// How many members must know that this node leaves before its leave counts as announced.
     leave_fanout: usize as Count = 3, in 1 to 16, unit "members", from "chosen by feel: as `gossip_fanout`";
 }
@@ -277,7 +277,7 @@ group "Synchronisation" {
 }
 
 group "Broadcasts" {
-    /// `tree`: broadcasts travel along a tree that the members build, which sends each member each broadcast once, at once. `rumor`: each member sends a broadcast that is new to it to some random members, a few times. Members may have different values. See docs/BROADCASTS.md.
+    /// `tree`: broadcasts travel along a tree that the members build, which sends each member each broadcast once, at once. `rumor`: each member sends a broadcast that is new to it to some random members, a few times. Members may have different values. See docs/guides/broadcasts.md.
     broadcast: Broadcast as Broadcast = "tree", from "Plumtree (Leitão et al., SRDS 2007): a copy for each member; memberlist and gossiper have rumors";
     /// With `broadcast = rumor`: how many random members one round sends to.
     rumor_fanout: usize as Count = 3, in 1 to 50, unit "members", from "memberlist's GossipNodes (lan); gossiper's fanout", live;
@@ -324,7 +324,7 @@ group "Metadata" {
 group "Messages" {
     /// The largest message, without its topic. The sender refuses a larger one.
     max_message: usize as Size = "4MiB", in "1KiB" to "1GiB", from "chosen by feel: gRPC's default, too";
-    /// Packets whose content has at least this size are compressed, if that makes them shorter, for members that have this option as well. 0: none. See docs/MESSAGING.md.
+    /// Packets whose content has at least this size are compressed, if that makes them shorter, for members that have this option as well. 0: none. See docs/guides/messaging.md.
     compress_min: usize as Size = "0", in "0" to "1MiB", from "chosen: compression takes time, and the size of a sealed packet then says something about its content";
     /// How many bytes may wait for the acknowledgement of one member, in each of the two lanes. Further messages are refused with E_BUSY. An empty queue takes a message of any size.
     send_queue: usize as Size = "8MiB", in "64KiB" to "4GiB", from "chosen by feel: two of the largest messages", live;
@@ -360,22 +360,22 @@ group "Shared collections" {
 }
 
 group "Event logs" {
-    /// How long an event log keeps its events; 0: for ever. These options can also be given when a log is opened. The tightest of them counts, and a log may keep much more: see docs/LOG.md. Members may have different limits.
+    /// How long an event log keeps its events; 0: for ever. These options can also be given when a log is opened. The tightest of them counts, and a log may keep much more: see docs/guides/event-log.md. Members may have different limits.
     keep_time: Duration as Time = "0", in "0" to "87840h", from "chosen: a log that forgets without being told to is a surprise";
     /// How many bytes of events a log keeps; 0: 256 MiB in memory, and no limit with `data_dir`.
     keep_bytes: usize as Size = "0", in "0" to "1024GiB", from "chosen by feel: memory has to have a limit";
     /// How many events a log keeps; 0: no limit.
     keep_events: usize as Count = 0, in 0 to 1000000000000, unit "events", from "chosen: as `keep_time`";
-    /// Readers get all events in one order, which is the same at all members that set this. An event comes a moment later then, and a majority of the members that `quorum` names is needed. Otherwise members may differ in the order of concurrent events. docs/LOG.md lists the limits of this total order.
+    /// Readers get all events in one order, which is the same at all members that set this. An event comes a moment later then, and a majority of the members that `quorum` names is needed. Otherwise members may differ in the order of concurrent events. docs/guides/event-log.md lists the limits of this total order.
     one_order: bool as Bool = false, from "chosen: the log works in every partition";
-    /// How many events of each topic a log keeps; 0: no limit. With 1 and a topic per object, the log keeps the last event of each. Members may keep different ones of concurrent events: see docs/LOG.md.
+    /// How many events of each topic a log keeps; 0: no limit. With 1 and a topic per object, the log keeps the last event of each. Members may keep different ones of concurrent events: see docs/guides/event-log.md.
     keep_of_topic: usize as Count = 0, in 0 to 1000000000, unit "events", from "chosen: as `keep_time`";
     /// How many events of each member a log keeps; 0: no limit. So a member that writes much does not push out what the others wrote. Its restarts count together.
     keep_of_member: usize as Count = 0, in 0 to 1000000000, unit "events", from "chosen: as `keep_time`";
 }
 
 group "Agreement" {
-    /// The members that vote about locks, elections and agreed keys, for example `a,b,c`: one, three or five names. All members need the same value. The others have to be able to reach a majority of them. See docs/COORDINATION.md.
+    /// The members that vote about locks, elections and agreed keys, for example `a,b,c`: one, three or five names. All members need the same value. The others have to be able to reach a majority of them. See docs/guides/locks.md.
     quorum: String as Names = "", from "Raft §5.2: three survive the death of one, and five that of two";
     /// How long a member holds its locks after it last reached a majority of the voters. Other members wait this long for the locks of a member that has crashed or is cut off, unless a voter on the same machine sees its process exit. All members need the same value.
     quorum_lease: Duration as Time = "10s" / "20s" / "5s", in "100ms" to "10m", from "chosen: Consul's shortest session, and ZooKeeper's usual one";
@@ -384,7 +384,7 @@ group "Agreement" {
 }
 
 group "Links through HTTP" {
-    /// A second address to listen on, at which members connect by WebSocket: `0.0.0.0:443`, or `127.0.0.1:8080` behind a proxy. If it is empty, there is none. See docs/WEBSOCKETS.md.
+    /// A second address to listen on, at which members connect by WebSocket: `0.0.0.0:443`, or `127.0.0.1:8080` behind a proxy. If it is empty, there is none. See docs/operations/transports.md.
     websocket: String as WebSocketListen = "", from "chosen: a port that nobody asked for is a surprise";
     /// The path of this member's WebSocket. Every other path is refused.
     websocket_path: String as UrlPath = "/", from "chosen: the path of an address without one";
@@ -419,11 +419,11 @@ group "Limits and resources" {
     recv_buffer: usize as Size = "2MiB", in "0" to "1GiB", from "memberlist, which requests the same size";
     /// `thread`: handlers run on a thread of the runtime. `manual`: they run when the application dispatches.
     dispatch: Dispatch as Dispatch = "thread", from "chosen: works without an event loop";
-    /// How often the node writes a log line with what it received and sent. 0: never. See docs/INSIGHT.md.
+    /// How often the node writes a log line with what it received and sent. 0: never. See docs/operations/monitoring.md.
     log_stats: Duration as Time = "0", in "0" to "24h", from "chosen: gossip.cr writes one each minute", live;
-    /// What the command-line tool `bruit` may do through this node. `all`: everything that this program's node could do. `read`: only look. `none`: nothing. A tool needs the cluster's key. Where packets in clear are accepted, and where this node has an identity, only tools that connect from a local address may do more than look. See docs/CLI.md.
+    /// What the command-line tool `bruit` may do through this node. `all`: everything that this program's node could do. `read`: only look. `none`: nothing. A tool needs the cluster's key. Where packets in clear are accepted, and where this node has an identity, only tools that connect from a local address may do more than look. See docs/reference/cli.md.
     tools: Tools as Tools = "all", from "chosen: who has the key can join, and do the same as a member", live;
-    /// Serves metrics, members and a status page by HTTP: see docs/MONITORING.md. A port alone, `9100`, can be reached from this machine only, and `0.0.0.0:9100` from everywhere. If it is empty, there is no server, and no thread for it.
+    /// Serves metrics, members and a status page by HTTP: see docs/operations/monitoring.md. A port alone, `9100`, can be reached from this machine only, and `0.0.0.0:9100` from everywhere. If it is empty, there is no server, and no thread for it.
     http: String as HttpAddress = "", from "ours: off, because a program should open no port that nobody asked for";
     /// How many events may wait for the application. Beyond that, membership events are merged, and other events are dropped and reported.
     inbox_capacity: usize as Count = 8192, in 16 to 1048576, unit "items", from "chosen by feel";

@@ -33,7 +33,7 @@ counters! {
     accused_back: "outdated news about members that are dead or have left: this node answered with their current state",
     answers_cut: "requests for data that got no answer, because their packet had asked for too much already",
     state_refused: "metadata of other members refused because it exceeds 64 KiB or 1,024 keys",
-    state_declined: "times that a member's metadata was not kept, because the metadata of all members takes too much memory: see docs/LIMITS.md",
+    state_declined: "times that a member's metadata was not kept, because the metadata of all members takes too much memory: see docs/reference/limits.md",
     joins_accepted: "joiners that this node accepted",
     joins_refused: "joiners that this node refused: version, name in use, another `membership`, or the application's decision",
     identities_refused: "claims about a member that lack its signature, and records whose name belongs to another identity (option `identity`)",

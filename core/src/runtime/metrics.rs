@@ -2,7 +2,7 @@
 //!
 //! A counter has its name from [`Stats`]: `joins_accepted` is `bruit_joins_accepted_total`. One that tells how much there is now
 //! has no `_total` ([`LEVELS`]). Some counters share a metric and differ in a label ([`SHARED`]), and a few have a better name
-//! ([`RENAMED`]). docs/METRICS.md lists all names, and `tests/metrics.rs` checks that none of them disappears.
+//! ([`RENAMED`]). docs/reference/metrics.md lists all names, and `tests/metrics.rs` checks that none of them disappears.
 
 use std::fmt::{Display, Write};
 use std::sync::OnceLock;

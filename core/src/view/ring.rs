@@ -7,7 +7,7 @@
 //! A suspected member keeps its place in the order of each key. A place that became free during its suspicion goes to
 //! the next member that is alive. The view shows which members have ended since, so equal views still give equal rings.
 //!
-//! docs/GROUPS.md specifies the hash and the order for others that want to compute them. They never change.
+//! docs/guides/groups.md specifies the hash and the order for others that want to compute them. They never change.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

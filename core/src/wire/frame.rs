@@ -2,7 +2,7 @@
 //!
 //! A frame is `kind (u8) · length (varint) · body`. A packet holds one frame or several. A reader skips frames of kinds
 //! that it does not know, and fields behind those that it knows, and counts both. A missing field reads as zero.
-//! docs/PROTOCOL.md, "Versions", says how later versions may extend the format.
+//! docs/reference/protocol.md, "Versions", says how later versions may extend the format.
 //!
 //! Numbers are varints unless a size is given. Texts, data and lists have their length in bytes in front.
 //!

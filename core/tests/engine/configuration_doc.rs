@@ -1,4 +1,4 @@
-//! `docs/CONFIGURATION.md` is made from the table of options. This test compares the two, and `BRUIT_UPDATE=1` rewrites the page.
+//! `docs/reference/configuration.md` is made from the table of options. This test compares the two, and `BRUIT_UPDATE=1` rewrites the page.
 
 use bruit_core::config::{Config, DEFAULT_PORT, META_KEY_MAX, OptionDesc, Profile, Resources};
 use bruit_core::runtime::Stats;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 #[test]
 fn the_page_shows_the_table() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/CONFIGURATION.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
     let page = page();
     if std::env::var_os("BRUIT_UPDATE").is_some_and(|v| v == "1") {
         std::fs::write(path, &page).unwrap();
@@ -15,15 +15,15 @@ fn the_page_shows_the_table() {
     let found = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
         found == page,
-        "docs/CONFIGURATION.md differs from the table of options: run this test with BRUIT_UPDATE=1"
+        "docs/reference/configuration.md differs from the table of options: run this test with BRUIT_UPDATE=1"
     );
 }
 
-/// The tables in `docs/HOSTILE_PEERS.md` name a limit, its default, its counters and its tests.
+/// The tables in `docs/design/threat-model.md` name a limit, its default, its counters and its tests.
 #[test]
 fn the_page_about_hostile_peers_names_what_there_is() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-    let page = std::fs::read_to_string(format!("{root}/docs/HOSTILE_PEERS.md")).unwrap();
+    let page = std::fs::read_to_string(format!("{root}/docs/design/threat-model.md")).unwrap();
     let sources = sources(&[format!("{root}/core/src").into(), format!("{root}/core/tests").into()]);
     let mut rows = 0;
     for row in page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| what")) {
@@ -93,7 +93,7 @@ const RESOURCES: &str = "
 
 `resources` suits a node to what it may use: `high` for clusters that carry much data, `low` for small devices.
 
-What changes with it, in the simulator ([core/tests/engine/resources.rs](../core/tests/engine/resources.rs)):
+What changes with it, in the simulator ([core/tests/engine/resources.rs](../../core/tests/engine/resources.rs)):
 
 | | `normal` | `high` | `low` |
 |---|---:|---:|---:|
@@ -183,7 +183,7 @@ them for much data, and for small devices.
 | count | a whole number |
 | factor | at most three decimals: `3`, `1.5` |
 | choice | one of the words in the column *accepted* |
-| address | `host:port`, an IP address alone, or a port alone: see [NETWORK.md](NETWORK.md#how-addresses-are-written) |
+| address | `host:port`, an IP address alone, or a port alone: see [network.md](../operations/network.md#how-addresses-are-written) |
 
 **Live** options ({live} of {all}) can also change while the node runs: `bruit_node_set` in C, `Node::set` in Rust.
 For the other options these calls return E_STATE.

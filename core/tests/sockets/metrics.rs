@@ -1,4 +1,4 @@
-//! The metrics of a real node: their format, and the table in docs/METRICS.md. `BRUIT_UPDATE=1` rewrites the table.
+//! The metrics of a real node: their format, and the table in docs/reference/metrics.md. `BRUIT_UPDATE=1` rewrites the table.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -129,7 +129,7 @@ fn every_counter_is_a_metric() {
 #[test]
 fn the_page_lists_all_metrics_and_no_name_disappears() {
     const HEAD: &str = "| metric | type | labels | what it tells |\n|---|---|---|---|\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/METRICS.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
     let page = fs::read_to_string(path).unwrap();
     let (text, old) = page.split_once(HEAD).expect("the page ends with the table");
     let [a, _b] = pair();
@@ -159,6 +159,6 @@ fn the_page_lists_all_metrics_and_no_name_disappears() {
     }
     assert!(
         old == table,
-        "docs/METRICS.md differs: run BRUIT_UPDATE=1 cargo test -p bruit-core --test sockets metrics::"
+        "docs/reference/metrics.md differs: run BRUIT_UPDATE=1 cargo test -p bruit-core --test sockets metrics::"
     );
 }

@@ -1,4 +1,4 @@
-//! Members that reach the others only through HTTP: directly, and behind the web servers of docs/WEBSOCKETS.md.
+//! Members that reach the others only through HTTP: directly, and behind the web servers of docs/operations/transports.md.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -228,7 +228,7 @@ impl Daemon {
         member: SocketAddr,
         wrap: impl Fn(&str, &str) -> String,
     ) -> Option<Daemon> {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/WEBSOCKETS.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations/transports.md");
         let page = std::fs::read_to_string(page).unwrap();
         let (_, block) = page.split_once(&format!("```{program}\n")).unwrap();
         let dir = std::env::temp_dir().join(format!("bruit-{program}-{}", std::process::id()));

@@ -1,4 +1,4 @@
-"""The command-line tool: ``python -m bruit members``. docs/CLI.md describes it."""
+"""The command-line tool: ``python -m bruit members``. docs/reference/cli.md describes it."""
 
 import signal
 import sys

@@ -1,7 +1,7 @@
 """Maps whose values are themselves collections, such as a set for each user.
 
 Such a map is one collection of the inner kind, and its keys have two parts. So it costs no more than that collection, and
-programs in other languages read the same data (docs/STATE.md).
+programs in other languages read the same data (docs/guides/crdts.md).
 """
 
 from __future__ import annotations

@@ -1502,12 +1502,12 @@ class Node(NodeBase):
         `keep_of_topic` of each topic, or `keep_of_member` of each member. `one_order`: readers get all events in one order, which
         is the same at all members that set this; it needs a majority of the members that vote. These arguments count when the log
         is opened. Without any of them the node's options of these names hold; with any of them, none of those is inherited.
-        docs/LOG.md has the limits of retention and of `one_order`.
+        docs/guides/event-log.md has the limits of retention and of `one_order`.
 
         rules: who may read and write which topics, the same at all members. Each topic stands for all that begin with it, and has
             two lists of names: ``rules={"salary": ("hr-*,boss", "hr-*")}``. A name that ends with ``*`` stands for all that begin
             like it. Topics without a rule are for all members. An event that this member may not read comes without its data, and
-            readers pass over it. `EventLog.append` raises `RefusedError` for a topic that this member may not write. docs/LOG.md
+            readers pass over it. `EventLog.append` raises `RefusedError` for a topic that this member may not write. docs/guides/event-log.md
             says what rules do not protect from.
         store: keeps the events, instead of memory or `data_dir`. See `LogStore`. If the log is open already, its store stays.
         """

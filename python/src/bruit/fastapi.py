@@ -91,7 +91,7 @@ async def _healthz(request: Request) -> Response:
 
 
 pages = Router([Route("/members", _members), Route("/healthz", _healthz), Route("/metrics", _metrics)])
-"""What docs/MONITORING.md describes, on the port of the application: ``app.mount("/cluster", bruit.fastapi.pages)``.
+"""What docs/operations/monitoring.md describes, on the port of the application: ``app.mount("/cluster", bruit.fastapi.pages)``.
 
 Everybody who reaches these pages can read the names, addresses and metadata of all members.
 """

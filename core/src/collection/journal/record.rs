@@ -10,7 +10,7 @@ use crate::collection::vector::{Dot, Writer};
 use crate::id::COUNTER_MAX;
 use crate::time::{Duration, Wall};
 
-/// The format that this version writes. docs/ABI.md names the commit that introduced each one.
+/// The format that this version writes. docs/reference/abi.md names the commit that introduced each one.
 pub const FORMAT: u8 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! The window: keeps received broadcasts for members that missed them, up to a number of bytes and an age.
 //!
 //! The options `broadcast_window` (bytes) and `broadcast_keep` (age) bound it. When a bound is reached, the oldest
-//! broadcasts are dropped. docs/LIMITS.md has all bounds for broadcasts.
+//! broadcasts are dropped. docs/reference/limits.md has all bounds for broadcasts.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Bound::{Included, Unbounded};

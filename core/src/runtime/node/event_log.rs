@@ -150,7 +150,7 @@ impl Node {
 
     /// The same with rules that say which members may read and write which topics. They have to be the same at all members.
     ///
-    /// A member gets events that it may not read without their data, and its readers pass over them. docs/LOG.md says what the rules do
+    /// A member gets events that it may not read without their data, and its readers pass over them. docs/guides/event-log.md says what the rules do
     /// not protect from. `E_STATE`: this node has the log open with other rules.
     pub fn log_for(
         &self,
@@ -302,7 +302,7 @@ impl EventLog {
 
     /// Adds several events in this order, each with its topic, and returns the number of the last one. It is much faster than
     /// one after another. The batch is atomic: after an error or a crash the log has all of its events or none. Other members show
-    /// it only when they have all of it, within the limits in docs/LOG.md.
+    /// it only when they have all of it, within the limits in docs/guides/event-log.md.
     pub fn append_all(&self, events: &[(&str, &[u8])]) -> Result<u64> {
         self.0.check()?;
         self.0.node.append(&self.0.log, events)

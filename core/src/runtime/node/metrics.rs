@@ -9,7 +9,7 @@ use crate::runtime::os::clock;
 use crate::runtime::types::NodeState;
 
 impl Node {
-    /// Everything that the node counts, and what it knows of its cluster, as text that Prometheus reads. docs/METRICS.md
+    /// Everything that the node counts, and what it knows of its cluster, as text that Prometheus reads. docs/reference/metrics.md
     /// lists the names, which stay.
     pub fn metrics(&self) -> Result<String> {
         self.shared().metrics()

@@ -24,7 +24,7 @@ use crate::runtime::os::{clock, durable, spawn};
 use crate::time::Duration;
 use crate::view::{MemberState, View};
 
-/// The version of the format. docs/ABI.md names the commit that introduced each one.
+/// The version of the format. docs/reference/abi.md names the commit that introduced each one.
 const FORMAT: u8 = 1;
 
 const TITLE: &[u8] = b"members";

@@ -7,7 +7,7 @@
 //!
 //! Healing only a core, while the other members keep their faults, is TigerBeetle's idea: if everything is healed, the
 //! run does not show what one member with half a link does to the others. `examples/swarm.rs` runs many seeds, and
-//! docs/SWARM.md explains the rules.
+//! docs/design/testing.md explains the rules.
 
 mod actions;
 mod agreement;
