@@ -233,7 +233,7 @@ impl Acks {
                 _ => "this node has not learned the replica set yet",
             }));
         }
-        if is_of_set && self.replicas.unstored_growth().is_some() {
+        if self.replicas.unstored_growth().is_some() {
             causes.push("the replica set has grown, and is not on disk yet".into());
         }
         if let Some(audience) = self.own_audiences(goal.seq).find(|&one| !self.has_copies(goal, Some(one))) {
@@ -290,8 +290,11 @@ impl Acks {
         let counts = |name: &NodeName| audience.is_none_or(|audience| audience.has(name));
         let count = self.replicas.live().filter(|mate| self.meets(mate, goal) && counts(&mate.name)).count();
         let size = || self.replicas.names().filter(|name| counts(name)).count();
-        let is_set_firm = || self.replicas.others().is_some() && self.replicas.unstored_growth().is_none();
+        // Otherwise this replica could crash, forget the peers that have confirmed, and restart as a majority by itself.
+        let is_set_stored = self.replicas.unstored_growth().is_none();
+        let is_set_firm = || self.replicas.others().is_some() && is_set_stored;
         match goal.copies {
+            Copies::Others(1..) if !is_set_stored => false,
             Copies::Others(wanted) => {
                 // A write that no other replica may read has no copy, but must not block the waits for later writes.
                 let is_behind = |audience| self.audiences[audience].is_some_and(|(_, last)| last < goal.seq);

@@ -243,6 +243,7 @@ fn forgets_its_peer(seed: u64, mutant: Option<Mutant>) -> bool {
     cluster.replica(&[0]);
     cluster.world.run_for(SECOND * 5);
     let (writer, mut on_disk) = (rng.index(2), Vec::new());
+    let copies = [Copies::Others(1), Copies::Majority, Copies::All][rng.index(3)];
     let dot = cluster.put(writer);
     let is_confirmed = (0..100).any(|_| {
         if rng.chance(1, 4) {
@@ -251,7 +252,7 @@ fn forgets_its_peer(seed: u64, mutant: Option<Mutant>) -> bool {
             cluster.world.use_replica(0, MAP, |map, _| map.on_set_stored(growth.unwrap_or(0), &mut out));
             cluster.world.call(0, |engine, now, outbox| engine.send_data(now, &out.letters, outbox));
         }
-        cluster.wait(writer, dot, Copies::All, SECOND)
+        cluster.wait(writer, dot, copies, SECOND)
     });
     assert!(is_confirmed, "seed {seed}");
     cluster.world.part(&[0], &[1]);
