@@ -2,8 +2,10 @@
 //! events, and only lines are dropped.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::*};
+use std::time::Duration;
 
+use crate::runtime::os::event_count::EventCount;
 use crate::runtime::os::lock::Mutex;
 
 /// How many lines may wait. Further ones are dropped and counted.
@@ -27,17 +29,27 @@ pub(crate) struct Line {
     pub text: String,
 }
 
-#[derive(Debug)]
 pub(crate) struct LogRing {
     /// The least important level that is logged. Below 0 nothing is logged.
     max_level: i32,
     lines: Mutex<VecDeque<Line>>,
     dropped: AtomicU64,
+    /// How many warnings and errors were queued, and how many of them the sink has returned from.
+    warnings_queued: AtomicU64,
+    warnings_written: AtomicU64,
+    progress: EventCount,
 }
 
 impl LogRing {
     pub(crate) fn new(max_level: Option<i32>) -> LogRing {
-        LogRing { max_level: max_level.unwrap_or(-1), lines: Mutex::new(VecDeque::new()), dropped: AtomicU64::new(0) }
+        LogRing {
+            max_level: max_level.unwrap_or(-1),
+            lines: Mutex::default(),
+            dropped: AtomicU64::new(0),
+            warnings_queued: AtomicU64::new(0),
+            warnings_written: AtomicU64::new(0),
+            progress: EventCount::default(),
+        }
     }
 
     pub(crate) fn wants(&self, level: i32) -> bool {
@@ -51,12 +63,26 @@ impl LogRing {
             self.dropped.fetch_add(1, Relaxed);
             return false;
         }
+        self.warnings_queued.fetch_add(u64::from(level <= level::WARNING), SeqCst);
         lines.push_back(Line { level, target, text });
         lines.len() == 1
     }
 
-    pub(crate) fn pop(&self) -> Option<Line> {
-        self.lines.lock().pop_front()
+    /// Passes the oldest line to `sink`. Returns whether there was one.
+    pub(crate) fn write_next(&self, sink: impl FnOnce(&Line)) -> bool {
+        let Some(line) = self.lines.lock().pop_front() else { return false };
+        sink(&line);
+        if line.level <= level::WARNING {
+            self.warnings_written.fetch_add(1, SeqCst);
+            self.progress.advance();
+        }
+        true
+    }
+
+    /// Waits until the sink has received the warnings and errors that are queued now.
+    pub(crate) fn await_warnings(&self, timeout: Duration) {
+        let queued = self.warnings_queued.load(SeqCst);
+        self.progress.wait(Some(timeout), || self.warnings_written.load(SeqCst) >= queued);
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -433,8 +433,9 @@ impl Shared {
     /// log lines itself. True: there are more lines.
     pub(super) fn drain_log(&self, pass: &Pass<'_>) -> bool {
         for _ in 0..self.log.len() {
-            let Some(line) = self.log.pop() else { break };
-            pass.log(line.level, line.target, &line.text);
+            if !self.log.write_next(|line| pass.log(line.level, line.target, &line.text)) {
+                break;
+            }
         }
         self.log.len() > 0
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
-use std::time::Instant as Clock;
+use std::time::{Duration, Instant as Clock};
 
 use super::agreed::Agreements;
 use super::open::{self, Opened};
@@ -19,6 +19,9 @@ use crate::runtime::os::random::random;
 use crate::runtime::os::{clock, interfaces};
 use crate::runtime::types::{NodeState, Wait};
 use crate::view::{Event, EventKind};
+
+/// How long a stop waits for the log sink. Chosen. A handler that blocks until the node stops delays the stop by that much.
+const LOG_FLUSH_MAX: Duration = Duration::from_secs(2);
 
 impl Shared {
     pub(super) fn start(self: &Arc<Self>) -> Result<()> {
@@ -155,11 +158,20 @@ impl Shared {
         let deadline = wait.deadline();
         self.work_while_callbacks_run();
         self.await_work(deadline);
+        self.await_warnings(deadline);
         self.begin_stop();
         if self.finish_stop(deadline) {
             Ok(())
         } else {
             Err(Error::new(Code::Timeout, "the node is still stopping; stop it again to wait for it"))
+        }
+    }
+
+    /// A stop discards queued log lines, and the last ones may be the only report of lost writes.
+    fn await_warnings(&self, deadline: Option<Clock>) {
+        if !self.is_manual && self.control.lock().phase == Phase::Live {
+            let half = deadline.map(|at| at.saturating_duration_since(Clock::now()) / 2);
+            self.log.await_warnings(half.map_or(LOG_FLUSH_MAX, |half| half.min(LOG_FLUSH_MAX)));
         }
     }
 

@@ -221,6 +221,19 @@ fn a_log_sink_that_causes_lines_keeps_nobody_for_ever() {
     node.free().unwrap();
 }
 
+#[test]
+fn a_stop_delivers_the_errors_that_were_logged_before_it() {
+    let (tell, told) = std::sync::mpsc::channel();
+    let sink = LogSink::new(level::ERROR, move |_, _, text| _ = tell.send(text.to_owned()));
+    let mut config = settings("a");
+    config.set("dispatch", "thread").unwrap();
+    let node = Node::new_with(&config, None, Adopt::default(), Some(sink)).unwrap();
+    node.start().unwrap();
+    (0..1000).for_each(|i| node.shared().log(level::ERROR, "test", || i.to_string()));
+    node.free().unwrap();
+    assert_eq!(told.iter().count(), 1000);
+}
+
 /// An address that receives datagrams and never answers.
 fn dead_end() -> SocketAddr {
     static SOCKET: OnceLock<std::net::UdpSocket> = OnceLock::new();
