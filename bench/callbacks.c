@@ -101,7 +101,7 @@ static void row(const char *what, const char *dispatch) {
         rates[n] = measure(dispatch);
     qsort(rates, ROUNDS, sizeof rates[0], by_size);
     double rate = rates[ROUNDS / 2];
-    printf("%-58s %9.2f million/s  reach %.0f million/s: %s\n", what, rate / 1e6, REACH / 1e6, rate >= REACH ? "OK" : "behind");
+    printf("%-58s %9.2f million/s  target %.0f million/s: %s\n", what, rate / 1e6, REACH / 1e6, rate >= REACH ? "OK" : "behind");
 }
 
 int main(void) {

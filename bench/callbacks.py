@@ -98,7 +98,7 @@ async def broadcasts() -> list[tuple[float, float]]:
 
 
 def row(what: str, figure: str, reach: str, is_reached: bool) -> None:
-    print(f"{what:<58} {figure:>19}  reach {reach}: {'OK' if is_reached else 'behind'}")
+    print(f"{what:<58} {figure:>19}  target {reach}: {'OK' if is_reached else 'behind'}")
 
 
 def main() -> None:

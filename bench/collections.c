@@ -59,7 +59,7 @@ static void row(const char *what, void (*call)(bruit_data *), bruit_data *data, 
     double median = times[ROUNDS / 2];
     printf("%-58s %9.0f ns", what, median);
     if (reach > 0)
-        printf("         reach %.0f ns: %s", reach, median <= reach ? "OK" : "behind");
+        printf("         target %.0f ns: %s", reach, median <= reach ? "OK" : "behind");
     putchar('\n');
 }
 

@@ -159,7 +159,7 @@ fn spread(what: &'static str) {
         time,
         "ms",
         60.0,
-        format!("each writes a tenth; {sent:.1} MB sent, reach 12"),
+        format!("each writes a tenth; {sent:.1} MB sent, target 12"),
         "chitchat 300 ms, 65 MB",
     );
 }

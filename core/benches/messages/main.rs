@@ -133,7 +133,7 @@ fn to_all(wanted: &impl Fn(&&str) -> bool) {
             flows.sort_by(|a, b| a.per_second.total_cmp(&b.per_second));
             let flow = &flows[rounds / 2];
             let detail = format!(
-                "{:.2} us of CPU for each delivery, all ten together (reach 1.00); of {} deliveries lost: {}",
+                "{:.2} us of CPU for each delivery, all ten together (target 1.00); of {} deliveries lost: {}",
                 flow.cpu_us,
                 number(flow.sent as f64),
                 lost.join(", "),
@@ -145,7 +145,7 @@ fn to_all(wanted: &impl Fn(&&str) -> bool) {
     for what in ["to all ten, 256 B: until the last has heard it, p50"].iter().filter(|row| wanted(row)) {
         let (half, worst) = middle_times(|| all::Ten::new(256).latencies());
         let verdict = if worst <= 1000.0 { "OK" } else { "behind" };
-        let detail = format!("p99 {} us, reach 1,000 us: {verdict}", number(worst));
+        let detail = format!("p99 {} us, target 1,000 us: {verdict}", number(worst));
         let others = "p50 and p99: iroh-gossip 460 and 1,200, memberlist (Go) 300,000 and 690,000, chitchat 1,900,000";
         Row { what, value: half, unit: "us", reach: Some(250.0), detail, others }.print();
     }

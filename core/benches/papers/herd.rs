@@ -59,9 +59,9 @@ pub fn herd(size: Size) -> Table {
         rows.extend(pair_rows(size, machines, &pair[0], &pair[1]));
     }
     let about = format!(
-        "Rapid §7, Figure 5 and Table 1: {n} members start at once and know one of them. Ordinary machines have lines \
-         of 1 Gbit/s with queues of 1,000 packets, and need 10 µs for each packet that they read. The paper's figures \
-         are Rapid's. The algorithm here is the engine with memberlist's options."
+        "Rapid §7, Figure 5 and Table 1: {n} members start at once with one seed. Ordinary machines have 1 Gbit/s \
+         links with 1,000-packet queues, and take 10 µs to read a packet. The paper's figures are Rapid's. Baseline: \
+         the engine with memberlist's options."
     );
     Table { name: "herd", about, rows }
 }
@@ -90,13 +90,13 @@ fn pair_rows(size: Size, machines: &str, theirs: &Outcome, ours: &Outcome) -> Ve
             slack: Slack::By(0.5),
             cost: Some(ours.cost),
             note: "Figure 5, read off: Rapid 53 s, memberlist 97 s at 2,000; costs are until then".to_owned(),
-            ..row("until all list all", "s", seconds(theirs.took), seconds(ours.took))
+            ..row("time to converge", "s", seconds(theirs.took), seconds(ours.took))
         },
         Row {
             paper: paper(4.0),
             note: "Table 1: Rapid 4, memberlist 1,858 at 2,000".to_owned(),
-            ..row("different sizes seen, every 100 ms", "sizes", theirs.sizes as f64, ours.sizes as f64)
+            ..row("distinct cluster sizes seen, every 100 ms", "sizes", theirs.sizes as f64, ours.sizes as f64)
         },
-        row("sent by the one through which all join", "MB", theirs.seed_bytes / 1e6, ours.seed_bytes / 1e6),
+        row("sent by the seed", "MB", theirs.seed_bytes / 1e6, ours.seed_bytes / 1e6),
     ]
 }

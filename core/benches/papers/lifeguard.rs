@@ -203,9 +203,9 @@ pub fn latency(size: Size) -> Table {
     Table {
         name: "lifeguard-latency",
         about: format!(
-            "Lifeguard §V, Table V: {MEMBERS} members, of which C = {} block in their sends and receives for D = {} s; the \
-             time until the first other member, and until all of them, report DEAD. {} runs. The algorithm here is the \
-             paper's SWIM with α 5. The reach is 54 % and 76 % of its figures.",
+            "Lifeguard §V, Table V: among {MEMBERS} members, C = {} block in sends and receives for D = {} s; time \
+             until the first and until all other members report DEAD, in {} runs. Baseline: the paper's SWIM with α \
+             5. The targets are 54 % and 76 % of its figures.",
             if size == Size::Full { "1 to 32" } else { "16" },
             if size == Size::Full { "16.4 and 32.8" } else { "32.8" },
             cells.len(),
@@ -234,10 +234,10 @@ pub fn false_positives(size: Size) -> Table {
         rows.push(told("SWIM: FP", "a run", 78.5, within(theirs.fp / runs, 2.0), ""));
         let rare = "few events, each of which up to 127 members report";
         rows.push(told("SWIM: FP−", "a run", 0.307, within(theirs.fp_outside / runs, 8.0), rare));
-        rows.push(told("SWIM: messages", "a member and run", 787.0, within(theirs.packets / runs, 1.15), ""));
-        let codec = "memberlist's messages have 368 B on average, and ours are shorter";
+        rows.push(told("SWIM: messages", "per member and run", 787.0, within(theirs.packets / runs, 1.15), ""));
+        let codec = "memberlist's messages have 368 B on average, and bruit's are shorter";
         let kib = Baseline::told(theirs.bytes / runs / 1024.0);
-        rows.push(told("SWIM: bytes", "KiB a member and run", 283.0, kib, codec));
+        rows.push(told("SWIM: bytes", "KiB per member and run", 283.0, kib, codec));
         // Figure 2, read off.
         for (c, paper) in CONCURRENT.into_iter().zip([1.9, 12.5, 23.0, 48.0, 71.0, 94.0, 123.0, 160.0, 167.0]) {
             let here = Sum::of(cells.iter().zip(&swims).filter(|(cell, _)| cell.c == c).map(|(_, o)| o));
@@ -286,11 +286,10 @@ pub fn false_positives(size: Size) -> Table {
     Table {
         name: "lifeguard",
         about: format!(
-            "Lifeguard §V, Tables IV and VI, Figure 2: {MEMBERS} members. For two minutes C of them have anomalies of \
-             length D, with I in between. {} runs, one for each C × D × I. The paper's figures are those of its SWIM, then \
-             Lifeguard's (α 5, β 6) in percent of them. There are two figures for bruit: *blocked*, with waiting sends and \
-             receives while all timers go on, as the paper describes it; and *stopped*, with the whole machine stopped, as \
-             for a thread without CPU.",
+            "Lifeguard §V, Tables IV and VI, Figure 2: for two minutes, C of {MEMBERS} members have anomalies of \
+             duration D at interval I; {} runs, one per C × D × I. The paper's figures are for its SWIM, then for \
+             Lifeguard (α 5, β 6) as a percentage of those. bruit runs twice: *blocked* holds sends and receives \
+             while timers run, as in the paper; *stopped* halts the whole machine, like CPU starvation.",
             cells.len(),
         ),
         rows,

@@ -99,7 +99,7 @@ fn main() -> ExitCode {
     for failure in &failures {
         println!("failed: {failure}");
     }
-    println!("{} failed, {short} fall short of what we reach for", failures.len());
+    println!("{} failed, {short} miss their target", failures.len());
     match failures.is_empty() && (short == 0 || size == Size::Short) {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,

@@ -51,19 +51,19 @@ pub fn views(size: Size) -> Table {
     rows.extend(shape(size, &graph, path, 0.000_5));
     let contact = net.world.engine(net.nodes[0]).counters().neighbours_lost as f64 / n as f64;
     rows.push(Row {
-        note: "all joined by one contact; the paper's changes one for each, or more".into(),
-        ..Row::ours("neighbours that the contact exchanged", "for each joiner", contact)
+        note: "all joined through one contact; the paper's contact replaces at least one per joiner".into(),
+        ..Row::ours("neighbours replaced at the contact", "for each joiner", contact)
     });
     let listed = net.nodes.iter().map(|&i| net.world.engine(i).live() as f64).collect::<Vec<_>>();
-    rows.push(Row::ours("members that one lists", "members", mean(&listed)));
+    rows.push(Row::ours("members listed per node", "members", mean(&listed)));
     if let (Size::Full, Some(before), Some(now)) = (size, before, resident_gib()) {
         let kib = (now - before) * 1024.0 * 1024.0 / n as f64;
         rows.push(Row {
             slack: Slack::Machine,
             reach: Some(64.0),
-            note: "the simulated world's own included; with a list of all it is 1,200 at 10,000, and grows with n"
+            note: "includes the simulator's overhead; with full membership it is 1,200 at 10,000, and grows with n"
                 .into(),
-            ..Row::ours("memory", "KiB a member", kib)
+            ..Row::ours("memory", "KiB per member", kib)
         });
     }
     let meter = Meter::start(&net.world);
@@ -92,7 +92,7 @@ pub fn views(size: Size) -> Table {
         reach: Some(1.010_1 * (n - 1) as f64),
         note: "Plumtree Table 1; flooding takes 39,984".into(),
         ..Row::ours(
-            "one sender, one broadcast a second: payloads",
+            "one sender, 1 broadcast/s: payloads",
             "copies each",
             each(net.sum(|c| c.broadcast_pushes + c.broadcast_answers) - pushes),
         )
@@ -100,7 +100,7 @@ pub fn views(size: Size) -> Table {
     rows.push(Row {
         paper: paper(29_989.33),
         reach: Some((n - 1) as f64),
-        ..Row::ours("one sender, one broadcast a second: control", "packets each", each(net.control() - control))
+        ..Row::ours("one sender, 1 broadcast/s: control", "packets each", each(net.control() - control))
     });
     rows.push(Row {
         paper: paper(9.0),
@@ -109,9 +109,9 @@ pub fn views(size: Size) -> Table {
         ..Row::ours("one sender: last delivery hop", "hops", mean(&hops))
     });
     let about = format!(
-        "HyParView Table 1 and Figure 5; Plumtree Table 1: {n} members with `membership = partial`, which joined one \
-         after another at one contact, 2 ms apart. A cycle is a shuffle ({CYCLE:?}). No member lists all. The papers' \
-         figures are for 10,000."
+        "HyParView Table 1 and Figure 5; Plumtree Table 1: {n} members with `membership = partial` join through one \
+         contact, 2 ms apart. A cycle is one shuffle interval ({CYCLE:?}). The papers' figures are for 10,000 \
+         members."
     );
     Table { name: "partial", about, rows }
 }
@@ -121,10 +121,10 @@ pub fn failures(size: Size) -> Table {
     let n = size.pick(1_000, 10_000);
     let rows = after_failures(size, &|| grown(7, n, size.pick(3, 5)), Some(0));
     let about = format!(
-        "HyParView Figures 2 and 4: a share of {n} members with `membership = partial` fails at the same moment, and \
-         the others broadcast, one after another and 20 ms apart. All have one seed, which survives. A cycle is \
-         {CYCLE:?}. At 95 % every sixth member knows no survivor (0.95^35). The paper's figure comes from that; here \
-         such a member calls its seed."
+        "HyParView Figures 2 and 4: a fraction of {n} members with `membership = partial` fails at once, and the \
+         survivors broadcast in turn, 20 ms apart. The only seed survives. A cycle is {CYCLE:?}. At 95 %, one member \
+         in six knows no survivor (0.95^35), which explains the paper's figure; in bruit such a member contacts its \
+         seed."
     );
     Table { name: "partial-failures", about, rows }
 }

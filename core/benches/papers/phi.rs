@@ -358,9 +358,9 @@ pub fn accrual(size: Size) -> Table {
         });
     }
     let about =
-        "Hayashibara et al. 2004 §V, Figures 8 and 9: a week of heartbeats made after its statistics, 5,845,712 sent \
-             and 0.4 % lost in 814 runs. The paper's algorithm is the normal model with 1,000 samples. bruit has the \
-             defaults of lan, for heartbeats ten times as frequent."
+        "Hayashibara et al. 2004 §V, Figures 8 and 9: a synthetic week of heartbeats with the paper's statistics, \
+             5,845,712 sent and 0.4 % lost in 814 bursts. Baseline: the normal model with 1,000 samples. bruit uses \
+             the lan defaults, scaled to ten times the heartbeat rate."
             .to_owned();
     Table { name: "phi", about, rows }
 }

@@ -207,8 +207,8 @@ pub fn faults(size: Size) -> Table {
     }
     let about = format!(
         "Rapid §7, Figures 9 and 10: {n} members, {FAULTY} of them faulty for {seconds} s. The paper's figures are \
-         Rapid's. The algorithm here is the engine with memberlist's options, which oscillates as the paper says. For \
-         bruit the worst of {SEEDS} runs counts."
+         Rapid's. Baseline: the engine with memberlist's options, which oscillates as the paper reports. bruit's \
+         figures are the worst of {SEEDS} runs."
     );
     Table { name: "rapid-faults", about, rows }
 }
@@ -270,17 +270,17 @@ fn fault_rows(fault: Fault, theirs: &Outcome, ours: &Outcome) -> Vec<Row> {
                 }
                 _ => String::new(),
             },
-            ..of("returns of each, per healthy member", "times", Less, None, |o| o.returns)
+            ..of("rejoins of each, per healthy member", "times", Less, None, |o| o.returns)
         },
-        Row { slack: Slack::By(15.0), ..of("removed for good after", "s", Less, None, |o| o.removed_after) },
-        of("changes of a healthy member's list", "changes", Neither, Some(1.0), |o| o.changes),
+        Row { slack: Slack::By(15.0), ..of("permanently removed after", "s", Less, None, |o| o.removed_after) },
+        of("view changes at a healthy member", "changes", Neither, Some(1.0), |o| o.changes),
         of("a faulty member is suspected", "a minute", Neither, None, |o| o.suspected.0),
         of("a healthy member is suspected", "a minute", Neither, None, |o| o.suspected.1),
-        of("different sizes seen", "sizes", Neither, Some(2.0), |o| o.sizes as f64),
-        of("most different lists at once", "lists", Neither, None, |o| o.lists as f64),
-        of("seconds in which lists differ", "% of all", Neither, None, |o| o.divided * 100.0),
-        of("sent by a healthy member in a second, p99", "bytes", Neither, None, |o| o.bytes_p99),
-        of("sent by a healthy member in a second, most", "bytes", Neither, None, |o| o.bytes_max),
+        of("distinct cluster sizes seen", "sizes", Neither, Some(2.0), |o| o.sizes as f64),
+        of("most distinct views at once", "lists", Neither, None, |o| o.lists as f64),
+        of("time with differing views", "% of all", Neither, None, |o| o.divided * 100.0),
+        of("sent per second by a healthy member, p99", "bytes", Neither, None, |o| o.bytes_p99),
+        of("sent per second by a healthy member, max", "bytes", Neither, None, |o| o.bytes_max),
     ]
 }
 
@@ -292,9 +292,9 @@ pub fn crashes(size: Size) -> Table {
     });
     let rows = fault_rows(Fault::Crash, &outcomes[0], &worst(&outcomes[1..]));
     let about = format!(
-        "Rapid §7, Figure 8: {FAULTY} of {n} members lose their power at once. The paper's figures are Rapid's, which \
-         removes all in one step about 10 s after memberlist. The algorithm here is memberlist's. For bruit the worst \
-         of {SEEDS} runs counts."
+        "Rapid §7, Figure 8: {FAULTY} of {n} members lose power at once. The paper's figures are Rapid's, which \
+         removes them in one step about 10 s after memberlist. Baseline: memberlist's algorithm. bruit's figures are \
+         the worst of {SEEDS} runs."
     );
     Table { name: "rapid-crashes", about, rows }
 }

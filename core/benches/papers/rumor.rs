@@ -64,7 +64,7 @@ pub fn rounds(size: Size) -> Table {
                 String::new()
             },
             ..Row::ours(
-                format!("{n} members, told for eight rounds: all have it after"),
+                format!("{n} members, pushed for eight rounds: time to reach all"),
                 "rounds",
                 rounds(run(&as_often, &network).0),
             )
@@ -72,18 +72,18 @@ pub fn rounds(size: Size) -> Table {
         let (took, copies) = run(&config, &network);
         rows.push(Row {
             slack: Slack::By(0.2),
-            ..Row::ours(format!("{n} members: all have it after"), "rounds", rounds(took))
+            ..Row::ours(format!("{n} members: time to reach all"), "rounds", rounds(took))
         });
         rows.push(Row {
-            note: format!("there {messages} until all have it"),
-            ..Row::ours(format!("{n} members: copies in all"), "copies", copies)
+            note: format!("gossiper sends {messages} until all have it"),
+            ..Row::ours(format!("{n} members: total copies"), "copies", copies)
         });
         let (took, _) = run(&lan, &Network::default());
-        rows.push(Row::ours(format!("{n} members, lan: all have it after"), "ms", 1e3 * took));
+        rows.push(Row::ours(format!("{n} members, lan: time to reach all"), "ms", 1e3 * took));
     }
-    let about = "deeborania/gossiper 0.1.0: one rumor in a cluster in which all members know each other, with a fan-out of 3 \
-             and no loss. A packet takes one `gossip_interval`, which is a round. The algorithm here is the same push in \
-             lock step, as the mean of 2,000 trials. *lan* is the default network, 0.2 to 2 ms."
+    let about = "deeborania/gossiper 0.1.0: one rumor, full membership, fan-out 3, no loss. A packet takes one round \
+             (`gossip_interval`). Baseline: the same push gossip in lock step, mean of 2,000 trials. *lan* is the \
+             default network, with delays of 0.2 to 2 ms."
         .into();
     Table { name: "rumor", about, rows }
 }

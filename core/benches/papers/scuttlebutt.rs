@@ -174,21 +174,21 @@ pub fn overload(size: Size) -> Table {
         Row {
             paper: Some(Paper { figure: 5.0, give: 3.0 }),
             baseline: Baseline::told(base),
-            ..Row::new("before: the oldest update that somebody lacks", "s")
+            ..Row::new("before: maximum staleness", "s")
         },
         Row {
             paper: Some(Paper { figure: 24.0, give: 8.0 }),
             baseline: Baseline::told(peak),
             reach: Some(10.0),
             cost: Some(ours.cost),
-            ..Row::ours("overload: the oldest update that somebody lacks", "s", ours.peak)
+            ..Row::ours("overload: maximum staleness", "s", ours.peak)
         },
-        Row::ours("bytes a member and second", "B", ours.bytes),
+        Row::ours("bytes per member and second", "B", ours.bytes),
     ];
-    let about = "Scuttlebutt §3.3: 128 members update their 64 keys once a second, then twice, and each gossips with one other a second, \
-             in lock step. A message has 100 updates at most, those of the member with the most first (*scuttle-depth*), which is \
-             too few for two updates a second. Ours have one map with all keys, with the defaults, and no limit but what \
-             their packets cost."
+    let about = "Scuttlebutt §3.3: 128 members with 64 keys each make one update per second, then two, and gossip \
+             with one peer per second in lock step. A message holds at most 100 updates, starting with the member \
+             that has most (*scuttle-depth*), which is too few for the higher rate. bruit runs one map with all keys, \
+             default options and no such cap."
         .into();
     Table { name: "scuttlebutt", about, rows }
 }

@@ -26,7 +26,7 @@ pub fn speed(size: Size) -> Table {
             ratio = f64::max(ratio, (seconds / 5) as f64 / took);
         }
         let row = |what: &str, unit, ours, reach| Row {
-            what: format!("{n} members that all know each other: {what}"),
+            what: format!("{n} members, full membership: {what}"),
             unit,
             better: Better::More,
             paper: None,
@@ -44,8 +44,7 @@ pub fn speed(size: Size) -> Table {
         }
     }
     let about =
-        "An idle cluster; an event is a timer or a packet. Seconds are those in which the simulator had one core. The \
-         best of five stretches counts."
+        "An idle cluster; an event is a timer or a packet. Times are CPU seconds on one core, best of five intervals."
             .to_owned();
     Table { name: "speed", about, rows }
 }

@@ -54,8 +54,8 @@ pub fn formulas(size: Size) -> Table {
     }
     Table {
         name: "swim-formulas",
-        about: "SWIM §3.1, §4.1, Figure 3b: the simulator beside the paper's calculations. The algorithm here is the engine \
-             without everything that SWIM does not have. For *infected* and *news* it is a model of the paper's rounds."
+        about: "SWIM §3.1, §4.1, Figure 3b: the simulator against the paper's analysis. Baseline: the engine without \
+             bruit's extensions to SWIM; for *infected* and *news*, a model of the paper's rounds."
             .to_owned(),
         rows,
     }
@@ -151,8 +151,8 @@ pub fn load(size: Size) -> Table {
         });
     }
     let about = format!(
-        "SWIM §5.1, Figure 2: packets that a member sends in a period, in an idle cluster without loss, over {periods} \
-         periods. The algorithm here is the engine with probe_order = robin."
+        "SWIM §5.1, Figure 2: packets per member and period in an idle, lossless cluster, over {periods} periods. \
+         Baseline: the engine with `probe_order = robin`."
     );
     Table { name: "swim-load", about, rows }
 }
@@ -178,7 +178,7 @@ fn idle(seed: u64, n: usize, periods: u64, config: &Config) -> Load {
     Load {
         probes: of(PING) + of(ACK),
         all: (0..KINDS).map(of).sum(),
-        others: if others.is_empty() { String::new() } else { format!("besides {}", others.join(", ")) },
+        others: if others.is_empty() { String::new() } else { format!("includes {}", others.join(", ")) },
         cost: meter.cost(&world, n),
     }
 }
@@ -239,7 +239,7 @@ pub fn first_ping(size: Size) -> Table {
             reach: Some(1.2),
             slack: Slack::By(0.1),
             note: format!(
-                "the longest of {}: {:.1} periods in SWIM's order, {:.2} in ours",
+                "the longest of {}: {:.1} periods in SWIM's order, {:.2} in bruit's",
                 ours.len(),
                 quantile(&mut robin, 1.0),
                 quantile(&mut ours, 1.0)
@@ -248,8 +248,8 @@ pub fn first_ping(size: Size) -> Table {
         },
     ];
     let about = format!(
-        "SWIM §3.1, §4.3: {} crashes among 100 members, one after another. By calculation, independent and \
-         unsynchronised lists give 1.0 and 4.6. The algorithm here is the engine with probe_order = robin.",
+        "SWIM §3.1, §4.3: {} successive crashes among 100 members. Analysis gives 1.0 and 4.6 for independent, \
+         unsynchronised lists. Baseline: the engine with `probe_order = robin`.",
         worlds * crashes
     );
     Table { name: "swim-first-ping", about, rows }
@@ -328,20 +328,19 @@ pub fn joins(size: Size) -> Table {
             reach: Some(JOINERS as f64),
             cost: Some(mean_cost(results.iter().map(|r| r.cost))),
             note: format!("the shortest list of any member in {runs} runs"),
-            ..Row::new(format!("{percent:.0} % loss, ours beside suspicion"), "members")
+            ..Row::new(format!("{percent:.0} % loss, bruit against suspicion"), "members")
         });
         rows.push(Row {
             ours: Some(deaths as f64),
             reach: Some(0.0),
             slack: Slack::By(if loss > 0.2 { 3.0 } else { 0.0 }),
-            note: "each member that removes another one counts, also if it lists it again".to_owned(),
-            ..Row::new(format!("{percent:.0} % loss, ours: removed by mistake"), "removals in all runs")
+            note: "every removal by every member counts, even a temporary one".to_owned(),
+            ..Row::new(format!("{percent:.0} % loss, bruit: false removals"), "removals in all runs")
         });
     }
     let about = format!(
-        "SWIM §5.3: {JOINERS} members join, one every {PACE} s, and are counted after {END} s. The paper does not say \
-         how fast they join; at this pace its three figures come out. The algorithm here is a model of SWIM with the \
-         constants of §5."
+        "SWIM §5.3: {JOINERS} members join, one every {PACE} s, and are counted after {END} s. The paper gives no \
+         join rate; this one reproduces its three figures. Baseline: a model of SWIM with the constants of §5."
     );
     Table { name: "swim-joins", about, rows }
 }

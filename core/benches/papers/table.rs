@@ -198,8 +198,8 @@ impl Row {
                 Verdict::Reached if self.ours.is_none() && within.is_none() => "".to_owned(),
                 Verdict::Reached if self.ours.is_none() => "reproduced".to_owned(),
                 Verdict::Reached if self.reach.is_none() => "".to_owned(),
-                Verdict::Reached => "reached".to_owned(),
-                Verdict::FallsShort => "falls short".to_owned(),
+                Verdict::Reached => "met".to_owned(),
+                Verdict::FallsShort => "misses target".to_owned(),
                 Verdict::NotReproduced => "NOT REPRODUCED".to_owned(),
                 Verdict::BehindPaper => "BEHIND THE PAPER".to_owned(),
                 Verdict::BehindLast(last) => format!("BEHIND LAST TIME: {}", number(*last)),
@@ -209,8 +209,7 @@ impl Row {
     }
 }
 
-const HEADS: [&str; 9] =
-    ["", "unit", "paper", "its algorithm here", "ours", "reach", "packets/s", "bytes/s", "verdict"];
+const HEADS: [&str; 9] = ["", "unit", "paper", "baseline", "bruit", "target", "packets/s", "bytes/s", "verdict"];
 
 impl Table {
     /// As Markdown, which reads as well on a terminal.

@@ -194,13 +194,13 @@ pub fn stable(size: Size) -> Table {
         paper: paper(9_999.0),
         reach: of_all(1.010_1),
         note: "Plumtree Table 1; flooding takes 39,984".into(),
-        ..Row::ours("one sender, one broadcast a second: payloads", "copies each", payload)
+        ..Row::ours("one sender, 1 broadcast/s: payloads", "copies each", payload)
     });
     rows.push(Row {
         paper: paper(29_989.33),
         reach: of_all(1.0),
         note: "packets that begin with IHAVE, GRAFT, PRUNE or IDONTWANT; the paper batches nothing".into(),
-        ..Row::ours("one sender, one broadcast a second: control", "packets each", control)
+        ..Row::ours("one sender, 1 broadcast/s: control", "packets each", control)
     });
     rows.push(Row {
         paper: paper(9.0),
@@ -209,10 +209,7 @@ pub fn stable(size: Size) -> Table {
         ..Row::ours("one sender: last delivery hop", "hops", hop)
     });
     let (_, control, ..) = measure(&mut net, &[0], size.pick(100, 50), ms(50));
-    rows.push(Row {
-        reach: of_all(1.0),
-        ..Row::ours("one sender, 20 broadcasts a second: control", "packets each", control)
-    });
+    rows.push(Row { reach: of_all(1.0), ..Row::ours("one sender, 20 broadcasts/s: control", "packets each", control) });
 
     // Many senders, again and again.
     let senders: Vec<usize> = (0..size.pick(20, 50)).map(|k| k * (n / 50) + 1).collect();
@@ -243,17 +240,17 @@ pub fn stable(size: Size) -> Table {
     rows.push(Row {
         paper: paper(9_999.0),
         reach: of_all(1.010_1),
-        ..Row::ours("senders that never spoke before: payloads", "copies each", payload)
+        ..Row::ours("first-time senders: payloads", "copies each", payload)
     });
     rows.push(Row {
         reach: (size == Size::Full).then_some(17.0),
         note: "Plumtree Figure 2c, read off: 17 with its optimisation, 50 to 77 without; both have one tree for all"
             .into(),
-        ..Row::ours("senders that never spoke before: last delivery hop", "hops", hop)
+        ..Row::ours("first-time senders: last delivery hop", "hops", hop)
     });
     let about = format!(
-        "HyParView Table 1; Plumtree Table 1 and Figure 2: {n} members, active view 5, passive view 30. Each member has \
-         the whole member table. Broadcasts carry 64 bytes. The papers' figures are for 10,000."
+        "HyParView Table 1; Plumtree Table 1 and Figure 2: {n} members with full membership, active view 5, passive \
+         view 30, 64-byte broadcasts. The papers' figures are for 10,000 members."
     );
     Table { name: "tree", about, rows }
 }
@@ -324,9 +321,9 @@ pub fn failures(size: Size) -> Table {
     let n = size.pick(500, 10_000);
     let rows = after_failures(size, &|| Net::woken(7, n), None);
     let about = format!(
-        "HyParView Figures 2 and 4, Plumtree Figure 6a: a share of {n} members fails at the same moment, and the others \
-         broadcast, one after another and 20 ms apart. The paper counts what arrives without any repair, and bruit's \
-         figures include repair: they compare only what a user sees. The paper counts healing in cycles of its shuffle."
+        "HyParView Figures 2 and 4, Plumtree Figure 6a: a fraction of {n} members fails at once, and the survivors \
+         broadcast in turn, 20 ms apart. The paper counts deliveries without repair and bruit counts them with \
+         repair, so the figures compare only what an application sees. The paper measures healing in shuffle cycles."
     );
     Table { name: "tree-failures", about, rows }
 }
@@ -375,7 +372,7 @@ pub fn after_failures(size: Size, make: &(impl Fn() -> Net + Sync), spared: Opti
         rows.push(more(Row {
             paper: paper(first),
             reach: Some(100.0),
-            ..Row::ours(format!("{what}: first message, in the end"), "%", after.first * 100.0)
+            ..Row::ours(format!("{what}: first message, eventually"), "%", after.first * 100.0)
         }));
         rows.push(Row {
             better: Better::Neither,
@@ -392,7 +389,7 @@ pub fn after_failures(size: Size, make: &(impl Fn() -> Net + Sync), spared: Opti
             }
             .into(),
             ..Row::ours(
-                format!("{what}: connected again after"),
+                format!("{what}: reconnected after"),
                 "s",
                 after.whole_after.map_or(f64::INFINITY, |t| t.as_secs_f64()),
             )

@@ -32,8 +32,8 @@ impl Row<'_> {
     fn print_where(&self, is_reached: impl Fn(f64) -> bool) {
         let verdict = match self.reach {
             None => String::new(),
-            Some(reach) if is_reached(reach) => format!("reach {} {}: OK", number(reach), self.unit),
-            Some(reach) => format!("reach {} {}: behind", number(reach), self.unit),
+            Some(reach) if is_reached(reach) => format!("target {} {}: OK", number(reach), self.unit),
+            Some(reach) => format!("target {} {}: behind", number(reach), self.unit),
         };
         println!("{:<58} {:>9} {:<10} {verdict}", self.what, number(self.value), self.unit);
         for line in [&self.detail, self.others].into_iter().filter(|line| !line.is_empty()) {
