@@ -1,7 +1,7 @@
-"""bruit, Redis, etcd, ZooKeeper and NATS on the same works, in one run: `make bench-servers`.
+"""Runs bruit, Redis, etcd, ZooKeeper and NATS through the same workloads: `make bench-servers`.
 
-Fetches and unpacks the servers below build/servers, starts three of each on 127.0.0.1, measures, and ends them. Writes
-bench/results/servers-DATE.json and docs/design/servers.md.
+Unpacks the servers under build/servers, starts three of each on 127.0.0.1, measures, and stops them. A run of all systems on an
+idle machine is published as bench/results/servers-DATE.json and .md. Other runs stay in build/servers.
 """
 
 from __future__ import annotations
@@ -14,14 +14,13 @@ import time
 
 from clusters import started
 from comparison import DISK, SYSTEMS, WORKS
-from packages import ROOT, fetch, output, versions
-from report import ServerResults, figures, page
+from packages import BUILT, ROOT, fetch, output, versions
+from report import ServerResults, figures, publish
 from running import leave_nobody_behind
 from samples import Figures, Trouble, number, outcome
-from this_machine import this_machine
+from this_machine import is_idle, this_machine, wait_until_idle
 
 RESULTS = ROOT / "bench" / "results"
-PAGE = ROOT / "docs" / "design" / "servers.md"
 CLIENT = ROOT / "target" / "release" / "bench-servers"
 
 # Beyond the time of the work itself: starting, the last answers, and giving up.
@@ -74,34 +73,35 @@ def brief(found: Figures | str) -> str:
     return ", ".join(f"{name} {number(value)}" for name, value in found.items() if value is not None)
 
 
-def write_page(results: ServerResults, source: pathlib.Path) -> None:
-    PAGE.write_text(page(results, str(source.relative_to(ROOT))), encoding="utf-8")
-    print(f"{PAGE.relative_to(ROOT)} is generated from {source.relative_to(ROOT)}")
+def write_report(results: ServerResults, source: pathlib.Path) -> int:
+    """Returns the exit status."""
+    try:
+        print(f"wrote {publish(results, source)}")
+    except Trouble as trouble:
+        print(f"bench-servers: {trouble}", file=sys.stderr)
+        return 1
+    return 0
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quick", action="store_true", help="about four minutes: two rounds of 2 s for each work")
-    parser.add_argument("--rounds", type=int, help="rather than five, or two with --quick")
-    parser.add_argument("--seconds", type=float, help="for each work in each round, rather than 5, or 2 with --quick")
+    parser.add_argument("--quick", action="store_true", help="two rounds of 2 s per workload; four minutes")
+    parser.add_argument("--rounds", type=int, help="number of rounds (default: 5, or 2 with --quick)")
+    parser.add_argument("--seconds", type=float, help="duration of each workload (default: 5, or 2 with --quick)")
     everyone = ",".join([*SYSTEMS, DISK])
-    parser.add_argument("--only", default=everyone, help="some of them, with commas between: %(default)s; this writes no page")
-    parser.add_argument("--name", help="of the result file; servers- and today's date where not given, with -some after --only")
-    parser.add_argument("--note", default="", help="what a reader should know about this run")
-    parser.add_argument("--page", metavar="FILE", type=pathlib.Path, help="measure nothing: write the page from that result file")
+    parser.add_argument("--only", default=everyone, help="comma-separated subset of %(default)s; writes no report")
+    parser.add_argument("--name", help="name of the results file (default: servers-DATE)")
+    parser.add_argument("--note", default="", help="a remark to publish with the results")
+    parser.add_argument("--page", metavar="FILE", type=pathlib.Path, help="only regenerate the report of this results file")
     options = parser.parse_args()
     leave_nobody_behind()
     if options.page:
-        write_page(ServerResults.load(options.page), options.page.resolve())
-        return 0
+        return write_report(ServerResults.load(options.page), options.page)
     wanted = options.only.split(",")
     if unknown := [name for name in wanted if name not in (*SYSTEMS, DISK)]:
-        parser.error(f"no system is called {unknown[0]}; there are {everyone}")
+        parser.error(f"unknown system {unknown[0]}; choose from {everyone}")
     now = datetime.datetime.now(datetime.timezone.utc)
     rounds, seconds = options.rounds or (2 if options.quick else 5), options.seconds or (2.0 if options.quick else 5.0)
-    # A run of some systems must not replace the file from which the page was made.
-    name = options.name or now.strftime("servers-%Y-%m-%d") + ("" if options.only == everyone else "-some")
-    path = RESULTS / f"{name}.json"
     try:
         found = {"bruit": build()}
         if set(wanted) - {"bruit", DISK}:
@@ -111,13 +111,17 @@ def main() -> int:
         print(f"bench-servers: {trouble}", file=sys.stderr)
         return 1
     made = now.strftime("%Y-%m-%d %H:%M UTC")
+    is_complete = options.only == everyone
+    if is_complete:
+        wait_until_idle()
     results = ServerResults(made, this_machine(), rounds, options.quick, options.note, versions=found, seconds=seconds)
+    directory = RESULTS if is_complete and is_idle(results.machine) else BUILT
+    path = directory / f"{options.name or now.strftime('servers-%Y-%m-%d')}.json"
     measure(results, wanted, path)
     print("\n".join(figures(results)))
     print(f"{path.relative_to(ROOT)} holds every round")
-    if options.only == everyone:
-        write_page(results, path)
-    return 1 if results.failures else 0
+    status = write_report(results, path) if is_complete else 0
+    return 1 if results.failures else status
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
-"""Makes docs/design/servers.md from a result file."""
+"""Generates the report of `make bench-servers` from a results file."""
 
 from __future__ import annotations
 
+import pathlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Optional
@@ -9,6 +10,7 @@ from typing import Optional
 from comparison import ABSENT, CONFIGURATION, DISK, DONE, ROWS, SYSTEMS, Row
 from samples import Results, Summary, number
 from table import apart, cell, filled
+from this_machine import require_idle
 
 
 @dataclass
@@ -20,34 +22,33 @@ class ServerResults(Results):
     seconds: float = 0.0
 
 
+def publish(results: ServerResults, source: pathlib.Path) -> pathlib.Path:
+    """Writes the report next to its results file. Refuses results from a loaded machine."""
+    require_idle(results.machine)
+    path = source.with_suffix(".md")
+    path.write_text(page(results, source.name), encoding="utf-8")
+    return path
+
+
 def page(results: ServerResults, source: str) -> str:
-    kind = "a quick run" if results.quick else "a full run"
-    where = "; ".join(f"{key}: {value}" for key, value in results.machine.items())
+    command = "make bench-servers ARGS=--quick" if results.quick else "make bench-servers"
+    machine = "; ".join(f"{key}: {value}" for key, value in results.machine.items())
     opening = (
-        "Keys, counters, locks and a log that members of bruit share, beside the servers that applications use for them. All "
-        "systems do the same works in one run on one machine. Each figure is the median of the rounds, with the least and the "
-        "most in brackets. **Only ratios carry over to another machine, and only between systems that promise the same.** The "
-        f"second table says what each promises. This page is generated from [{source}](../{source})."
+        "Each cell is the median of the rounds, with the range in brackets. **Only ratios carry over to other machines, and only "
+        "between systems with the same guarantee**; the second table states each guarantee. "
+        f"This report is generated from [{source}]({source}); docs/design/comparison.md describes the method."
     )
     points = [
-        f"When: {results.made}, {kind} of {results.rounds} rounds, {number(results.seconds)} s for each work, "
-        f"{number(results.minutes)} minutes.",
-        f"Where: {where}.",
-        "How to repeat it: `make bench-servers`, or `make bench-servers ARGS=--quick` for about four minutes; `ARGS=--help` "
-        "tells the rest. It needs `apt-get`, which downloads the servers, and Java for ZooKeeper. The servers are unpacked below "
-        "build/ and not installed.",
-        "In each round the systems take turns, in the opposite order in every other round. The servers of a system run only "
-        "during its turn, and begin with empty data. Everything uses 127.0.0.1, and one disk.",
-        "A client of a server pays for a connection that an application with bruit inside does not have. That is part of the "
-        "comparison.",
+        f"Command: `{command}`, {results.rounds} rounds, {number(results.seconds)} s per workload, on {results.made}.",
+        f"Machine: {machine}.",
         *([results.note] if results.note else []),
     ]
-    lines = ["# Shared state, locks and the log beside servers", "", *filled(opening), ""]
+    lines = ["# Comparison with Redis, etcd, ZooKeeper and NATS", "", *filled(opening), ""]
     lines += [line for point in points for line in filled(f"- {point}", "  ")]
     lines += ["", "## Results", "", *verdict(results), "", *figures(results), ""]
     lines += ["Empty cells:", "", *(line for why in ABSENT for line in filled(f"- {why}", "  ")), ""]
     lines += [*disk(results), *failures(results)]
-    lines += ['## What "done" means', "", *table(["", *SYSTEMS.values()], DONE), ""]
+    lines += ["## What each system acknowledges", "", *table(["", *SYSTEMS.values()], DONE), ""]
     configured = [(SYSTEMS[name], results.versions.get(name, "not measured"), text) for name, text in CONFIGURATION.items()]
     lines += ["## Versions and configuration", "", *table(["", "version", "configuration"], configured)]
     return "\n".join(lines) + "\n"
@@ -86,14 +87,16 @@ def verdict(results: Results) -> list[str]:
     if not compared:
         return ["Nothing can be compared in this run."]
     count = sum(line.startswith("- ") for line in lost)
-    return [f"bruit loses {count} of {compared} rows:", "", *lost] if lost else [f"bruit loses none of {compared} rows."]
+    if not lost:
+        return [f"bruit is behind in none of {compared} rows."]
+    return [f"bruit is behind in {count} of {compared} rows:", "", *lost]
 
 
 def disk(results: Results) -> list[str]:
     found = results.summary("sync", DISK, "per_second")
     if found is None:
         return []
-    text = f"The disk alone syncs {cell(found)} records a second, written one after the other into a file of a fixed size."
+    text = f"The disk alone fsyncs {cell(found)} sequential records per second into a preallocated file."
     return [*filled(text), ""]
 
 

@@ -1,7 +1,7 @@
-"""bruit and its peers on the same works, in one run: `make bench-peers`.
+"""Runs bruit and other gossip libraries through the same workloads: `make bench-peers`.
 
-Builds or installs each peer below build/peers (the first time takes a quarter of an hour), measures, prints tables, and writes
-bench/results/NAME.json, docs/design/comparison.md and its pictures.
+Builds or installs each library under build/peers (about 15 minutes the first time), measures, prints tables, and writes
+bench/results/NAME.json, docs/design/comparison.md and its chart.
 """
 
 from __future__ import annotations
@@ -110,19 +110,19 @@ def write_page(results: Results, source: pathlib.Path) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quick", action="store_true", help="within half an hour: two rounds, fewer works and variants")
-    parser.add_argument("--rounds", type=int, help="rather than five, or two where it is quick")
-    parser.add_argument("--peers", default=",".join(PEERS), help="some of them, with commas between: %(default)s")
+    parser.add_argument("--quick", action="store_true", help="two rounds with fewer workloads and variants; 30 minutes")
+    parser.add_argument("--rounds", type=int, help="number of rounds (default: 5, or 2 with --quick)")
+    parser.add_argument("--peers", default=",".join(PEERS), help="comma-separated libraries (default: %(default)s)")
     names = ", ".join(work.name for work in WORKS)
-    parser.add_argument("--works", default="", help=f"those whose names begin so, with commas between: {names}")
-    parser.add_argument("--name", help="of the result file; today's date where not given")
-    parser.add_argument("--note", default="", help="what a reader should know about this run")
-    text = "do these works again for that result file, beside what else it has"
+    parser.add_argument("--works", default="", help=f"comma-separated prefixes of workloads: {names}")
+    parser.add_argument("--name", help="name of the results file (default: today's date)")
+    parser.add_argument("--note", default="", help="a remark to publish with the results")
+    text = "repeat the selected workloads and replace them in this results file"
     parser.add_argument("--again", metavar="FILE", type=pathlib.Path, help=text)
-    text = "go on with that result file where its run was interrupted, with as many rounds as it was to have"
+    text = "continue the interrupted run of this results file"
     parser.add_argument("--resume", metavar="FILE", type=pathlib.Path, help=text)
-    parser.add_argument("--no-variants", action="store_true", help="peers with their defaults only")
-    parser.add_argument("--page", metavar="FILE", type=pathlib.Path, help="measure nothing: write the page from that result file")
+    parser.add_argument("--no-variants", action="store_true", help="run default configurations only")
+    parser.add_argument("--page", metavar="FILE", type=pathlib.Path, help="only regenerate the page from this results file")
     parser.add_argument("--no-page", action="store_true", help="leave docs/design/comparison.md as it is")
     options = parser.parse_args()
     leave_nobody_behind()
@@ -133,7 +133,7 @@ def main() -> int:
         return 0
     wanted = options.peers.split(",")
     if unknown := [name for name in wanted if name not in PEERS]:
-        parser.error(f"no peer is called {unknown[0]}; there are {', '.join(PEERS)}")
+        parser.error(f"unknown library {unknown[0]}; choose from {', '.join(PEERS)}")
     chosen = tuple(options.works.split(","))
     now = datetime.datetime.now(datetime.timezone.utc)
     rounds = options.rounds or (2 if options.quick else 5)
@@ -150,7 +150,7 @@ def main() -> int:
     if options.no_variants:
         entrants = {name: one for name, one in entrants.items() if name in firsts(entrants)}
     if not can_be_alone():
-        print("no network namespace can be had: what crosses the wire is not counted")
+        print("cannot create a network namespace, so traffic is not counted")
     measure(results, entrants, works, rounds, path.resolve(), resumes=bool(options.resume))
     print(shown(results))
     print(f"{path} holds every round")

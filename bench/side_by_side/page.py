@@ -1,73 +1,100 @@
-"""Makes docs/design/comparison.md from a result file."""
+"""Generates docs/design/comparison.md from a results file."""
 
 from __future__ import annotations
 
 from samples import Results, number
 from table import LISTS_ALL, filled, markdown, rows
+from this_machine import IDLE_LOAD
 from works import MACHINE, TABLES
 
 LIMITS = (
-    ("udp_256_per_second", "datagrams of 256 bytes that one thread receives in a second, sent one by one by another"),
-    ("udp_1400_per_second", "the same with 1,400 bytes"),
-    ("udp_256_cpu_us", "CPU for each of 256 bytes, both threads, µs"),
-    ("udp_round_trip_us", "64 bytes from one thread to another and back, p50, µs"),
-    ("tcp_bytes_per_second", "bytes a second over one TCP connection"),
-    ("copy_1400_ns", "copying 1,400 bytes, ns"),
-    ("seal_and_open_256_ns", "sealing and opening 256 bytes with ChaCha20-Poly1305, ns"),
-    ("seal_and_open_1400_ns", "the same with 1,400 bytes, ns"),
+    ("udp_256_per_second", "256-byte UDP datagrams per second, between two threads"),
+    ("udp_1400_per_second", "The same with 1,400 bytes"),
+    ("udp_256_cpu_us", "CPU per 256-byte datagram, both threads, µs"),
+    ("udp_round_trip_us", "64-byte UDP round trip, p50, µs"),
+    ("tcp_bytes_per_second", "Bytes per second over one TCP connection"),
+    ("copy_1400_ns", "Copy 1,400 bytes, ns"),
+    ("seal_and_open_256_ns", "Encrypt and decrypt 256 bytes with ChaCha20-Poly1305, ns"),
+    ("seal_and_open_1400_ns", "The same with 1,400 bytes, ns"),
+)
+
+SERVERS = (
+    "`make bench-servers` compares bruit's maps, counters, locks, leader election and event log with Redis, etcd, ZooKeeper and "
+    "NATS. The manual publishes no figures from it. A full run takes 20 minutes (`ARGS=--quick`: four), and writes its report to "
+    "`bench/results/` only if the load average at the start was at most {idle}. It downloads the servers with `apt-get` and "
+    "unpacks them under `build/`; ZooKeeper needs Java.",
+    "Each system runs as three servers on loopback and one disk, starts empty, and runs only during its turn. bruit's members "
+    "run inside the client process with encryption; the servers are reached over unencrypted connections. **The systems "
+    "acknowledge different things**: bruit and Redis acknowledge a put or a lock from memory, etcd and ZooKeeper after a "
+    "majority has fsynced it, and NATS after a majority has written it. The report states each system's guarantee for each "
+    "workload; compare only like with like.",
 )
 
 
 def page(results: Results, source: str) -> str:
     tables = [markdown(results, table) for table in TABLES if rows(results, table)]
-    return "\n".join([*opening(results, source), *entrants(results), *tables, *limits(results)])
+    return "\n".join([*opening(results, source), *tables, *method(results), *entrants(results), *limits(results), *servers()])
 
 
 def opening(results: Results, source: str) -> list[str]:
-    kind = "a quick run" if results.quick else "a full run"
-    described = "; ".join(f"{key}: {value}" for key, value in results.machine.items())
     paragraph = (
-        "bruit and other systems do the same work, in one run on one machine, with one program for each and the same measuring "
-        "loops. Each figure is the median of the rounds, with the least and the most in brackets. **Only ratios carry over to "
-        "another machine**, and CPU varies less than time. The text above each table says where bruit loses. This page is "
-        f"generated from [{source}](../{source})."
+        "bruit and other gossip libraries run the same workloads on one machine. Each cell is the median of the rounds, with the "
+        "range in brackets. Any result that beats bruit's by more than 1 % is listed above its table. **Only ratios carry over "
+        "to other machines.** [performance.md](performance.md) has the figures that only bruit's own benchmarks measure."
     )
+    picture = "![Bar charts of six results, best first](../images/peers.png)"
+    command = "make bench-peers ARGS=--quick" if results.quick else "make bench-peers"
+    machine = "; ".join(f"{key}: {value}" for key, value in results.machine.items())
     points = [
-        f"When: {results.made}, {kind} of {results.rounds} rounds, {number(results.minutes)} minutes.",
-        f"Where: {described}.",
-        "How to repeat it: `make bench-peers`, or `make bench-peers ARGS=--quick`; `ARGS=--help` tells the rest.",
-        "Rounds are interleaved: all entrants do one work before the next one begins, in the opposite order in every other "
-        "round. All of them do works that are mostly waiting (deaths, idling, the busy machine) at the same time.",
-        "All nodes of a cluster run in one process, on two threads of the peer's runtime if it has one. They use loopback in a "
-        "network namespace of their own. Nodes that are killed, and those on the busy machine, have a process each.",
-        "bruit encrypts and checks everything. Peers run with the defaults of their documentation, and variants are named. "
-        "Peers that encrypt only on request are also measured with encryption, if that costs something (*sealed*).",
-        "`make bench-peers` also measures shared keys, counters, locks and the log. The peers for these are servers, and "
-        "[servers.md](servers.md) has the figures.",
+        f"Command: `{command}`, {results.rounds} rounds, {number(results.minutes)} minutes, on {results.made}.",
+        f"Machine: {machine}.",
+        f"This page is generated from [{source}](../../{source}).",
         *([results.note] if results.note else []),
     ]
-    bullets = [line for point in points for line in filled(f"- {point}", "  ")]
-    picture = "![Six figures of each: bars, the best above](../images/peers.png)"
-    return ["# bruit and its peers, side by side", "", *filled(paragraph), "", picture, "", *bullets, ""]
+    return ["# Comparison with other gossip libraries", "", *filled(paragraph), "", picture, "", *bullets(points), ""]
+
+
+def bullets(points: list[str]) -> list[str]:
+    return [line for point in points for line in filled(f"- {point}", "  ")]
+
+
+def method(results: Results) -> list[str]:
+    points = [
+        "Each library has one driver program, and all use the same measuring loops. Every library finishes a workload before the "
+        "next begins, in reverse order on alternate rounds. Failure detection, idle and busy-machine workloads run concurrently.",
+        "A cluster runs in one process, on two runtime threads if the library has a runtime, over loopback in its own network "
+        "namespace. Killed nodes and those on the busy machine have a process each.",
+        "bruit always encrypts. The others use their documented defaults, except in named variants; *sealed* turns on their "
+        "encryption.",
+    ]
+    if results.quick:
+        points.append("A quick run omits some cluster sizes and most variants. A full run takes over two hours.")
+    return ["## Method", "", *bullets(points), ""]
 
 
 def entrants(results: Results) -> list[str]:
-    lines = ["## Who was measured", "", "| | version | configuration | traffic | a broadcast is |", "|---|---|---|---|---|"]
+    lines = ["## Libraries and versions", "", "| | version | configuration | encryption | broadcast |", "|---|---|---|---|---|"]
     for name, entrant in results.entrants.items():
-        sealed, broadcast = entrant.sealed or "in clear", entrant.broadcast or "none"
+        if not any(results.trials(work, name) for work in (*results.samples, *results.failures)):
+            continue
+        sealed, broadcast = entrant.sealed or "none", entrant.broadcast or "none"
         lines.append(f"| {name} | {entrant.language}, {entrant.version} | {entrant.configuration} | {sealed} | {broadcast} |")
     lines.append("")
     odd = [f"{name}: {entrant.joined}" for name, entrant in results.entrants.items() if entrant.joined != LISTS_ALL]
     if odd:
-        lines += [f"Joined means that each node lists all. Exceptions: {'; '.join(odd)}.", ""]
+        lines += [f"A cluster has converged when every node lists all members. Exceptions: {'; '.join(odd)}.", ""]
     if results.absent:
-        lines += ["Absent:", "", *(f"- {name}: {reason}" for name, reason in results.absent.items()), ""]
+        lines += ["Not measured:", "", *(f"- {name}: {reason}" for name, reason in results.absent.items()), ""]
     return lines
 
 
 def limits(results: Results) -> list[str]:
-    lines = ["## The machine itself", "", "Measured in the same run, once in each round.", "", "| | |", "|---|---:|"]
+    lines = ["## Machine baseline", "", "Measured once per round.", "", "| | |", "|---|---:|"]
     for figure, text in LIMITS:
         if summary := results.summary(MACHINE.name, MACHINE.name, figure):
             lines.append(f"| {text} | {number(summary.median)} ({number(summary.least)}–{number(summary.most)}) |")
     return [*lines, ""]
+
+
+def servers() -> list[str]:
+    return ["## Servers", "", *(line for paragraph in SERVERS for line in (*filled(paragraph.format(idle=IDLE_LOAD)), ""))]

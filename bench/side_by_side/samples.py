@@ -87,7 +87,7 @@ class Results:
                 # One node that lags may be bad luck, but not if none is ready.
                 none_ready = all(text.startswith("0 of ") for text in why) and name not in self.samples.get(work, {})
                 if kind == "join" and int(size) <= nodes and none_ready:
-                    found[name] = f"{NOT_TRIED}{size} of its nodes do not find each other"
+                    found[name] = f"{NOT_TRIED}{size} of its nodes never formed a cluster"
         return found
 
     def trials(self, work: str, entrant: str) -> int:

@@ -66,7 +66,7 @@ def loss_text(results: Results, column: Column) -> Optional[str]:
         return None
     notes = [apart(ours, theirs) + lesser(results, column, name) for name, theirs in better]
     named = ", ".join(f"{name} {number(theirs.median)}{note}" for (name, theirs), note in zip(better, notes))
-    return f"{column.what}: {OURS} {number(ours.median)}, {named}" + (f". Why: {column.why}" if column.why else "")
+    return f"{column.what}: {OURS} {number(ours.median)}, {named}" + (f". Cause: {column.why}" if column.why else "")
 
 
 def apart(ours: Summary, theirs: Summary) -> str:
@@ -86,8 +86,8 @@ def verdict(results: Results, table: Table) -> list[str]:
     lost = [text for column in table.columns if (text := loss_text(results, column))]
     if lost:
         told = [line for text in lost for line in filled(f"- {text}.", "  ")]
-        return [f"bruit loses {len(lost)} of {compared(results, table)} columns:", "", *told]
-    return ["bruit loses no column of this table."] if compared(results, table) else ["bruit is not in this table."]
+        return [f"bruit is behind in {len(lost)} of {compared(results, table)} columns:", "", *told]
+    return ["bruit is behind in no column."] if compared(results, table) else ["bruit is not in this table."]
 
 
 def compared(results: Results, table: Table) -> int:
@@ -101,7 +101,7 @@ def failed(results: Results, table: Table) -> list[str]:
     for work in dict.fromkeys(column.work for column in table.columns):
         for name, why in results.failures.get(work, {}).items():
             trials = results.trials(work, name)
-            count = f"{len(why)} of {trials} trials failed" if trials > len(why) else "failed whenever it was tried"
+            count = f"{len(why)} of {trials} trials failed" if trials > len(why) else "every trial failed"
             told.append(f"{name}, {work}: " + (why[0] if why[0].startswith(NOT_TRIED) else f"{count}; {why[0]}"))
     return told
 
@@ -135,10 +135,14 @@ def plain(results: Results, table: Table) -> str:
 
 
 def markdown(results: Results, table: Table) -> str:
-    head = ["| | " + " | ".join(column.heading for column in table.columns) + " |", "|---|" + "---:|" * len(table.columns)]
-    body = [f"| {name} | " + " | ".join(cells) + " |" for name, cells in rows(results, table)]
+    """The table as a section of the page, without the columns that the run left empty."""
+    measured = [column for column in table.columns if any(summary(results, column, name) for name in results.entrants)]
+    shown = replace(table, columns=tuple(measured))
+    head = ["| | " + " | ".join(column.heading for column in measured) + " |", "|---|" + "---:|" * len(measured)]
+    body = [f"| {name} | " + " | ".join(cells) + " |" for name, cells in rows(results, shown)]
+    lost = [*verdict(results, table), ""] if any(losses(results, column) for column in measured) else []
     return "\n".join(
-        [f"## {table.title}", "", *filled(table.text), "", *verdict(results, table), "", *head, *body, ""]
+        [f"## {table.title}", "", *filled(table.text), "", *lost, *head, *body, ""]
         + [line for text in notes(results, table) for line in filled(f"- {text}", "  ")]
         + ([""] if notes(results, table) else [])
     )

@@ -1,4 +1,4 @@
-"""The works to measure, and the tables with their figures."""
+"""The workloads, and the tables that show their figures."""
 
 from __future__ import annotations
 
@@ -139,17 +139,18 @@ def broadcast_table(nodes: int) -> Table:
     work, to = f"broadcast-{nodes}", f"broadcast to {nodes}"
     return Table(
         f"Broadcasts to {nodes} nodes",
-        "256 bytes that do not compress. First the nodes take turns, with one message at a time, until the last node has it. "
-        "Then one node sends as much as it can, with at most 1,000 messages under way. Receivers count messages by their "
-        "numbers. A message is lost or late if it has not arrived 2.5 s after the last one that did, or 6 s after the last was "
-        "sent. serf's bytes include its RPC.",
+        "Latency is the time until the last node has a single 256-byte incompressible message. For throughput, one node sends "
+        "with at most 1,000 messages in flight. A message is lost or late if it has not arrived 2.5 s after the last delivery, "
+        "or 6 s after the last send. serf's bytes include its RPC."
+        if nodes == 10
+        else "The same workload as with 10 nodes.",
         (
-            Column(work, "p50_ms", "to all, p50, ms", f"{to}: until all have it"),
-            Column(work, "worst_ms", "worst, ms", f"{to}: the slowest"),
-            Column(work, "per_second", "a second", f"{to}: messages a second", more_is_better=True),
+            Column(work, "p50_ms", "latency p50, ms", f"{to}: median latency"),
+            Column(work, "worst_ms", "max, ms", f"{to}: maximum latency"),
+            Column(work, "per_second", "messages/s", f"{to}: throughput", more_is_better=True),
             Column(work, "lost_percent", "lost or late, %", f"{to}: messages lost or late"),
-            Column(work, "cpu_us", "CPU a delivery, µs", f"{to}: CPU a delivery"),
-            Column(work, "wire_bytes", "wire bytes a delivery", f"{to}: bytes on the wire a delivery"),
+            Column(work, "cpu_us", "CPU/delivery, µs", f"{to}: CPU per delivery"),
+            Column(work, "wire_bytes", "bytes/delivery", f"{to}: bytes per delivery"),
         ),
     )
 
@@ -157,127 +158,127 @@ def broadcast_table(nodes: int) -> Table:
 def death_columns(nodes: int) -> tuple[Column, ...]:
     work = f"detect-{nodes}"
     return (
-        Column(work, "first_s", f"first of {nodes}, s", f"a death among {nodes}: until the first member knows"),
-        Column(work, "all_s", f"all of {nodes}, s", f"a death among {nodes}: until all members know"),
+        Column(work, "first_s", f"first of {nodes}, s", f"crash among {nodes}: first detection"),
+        Column(work, "all_s", f"all of {nodes}, s", f"crash among {nodes}: detection by all"),
     )
 
 
-SEALING = "a packet has 65 or 66 bytes: 28 for IP and UDP, 34 for the header and tag of the encryption, and 3 or 4 for the probe"
-PROBES = "one probe a second and its answer; with fewer, a death is found later, or not at all"
-PAGES = "among ten, most are pages of the program's file, which processes share, and further nodes add none"
+SEALING = "a probe of 3 or 4 bytes carries 34 bytes of encryption overhead and 28 of IP and UDP headers"
+PROBES = "one probe and one ACK per second; fewer would delay detection"
+PAGES = "file-backed pages of the executable, which processes share and further nodes do not add to"
 KEPT = (
-    "a node has 15 kB of its own, and for each member 160 bytes in the program's view, 115 in the table and 150 for its session; "
-    "the allocator keeps what the joins have used"
+    "a node needs 15 kB, plus per member 160 bytes of view, 115 of table and 150 of session; the allocator retains what the "
+    "joins used"
 )
 
 
 def idle_columns(nodes: int) -> tuple[Column, ...]:
-    work, among = f"idle-{nodes}", f"idle among {nodes}"
+    work, among = f"idle-{nodes}", f"{nodes} nodes"
+
+    def once(cause: str) -> str:
+        return cause if nodes == 10 else ""
+
     return (
-        Column(work, "cpu_percent", f"{nodes}: CPU, %", f"{among}: CPU a node"),
-        Column(work, "wire_bytes", "bytes/s", f"{among}: bytes a second a node", why=SEALING),
-        Column(work, "packets", "packets/s", f"{among}: packets a second a node", why=PROBES),
-        Column(work, "resident_kb", "memory, kB", f"{among}: resident memory a node", why=PAGES),
-        Column(work, "own_kb", "its own, kB", f"{among}: resident memory a node, without pages of files", why=KEPT),
+        Column(work, "cpu_percent", f"{nodes} nodes: CPU, %", f"{among}, CPU"),
+        Column(work, "wire_bytes", "bytes/s", f"{among}, bytes/s", why=once(SEALING)),
+        Column(work, "packets", "packets/s", f"{among}, packets/s", why=once(PROBES)),
+        Column(work, "resident_kb", "RSS, kB", f"{among}, RSS", why=once(PAGES)),
+        Column(work, "own_kb", "anonymous, kB", f"{among}, anonymous memory", why=once(KEPT)),
     )
 
 
 def direct_columns(name: str, heading: str) -> tuple[Column, ...]:
     work = f"direct-{name}"
     return (
-        Column(work, "per_second", f"{heading}, a second", f"messages to one member, {heading}, a second", more_is_better=True),
-        Column(work, "cpu_us", "CPU each, µs", f"messages to one member, {heading}: CPU each"),
-        Column(work, "lost_percent", "lost, %", f"messages to one member, {heading}: lost"),
+        Column(work, "per_second", f"{heading}, messages/s", f"{heading}: throughput", more_is_better=True),
+        Column(work, "cpu_us", "CPU each, µs", f"{heading}: CPU per message"),
+        Column(work, "lost_percent", "lost, %", f"{heading}: lost"),
     )
 
 
-WHOLE = "it includes sockets, threads, encryption and compression; foca leaves all of these to its user"
+WHOLE = "bruit includes sockets, threads, encryption and compression; foca leaves them to the application"
 
 TABLES = (
     Table(
-        "Joining",
-        "Nodes start at once and know one of them: seconds until each lists all.",
+        "Join time",
+        "All nodes start at once with one seed. The time ends when every node lists all members.",
         tuple(
             Column(f"join-{n}", "seconds", f"{n} nodes, s", f"{n} nodes join", waits_for_lists=True) for n in (10, 50, 200)
         )
-        + (Column("join-50", "cpu_ms_a_node", "50: CPU a node, ms", "50 nodes join: CPU a node", waits_for_lists=True),),
+        + (Column("join-50", "cpu_ms_a_node", "CPU/node with 50, ms", "50 nodes join: CPU", waits_for_lists=True),),
     ),
     Table(
         "Cold start",
-        "A process starts, and another one runs already: milliseconds from the start until the new one lists the other.",
+        "Time from launching a process until it lists a member that is already running.",
         (Column("start", "first_member_ms", "first member, ms", "cold start to the first member", waits_for_lists=True),),
     ),
     Table(
-        "Deaths",
-        "A process with one member is killed with SIGKILL, 15 s after all list it. The lists of the others are read every 10 "
-        "ms. Each round has two trials (one in a quick run), each in a cluster of its own.",
+        "Failure detection",
+        "Time until the first and until all other members report a process that was killed with SIGKILL, 15 s after the cluster "
+        "converged. Member lists are polled every 10 ms. Each round has two trials (one in a quick run), each in a new cluster.",
         death_columns(50) + death_columns(100),
     ),
     Table(
-        "Busy machine",
-        "Ten processes of each entrant, all entrants at the same time, for a minute in each round (20 s in a quick run). Two "
-        "more processes for each entrant never rest: one in the session of its members, like another program of their user, "
-        "and one in a session of its own, like another user's. *False deaths* says how often a node stopped listing a member "
-        "that was alive, in the mean of the rounds. *Longest stall* describes the conditions: ten threads beside the members "
-        "want to run every 10 ms, and this is the longest time that one of them had to wait.",
+        "False deaths on a busy machine",
+        "All libraries run ten processes each, concurrently, for 60 s per round (20 s in a quick run). Each library adds two CPU "
+        "hogs, one in its members' session and one in another. A false death is a live member dropped from a node's list. The "
+        "longest stall describes the conditions: the worst scheduling delay of ten threads that wake every 10 ms.",
         (
             Column("busy", "false_deaths", "false deaths, mean", "false deaths on a busy machine", is_rare=True),
             Column("busy", "longest_stall_s", "longest stall, s", "the longest stall", is_circumstance=True),
         ),
     ),
-    broadcast_table(3),
     broadcast_table(10),
     broadcast_table(50),
+    broadcast_table(3),
     Table(
-        "Messages to one member",
-        "Between two nodes, counted at the receiver. Reliable messages have at most 4,000 under way.",
+        "Point-to-point messages",
+        "Two nodes, counted at the receiver, with at most 4,000 reliable messages in flight.",
         direct_columns("reliable-256", "reliable 256 B")
         + direct_columns("reliable-16384", "reliable 16 KiB")[:2]
         + direct_columns("best-effort-256", "best effort 256 B"),
     ),
     Table(
-        "Requests",
-        "One after another to one member, with 256 bytes in each direction.",
+        "Request latency",
+        "Sequential requests to one member, with 256 bytes in each direction.",
         (
             Column("request", "p50_us", "p50, µs", "request and reply"),
-            Column("request", "p99_us", "p99, µs", "request and reply: one in a hundred"),
+            Column("request", "p99_us", "p99, µs", "request and reply: p99"),
             Column("request", "cpu_us", "CPU each, µs", "request and reply: CPU"),
         ),
     ),
     Table(
-        "Shared keys",
-        "Ten nodes write 10,000 keys by turns, with values of 100 bytes that do not compress. The time ends when each node has "
-        "all of them. In bruit any member may write any key; in chitchat each key belongs to its writer.",
+        "Map replication",
+        "Ten nodes take turns writing 10,000 keys with incompressible 100-byte values. In bruit any member may write any key; in "
+        "chitchat each key belongs to its writer.",
         (
-            Column("keys", "ms", "until all have all, ms", "10,000 keys to ten nodes"),
+            Column("keys", "ms", "convergence, ms", "10,000 keys to ten nodes"),
             Column("keys", "cpu_ms", "CPU, ms", "10,000 keys to ten nodes: CPU"),
             Column("keys", "wire_mb", "on the wire, MB", "10,000 keys to ten nodes: bytes on the wire"),
         ),
     ),
     Table(
-        "Idle",
-        "What one node costs while nothing happens in its cluster. Bytes include IP and UDP or TCP headers. *Memory* is how much "
-        "the process has grown since before its first node, divided by the number of nodes. *Its own* is the part of it that is "
-        "no page of the program's file.",
+        "Idle cost",
+        "Cost per node in an idle cluster. Bytes include IP and UDP or TCP headers. RSS is the growth of the process's resident "
+        "memory, divided by the number of nodes; *anonymous* excludes file-backed pages.",
         idle_columns(10) + idle_columns(100),
     ),
     Table(
         "Memory after 100,000 broadcasts",
-        "Three nodes, messages of 256 bytes, at most 8 s. Only entrants that delivered all of them are compared.",
+        "Three nodes, 256-byte messages, at most 8 s. Growth is shown only for rounds that sent every message.",
         (
-            Column("bulk", "grown_kb_a_node_after_all", "grown a node, kB", "memory grown by 100,000 broadcasts"),
+            Column("bulk", "grown_kb_a_node_after_all", "growth/node, kB", "memory growth"),
             Column("bulk", "heard", "delivered", "broadcasts delivered in 8 s", more_is_better=True),
         ),
     ),
     Table(
-        "What it brings along",
-        "*Program* is this benchmark's program, optimised and stripped; for interpreted languages, what is installed. "
-        "*Packages* are crates, or the packages that the installer brings. *Build* is the CPU time to build all of it once, "
-        "without downloads.",
+        "Binary size and dependencies",
+        "Size is that of the optimised, stripped driver program, or of the installed packages for an interpreted language. Build "
+        "time is the CPU time of a clean build, without downloads.",
         (
-            Column(FOOTPRINT, "megabytes", "program, MB", "size of the program", why=WHOLE),
-            Column(FOOTPRINT, "packages", "packages", "packages it is made of", why=WHOLE),
-            Column(FOOTPRINT, "build_cpu_s", "build, CPU s", "CPU to build it", why=WHOLE),
+            Column(FOOTPRINT, "megabytes", "size, MB", "size", why=WHOLE),
+            Column(FOOTPRINT, "packages", "packages", "packages"),
+            Column(FOOTPRINT, "build_cpu_s", "build, CPU s", "build time"),
         ),
     ),
 )

@@ -12,6 +12,8 @@ sys.path[:0] = [str(BENCH / "servers"), str(BENCH / "side_by_side")]
 import clusters  # noqa: E402
 import comparison  # noqa: E402
 import report  # noqa: E402
+from samples import Trouble  # noqa: E402
+from this_machine import LOAD  # noqa: E402
 
 
 def results() -> report.ServerResults:
@@ -24,8 +26,8 @@ def results() -> report.ServerResults:
 
 def test_the_page_names_each_row_that_bruit_loses() -> None:
     text = report.page(results(), "bench/results/x.json")
-    assert "bruit loses 2 of 2 rows:" in text
-    assert "- puts a second, 64 in flight: bruit 900, Redis 1,000.\n" in text
+    assert "bruit is behind in 2 of 2 rows:" in text
+    assert "- puts per second, 64 in flight: bruit 900, Redis 1,000.\n" in text
     assert "- lock and release, p50, ms: bruit 0.500, etcd 0.400.\n" in text
 
 
@@ -33,6 +35,16 @@ def test_a_work_that_failed_is_on_the_page_with_its_reason() -> None:
     made = results()
     made.add("add", "etcd", "8 additions were made, and the counter has [7, 7, 7]")
     assert "- etcd, add: 1 of 1 trials failed; 8 additions were made" in report.page(made, "x")
+
+
+def test_only_results_from_an_idle_machine_are_published(tmp_path: pathlib.Path) -> None:
+    made = results()
+    made.machine[LOAD] = "60.1"
+    with pytest.raises(Trouble, match="load average was 60.1"):
+        report.publish(made, tmp_path / "servers.json")
+    assert not list(tmp_path.iterdir())
+    made.machine[LOAD] = "0.2"
+    assert "[servers.json](servers.json)" in report.publish(made, tmp_path / "servers.json").read_text(encoding="utf-8")
 
 
 def test_each_table_has_a_cell_for_each_system() -> None:

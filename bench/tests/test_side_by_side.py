@@ -95,7 +95,7 @@ def test_where_more_is_better_who_has_less_loses() -> None:
     assert [name for name, _ in table.losses(made, RATE)] == ["quicker", "quick"]
     assert table.losses(made, TIME) == []
     assert table.verdict(made, FLOOD) == [
-        "bruit loses 1 of 2 columns:",
+        "bruit is behind in 1 of 2 columns:",
         "",
         "- messages a second: bruit 100, quicker 400, quick 300.",
     ]
@@ -112,7 +112,7 @@ def test_one_in_a_hundred_is_no_difference() -> None:
 
 
 def test_nothing_lost_is_said_too() -> None:
-    assert table.verdict(results(bruit=[(2, 1)], other=[(1, 2)]), FLOOD) == ["bruit loses no column of this table."]
+    assert table.verdict(results(bruit=[(2, 1)], other=[(1, 2)]), FLOOD) == ["bruit is behind in no column."]
     assert table.verdict(results(other=[(1, 2)]), FLOOD) == ["bruit is not in this table."]
 
 
@@ -143,7 +143,7 @@ def test_who_has_failed_twice_and_never_done_it_is_not_tried_again() -> None:
     assert made.hopeless("flood") == set()
     made.add("flood", "other", "no result after 100 s")
     assert made.hopeless("flood") == {"other"}
-    assert table.failed(made, FLOOD)[1] == "other, flood: failed whenever it was tried; no result after 100 s"
+    assert table.failed(made, FLOOD)[1] == "other, flood: every trial failed; no result after 100 s"
 
 
 def test_who_cannot_form_a_cluster_is_spared_the_works_with_as_many_nodes() -> None:
@@ -155,7 +155,7 @@ def test_who_cannot_form_a_cluster_is_spared_the_works_with_as_many_nodes() -> N
     spared = made.too_many(sizes["idle-100"])
     assert list(spared) == ["lost"]
     made.add("flood", "lost", spared["lost"])
-    assert table.failed(made, FLOOD) == ["lost, flood: not tried, because 50 of its nodes do not find each other"]
+    assert table.failed(made, FLOOD) == ["lost, flood: not tried, because 50 of its nodes never formed a cluster"]
 
 
 def test_the_page_says_who_is_absent_and_where_bruit_loses() -> None:
@@ -166,8 +166,8 @@ def test_the_page_says_who_is_absent_and_where_bruit_loses() -> None:
     made.add("join-50", "other", {"seconds": 1.0})
     text = page.page(made, "bench/results/one.json")
     assert "- third: there is no go" in text and "- Others used the machine." in text
-    assert "in clear" in text and "a quick run" in text
-    assert text.index("50 nodes join: bruit 2.00, other 1.00") < text.index("| other |  | 1.00 |")
+    assert "| AEAD |" in text and "| none |" in text and "ARGS=--quick`, 3 rounds" in text
+    assert text.index("50 nodes join: bruit 2.00, other 1.00") < text.index("| other | 1.00 |")
 
 
 def test_a_picture_has_each_entrant_and_is_the_same_again(tmp_path: pathlib.Path) -> None:
@@ -345,7 +345,7 @@ def test_a_loss_says_why() -> None:
     made.add("idle-10", "bruit", {"packets": 2})
     made.add("idle-10", "other", {"packets": 1})
     column = next(one for one in idle_columns(10) if one.figure == "packets")
-    assert table.loss_text(made, column) == f"{column.what}: bruit 2.00, other 1.00. Why: {PROBES}"
+    assert table.loss_text(made, column) == f"{column.what}: bruit 2.00, other 1.00. Cause: {PROBES}"
     assert table.loss_text(made, replace(column, why="")) == f"{column.what}: bruit 2.00, other 1.00"
 
 
@@ -354,15 +354,15 @@ def test_of_what_is_rare_the_mean_counts() -> None:
     for deaths in (0, 0, 6):
         made.add("busy", "bruit", {"false_deaths": deaths, "longest_stall_s": 1})
         made.add("busy", "other", {"false_deaths": 0, "longest_stall_s": 1})
-    busy = next(one for one in TABLES if one.title == "Busy machine")
+    busy = next(one for one in TABLES if one.title == "False deaths on a busy machine")
     assert table.rows(made, busy) == [("bruit", ["2.00 (0–6.00)", "1.00"]), ("other", ["0", "1.00"])]
-    assert table.verdict(made, busy)[0] == "bruit loses 1 of 1 columns:"
+    assert table.verdict(made, busy)[0] == "bruit is behind in 1 of 1 columns:"
 
 
 def test_nobody_loses_by_what_the_members_went_through() -> None:
     made = results(bruit=[(1, 1)], other=[(1, 1)])
     for name, stall in (("bruit", 1.5), ("other", 0.5)):
         made.add("busy", name, {"false_deaths": 0, "longest_stall_s": stall})
-    busy = next(one for one in TABLES if one.title == "Busy machine")
-    assert table.verdict(made, busy) == ["bruit loses no column of this table."] and table.compared(made, busy) == 1
+    busy = next(one for one in TABLES if one.title == "False deaths on a busy machine")
+    assert table.verdict(made, busy) == ["bruit is behind in no column."] and table.compared(made, busy) == 1
     assert table.rows(made, busy) == [("bruit", ["0", "1.50"]), ("other", ["0", "0.500"])]

@@ -149,11 +149,11 @@ func (r rumor) UniqueBroadcast()                      {}
 func about() map[string]interface{} {
 	return map[string]interface{}{
 		"name": "memberlist (Go)", "sealed": "", "joined": "each lists all",
-		"broadcast": "TransmitLimitedQueue, and again at each receiver",
+		"broadcast": "TransmitLimitedQueue, requeued by receivers",
 		"reliable":  "SendReliable: a TCP connection each", "best_effort": "SendBestEffort: UDP", "request": "", "detects": true,
 		"variants": variants{{"default", "DefaultLANConfig"}, {"local", "DefaultLocalConfig"},
 			{"tuned", "gossip every 10 ms, packets of 30,000 bytes, queue of 65,536, no compression"},
-			{"sealed", "AES-256-GCM with one key of the cluster"}},
+			{"sealed", "AES-256-GCM, cluster key"}},
 	}
 }
 

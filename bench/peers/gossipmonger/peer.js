@@ -21,7 +21,7 @@ const NOISES = Buffer.alloc(NOISE, 0).map(() => LETTERS.charCodeAt(Math.floor(64
 
 const ABOUT = {
   name: "gossipmonger", sealed: "", joined: "each lists all",
-  broadcast: "a new key of the sender's, told by the receivers' 'update'",
+  broadcast: "a new key, observed by 'update'",
   reliable: "", best_effort: "", request: "", detects: true,
   variants: { default: "gossip every 1 s, phi 8, 5 deltas a gossip" },
 };

@@ -8,7 +8,7 @@ from work import About, Heard, Node, Plan, main
 
 ABOUT = About(
     name="bruit (Python)",
-    sealed="AES-256-GCM or ChaCha20-Poly1305, one key of the cluster",
+    sealed="AES-256-GCM or ChaCha20-Poly1305, cluster key",
     broadcast="Node.broadcast: a tree, repaired by digests",
     reliable="Node.send, reliable",
     best_effort="Node.send, best effort",

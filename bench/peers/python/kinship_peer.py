@@ -10,8 +10,8 @@ from work import About, Heard, Node, Plan, main
 
 ABOUT = About(
     name="kinship",
-    sealed="AEAD with one key of the cluster",
-    broadcast="Cluster.broadcast: rides on gossip",
+    sealed="AEAD, cluster key",
+    broadcast="Cluster.broadcast: piggybacked",
     reliable="",
     best_effort="Cluster.send: one datagram",
     request="",

@@ -20,13 +20,13 @@ from work import About, Failure, Node, Plan, main
 
 ABOUT = About(
     name="serf",
-    sealed="AES-GCM with one key of the cluster",
+    sealed="AES-GCM, cluster key",
     broadcast="RPC event: a user event",
     reliable="",
     best_effort="",
     request="RPC query to one node",
     detects=True,
-    variants={"default": "profile lan, one agent process a node"},
+    variants={"default": "profile lan, one agent process per node"},
 )
 KEY = base64.b64encode(bytes([7] * 32)).decode()
 ALIVE = {b"member-join": True, b"member-leave": False, b"member-failed": False, b"member-reap": False}

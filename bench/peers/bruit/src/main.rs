@@ -31,7 +31,7 @@ impl Bruit {
 impl Peer for Bruit {
     const ABOUT: About = About {
         name: "bruit",
-        sealed: "AES-256-GCM or ChaCha20-Poly1305, one key of the cluster",
+        sealed: "AES-256-GCM or ChaCha20-Poly1305, cluster key",
         joined: "each lists all",
         broadcast: "Node::broadcast: a tree, repaired by digests",
         reliable: "Node::send, reliable",

@@ -19,7 +19,7 @@ impl Peer for Chitchat {
         name: "chitchat",
         sealed: "",
         joined: "each lists all",
-        broadcast: "a new key of the sender's, told by the receivers' listeners",
+        broadcast: "a new key, observed by listeners",
         reliable: "",
         best_effort: "",
         request: "",

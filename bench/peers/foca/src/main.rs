@@ -60,7 +60,7 @@ impl Peer for Agent {
         name: "foca",
         sealed: "",
         joined: "each lists all",
-        broadcast: "add_broadcast: rides on what is sent",
+        broadcast: "add_broadcast: piggybacked",
         reliable: "",
         best_effort: "",
         request: "",

@@ -41,7 +41,7 @@ impl Peer for IrohGossip {
         request: "",
         keys: "",
         detects: false,
-        variants: &[("default", "no relay, no address lookup beyond the process, room for 65,536 events")],
+        variants: &[("default", "no relay, no address lookup beyond the process, queue of 65,536 events")],
     };
 
     fn start(plan: Plan) -> Result<IrohGossip, String> {

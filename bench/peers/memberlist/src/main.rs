@@ -41,7 +41,7 @@ impl Peer for Memberlist {
         name: "memberlist (Rust)",
         sealed: "",
         joined: "each lists all",
-        broadcast: "TransmitLimitedQueue, and again at each receiver",
+        broadcast: "TransmitLimitedQueue, requeued by receivers",
         reliable: "send_reliable: a TCP connection each",
         best_effort: "send: UDP",
         request: "",
@@ -50,7 +50,7 @@ impl Peer for Memberlist {
         variants: &[
             ("default", "Options::lan"),
             ("local", "Options::local"),
-            ("sealed", "AES-256-GCM with one key of the cluster"),
+            ("sealed", "AES-256-GCM, cluster key"),
         ],
     };
 

@@ -1,0 +1,120 @@
+"""The results file, and the generated blocks of docs/design/performance.md and README.md."""
+
+from __future__ import annotations
+
+import json
+import pathlib
+import re
+from dataclasses import asdict, dataclass
+
+from catalogue import FIGURES, TABLES
+from samples import Results
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+RESULTS = ROOT / "bench" / "results" / "figures.json"
+PERFORMANCE = ROOT / "docs" / "design" / "performance.md"
+COMPARISON = ROOT / "docs" / "design" / "comparison.md"
+README = ROOT / "README.md"
+
+
+@dataclass(frozen=True, order=True)
+class Run:
+    """One execution of a benchmark."""
+
+    command: str
+    date: str
+    commit: str
+    hardware: str
+    # The one-minute load average before the command started.
+    load: str
+
+
+@dataclass(frozen=True)
+class Measurement:
+    value: float
+    unit: str
+    run: Run
+
+    def __str__(self) -> str:
+        return f"{rounded(self.value)} {self.unit}"
+
+
+Measurements = dict[str, Measurement]
+
+
+def load(path: pathlib.Path = RESULTS) -> Measurements:
+    entries = json.loads(path.read_text(encoding="utf-8"))
+    return {name: Measurement(entry.pop("value"), entry.pop("unit"), Run(**entry)) for name, entry in entries.items()}
+
+
+def save(measurements: Measurements, path: pathlib.Path = RESULTS) -> None:
+    entries = {name: {"value": one.value, "unit": one.unit, **asdict(one.run)} for name, one in sorted(measurements.items())}
+    path.write_text(json.dumps(entries, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
+
+
+def rounded(value: float, digits: int = 3) -> str:
+    """Formats a value with at most `digits` significant digits."""
+    return f"{float(f'{value:.{digits}g}'):,.12g}"
+
+
+def performance_blocks(measurements: Measurements) -> dict[str, list[str]]:
+    runs = sorted({measurements[figure.name].run for figure in FIGURES if figure.name in measurements})
+    blocks = {}
+    for marker, figures in TABLES.items():
+        blocks[marker] = ["| Measurement | Result | [Run](#runs) |", "|---|---:|---:|"]
+        for figure in figures:
+            if one := measurements.get(figure.name):
+                blocks[marker].append(f"| {figure.label} | {one} | {runs.index(one.run) + 1} |")
+    blocks["runs"] = ["| Run | Command | Date | Commit | Hardware | Load average |", "|---:|---|---|---|---|---|"]
+    for number, run in enumerate(runs, 1):
+        blocks["runs"].append(f"| {number} | `{run.command}` | {run.date} | {run.commit} | {run.hardware} | {run.load} |")
+    return blocks
+
+
+def comparison_source() -> str:
+    """The results file that comparison.md was generated from, relative to the repository root."""
+    found = re.search(r"\[(bench/results/[^\]]+\.json)\]", COMPARISON.read_text(encoding="utf-8"))
+    if found is None:
+        raise ValueError(f"{COMPARISON} does not link to its results file; regenerate it with `make bench-peers`")
+    return found[1]
+
+
+def headline(measurements: Measurements, peers: Results) -> list[str]:
+    def median(workload: str, figure: str) -> float:
+        summary = peers.summary(workload, "bruit", figure)
+        if summary is None:
+            raise ValueError(f"the comparison has no {workload} result for bruit; run `make bench-peers` with that workload")
+        return summary.median
+
+    detection, rate = rounded(median("detect-50", "all_s"), 2), rounded(median("broadcast-10", "per_second"))
+    killed, silent = measurements["failover-kill"], measurements["failover-stop"]
+    return [
+        f"- **Failure detection:** in a cluster of 50, every member detects a killed process within {detection} s (median).",
+        f"- **Broadcast:** one sender delivers {rate} encrypted 256-byte messages per second to a 10-node cluster.",
+        f"- **Lock failover:** {killed} when the holder is killed on a voter's host; {silent} (10 s lease) when it goes silent.",
+    ]
+
+
+def with_blocks(text: str, blocks: dict[str, list[str]]) -> str:
+    """Replaces the lines between each `<!-- marker -->` and the next `<!-- end -->`."""
+    for marker, lines in blocks.items():
+        before, begin, rest = text.partition(f"<!-- {marker} -->\n")
+        _, end, after = rest.partition("<!-- end -->")
+        if not end:
+            raise ValueError(f"the page has no block from <!-- {marker} --> to <!-- end -->")
+        text = before + begin + "".join(f"{line}\n" for line in lines) + end + after
+    return text
+
+
+def expected(page: pathlib.Path) -> str:
+    """The text of README or PERFORMANCE, with its blocks generated from the results files."""
+    if page == README:
+        blocks = {"headline": headline(load(), Results.load(ROOT / comparison_source()))}
+    else:
+        blocks = performance_blocks(load())
+    return with_blocks(page.read_text(encoding="utf-8"), blocks)
+
+
+def write_pages() -> None:
+    for page in (PERFORMANCE, README):
+        page.write_text(expected(page), encoding="utf-8")
