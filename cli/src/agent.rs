@@ -1,6 +1,6 @@
-//! `agent`: a member for hosts without a program that embeds bruit. It runs commands on events, as Serf's agent does.
+//! `agent`: a standalone node that runs commands on events, like Serf's agent.
 //!
-//! Events wait in a queue, and the commands run one after another. `notify` tells systemd how the agent is.
+//! Events are queued, and handlers run one at a time. `notify` reports the agent's state to systemd.
 
 mod notify;
 mod script;
@@ -16,18 +16,18 @@ use crate::args::Args;
 use crate::terminal::{self, EndSignal};
 use crate::{Failure, Result, WELL, WRONG, settings};
 
-/// How many events may wait for the commands.
+/// The capacity of the handlers' event queue.
 const EVENTS_MAX: usize = 8192;
 
-/// How long leaving may take. systemd kills a service after 90 s.
+/// The timeout for leaving, and for stopping. By default systemd kills a service after 90 s.
 const LEAVING: Duration = Duration::from_secs(10);
 
-/// The levels of syslog, by the names that Serf has for them.
+/// Syslog levels, under Serf's names.
 const LEVELS: [(&str, i32); 6] = [("err", 3), ("error", 3), ("warn", 4), ("info", 6), ("debug", 7), ("trace", 8)];
 
 pub fn agent(args: &Args) -> Result<u8> {
     args.expect([])?;
-    // Before the first thread begins, so that only `wait_for_end` gets them.
+    // Block the signals before any thread starts, so that only `wait_for_end` receives them.
     terminal::take_end_signals();
     terminal::survive_closed_pipes();
     let config = configuration(args).map_err(|e| Failure { exit: WRONG, ..e })?;
@@ -52,12 +52,12 @@ pub fn agent(args: &Args) -> Result<u8> {
     let queue = node.mixed_queue(script::mask(&scripts), EVENTS_MAX)?;
     script::topics(&scripts).iter().try_for_each(|topic| queue.listen(topic))?;
     node.start()?;
-    // They stay open for tools and for other members, as long as the agent runs.
+    // Keep the maps and logs open for the CLI and other members while the agent runs.
     let maps = args.all("map").map(|name| node.collection(CollectionKind::Map, name));
     let _maps = maps.collect::<std::result::Result<Vec<_>, _>>()?;
     let _logs = args.all("log").map(|name| node.log(name)).collect::<std::result::Result<Vec<_>, _>>()?;
     if !config.seeds.is_empty() {
-        // The node goes on calling its seeds, so a seed that starts later is no error.
+        // The node keeps retrying its seeds, so a seed that starts later is not an error.
         let _ = node.settled(Wait::For(config.join_timeout));
     }
     notify::say(&format!("READY=1\nSTATUS={} at {}", node.name(), node.address()?));
@@ -85,7 +85,7 @@ pub fn agent(args: &Args) -> Result<u8> {
         reload(args, &node);
     }
     notify::say("STOPPING=1");
-    // Others see the member as failed if this fails, and there is nothing more to do about it.
+    // If leaving fails, other members see this one as failed. All that the agent can do is log it.
     if let Err(e) = node.leave(Wait::For(LEAVING)) {
         eprintln!("[warn] {e}");
     }
@@ -97,14 +97,14 @@ fn configuration(args: &Args) -> Result<Config> {
     if args.get("address").is_some() {
         return Err(Failure::new(
             WRONG,
-            "--address is for commands that ask a program; an agent takes --bind and --join",
+            "--address does not apply to the agent; use --bind to listen and --join to name a seed",
         ));
     }
     let mut config = Config::new();
     if let Some(file) = args.get("config") {
         config.load_file(file)?;
     }
-    // The other commands read it too, and would not reach an agent without the label.
+    // The other commands use this label too, and could not reach an agent that ignored it.
     if let Some(label) = std::env::var("BRUIT_CLUSTER").ok().filter(|label| !label.is_empty()) {
         config.set("cluster", &label)?;
     }
@@ -133,21 +133,23 @@ fn configuration(args: &Args) -> Result<Config> {
     Ok(config)
 }
 
-/// SIGHUP: the configuration is read again, and what can change while the agent runs changes.
+/// Handles SIGHUP: reloads the configuration and applies the options that can change at run time.
 fn reload(args: &Args, node: &Node) {
     notify::say("RELOADING=1");
     let applied = configuration(args).and_then(|mut config| {
-        // The name was chosen at the start, if the configuration has none.
+        // Keep the name that was generated at startup.
         if config.name.is_empty() {
             config.name = node.name().to_string();
         }
         Ok(node.configure(&config)?)
     });
-    let file = args.get("config").map_or("the command line".into(), |file| Path::new(file).display().to_string());
+    let file = args.get("config").map_or("command line".into(), |file| Path::new(file).display().to_string());
     match applied {
-        Ok(later) if later.is_empty() => eprintln!("[info] {file}: read again"),
-        Ok(later) => eprintln!("[warn] {file}: read again; {} change with the next start", later.join(", ")),
-        Err(e) => eprintln!("[err] {file}: {e}"),
+        Ok(later) if later.is_empty() => eprintln!("[info] {file}: configuration reloaded"),
+        Ok(later) => {
+            eprintln!("[warn] {file}: configuration reloaded; restart the agent to apply {}", later.join(", "))
+        }
+        Err(e) => eprintln!("[err] {file}: reload failed: {e}"),
     }
     notify::say("READY=1");
 }

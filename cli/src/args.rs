@@ -1,22 +1,23 @@
-//! Reads the words of the command line.
+//! Command-line parsing.
 //!
-//! `--name value`, `--name=value` and, as Serf's scripts write it, `-name=value`. Options may stand anywhere before `--`.
-//! After the first plain word, an unknown word with one dash is a plain word as well: it may be a payload, such as `-3`. With two
-//! dashes it is a mistyped option, except in Serf's commands. All words after `--` are plain.
+//! Options are written `--name value`, `--name=value` or, as in Serf, `-name=value`, anywhere before `--`. After the
+//! first positional argument, an unknown argument with one dash is positional too, because it may be a payload such as
+//! `-3`. With two dashes it is a mistyped option, except in Serf's `event` and `query`. Everything after `--` is
+//! positional.
 
 use std::str::FromStr;
 use std::time::Duration;
 
 use crate::{Failure, Result, WRONG};
 
-/// A hundred years. A longer time may not fit when it is added to a clock.
+/// A hundred years. Adding a longer duration to a clock could overflow.
 const TIME_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 pub struct Command {
     pub name: &'static str,
-    /// Another name, such as the one that Serf has for it.
+    /// An alias, such as Serf's name for the command.
     pub also: &'static str,
-    /// The plain words behind it.
+    /// The positional arguments, as the usage line shows them.
     pub words: &'static str,
     pub about: &'static str,
     pub options: &'static [Opt],
@@ -27,7 +28,7 @@ pub struct Command {
 pub struct Opt {
     pub name: &'static str,
     pub also: &'static str,
-    /// The name of its value in the help. Empty if it takes no value.
+    /// The value's placeholder in the help. Empty for a flag.
     pub value: &'static str,
     pub about: &'static str,
 }
@@ -42,26 +43,26 @@ pub const fn opt(name: &'static str, value: &'static str, about: &'static str) -
     Opt { name, also: "", value, about }
 }
 
-/// The options that all commands have.
+/// The global options.
 pub const COMMON: &[Opt] = &[
     Opt {
         name: "address",
         also: "rpc-addr",
         value: "HOST:PORT",
-        about: "the program to ask (BRUIT_ADDRESS); by default 127.0.0.1:18946",
+        about: "Node to connect to (env: BRUIT_ADDRESS; default: 127.0.0.1:18946)",
     },
-    opt("key-file", "FILE", "a file with the cluster's key, or several (BRUIT_KEY_FILE)"),
-    opt("cluster", "LABEL", "the cluster's label, if it has one (BRUIT_CLUSTER)"),
-    opt("config", "FILE", "the configuration of the program: it has address, keys and label"),
-    opt("format", "text|json", "text for people, or JSON"),
-    Opt { name: "help", also: "h", value: "", about: "what the command does" },
+    opt("key-file", "FILE", "File with the cluster keys, one per line (env: BRUIT_KEY_FILE)"),
+    opt("cluster", "LABEL", "Cluster label (env: BRUIT_CLUSTER)"),
+    opt("config", "FILE", "The node's configuration file, which supplies the address, keys and label"),
+    opt("format", "text|json", "Output format (default: text)"),
+    Opt { name: "help", also: "h", value: "", about: "Print help" },
 ];
 
 #[derive(Debug, Default)]
 pub struct Args {
     options: Vec<(&'static str, String)>,
     pub words: Vec<String>,
-    /// The words after `--`, if they are a command to run.
+    /// The arguments after `--`, if they are a command to run.
     pub rest: Vec<String>,
 }
 
@@ -98,7 +99,7 @@ impl Args {
                 ("", None) => "true".into(),
                 (what, None) => match words.next() {
                     Some(value) => value.clone(),
-                    None => return Err(wrong(format!("{word}: expected {what} behind it"))),
+                    None => return Err(wrong(format!("{word}: missing value {what}"))),
                 },
             };
             if opt.value.is_empty() && !matches!(&*value, "true" | "false") {
@@ -127,10 +128,10 @@ impl Args {
         self.get(name).map(read).transpose()
     }
 
-    /// A time such as `500ms`, `2s` or `1m30s`. A plain number counts seconds.
+    /// A duration such as `500ms`, `2s` or `1m30s`. A bare number is seconds.
     pub fn time(&self, name: &str) -> Result<Option<Duration>> {
         let read = |text: &str| {
-            time(text).ok_or_else(|| wrong(format!("--{name} {text}: expected a time such as 500ms, 2s or 1m")))
+            time(text).ok_or_else(|| wrong(format!("--{name} {text}: expected a duration such as 500ms, 2s or 1m")))
         };
         self.get(name).map(read).transpose()
     }
@@ -143,20 +144,20 @@ impl Args {
         }
     }
 
-    /// The plain words. `names` says what they are, in the order in which they are expected; those in brackets may be missing.
+    /// The positional arguments, checked against `names`. Names in brackets are optional.
     pub fn expect<const N: usize>(&self, names: [&str; N]) -> Result<[Option<&str>; N]> {
         let missing = names.iter().zip(0..).find(|(name, at)| !name.starts_with('[') && *at >= self.words.len());
         if let Some((name, _)) = missing {
-            return Err(wrong(format!("expected {name}")));
+            return Err(wrong(format!("missing argument {name}")));
         }
         if let Some(word) = self.words.get(N) {
-            return Err(wrong(format!("{word:?}: nothing is expected here")));
+            return Err(wrong(format!("unexpected argument {word:?}")));
         }
         Ok(std::array::from_fn(|at| self.words.get(at).map(|word| &**word)))
     }
 }
 
-/// The place of the command among the words. The options of all commands may stand before it.
+/// The index of the command name. Global options may precede it.
 pub fn place_of_command(words: &[String]) -> usize {
     let mut at = 0;
     while let Some(option) = words.get(at).filter(|word| word.starts_with('-')).map(|word| word.trim_start_matches('-'))
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_read_as_people_and_as_scripts_for_serf_write_them() {
+    fn options_parse_in_gnu_and_serf_style() {
         for line in ["--status alive --tag role=db --tag a=b", "-status=alive -tag role=db -tag=a=b"] {
             let args = parse("members", line).unwrap();
             assert_eq!(args.get("status"), Some("alive"));
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistyped_option_is_no_payload() {
+    fn a_mistyped_option_is_not_a_payload() {
         assert!(parse("broadcast", "chat --timout=2s").is_err());
         assert_eq!(parse("broadcast", "chat -- --timeout=2s").unwrap().words, ["chat", "--timeout=2s"]);
         assert_eq!(parse("kv", "put prices apple -3").unwrap().words[3], "-3");
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn words_behind_two_dashes_belong_to_another_command() {
+    fn arguments_after_two_dashes_belong_to_the_child_command() {
         let args = parse("lock", "nightly --timeout 2s -- backup --format tar").unwrap();
         assert_eq!((args.words.len(), args.rest.len()), (1, 3));
         assert_eq!(args.time("timeout").unwrap(), Some(Duration::from_secs(2)));

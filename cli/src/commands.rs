@@ -1,27 +1,27 @@
-//! All commands in one table. Help, completion, the manual and the tests of docs/reference/cli.md are made from it.
+//! The command table. It drives dispatch, `--help`, the shell completions and the man page.
 
 use crate::args::{Args, COMMON, Command, Opt, opt, place_of_command};
 use crate::output::{columns, line};
 use crate::{Failure, Result, WELL, WRONG};
 use crate::{agent, completion, doctor, keys, lock, manual, members, messages, report, shared, sim, top, why};
 
-const TIMEOUT: Opt = opt("timeout", "TIME", "how long to wait, such as 500ms or 10s");
-const COUNT: Opt = opt("count", "N", "end after so many lines");
+const TIMEOUT: Opt = opt("timeout", "TIME", "Fail after this time, such as 500ms or 1m (default: 10s)");
+const COUNT: Opt = opt("count", "N", "Exit after N results");
 
 pub const COMMANDS: &[Command] = &[
     Command {
         name: "members",
         also: "",
         words: "",
-        about: "lists the members of the cluster",
+        about: "List the members of the cluster",
         options: &[
-            opt("expect-alive", "N", "fail if fewer members are alive"),
-            opt("wait", "TIME", "wait for the program, and for as many members"),
-            opt("status", "REGEX", "only members that are alive, suspect, failed or left"),
-            opt("name", "REGEX", "only members with such a name"),
-            opt("tag", "KEY=REGEX", "only members with such a tag; may be repeated"),
-            opt("role", "REGEX", "the same as --tag role=REGEX"),
-            opt("detailed", "", "with protocol, round trip, age and suspicion"),
+            opt("expect-alive", "N", "Exit with 1 if fewer than N of the listed members are alive"),
+            opt("wait", "TIME", "Retry for this long until the node answers and --expect-alive is met"),
+            opt("status", "REGEX", "Filter by status: alive, suspect, failed or left"),
+            opt("name", "REGEX", "Filter by name"),
+            opt("tag", "KEY=REGEX", "Filter by tag (repeatable)"),
+            opt("role", "REGEX", "Short for --tag role=REGEX"),
+            opt("detailed", "", "Also show the protocol version, round-trip time and time in the current state"),
         ],
         example: "bruit members --status alive --tag role=db",
         run: members::members,
@@ -30,10 +30,10 @@ pub const COMMANDS: &[Command] = &[
         name: "monitor",
         also: "",
         words: "",
-        about: "shows events as they happen",
+        about: "Stream cluster events and messages",
         options: &[
-            opt("event", "KIND", "only such events: JOIN, DEAD, …; may be repeated"),
-            opt("topic", "TOPIC", "messages under this topic; may be repeated"),
+            opt("event", "KIND", "Show events of this kind, such as JOIN or DEAD (repeatable)"),
+            opt("topic", "TOPIC", "Show messages on this topic (repeatable)"),
             COUNT,
         ],
         example: "bruit monitor --event JOIN --event DEAD",
@@ -43,8 +43,8 @@ pub const COMMANDS: &[Command] = &[
         name: "info",
         also: "",
         words: "[MEMBER]",
-        about: "says who the program is, or another member",
-        options: &[opt("stats", "", "its counters instead")],
+        about: "Show the status of the node or of another member",
+        options: &[opt("stats", "", "Show counters instead")],
         example: "bruit info --stats",
         run: members::info,
     },
@@ -52,8 +52,8 @@ pub const COMMANDS: &[Command] = &[
         name: "rtt",
         also: "",
         words: "MEMBER [MEMBER]",
-        about: "measures the round trip to a member, or between two",
-        options: &[TIMEOUT],
+        about: "Measure the round-trip time to a member, or between two members",
+        options: &[opt("timeout", "TIME", "Fail after this time, such as 500ms or 1m (default: 2s)")],
         example: "bruit rtt b",
         run: members::rtt,
     },
@@ -61,8 +61,8 @@ pub const COMMANDS: &[Command] = &[
         name: "send",
         also: "",
         words: "MEMBER TOPIC [PAYLOAD]",
-        about: "sends a message to a member, and waits until its application has it",
-        options: &[opt("no-receipt", "", "do not wait for that"), TIMEOUT],
+        about: "Send a message to a member and wait for the delivery receipt",
+        options: &[opt("no-receipt", "", "Do not wait for the receipt"), TIMEOUT],
         example: "bruit send b chat hello",
         run: messages::send,
     },
@@ -70,7 +70,7 @@ pub const COMMANDS: &[Command] = &[
         name: "request",
         also: "",
         words: "MEMBER TOPIC [PAYLOAD]",
-        about: "sends a request to a member, and prints the reply",
+        about: "Send a request to a member and print the reply",
         options: &[TIMEOUT],
         example: "bruit request b load",
         run: messages::request,
@@ -79,7 +79,7 @@ pub const COMMANDS: &[Command] = &[
         name: "broadcast",
         also: "",
         words: "TOPIC [PAYLOAD]",
-        about: "sends a message to all members",
+        about: "Broadcast a message to all members",
         options: &[TIMEOUT],
         example: "bruit broadcast chat 'hello, all'",
         run: messages::broadcast,
@@ -88,8 +88,8 @@ pub const COMMANDS: &[Command] = &[
         name: "event",
         also: "",
         words: "NAME [PAYLOAD]",
-        about: "the same, as Serf's scripts call it",
-        options: &[opt("coalesce", "", "accepted, and without effect: each event is delivered"), TIMEOUT],
+        about: "Broadcast a Serf-style user event",
+        options: &[opt("coalesce", "", "Ignored, for Serf compatibility: events are never coalesced"), TIMEOUT],
         example: "bruit event deploy v1",
         run: messages::event,
     },
@@ -97,13 +97,13 @@ pub const COMMANDS: &[Command] = &[
         name: "query",
         also: "",
         words: "TOPIC [PAYLOAD]",
-        about: "asks all members, and prints their answers",
+        about: "Query all members and print their responses",
         options: &[
-            opt("node", "NAME", "only this member; may be repeated"),
-            opt("tag", "KEY=REGEX", "only members with such a tag; may be repeated"),
-            opt("no-ack", "", "no line for each member that has the query"),
-            opt("relay-factor", "N", "how many others pass on a copy of each answer"),
-            TIMEOUT,
+            opt("node", "NAME", "Query only this member (repeatable)"),
+            opt("tag", "KEY=REGEX", "Filter by tag (repeatable)"),
+            opt("no-ack", "", "Do not request or print acknowledgements"),
+            opt("relay-factor", "N", "Also relay each response through N other members"),
+            opt("timeout", "TIME", "Collect responses for at most this time, such as 500ms or 10s"),
         ],
         example: "bruit query load",
         run: messages::query,
@@ -112,10 +112,10 @@ pub const COMMANDS: &[Command] = &[
         name: "tags",
         also: "",
         words: "",
-        about: "changes the tags of the program's node",
+        about: "Set or delete the node's tags",
         options: &[
-            opt("set", "KEY=VALUE", "sets a tag; may be repeated"),
-            opt("delete", "KEY", "removes a tag; may be repeated"),
+            opt("set", "KEY=VALUE", "Set a tag (repeatable)"),
+            opt("delete", "KEY", "Delete a tag (repeatable)"),
         ],
         example: "bruit tags --set role=db",
         run: messages::tags,
@@ -124,8 +124,8 @@ pub const COMMANDS: &[Command] = &[
         name: "kv",
         also: "",
         words: "get|put|delete|list|watch MAP [KEY] [VALUE]",
-        about: "reads, changes or watches a map that members share",
-        options: &[opt("life", "TIME", "the value expires after this time"), COUNT],
+        about: "Read, write or watch a replicated map",
+        options: &[opt("life", "TIME", "With put: expire the value after this time (TTL)"), COUNT],
         example: "bruit kv put prices apple 3",
         run: shared::kv,
     },
@@ -133,10 +133,10 @@ pub const COMMANDS: &[Command] = &[
         name: "log",
         also: "",
         words: "append|list|follow LOG [DATA]",
-        about: "adds to an event log, or reads it",
+        about: "Append to, read or follow an event log",
         options: &[
-            opt("topic", "TOPIC", "the topic of the event, or how topics begin that are read"),
-            opt("new", "", "follow only events that are written from now on"),
+            opt("topic", "TOPIC", "With append: the event's topic. With list or follow: a topic prefix"),
+            opt("new", "", "With follow: skip existing events"),
             COUNT,
         ],
         example: "bruit log append orders '7 apples'",
@@ -146,19 +146,19 @@ pub const COMMANDS: &[Command] = &[
         name: "lock",
         also: "",
         words: "LOCK -- COMMAND",
-        about: "runs a command while no other member has the lock",
+        about: "Run a command while holding a distributed lock",
         options: &[
-            opt("timeout", "TIME", "how long to wait for the lock, such as 500ms or 10s; by default for ever"),
-            opt("grace", "TIME", "time between SIGTERM and SIGKILL for the command's process group; by default 5s"),
+            opt("timeout", "TIME", "Wait at most this time for the lock, such as 10s (default: no limit)"),
+            opt("grace", "TIME", "Time between SIGTERM and SIGKILL for the command's process group (default: 5s)"),
         ],
-        example: "bruit lock nightly -- echo 'nobody else does this now'",
+        example: "bruit lock nightly -- echo 'running the backup'",
         run: lock::lock,
     },
     Command {
         name: "leader",
         also: "",
         words: "ELECTION",
-        about: "says who leads, or who holds a lock",
+        about: "Print the leader of an election or the holder of a lock",
         options: &[],
         example: "bruit leader scheduler",
         run: shared::leader,
@@ -167,12 +167,12 @@ pub const COMMANDS: &[Command] = &[
         name: "keys",
         also: "",
         words: "list|install|use|remove [KEY]",
-        about: "shows the cluster's keys by their numbers, or changes them at all members",
+        about: "List or rotate the cluster's encryption keys",
         options: &[
-            opt("list", "", "the same as `list`"),
-            opt("install", "KEY", "the same as `install KEY`"),
-            opt("use", "KEY", "the same as `use KEY`"),
-            opt("remove", "KEY", "the same as `remove KEY`"),
+            opt("list", "", "List the key IDs of all members"),
+            opt("install", "KEY", "Add a key on all members; - reads it from standard input"),
+            opt("use", "KEY", "Make all members encrypt with an installed key"),
+            opt("remove", "KEY", "Remove a key from all members"),
         ],
         example: "bruit keys list",
         run: keys::keys,
@@ -181,8 +181,8 @@ pub const COMMANDS: &[Command] = &[
         name: "forget",
         also: "force-leave",
         words: "MEMBER",
-        about: "takes a dead member off the lists of all members",
-        options: &[opt("prune", "", "accepted, and without effect")],
+        about: "Remove a dead member from every member list",
+        options: &[opt("prune", "", "Ignored, for Serf compatibility")],
         example: "bruit forget c",
         run: members::forget,
     },
@@ -190,7 +190,7 @@ pub const COMMANDS: &[Command] = &[
         name: "why",
         also: "",
         words: "MEMBER",
-        about: "says who suspected a member, when, and on what evidence",
+        about: "Explain why a member was suspected or declared dead",
         options: &[],
         example: "bruit why c",
         run: why::why,
@@ -199,7 +199,7 @@ pub const COMMANDS: &[Command] = &[
         name: "doctor",
         also: "",
         words: "",
-        about: "looks for what is wrong between here and every member",
+        about: "Check connectivity, clocks, keys and versions of all live members",
         options: &[],
         example: "bruit doctor",
         run: doctor::doctor,
@@ -208,11 +208,11 @@ pub const COMMANDS: &[Command] = &[
         name: "top",
         also: "",
         words: "",
-        about: "shows the members as a table that renews itself",
+        about: "Show a live table of the members",
         options: &[
-            opt("interval", "TIME", "how often it looks"),
-            opt("leader", "ELECTION", "also who leads there"),
-            opt("count", "N", "end after so many looks"),
+            opt("interval", "TIME", "Refresh interval (default: 1s)"),
+            opt("leader", "ELECTION", "Also show the leader of this election"),
+            opt("count", "N", "Exit after N refreshes"),
         ],
         example: "bruit top --count 1",
         run: top::top,
@@ -221,8 +221,12 @@ pub const COMMANDS: &[Command] = &[
         name: "report",
         also: "",
         words: "",
-        about: "writes what a bug report needs to a file, without secrets",
-        options: &[opt("output", "FILE", "the file; - is standard output")],
+        about: "Collect diagnostics for a bug report, without secrets",
+        options: &[opt(
+            "output",
+            "FILE",
+            "Write to FILE, or to standard output for - (default: bruit-report-NODE-TIME.json)",
+        )],
         example: "bruit report --output -",
         run: report::report,
     },
@@ -230,19 +234,19 @@ pub const COMMANDS: &[Command] = &[
         name: "agent",
         also: "",
         words: "",
-        about: "is a member itself, for hosts without a program that embeds bruit",
+        about: "Run a standalone node, with optional event handlers",
         options: &[
-            opt("node", "NAME", "the name of the member"),
-            opt("bind", "HOST:PORT", "where it listens"),
-            opt("advertise", "HOST:PORT", "where others reach it, if that differs"),
-            opt("join", "HOST:PORT", "a member to join through; may be repeated"),
-            opt("tag", "KEY=VALUE", "a tag of the member; may be repeated"),
-            opt("event-handler", "[TYPE=]COMMAND", "a command to run on events; may be repeated"),
-            opt("map", "NAME", "a map to keep open; may be repeated"),
-            opt("log", "NAME", "an event log to keep open; may be repeated"),
-            opt("profile", "lan|wan|local", "the defaults of all options"),
-            opt("set", "OPTION=VALUE", "any option of the library; may be repeated"),
-            opt("log-level", "LEVEL", "err, warn, info, debug or trace"),
+            opt("node", "NAME", "Node name, unique in the cluster"),
+            opt("bind", "HOST:PORT", "Address to listen on"),
+            opt("advertise", "HOST:PORT", "Address that other members connect to, if it differs from --bind"),
+            opt("join", "HOST:PORT", "Seed to join through (repeatable)"),
+            opt("tag", "KEY=VALUE", "Set a tag (repeatable)"),
+            opt("event-handler", "[TYPE=]COMMAND", "Run a shell command on events (repeatable)"),
+            opt("map", "NAME", "Replicate this map (repeatable)"),
+            opt("log", "NAME", "Replicate this event log (repeatable)"),
+            opt("profile", "lan|wan|local", "Select the defaults for this kind of network"),
+            opt("set", "OPTION=VALUE", "Set any configuration option (repeatable)"),
+            opt("log-level", "LEVEL", "Log level: err, warn, info, debug or trace (default: info)"),
         ],
         example: "bruit agent --bind 127.0.0.1:0 --event-handler member-failed=./alarm.sh",
         run: agent::agent,
@@ -251,7 +255,7 @@ pub const COMMANDS: &[Command] = &[
         name: "sim",
         also: "",
         words: "FILE|OPTION=VALUE",
-        about: "simulates a cluster, and reports how it did",
+        about: "Simulate a cluster and print the results",
         options: &[],
         example: "bruit sim nodes=20 kill=1 trials=2",
         run: sim::sim,
@@ -260,7 +264,7 @@ pub const COMMANDS: &[Command] = &[
         name: "completion",
         also: "",
         words: "bash|zsh|fish",
-        about: "prints the completion of a shell",
+        about: "Print the completion script for a shell",
         options: &[],
         example: "bruit completion bash",
         run: completion::completion,
@@ -269,7 +273,7 @@ pub const COMMANDS: &[Command] = &[
         name: "manual",
         also: "",
         words: "",
-        about: "prints the page for man(1)",
+        about: "Print the man page",
         options: &[],
         example: "bruit manual",
         run: manual::manual,
@@ -285,7 +289,7 @@ pub fn run(words: &[String]) -> Result<u8> {
     let (name, rest) = match words.split_first() {
         Some((name, rest)) => (&**name, rest),
         None if before.is_empty() => return help(None),
-        None => return Err(Failure::new(WRONG, "expected a command; `bruit help` lists all")),
+        None => return Err(Failure::new(WRONG, "missing command; see bruit --help")),
     };
     match name {
         "help" | "--help" | "-h" | "-help" => return help(rest.first().map(|name| &**name)),
@@ -296,13 +300,13 @@ pub fn run(words: &[String]) -> Result<u8> {
         _ => {}
     }
     let Some(command) = command(name) else {
-        return Err(Failure::new(WRONG, format!("{name}: no such command; `bruit help` lists all")));
+        return Err(Failure::new(WRONG, format!("{name}: no such command; see bruit --help")));
     };
     let args = Args::parse(command, &[before, rest].concat())?;
     if args.has("help") {
         return help(Some(name));
     }
-    // Wrong arguments are reported before the command does anything.
+    // Validate --format first, so that a usage error has no side effects.
     args.is_json().and_then(|_| (command.run)(&args)).map_err(|mut e| {
         if e.exit == WRONG && e.code.is_none() {
             e.text = format!("{}: {}; see bruit {} --help", command.name, e.text, command.name);
@@ -314,23 +318,26 @@ pub fn run(words: &[String]) -> Result<u8> {
 fn help(name: Option<&str>) -> Result<u8> {
     let Some(name) = name else {
         let row = |command: &Command| vec![format!("  {}", command.name), command.about.into()];
-        line("bruit asks a running program that embeds bruit, through its own port.\n\nCommands:")?;
+        line("Inspect and control a bruit cluster through any running node.\n")?;
+        line("Usage: bruit COMMAND [OPTIONS]\n\nCommands:")?;
         line(&columns(&COMMANDS.iter().map(row).collect::<Vec<_>>()))?;
-        line("\nOptions of all commands:")?;
+        line("\nGlobal options:")?;
         line(&options(COMMON))?;
-        line("\nbruit COMMAND --help says more. Exit codes: 0 well, 1 no, 2 wrong words, 3 no program there.")?;
+        line("\nExit codes: 0 success, 1 failure, 2 usage error, 3 node unreachable.")?;
+        line("Run `bruit COMMAND --help` for a command's options.")?;
         return Ok(WELL);
     };
     let Some(command) = command(name) else {
-        return Err(Failure::new(WRONG, format!("{name}: no such command; `bruit help` lists all")));
+        return Err(Failure::new(WRONG, format!("{name}: no such command; see bruit --help")));
     };
-    line(&format!("bruit {} {}", command.name, command.words))?;
-    line(&format!("  {}\n\nExample: {}", command.about, command.example))?;
+    line(&format!("{}.\n", command.about))?;
+    line(format!("Usage: bruit {} [OPTIONS] {}", command.name, command.words).trim_end())?;
+    line(&format!("\nExample: {}", command.example))?;
     if !command.options.is_empty() {
         line("\nOptions:")?;
         line(&options(command.options))?;
     }
-    line("\nOptions of all commands:")?;
+    line("\nGlobal options:")?;
     line(&options(COMMON))?;
     Ok(WELL)
 }
@@ -361,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn each_example_is_a_line_that_can_be_read() {
+    fn every_example_parses() {
         for command in COMMANDS {
             let words: Vec<String> = command.example.split(' ').skip(2).map(str::to_owned).collect();
             assert!(command.example.starts_with(&format!("bruit {}", command.name)));

@@ -1,4 +1,4 @@
-//! `completion`: commands and their options for bash, zsh and fish, from the table of commands.
+//! `completion`: generates bash, zsh and fish completions from the command table.
 
 use std::fmt::Write;
 
@@ -23,17 +23,17 @@ fn options(command: &Command) -> String {
     names.collect::<Vec<_>>().join(" ")
 }
 
-/// The words of `a|b|c`, if the text is such a choice.
+/// The alternatives in `a|b|c`, if the text has that form.
 fn choices(text: &str) -> Option<String> {
     (text.contains('|') && !text.contains(char::is_uppercase)).then(|| text.replace('|', " "))
 }
 
-/// The first word behind some commands is one of a few.
+/// The command's subcommands, if it has any.
 fn acts(command: &Command) -> Option<String> {
     command.words.split(' ').next().and_then(choices)
 }
 
-/// Where no word fits, the shell offers files.
+/// Falls back to file names where nothing else matches.
 fn bash() -> String {
     let names: Vec<&str> = COMMANDS.iter().map(|command| command.name).collect();
     let mut commands = String::new();
@@ -65,7 +65,7 @@ complete -o default -F _bruit bruit
     )
 }
 
-/// zsh runs the file as the function `_bruit` at the first tab key, and that key needs its words too.
+/// zsh runs this file as the function `_bruit` on the first Tab press, which must complete too.
 fn zsh() -> String {
     let first = "[[ $funcstack[1] != _bruit ]] || _bash_complete -o default -F _bruit";
     format!("#compdef bruit\nautoload -U +X bashcompinit && bashcompinit\n{}{first}\n", bash())

@@ -1,4 +1,4 @@
-//! The way to a running program: a connection to its port, sealed like every link between members.
+//! A connection to a node's cluster port, encrypted like any link between members.
 //!
 //! ```text
 //! HELLO, with a challenge           ──►
@@ -7,8 +7,8 @@
 //!                                   ◄──  TOOL part, part, …
 //! ```
 //!
-//! HELLO is sent once under each key that the tool has, because the program may know only some of them. The first answer
-//! decides which key is used. A program that knows none of them does not answer.
+//! The CLI sends one HELLO per key, because the node may know only some of them, and uses the key of the first
+//! response. A node that knows none of them stays silent.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{ErrorKind, Read, Write};
@@ -31,44 +31,44 @@ use serde_json::Value;
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, UNREACHABLE};
 
-/// How long connecting may take, and the answer to HELLO.
+/// The timeout for connecting, and for the response to HELLO.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A program begins to answer a question at once, unless it is stalled or its version has no tools.
+/// The timeout for the start of a response. Only a stalled node, or one without CLI support, exceeds it.
 const FIRST: Duration = Duration::from_secs(10);
 
-/// How often to tell the program that somebody still reads.
+/// The keepalive interval.
 const SIGN: Duration = Duration::from_secs(2);
 
-/// A program drops the questions of a tool that has been silent for this long.
+/// The node cancels the requests of a CLI that has been silent for this long.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// The program is told how far its answer was read when so much is new.
+/// Flow control: acknowledge a response after this many new bytes.
 const READ: u64 = 16 << 10;
 
-/// One piece of an answer.
+/// One item of a response.
 #[derive(Debug)]
 pub struct Piece {
     pub value: Value,
     pub data: Vec<u8>,
 }
 
-/// What [`Program::next`] has found.
+/// The result of [`Program::next`].
 #[derive(Debug)]
 pub enum Next {
     Piece(Piece),
-    /// The answer is complete.
+    /// The response is complete.
     End,
-    /// The time is over.
+    /// The wait timed out.
     Nothing,
 }
 
-/// A running program, and the questions that it is answering.
+/// A connection to a node, with its requests in flight.
 pub struct Program {
     pub place: String,
-    /// The address at which it was reached.
+    /// The address that accepted the connection.
     pub address: SocketAddr,
-    /// This machine's end of the connection, as it sees it itself, and as the program sees it.
+    /// The local address, and the same address as the node observes it.
     pub seen: (SocketAddr, SocketAddr),
     stream: TcpStream,
     reader: StreamReader,
@@ -82,34 +82,36 @@ pub struct Program {
 #[derive(Default)]
 struct Answer {
     bytes: Vec<u8>,
-    /// How many bytes have come, and how many the program knows to be read.
+    /// Bytes received, and bytes acknowledged to the node.
     come: u64,
     told: u64,
     pieces: VecDeque<Piece>,
     has_begun: bool,
     is_over: bool,
     since: Option<Clock>,
-    /// When this tool noticed that the program must have dropped the question.
+    /// When the CLI noticed that the node must have cancelled the request.
     lapsed: Option<Clock>,
 }
 
-/// Seals and opens packets under one key.
+/// Encrypts and decrypts packets with one key.
 struct Seal {
     envelope: Envelope,
     sessions: Sessions,
-    /// The challenge that the other end has to repeat, and the one that this end has to repeat.
+    /// The challenge that the node must echo, and the handshake data that the CLI must echo.
     challenge: u64,
     owed: Handshake,
     begun: Clock,
 }
 
 impl Seal {
-    /// `first`: the key that seals.
+    /// `first` is the index of the encryption key.
     fn new(settings: &Settings, first: usize) -> Result<Seal> {
         let random = || {
             let mut bytes = [0; 32];
             let filled = getrandom::fill(&mut bytes);
-            filled.map(|()| bytes).map_err(|e| Failure::new(NO, format!("no random numbers: {e}")))
+            filled
+                .map(|()| bytes)
+                .map_err(|e| Failure::new(NO, format!("cannot read random bytes from the operating system: {e}")))
         };
         let (number, secret) = (random()?, random()?);
         let run = u64::from_le_bytes(*number.first_chunk().expect("32 bytes"));
@@ -124,12 +126,12 @@ impl Seal {
     }
 
     fn now(&self) -> Instant {
-        // The clock of the envelope begins some time ago, so that nothing is near its zero.
+        // Start the envelope's clock at one hour, well away from zero.
         Instant::from_nanos(3_600_000_000_000 + self.begun.elapsed().as_nanos() as u64)
     }
 
     fn hello(&self) -> Vec<u8> {
-        // A tool speaks no language of the application, so any version of it will do.
+        // The CLI does not speak the application's protocol, so it accepts any application version.
         let app = (u32::MAX, 0);
         let protocol = (PROTOCOL_MIN, PROTOCOL_MAX);
         let mut packet = vec![0; HEADER];
@@ -137,7 +139,7 @@ impl Seal {
         packet
     }
 
-    /// A sealed HELLO of that size, which is at least 256 bytes.
+    /// An encrypted HELLO padded to `size`, which must be at least 256 bytes.
     fn datagram(&mut self, size: usize) -> Vec<u8> {
         let padded = |more: usize| {
             let mut packet = self.hello();
@@ -147,7 +149,7 @@ impl Seal {
             self.envelope.seal_with(hello, None, &mut packet);
             packet
         };
-        // A first one shows how much is added to the padding.
+        // Build a trial packet to measure the overhead.
         let added = padded(size).len() - size;
         padded(size.saturating_sub(added))
     }
@@ -178,7 +180,7 @@ fn seals(settings: &Settings) -> Result<Vec<Seal>> {
 }
 
 impl Program {
-    /// Connects to the program, and shows that this tool has the key.
+    /// Connects to the node and authenticates with the cluster key.
     pub fn reach(settings: &Settings) -> Result<Program> {
         let mut failed = None;
         for address in &settings.addresses {
@@ -188,10 +190,10 @@ impl Program {
             }
         }
         let why = failed.map_or_else(String::new, |e| match e.kind() {
-            ErrorKind::ConnectionRefused => "no program listens there".into(),
+            ErrorKind::ConnectionRefused => "no program listens there; start the node, or set --address".into(),
             _ => e.to_string(),
         });
-        Err(Failure::new(UNREACHABLE, format!("{}: {why}", settings.place)))
+        Err(Failure::new(UNREACHABLE, format!("cannot connect to {}: {why}", settings.place)))
     }
 
     fn greet(settings: &Settings, address: SocketAddr, mut stream: TcpStream) -> Result<Program> {
@@ -213,14 +215,14 @@ impl Program {
             let mut answer = None;
             let n = match read_until(&mut stream, &mut bytes, until) {
                 Ok(n @ 1..) => n,
-                // A program closes connections on which nobody has shown the key for a while.
+                // The node eventually closes a connection that has not authenticated.
                 Ok(_) => return Err(lost(no_answer(settings))),
                 Err(e) if is_late(&e) => return Err(lost(no_answer(settings))),
                 Err(e) => return Err(of_system(e)),
             };
             let pushed = reader.push(&mut bytes[..n], |record| {
                 for (i, seal) in seals.iter_mut().enumerate() {
-                    // Opening destroys a record that is sealed for another run.
+                    // Decryption is in place, and corrupts a record that is meant for another run.
                     let mut copy = record.to_vec();
                     if let Some((run, frames)) = seal.open(address, &mut copy) {
                         answer = answer.take().or_else(|| greeting(frames).map(|greeting| (i, run, greeting)));
@@ -229,10 +231,10 @@ impl Program {
                 }
                 false
             });
-            pushed.map_err(|e| lost(format!("what answers there is not bruit: {e}")))?;
+            pushed.map_err(|e| lost(format!("the service on this port is not a bruit node ({e}); check --address")))?;
             let Some((i, run, greeting)) = answer else { continue };
             let observed =
-                greeting.map_err(|text| lost(format!("the program refuses this version of bruit: {text}")))?;
+                greeting.map_err(|text| lost(format!("the node rejects this version of the CLI: {text}")))?;
             return Ok(Program {
                 address,
                 seen: (here, observed),
@@ -248,7 +250,7 @@ impl Program {
         }
     }
 
-    /// Asks one question, and returns the whole answer.
+    /// Sends a request and returns the complete response.
     pub fn ask(&mut self, request: &Request) -> Result<Vec<Piece>> {
         self.ask_with(request, &[])
     }
@@ -258,10 +260,10 @@ impl Program {
         self.rest_of(question)
     }
 
-    /// Asks a question that is answered with one piece.
+    /// Sends a request whose response is a single item.
     pub fn ask_one(&mut self, request: &Request) -> Result<Value> {
         let first = self.ask(request)?.into_iter().next();
-        first.map(|piece| piece.value).ok_or_else(|| Failure::new(NO, format!("{}: the answer is empty", self.place)))
+        first.map(|piece| piece.value).ok_or_else(|| Failure::new(NO, format!("{}: empty response", self.place)))
     }
 
     pub fn rest_of(&mut self, question: u64) -> Result<Vec<Piece>> {
@@ -275,11 +277,11 @@ impl Program {
         }
     }
 
-    /// Asks a question. [`Program::next`] returns the answer piece by piece, also of several questions at a time.
+    /// Starts a request; [`Program::next`] returns its response item by item. Several can be in flight.
     pub fn begin(&mut self, request: &Request, data: &[u8]) -> Result<u64> {
         let question = serde_json::to_string(request).expect("questions have a JSON form");
         if question.len() + data.len() > ASK_MAX {
-            return Err(Failure::new(NO, "more than 512 KiB are too much for a tool"));
+            return Err(Failure::new(NO, "the request exceeds the CLI's limit of 512 KiB; send a smaller payload"));
         }
         self.last += 1;
         let id = self.last;
@@ -288,10 +290,10 @@ impl Program {
         Ok(id)
     }
 
-    /// The next piece of an answer. `wait`: for how long to wait for it at most.
+    /// Returns the next item of a response, waiting at most `wait`.
     pub fn next(&mut self, question: u64, wait: Option<Duration>) -> Result<Next> {
         let until = wait.and_then(|wait| Clock::now().checked_add(wait));
-        // When the last read began. A time is over only after one more read, because this process may have been stalled.
+        // When the last read began. A deadline expires only after one more read, in case this process was stalled.
         let mut read_at = None;
         let is_over = |end: Option<Clock>, read_at: Option<Clock>| end.zip(read_at).is_some_and(|(end, at)| end <= at);
         loop {
@@ -308,12 +310,12 @@ impl Program {
             }
             let first = answer.since.map(|since| since + FIRST).filter(|_| !answer.has_begun);
             if is_over(first, read_at) {
-                return Err(self.lost("the program does not answer: it is stalled, or its version has no tools"));
+                return Err(self.lost("the node does not respond: it is stalled, or too old to support the CLI"));
             }
-            // What had been sent before is read by then.
+            // By then, everything that the node sent before it cancelled the request has been read.
             if is_over(answer.lapsed.map(|lapsed| lapsed + SIGN), read_at) {
                 return Err(self.lost(format!(
-                    "the answer is incomplete, because this tool was blocked or stopped for {} s; write its output to a file",
+                    "the response is incomplete because the CLI was blocked or stopped for {} s; redirect its output to a file",
                     SILENCE.as_secs()
                 )));
             }
@@ -341,14 +343,14 @@ impl Program {
         self.answers.contains_key(&question)
     }
 
-    /// The tool needs no more of an answer. Returns when the program has ended what it did for it, or is silent.
+    /// Cancels a request, and waits until the node has cleaned up or stops responding.
     pub fn end(&mut self, question: u64) -> Result<()> {
         self.send(&Tool::End { id: question })?;
         while matches!(self.next(question, Some(FIRST)), Ok(Next::Piece(_))) {}
         Ok(())
     }
 
-    /// The tool needs no more of an answer, and does not wait for its end.
+    /// Cancels a request without waiting.
     pub fn abandon(&mut self, question: u64) -> Result<()> {
         self.answers.remove(&question);
         self.send(&Tool::End { id: question })
@@ -372,7 +374,7 @@ impl Program {
         let (mut body, mut packet, mut out) = (Vec::new(), vec![0; HEADER], Vec::new());
         tool.write(&mut Writer(&mut body));
         if body.len() > 64 << 10 && self.seal.owed.matters() {
-            // A long record is accepted only after a short one has shown that this end has the key.
+            // The node accepts a long record only after a short one has authenticated this end.
             self.seal.record(Some(self.run), packet.clone(), &mut out);
         }
         Frame::Tool { body: &body }.write(&mut packet);
@@ -380,11 +382,11 @@ impl Program {
         self.stream.write_all(&out).map_err(|e| self.lost(e))
     }
 
-    /// Reads what has come, or waits for it until then.
+    /// Reads available data, waiting no later than `until`.
     fn receive(&mut self, until: Clock) -> Result<()> {
         let mut bytes = [0; 64 << 10];
         let n = match read_until(&mut self.stream, &mut bytes, until) {
-            Ok(0) => return Err(self.lost("the program has closed the connection")),
+            Ok(0) => return Err(self.lost("the node closed the connection")),
             Ok(n) => n,
             Err(e) if is_late(&e) => return Ok(()),
             Err(e) => return Err(self.lost(e)),
@@ -421,16 +423,16 @@ impl Answer {
     fn add(&mut self, at: u64, is_last: bool, bytes: &[u8]) -> std::result::Result<(), &'static str> {
         self.has_begun = true;
         if at != self.come {
-            return Err("a part of the answer was lost");
+            return Err("part of the response was lost");
         }
         self.come += bytes.len() as u64;
         self.is_over |= is_last;
         self.bytes.extend_from_slice(bytes);
         let mut read = 0;
         while let Some((Item { text, data }, len)) =
-            Item::read(&self.bytes[read..]).map_err(|_| "the answer cannot be read")?
+            Item::read(&self.bytes[read..]).map_err(|_| "malformed response")?
         {
-            let value = serde_json::from_str(text).map_err(|_| "the answer cannot be read")?;
+            let value = serde_json::from_str(text).map_err(|_| "malformed response")?;
             self.pieces.push_back(Piece { value, data: data.to_vec() });
             read += len;
         }
@@ -444,7 +446,7 @@ impl Answer {
     }
 }
 
-/// Waits until something can be read, or until then.
+/// Reads with a deadline.
 fn read_until(stream: &mut TcpStream, bytes: &mut [u8], until: Clock) -> std::io::Result<usize> {
     let left = until.saturating_duration_since(Clock::now()).max(Duration::from_micros(1));
     stream.set_read_timeout(Some(left))?;
@@ -458,12 +460,12 @@ fn read_until(stream: &mut TcpStream, bytes: &mut [u8], until: Clock) -> std::io
 
 fn no_answer(settings: &Settings) -> String {
     let with = match settings.keys.len() {
-        0 => "without a key (--key-file, BRUIT_KEY_FILE)".into(),
+        0 => "without a key".into(),
         1 => "with this key".into(),
-        n => format!("with any of {n} keys"),
+        n => format!("with any of these {n} keys"),
     };
     let label = &settings.cluster;
-    format!("something listens there, and does not answer {with} and the label {label:?} (--cluster)")
+    format!("the port is open but does not answer {with} (cluster label {label:?}); check --key-file and --cluster")
 }
 
 fn is_late(e: &std::io::Error) -> bool {
@@ -472,10 +474,14 @@ fn is_late(e: &std::io::Error) -> bool {
 
 fn refused(error: &Value) -> Failure {
     let text = |name: &str| error.get(name).and_then(Value::as_str).map(str::to_owned);
-    Failure { exit: NO, code: text("code"), text: text("text").unwrap_or_else(|| "the program refuses".into()) }
+    Failure {
+        exit: NO,
+        code: text("code"),
+        text: text("text").unwrap_or_else(|| "the node refused the request".into()),
+    }
 }
 
-/// Reads the answer to HELLO: our address as the program sees it, or why it refuses.
+/// Parses the response to HELLO: our address as the node observes it, or the reason for a refusal.
 fn greeting(frames: &[u8]) -> Option<std::result::Result<SocketAddr, String>> {
     Frames::parse(frames).ok()?.find_map(|frame| match frame {
         Frame::Cookie { observed, .. } => Some(Ok(observed)),
@@ -484,7 +490,7 @@ fn greeting(frames: &[u8]) -> Option<std::result::Result<SocketAddr, String>> {
     })
 }
 
-/// How long a datagram of `size` bytes takes to the program and its answer back. `None`: no answer within `wait`.
+/// Measures the UDP round-trip time with a datagram of `size` bytes. Returns `None` after `wait` without a response.
 pub fn ping_by_datagram(settings: &Settings, to: SocketAddr, size: usize, wait: Duration) -> Result<Option<Duration>> {
     let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let any = if to.ip().is_loopback() { if to.is_ipv4() { "127.0.0.1:0" } else { "[::1]:0" } } else { any };
@@ -514,7 +520,7 @@ pub fn ping_by_datagram(settings: &Settings, to: SocketAddr, size: usize, wait: 
     }
 }
 
-/// Makes the HELLO in the packet longer by that many zeros.
+/// Pads the packet's HELLO with `more` zero bytes.
 fn pad(packet: &mut Vec<u8>, more: usize) {
     let Some(Frame::Hello { .. }) = Frames::parse(&packet[HEADER..]).ok().and_then(|mut frames| frames.next()) else {
         return;
@@ -536,7 +542,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_datagram_that_tries_the_way_has_the_size_in_question() {
+    fn a_probe_datagram_has_the_requested_size() {
         for keys in [vec![], vec![[7; 32]]] {
             let settings = Settings { place: String::new(), addresses: Vec::new(), keys, cluster: String::new() };
             let mut seal = Seal::new(&settings, 0).unwrap();

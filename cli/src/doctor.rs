@@ -1,8 +1,7 @@
-//! `doctor`: what is wrong between this machine and every member, in plain words.
+//! `doctor`: diagnoses connectivity and configuration problems between this machine and every member.
 //!
-//! The tool calls each live member itself, by TCP and by UDP, and compares what the members say of themselves.
-//! A *problem* is there now, and decides the exit code. A *note* is about counters, which tell what has happened since the
-//! program's start.
+//! The CLI connects to each live member directly, over TCP and UDP, and compares their reports. A *problem* exists now
+//! and sets the exit code. A *note* reports a nonzero counter, which covers the node's whole uptime.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -19,23 +18,23 @@ use crate::members::{is_live, status};
 use crate::settings::Settings;
 use crate::{NO, Result, WELL, output};
 
-/// How many members are called at a time.
+/// The number of members checked concurrently.
 const THREADS: usize = 16;
 
-/// How long a datagram may take to a member and back.
+/// The timeout for a UDP round trip.
 const DATAGRAM: Duration = Duration::from_secs(1);
 
-/// A difference of clocks that people will notice in logs.
+/// The clock skew, in seconds, that becomes noticeable in logs.
 const CLOCK: f64 = 1.0;
 
 /// The size of a datagram that every network carries.
 const SMALL: usize = 256;
 
-/// The results of the checks at one member.
+/// The results of the checks for one member.
 struct Finding {
     name: String,
     address: String,
-    /// The member's description of itself, if it can be reached.
+    /// The member's `info` response, if it is reachable.
     info: Option<Value>,
     rtt: Option<Duration>,
     problems: Vec<String>,
@@ -54,7 +53,7 @@ pub fn doctor(args: &Args) -> Result<u8> {
     let others = members.iter().filter(|member| !is_live(member) && member["state"] != "left");
     problems.extend(others.map(|member| {
         let (name, status) = (output::text(member, "name"), status(member));
-        format!("{name} is {status}: `bruit why {name}` says why")
+        format!("{name} is {status}; run `bruit why {name}` for details")
     }));
     look_at_way(&program, &mut problems);
     compare(&findings, &mut problems);
@@ -70,15 +69,15 @@ pub fn doctor(args: &Args) -> Result<u8> {
         output::json(&json!({ "members": members.collect::<Vec<_>>(), "problems": problems, "notes": notes }))?;
     } else {
         for Finding { name, address, rtt, problems, .. } in &findings {
-            let rtt = rtt.map_or(String::new(), |rtt| format!(", {} away", output::time(rtt.as_secs_f64())));
-            let state = if problems.is_empty() { "well" } else { "not well" };
+            let rtt = rtt.map_or(String::new(), |rtt| format!(", rtt {}", output::time(rtt.as_secs_f64())));
+            let state = if problems.is_empty() { "healthy" } else { "unhealthy" };
             output::line(&format!("{} at {address}: {state}{rtt}", output::plain(name)))?;
             problems.iter().try_for_each(|problem| output::line(&format!("  - {problem}")))?;
         }
         problems.iter().try_for_each(|problem| output::line(&format!("- {problem}")))?;
         notes.iter().try_for_each(|note| output::line(&format!("note: {note}")))?;
         if is_well {
-            output::line("nothing is wrong with TCP, UDP, datagram sizes, clocks, DNS, NAT, keys or versions")?;
+            output::line("no problems found with TCP, UDP, datagram sizes, clocks, DNS, NAT, keys or versions")?;
         }
     }
     Ok(if is_well { WELL } else { NO })
@@ -119,14 +118,14 @@ fn visit(settings: &Settings, member: &Value) -> Finding {
     };
     let ahead = info["wall"].as_f64().map_or(0.0, |theirs| lead(theirs / 1e3, before, wall()));
     if info["name"] != *finding.name {
-        finding.problems.push(format!("another program answers at that address: {}", output::text(&info, "name")));
+        finding.problems.push(format!("a different node answers at this address: {}", output::text(&info, "name")));
     }
     if info["transport"] != "tcp" {
         look_at_datagrams(&settings, to, &info, &mut finding);
     }
     if ahead.abs() > CLOCK {
         let side = if ahead > 0.0 { "ahead of" } else { "behind" };
-        finding.problems.push(format!("its clock is {} {side} that of this machine", output::time(ahead.abs())));
+        finding.problems.push(format!("clock skew: its clock is {} {side} this machine's", output::time(ahead.abs())));
     }
     finding.info = Some(info);
     finding
@@ -137,7 +136,7 @@ fn wall() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
-/// How far another clock is ahead at least. It was read between two readings of this machine's clock.
+/// A lower bound on the skew of a remote clock that was read between two local readings.
 fn lead(theirs: f64, before: f64, after: f64) -> f64 {
     theirs - theirs.max(before).min(after)
 }
@@ -145,41 +144,40 @@ fn lead(theirs: f64, before: f64, after: f64) -> f64 {
 fn look_at_datagrams(settings: &Settings, to: SocketAddr, info: &Value, finding: &mut Finding) {
     let large = info["max_datagram"].as_u64().map_or_else(usual_datagram, |size| size as usize);
     let arrives = |size| match ping_by_datagram(settings, to, size, DATAGRAM) {
-        // One datagram may be lost anywhere.
+        // Retry once: any network can lose a single datagram.
         Ok(None) => ping_by_datagram(settings, to, size, DATAGRAM),
         answered => answered,
     };
     match arrives(SMALL) {
         Ok(Some(took)) => finding.rtt = Some(took),
         Ok(None) => {
-            let text = "UDP: no answer, though TCP works: a firewall drops datagrams, or only TCP is forwarded to it";
+            let text = "UDP: no response although TCP works; check that firewalls and port forwarding allow UDP";
             return finding.problems.push(text.into());
         }
         Err(e) => return finding.problems.push(format!("UDP: {e}")),
     }
     if let Ok(None) = arrives(large) {
         let text = format!(
-            "UDP: datagrams of {SMALL} bytes arrive, and those of {large} do not: the network carries only smaller ones, so \
-             lower max_datagram"
+            "UDP: {SMALL}-byte datagrams arrive but {large}-byte ones do not; lower max_datagram to fit the path MTU"
         );
         finding.problems.push(text);
     }
 }
 
-/// Addresses that are translated on the way.
+/// Detects NAT between this machine and the node.
 fn look_at_way(program: &Program, problems: &mut Vec<String>) {
     let (here, seen) = program.seen;
     if here.ip().to_canonical() != seen.ip().to_canonical() {
         problems.push(format!(
-            "this machine is {} for the program, and {} for itself: a router translates addresses (NAT). A member here needs \
-             `advertise`, or a path back to it",
+            "NAT: the node sees this machine as {}, but its local address is {}; a member on this machine needs \
+             `advertise` or a route back to it",
             seen.ip(),
             here.ip()
         ));
     }
 }
 
-/// Compares the facts that should be the same at all members.
+/// Compares the values that all members should agree on.
 fn compare(findings: &[Finding], problems: &mut Vec<String>) {
     let infos: Vec<&Value> = findings.iter().filter_map(|finding| finding.info.as_ref()).collect();
     let mut differs = |field: &str, what: &str| {
@@ -190,23 +188,22 @@ fn compare(findings: &[Finding], problems: &mut Vec<String>) {
             problems.push(format!("{what}: {}", each.collect::<Vec<_>>().join(", ")));
         }
     };
-    differs("version", "the members have different versions of bruit");
-    differs("app_version", "the members have different versions of the application");
-    differs("membership", "the members have different values of `membership`, and do not share a cluster");
+    differs("version", "members run different versions of bruit");
+    differs("app_version", "members run different application versions");
+    differs("membership", "members with different `membership` settings cannot form one cluster");
     let live =
         |info: &Value| ["alive", "suspect"].iter().filter_map(|state| info["members"][state].as_u64()).sum::<u64>();
     let counts: BTreeSet<u64> = infos.iter().map(|info| live(info)).collect();
     if counts.len() > 1 && infos.iter().all(|info| info["membership"] != "partial") {
         let each = infos.iter().map(|info| format!("{}: {}", output::text(info, "name"), live(info)));
-        problems.push(format!(
-            "the members list different numbers of live members: {}",
-            each.collect::<Vec<_>>().join(", ")
-        ));
+        problems
+            .push(format!("members disagree on the number of live members: {}", each.collect::<Vec<_>>().join(", ")));
     }
     for info in infos {
         if info["health"].as_u64().is_some_and(|health| health > 1) {
             let name = output::text(info, "name");
-            problems.push(format!("{name} doubts itself: its probes fail, so its machine or its link is overloaded"));
+            problems
+                .push(format!("{name} has poor local health: its probes fail; check its CPU load and network link"));
         }
     }
 }
@@ -218,31 +215,37 @@ fn look_at_keys(program: &mut Program, problems: &mut Vec<String>) -> Result<()>
     for member in &members {
         let name = output::text(member, "name");
         if member["silent"] == true {
-            problems.push(format!("{name} does not say which keys it has"));
+            problems.push(format!("{name} did not report its keys"));
             continue;
         }
         let opens: BTreeSet<&str> =
             member["opens"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let missing: Vec<&str> = seals.iter().map(|key| &**key).filter(|key| !opens.contains(key)).collect();
         if !missing.is_empty() {
-            problems.push(format!("{name} lacks the key {}, with which others seal", missing.join(", ")));
+            problems.push(format!(
+                "{name} lacks key {}, which other members encrypt with; run `bruit keys install`",
+                missing.join(", ")
+            ));
         }
     }
     if seals.len() > 1 {
-        problems.push(format!("members seal with {} different keys: a change of keys is not finished", seals.len()));
+        problems.push(format!(
+            "members encrypt with {} different keys; finish the key rotation with `bruit keys use`",
+            seals.len()
+        ));
     }
     Ok(())
 }
 
-/// Whether the seeds have addresses, seen from here.
+/// Checks that the seeds resolve from this machine.
 fn look_at_names(options: &Value, problems: &mut Vec<String>) {
     for seed in options["seeds"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        // Seeds of other kinds are resolved by the program alone.
+        // Only the node can resolve other kinds of seeds.
         let Ok(Seed::Address(address)) = Seed::parse(seed) else { continue };
         if let Ok(place) = config::contact(address)
             && let Err(e) = place.to_socket_addrs()
         {
-            problems.push(format!("the seed {seed} has no address, seen from this machine: {e}"));
+            problems.push(format!("seed {seed} does not resolve from this machine: {e}"));
         }
     }
 }
@@ -250,19 +253,22 @@ fn look_at_names(options: &Value, problems: &mut Vec<String>) {
 fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
     let mut notes = Vec::new();
     for (counter, what) in [
-        ("acks_by_stream", "probes were answered by TCP only: datagrams are lost on some path"),
-        ("receive_overflow", "datagrams were lost, because the program was too slow or recv_buffer is too small"),
-        ("rejected_key", "packets under a foreign key or label were refused: somebody has another key"),
-        ("rejected_version", "packets of another version of bruit, or of another program, were refused"),
-        ("broadcasts_lost", "broadcasts were missed for good"),
-        ("members_full", "members were not listed, because max_members was reached"),
-        ("quorum_conflicts", "two quorum groups have met, so a lock may have had two holders"),
-        ("quorum_mismatches", "the cluster had other voters than the option quorum names"),
-        ("claims_abandoned", "locks were left to their lease, because a handler or job outlasted the leave"),
-        ("handler_panics", "handlers of the application have panicked"),
+        ("acks_by_stream", "probes were acknowledged over TCP only, so some path drops UDP"),
+        ("receive_overflow", "the kernel dropped datagrams because the node was too slow or recv_buffer is too small"),
+        ("rejected_key", "packets with an unknown key or cluster label were rejected"),
+        ("rejected_version", "packets from an incompatible bruit version or another protocol were rejected"),
+        ("broadcasts_lost", "broadcasts were lost permanently"),
+        ("members_full", "members were not listed because max_members was reached"),
+        ("quorum_conflicts", "two quorum groups met (split brain), so a lock may have had two holders"),
+        ("quorum_mismatches", "the cluster's voters differed from the `quorum` option"),
+        (
+            "claims_abandoned",
+            "locks stayed held until their lease expired because a handler or job outlasted leave or stop",
+        ),
+        ("handler_panics", "application handlers panicked"),
     ] {
         if let Some(count) = stats[counter].as_u64().filter(|&count| count > 0) {
-            notes.push(format!("since {name} has started, {what} ({count} times, `{counter}`)"));
+            notes.push(format!("{name}: {what} (`{counter}` = {count} since start)"));
         }
     }
     notes
@@ -273,16 +279,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_answer_is_no_wrong_clock() {
+    fn a_slow_response_is_not_clock_skew() {
         assert_eq!([100.0, 104.0, 107.0, 98.0].map(|theirs| lead(theirs, 100.0, 104.0)), [0.0, 0.0, 3.0, -2.0]);
     }
 
     #[test]
     fn a_seed_without_a_port_is_looked_up() {
-        // The DNS has no labels above 63 letters, so no name server is asked.
+        // DNS labels are limited to 63 bytes, so this fails without contacting a name server.
         let seeds = ["127.0.0.1", "file:seeds", &"x".repeat(64)];
         let mut problems = Vec::new();
         look_at_names(&json!({ "seeds": seeds }), &mut problems);
-        assert!(problems.len() == 1 && problems[0].contains("xxx has no address"), "{problems:?}");
+        assert!(problems.len() == 1 && problems[0].contains("xxx does not resolve"), "{problems:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! `keys`: which keys the members have, and how they change for all of them.
+//! `keys`: lists and rotates the encryption keys of all members.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::connection::{Piece, Program};
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, WELL, WRONG, output};
 
-/// `bruit keys install KEY`, and as Serf's scripts write it `-install=KEY`.
+/// Accepts both `bruit keys install KEY` and Serf's `-install=KEY`.
 pub fn keys(args: &Args) -> Result<u8> {
     let of_serf = [("install", KeyChange::Install), ("use", KeyChange::Use), ("remove", KeyChange::Remove)];
     let act = args.words.first().map(|act| &**act);
@@ -21,11 +21,16 @@ pub fn keys(args: &Args) -> Result<u8> {
         _ => None,
     });
     if args.words.len() > if matches!(act, Some("list")) { 1 } else { 2 } {
-        return Err(Failure::new(WRONG, "too many words: a change takes one key"));
+        return Err(Failure::new(
+            WRONG,
+            "too many arguments: install, use and remove take one key, and list takes none",
+        ));
     }
     let (request, data) = match (change, act) {
         (Some((change, Some(key))), _) => (Request::ChangeKeys { change }, read(&key)?),
-        (Some((_, None)), _) => return Err(Failure::new(WRONG, "expected a key behind it, or - for standard input")),
+        (Some((_, None)), _) => {
+            return Err(Failure::new(WRONG, "missing argument KEY (- reads it from standard input)"));
+        }
         (None, None | Some("list")) => (Request::Keys {}, Vec::new()),
         (None, Some(act)) => {
             return Err(Failure::new(WRONG, format!("{act}: expected list, install, use or remove")));
@@ -35,11 +40,13 @@ pub fn keys(args: &Args) -> Result<u8> {
     show(&answer, args.is_json()?)
 }
 
-/// A key on the command line can be seen by other users of the machine, so it can also come from standard input.
+/// Reads a key. `-` selects standard input, because other local users can see command lines.
 fn read(word: &str) -> Result<Vec<u8>> {
     let text = String::from_utf8(crate::messages::payload(Some(word))?);
     let mut config = Config::new();
-    config.add_key_text(text.map_err(|_| Failure::new(WRONG, "the key is no text"))?.trim()).map_err(Failure::wrong)?;
+    config
+        .add_key_text(text.map_err(|_| Failure::new(WRONG, "the key is not UTF-8: expected base64 or hex"))?.trim())
+        .map_err(Failure::wrong)?;
     Ok(config.keys[0].to_vec())
 }
 
@@ -59,11 +66,11 @@ fn show(answer: &[Piece], is_json: bool) -> Result<u8> {
         let keys = keys.iter().map(|(key, (open, seal))| json!({ "key": key, "open": open, "seal": seal }));
         output::json(&json!({ "members": members.len(), "keys": keys.collect::<Vec<_>>(), "silent": silent }))?;
     } else if keys.is_empty() {
-        output::line("the members have no keys, and send in clear")?;
+        output::line("no keys are installed: traffic is not encrypted")?;
     } else {
         let count = members.len();
         let row = |(key, (open, seal)): (&&str, &(usize, usize))| {
-            vec![(*key).to_owned(), format!("[{open}/{count}]"), format!("{seal} of {count} seal with it")]
+            vec![(*key).to_owned(), format!("[{open}/{count}]"), format!("{seal} of {count} encrypt with it")]
         };
         output::line(&output::columns(&keys.iter().map(row).collect::<Vec<_>>()))?;
     }

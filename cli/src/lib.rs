@@ -1,18 +1,18 @@
-//! The command-line tool `bruit`. It asks a running program through the program's own port, with the cluster's key, and is
-//! no member itself. docs/reference/cli.md describes it for users.
+//! The `bruit` CLI. It connects to the cluster port of a running node and authenticates with the cluster key, without
+//! joining the cluster. docs/reference/cli.md is the user reference.
 //!
-//! | file | |
+//! | module | purpose |
 //! |---|---|
-//! | `commands` | the table of all commands, with their options; help, completion and manual are made from it |
-//! | `args` | reads the words of the command line |
-//! | `settings` | which program to ask, and with which key |
-//! | `connection` | the way to the program: handshake, questions, answers |
+//! | `commands` | the command table, from which help, completions and the man page are generated |
+//! | `args` | command-line parsing |
+//! | `settings` | the node's address, keys and cluster label |
+//! | `connection` | the connection to the node: handshake, requests, responses |
 //! | `output` | columns, JSON, times |
-//! | `members`, `messages`, `shared`, `keys` | what one program answers |
+//! | `members`, `messages`, `shared`, `keys` | commands that one node answers |
 //! | `lock` | runs a command under a lock |
-//! | `why`, `doctor`, `report`, `top` | what needs several answers |
-//! | `agent` | a member of its own, for hosts without a program that embeds bruit |
-//! | `terminal` | the system calls: signals, the clock, and the size of the terminal |
+//! | `why`, `doctor`, `report`, `top` | diagnostics that combine responses from several members |
+//! | `agent` | a standalone node with Serf-style event handlers |
+//! | `terminal` | system calls for signals, the clock and the terminal |
 
 mod agent;
 mod args;
@@ -39,20 +39,20 @@ use std::fmt;
 
 use bruit_core::Error;
 
-/// The tool has done what it was asked for.
+/// Exit code: success.
 const WELL: u8 = 0;
-/// The answer is no: a condition does not hold, or the program refused something.
+/// Exit code: a condition does not hold, or the node refused the request.
 const NO: u8 = 1;
-/// The command line is wrong.
+/// Exit code: usage error.
 const WRONG: u8 = 2;
-/// The program cannot be reached, or does not answer.
+/// Exit code: the node is unreachable or does not respond.
 const UNREACHABLE: u8 = 3;
 
-/// Why a command has failed. The text is for people.
+/// A failed command: its exit code and a human-readable message.
 #[derive(Debug)]
 struct Failure {
     exit: u8,
-    /// `E_TIMEOUT` and the like, if the program has answered with an error.
+    /// The library's error name, such as `E_TIMEOUT`, if there is one.
     code: Option<String>,
     text: String,
 }
@@ -62,7 +62,7 @@ impl Failure {
         Failure { exit, code: None, text: text.into() }
     }
 
-    /// For an error of the library about something that the user has typed, or has written into a file.
+    /// Reports a library error about the user's arguments or files as a usage error.
     fn wrong(e: Error) -> Failure {
         Failure { exit: WRONG, ..e.into() }
     }
@@ -91,11 +91,12 @@ impl From<std::io::Error> for Failure {
 
 type Result<T> = std::result::Result<T, Failure>;
 
-/// Runs the command in these words, without the name of the program. Returns the exit code.
+/// Runs a command line, without the program name, and returns the exit code.
 pub fn run(words: impl IntoIterator<Item = impl Into<OsString>>) -> u8 {
     // `bruit members | head -1` ends quietly.
     terminal::die_of_closed_pipes();
-    let no_text = |_| Failure::new(WRONG, "a word is not UTF-8; a payload of - takes any bytes from standard input");
+    let no_text =
+        |_| Failure::new(WRONG, "an argument is not UTF-8; pass - to read a binary payload from standard input");
     let words: Result<Vec<String>> = words.into_iter().map(|word| word.into().into_string().map_err(no_text)).collect();
     match words.and_then(|words| commands::run(&words)) {
         Ok(exit) => exit,
@@ -106,7 +107,7 @@ pub fn run(words: impl IntoIterator<Item = impl Into<OsString>>) -> u8 {
     }
 }
 
-/// The exit code of a command that this tool has run, as a shell gives it.
+/// A child's exit code, by the shell's convention.
 fn exit_code(status: std::process::ExitStatus) -> u8 {
     use std::os::unix::process::ExitStatusExt;
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));

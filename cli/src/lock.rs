@@ -1,4 +1,4 @@
-//! `lock`: runs a command while the program's node holds a lock.
+//! `lock`: runs a command while the connected node holds a lock.
 //!
 //! The node releases the lock early only when the CLI ends its request. In every other case the lock stays taken until
 //! the last lease that the node reported has run out. So the CLI has two duties: it ends the request only when the
@@ -43,7 +43,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 pub fn lock(args: &Args) -> Result<u8> {
     let Some((name_of_command, words)) = args.rest.split_first() else {
-        return Err(Failure::new(WRONG, "expected a command behind --, such as: bruit lock nightly -- backup.sh"));
+        return Err(Failure::new(WRONG, "missing command after --, as in `bruit lock nightly -- backup.sh`"));
     };
     let [name] = args.expect(["LOCK"])?;
     let name = name.unwrap_or_default();
@@ -61,10 +61,10 @@ pub fn lock(args: &Args) -> Result<u8> {
             job_control.recover_from_failed_start();
             lease.release();
             if e.kind() == ErrorKind::TimedOut {
-                let text = format!("the lease of the lock {name:?} ran out before the command started; try again");
+                let text = format!("lock {name:?}: the lease expired before the command started; try again");
                 return Err(Failure::new(UNREACHABLE, text));
             }
-            return Err(Failure::new(127, format!("{name_of_command}: {e}")));
+            return Err(Failure::new(127, format!("cannot run {name_of_command}: {e}")));
         }
     };
     let mut run = Run { name, grace, supervisor, job_control, lost: None };
@@ -73,7 +73,7 @@ pub fn lock(args: &Args) -> Result<u8> {
     match run.lost {
         Some(lost) => {
             lease.abandon();
-            Err(Failure::new(lost.exit, format!("the lock {name:?} is lost, and the command was ended: {lost}")))
+            Err(Failure::new(lost.exit, format!("lost lock {name:?} and terminated the command: {lost}")))
         }
         None => {
             lease.release();
@@ -107,14 +107,13 @@ impl Run<'_> {
                     }
                     ChildEvent::Stopped(signal) => self.job_control.on_stop(signal, &self.supervisor, lease.length()),
                     ChildEvent::NoWatchdog(e) => {
-                        self.give_up(Failure::new(crate::NO, format!("the watchdog cannot be restarted: {e}")));
+                        self.give_up(Failure::new(crate::NO, format!("cannot restart the watchdog: {e}")));
                     }
                 }
             }
             let is_empty = self.supervisor.enforce();
             if self.supervisor.has_expired() {
-                let why =
-                    "the lease was not renewed in time, because the program or this process was stalled or cut off";
+                let why = "the lease was not renewed in time because the node or the CLI was stalled or disconnected";
                 self.give_up(Failure::new(UNREACHABLE, why));
             }
             if self.supervisor.has_killed() && !std::mem::replace(&mut has_reported_kill, true) {
@@ -154,7 +153,7 @@ impl Run<'_> {
         if let Some(left) = self.supervisor.time_until_kill() {
             let left = left.as_secs_f64();
             self.say(&format!(
-                "{why}; sent SIGTERM to the command's process group, SIGKILL follows in {left:.1} s at the earliest"
+                "{why}; sent SIGTERM to the command's process group; SIGKILL follows in {left:.1} s at the earliest"
             ));
         }
         self.lost = Some(why);

@@ -1,4 +1,4 @@
-//! `manual`: the page for man(1), from the table of commands.
+//! `manual`: generates the man page from the command table.
 
 use std::fmt::Write;
 
@@ -14,9 +14,10 @@ pub fn manual(args: &Args) -> Result<u8> {
 
 fn page() -> String {
     let mut text = format!(
-        ".TH BRUIT 1 \"\" \"bruit {}\" \"User Commands\"\n.SH NAME\nbruit \\- asks a running program that embeds bruit\n.SH \
-         SYNOPSIS\n.B bruit\n.I COMMAND\n[options]\n.SH DESCRIPTION\nThe tool connects to the port of a program that embeds \
-         bruit, and shows that it has the cluster's key. It needs no agent, and is no member itself.\n.SH COMMANDS\n",
+        ".TH BRUIT 1 \"\" \"bruit {}\" \"User Commands\"\n.SH NAME\nbruit \\- inspect and control a bruit cluster\n.SH \
+         SYNOPSIS\n.B bruit\n.I COMMAND\n[OPTIONS]\n.SH DESCRIPTION\n.B bruit\nconnects to the cluster port of any \
+         running node and authenticates with the cluster key. It needs no agent and, except for\n\
+         .BR \"bruit agent\" ,\ndoes not join the cluster.\n.SH COMMANDS\n",
         env!("CARGO_PKG_VERSION")
     );
     for command in COMMANDS {
@@ -24,19 +25,21 @@ fn page() -> String {
         let _ = writeln!(text, "{}.\n.PP\n.EX\n{}\n.EE", escaped(command.about), escaped(command.example));
         options(&mut text, command.options);
     }
-    text.push_str(".SH OPTIONS OF ALL COMMANDS\n");
+    text.push_str(".SH GLOBAL OPTIONS\n");
     options(&mut text, COMMON);
     text.push_str(
-        ".SH COMMANDS UNDER A LOCK\n.B bruit lock\nruns its command in a process group of its own, and holds the lock until that \
-         group is empty. It forwards SIGINT, SIGQUIT and SIGHUP to the group. If it gets SIGTERM, is killed or loses the lock, \
-         the group gets SIGTERM, and SIGKILL after the grace period. If the lease is not renewed, the group gets SIGKILL before \
-         the lease ends, whatever the grace period. A process that leaves the group is not covered.\n.PP\nThe command finds \
-         the name of the lock in BRUIT_LOCK and the fencing token in BRUIT_FENCE.\n",
+        ".SH RUNNING A COMMAND UNDER A LOCK\n.B bruit lock\nruns the command in a new process group and holds the lock \
+         until that group is empty. It forwards SIGINT, SIGQUIT and SIGHUP to the group. If it receives SIGTERM, is \
+         killed or loses the lock, the group receives SIGTERM, then SIGKILL after the grace period. If the lease is not \
+         renewed, the group receives SIGKILL before the lease expires, regardless of the grace period. Processes that \
+         leave the group are not supervised.\n.PP\nThe command's environment has the lock name in BRUIT_LOCK and the \
+         fencing token in BRUIT_FENCE.\n",
     );
     text.push_str(
-        ".SH EXIT STATUS\n.TP\n.B 0\nwell\n.TP\n.B 1\nthe answer is no, or the program has refused\n.TP\n.B 2\nthe words on the command \
-         line are wrong\n.TP\n.B 3\nno program can be reached there\n.PP\n.B bruit lock\nexits with the status of its command, with 127 if that cannot be started, and with 1 or 3 if the \
-         lock is lost.\n",
+        ".SH EXIT STATUS\n.TP\n.B 0\nSuccess.\n.TP\n.B 1\nA check failed, or the node refused the request.\n.TP\n\
+         .B 2\nUsage error: an argument, or a file that it names, is invalid.\n.TP\n.B 3\nThe node is unreachable or \
+         does not respond.\n.PP\n.B bruit lock\nexits with the command's status, with 127 if the command cannot be \
+         started, and with 1 or 3 if the lock is lost.\n",
     );
     text
 }
@@ -47,7 +50,7 @@ fn options(text: &mut String, options: &[Opt]) {
     }
 }
 
-/// A line that begins with a dot or a quote would be a request to the formatter.
+/// Escapes text for roff, which treats a line starting with a dot or a quote as a request.
 fn escaped(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-");
     if text.starts_with(['.', '\'']) { format!("\\&{text}") } else { text }

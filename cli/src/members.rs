@@ -1,4 +1,4 @@
-//! `members`, `info`, `rtt`, `monitor`, `forget`: what a program knows of the cluster.
+//! `members`, `info`, `rtt`, `monitor`, `forget`: a node's view of the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,10 @@ use crate::connection::{Next, Program};
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, UNREACHABLE, WELL, WRONG, output};
 
-/// How often `--wait` asks again.
+/// The retry interval of `--wait`.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// The words of Serf, which scripts look for. A suspected member is alive as far as anybody knows.
+/// The member's status in Serf's terms, which scripts match on. A suspected member counts as alive.
 pub fn status(member: &Value) -> &str {
     match member["state"].as_str() {
         Some("dead") => "failed",
@@ -31,7 +31,7 @@ pub fn members(args: &Args) -> Result<u8> {
     let until = Instant::now() + args.time("wait")?.unwrap_or_default();
     let (found, alive) = loop {
         let found = match ask(&settings, &filter) {
-            // The program may be about to start.
+            // The node may still be starting.
             Err(e) if e.exit == UNREACHABLE && Instant::now() < until => None,
             found => Some(found?),
         };
@@ -53,7 +53,7 @@ pub fn members(args: &Args) -> Result<u8> {
     }
     match expected {
         Some(expected) if alive < expected => {
-            Err(Failure::new(NO, format!("{alive} members are alive, expected {expected}")))
+            Err(Failure::new(NO, format!("expected at least {expected} live members, found {alive}")))
         }
         _ => Ok(WELL),
     }
@@ -68,7 +68,7 @@ pub fn is_live(member: &Value) -> bool {
     matches!(member["state"].as_str(), Some("alive" | "suspect"))
 }
 
-/// With the fields that `serf members -format=json` has.
+/// Adds the fields of `serf members -format=json`.
 fn as_serf(mut member: Value) -> Value {
     let (address, protocol) = (member["address"].clone(), member["protocol"].clone());
     let port =
@@ -109,7 +109,7 @@ pub fn joined(tags: &Value) -> String {
     tags.as_object().into_iter().flatten().map(one).collect::<Vec<String>>().join(",")
 }
 
-/// Regular expressions that have to match as a whole, as in Serf.
+/// Regular expressions that must match the whole value, as in Serf.
 struct Filter {
     name: Option<Regex>,
     status: Option<Regex>,
@@ -119,7 +119,7 @@ struct Filter {
 impl Filter {
     fn new(args: &Args) -> Result<Filter> {
         let whole = |text: &str| {
-            let wrong = |e| Failure::new(WRONG, format!("{text:?}: {e}"));
+            let wrong = |e| Failure::new(WRONG, format!("invalid regular expression {text:?}: {e}"));
             Regex::new(&format!("^(?:{text})$")).map_err(wrong)
         };
         let tag = |tag: &str| match tag.split_once('=') {
@@ -137,7 +137,7 @@ impl Filter {
 
     fn matches(&self, member: &Value) -> bool {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        // Members that are suspected are among those that are alive.
+        // A suspected member also matches "alive".
         let states = match member["state"].as_str() {
             Some("alive") => &["alive"][..],
             Some("suspect") => &["alive", "suspect"],
@@ -162,7 +162,7 @@ pub fn info(args: &Args) -> Result<u8> {
         output::json(&info)?;
     } else {
         let fields: &Map<String, Value> =
-            info.as_object().ok_or_else(|| Failure::new(NO, "the answer cannot be read"))?;
+            info.as_object().ok_or_else(|| Failure::new(NO, "malformed response from the node"))?;
         let rows: Vec<Vec<String>> =
             fields.keys().filter(|&key| !info[key].is_null()).map(|key| vec![key.clone(), shown(&info, key)]).collect();
         output::line(&output::columns(&rows))?;
@@ -186,7 +186,7 @@ fn shown(info: &Value, key: &str) -> String {
     }
 }
 
-/// The question for that member, through the program that this tool reaches.
+/// Relays the request to `member`, if one is given.
 pub fn about(member: Option<&str>, request: Request) -> Request {
     match member {
         Some(member) => Request::Relay { member: member.into(), request: Box::new(request) },
@@ -194,7 +194,7 @@ pub fn about(member: Option<&str>, request: Request) -> Request {
     }
 }
 
-/// `rtt B` pings B from the program, `rtt A B` from A.
+/// `rtt B` pings B from the connected node, `rtt A B` from A.
 pub fn rtt(args: &Args) -> Result<u8> {
     let [first, second] = args.expect(["MEMBER", "[MEMBER]"])?;
     let (from, to) = if second.is_some() { (first, second) } else { (None, first) };
@@ -235,7 +235,7 @@ pub fn monitor(args: &Args) -> Result<u8> {
                     output::line(&event_line(&piece.value, &data))?;
                 }
             }
-            Next::End => return Err(Failure::new(UNREACHABLE, "the program has ended")),
+            Next::End => return Err(Failure::new(UNREACHABLE, "the node has stopped")),
             Next::Nothing => {}
         }
     }

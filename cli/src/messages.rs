@@ -1,4 +1,4 @@
-//! `send`, `request`, `broadcast`, `event`, `query`, `tags`: messages from the program's node, and its metadata.
+//! `send`, `request`, `broadcast`, `event`, `query`, `tags`: messages sent through the node, and its metadata.
 
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -13,14 +13,14 @@ use crate::members::is_live;
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, WELL, WRONG, output};
 
-/// How long a command waits for others if no option says it.
+/// The default of `--timeout`.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 fn timeout(args: &Args) -> Result<u64> {
     Ok(args.time("timeout")?.unwrap_or(PATIENCE).as_millis() as u64)
 }
 
-/// The payload: the word, or standard input for `-`, or nothing.
+/// The payload: the argument itself, standard input for `-`, or empty.
 pub fn payload(word: Option<&str>) -> Result<Vec<u8>> {
     let mut data = Vec::new();
     match word {
@@ -30,7 +30,7 @@ pub fn payload(word: Option<&str>) -> Result<Vec<u8>> {
     Ok(data)
 }
 
-/// Writes data as they are. On a terminal the next prompt gets a line of its own.
+/// Writes raw bytes. On a terminal, adds a missing final newline.
 pub fn raw(data: &[u8]) -> Result<()> {
     let mut out = std::io::stdout().lock();
     out.write_all(data)?;
@@ -53,7 +53,7 @@ pub fn request(args: &Args) -> Result<u8> {
     let (to, topic) = (to.unwrap_or_default().into(), topic.unwrap_or_default().into());
     let request = Request::Ask { to, topic, timeout_ms: timeout(args)? };
     let reply = Program::reach(&Settings::new(args)?)?.ask_with(&request, &payload(data)?)?;
-    let Some(reply) = reply.into_iter().next() else { return Err(Failure::new(NO, "the answer is empty")) };
+    let Some(reply) = reply.into_iter().next() else { return Err(Failure::new(NO, "empty response from the node")) };
     if args.is_json()? {
         let data = String::from_utf8_lossy(&reply.data);
         output::json(&json!({ "member": reply.value["member"], "data": data }))?;
@@ -76,14 +76,14 @@ pub fn broadcast(args: &Args) -> Result<u8> {
     output::done(args, &sent, "")
 }
 
-/// The same, and says so in Serf's words.
+/// Like [`broadcast`], with Serf's confirmation line.
 pub fn event(args: &Args) -> Result<u8> {
     let coalesces = args.get("coalesce") != Some("false");
     let (name, sent) = to_all(args)?;
     output::done(args, &sent, &format!("Event '{}' dispatched! Coalescing enabled: {coalesces}", output::plain(&name)))
 }
 
-/// What members have answered so far.
+/// The results of a query so far.
 #[derive(Default)]
 struct Answers {
     acks: Vec<String>,
@@ -141,15 +141,15 @@ pub fn query(args: &Args) -> Result<u8> {
         output::line(&format!("Total Responses: {}", responses.len()))?;
         if !failed.is_empty() {
             // Serf's scripts expect the total in the last line.
-            eprintln!("Without an answer: {}", failed.keys().cloned().collect::<Vec<_>>().join(", "));
+            eprintln!("Handler missing or failed on: {}", failed.keys().cloned().collect::<Vec<_>>().join(", "));
         }
     }
     Ok(WELL)
 }
 
-/// The names and the tags of the members that a query asks. `None`: there is no such member.
+/// The name and tag filters of a query, or `None` if no member matches.
 ///
-/// Members compare tags exactly. Serf's scripts may have regular expressions, so this tool finds the names for those.
+/// Members compare tags exactly, so the CLI resolves Serf-style regular expressions to member names.
 fn asked(args: &Args, program: &mut Program) -> Result<Option<(Vec<String>, Vec<String>)>> {
     let names: Vec<String> = args.all("node").map(str::to_owned).collect();
     let (mut tags, mut patterns) = (Vec::new(), Vec::new());
@@ -159,7 +159,11 @@ fn asked(args: &Args, program: &mut Program) -> Result<Option<(Vec<String>, Vec<
             .filter(|(_, value)| value.contains(['*', '+', '?', '|', '[', '(', '{', '^', '$', '\\']))
         {
             Some((key, value)) => {
-                patterns.push((key, Regex::new(value).map_err(|e| Failure::new(WRONG, format!("{value:?}: {e}")))?));
+                patterns.push((
+                    key,
+                    Regex::new(value)
+                        .map_err(|e| Failure::new(WRONG, format!("invalid regular expression {value:?}: {e}")))?,
+                ));
             }
             None => tags.push(tag.to_owned()),
         }

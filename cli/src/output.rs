@@ -1,4 +1,4 @@
-//! Text for people and scripts: columns, JSON, times.
+//! Output formatting: columns, JSON, durations and timestamps.
 
 use std::io::{self, Write};
 
@@ -18,7 +18,7 @@ pub fn json(value: &Value) -> Result<()> {
     line(&serde_json::to_string_pretty(value).expect("a value has a JSON form"))
 }
 
-/// The end of a command that changes something: the value as JSON, or else the text, which may be empty.
+/// Prints the result of a mutating command: `value` as JSON, or else `text` unless it is empty.
 pub fn done(args: &Args, value: &Value, text: &str) -> Result<u8> {
     if args.is_json()? {
         json(value)?;
@@ -28,13 +28,13 @@ pub fn done(args: &Args, value: &Value, text: &str) -> Result<u8> {
     Ok(WELL)
 }
 
-/// One of several values that come one after the other: a line for each.
+/// Prints one value of a stream as a JSON line.
 pub fn json_line(value: &Value) -> Result<()> {
     line(&value.to_string())?;
     Ok(io::stdout().flush()?)
 }
 
-/// Columns with two blanks between them. No line ends with blanks.
+/// Aligns columns two spaces apart, without trailing whitespace.
 pub fn columns(rows: &[Vec<String>]) -> String {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| wide(cell)).max().unwrap_or(0);
@@ -57,12 +57,12 @@ fn wide(text: &str) -> usize {
     text.chars().count()
 }
 
-/// Text of other members, without control characters: they could change the terminal.
+/// Replaces control characters, so that text from other members cannot inject terminal escapes.
 pub fn plain(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
-/// A field of a JSON object as text for people.
+/// A field of a JSON object as printable text.
 pub fn text(value: &Value, field: &str) -> String {
     match &value[field] {
         Value::Null => String::new(),
@@ -83,7 +83,7 @@ pub fn time(seconds: f64) -> String {
     }
 }
 
-/// A moment by the clock of the program, as `2026-03-01 12:00:00.250` in UTC.
+/// Formats Unix milliseconds as `2026-03-01 12:00:00.250`, in UTC.
 pub fn date(milliseconds: u64) -> String {
     let (days, left) = ((milliseconds / 86_400_000) as i64, milliseconds % 86_400_000);
     // Howard Hinnant's algorithm for the Gregorian calendar, whose years begin in March.

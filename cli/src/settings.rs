@@ -1,4 +1,4 @@
-//! Which program to ask, and with which key: from options, from the environment, or from the program's own configuration.
+//! The node's address, keys and cluster label, from options, the environment or the node's configuration file.
 
 use std::env;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -8,10 +8,10 @@ use bruit_core::{Config, config};
 use crate::args::Args;
 use crate::{Failure, Result, UNREACHABLE, WRONG};
 
-/// What is needed to talk to a program.
+/// Everything needed to connect to a node.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// As it was given, for messages.
+    /// The address as the user wrote it, for messages.
     pub place: String,
     pub addresses: Vec<SocketAddr>,
     pub keys: Vec<[u8; 32]>,
@@ -40,13 +40,13 @@ impl Settings {
         Ok(Settings { addresses: resolve(&place)?, place, keys: config.keys, cluster })
     }
 
-    /// The same for another member of the cluster.
+    /// These settings with the address of another member.
     pub fn at(&self, address: SocketAddr) -> Settings {
         Settings { place: address.to_string(), addresses: vec![address], ..self.clone() }
     }
 }
 
-/// One key in each line, as base64 or hex, alone or behind `key =`. All notations of a configuration are accepted.
+/// Reads one key per line, in base64 or hex, optionally after `key =`. Accepts configuration file syntax.
 pub fn read_keys(file: &str, config: &mut Config) -> Result<()> {
     let text = config::read(file).map_err(Failure::wrong)?;
     let mut read = Config::new();
@@ -55,12 +55,12 @@ pub fn read_keys(file: &str, config: &mut Config) -> Result<()> {
     config.keys = read.keys;
     config.note_key_file(file);
     if config.keys.is_empty() {
-        return Err(Failure::new(WRONG, format!("{file}: expected a key in it")));
+        return Err(Failure::new(WRONG, format!("{file}: no key found; expected one base64 or hex key per line")));
     }
     Ok(())
 }
 
-/// A line of a key file as a line of a configuration, which sets nothing but a key.
+/// Turns a line of a key file into a configuration line that can only set a key.
 fn as_setting(line: &str) -> String {
     let name = line.split(['=', ':']).next().unwrap_or_default().trim().to_ascii_lowercase();
     let is_empty = line.starts_with('#') || !line.contains(char::is_alphanumeric);
@@ -71,12 +71,12 @@ fn as_setting(line: &str) -> String {
     }
 }
 
-/// Where a program with this configuration can be reached on this machine.
+/// The local address of a node with this configuration.
 fn own_address(config: &Config, file: Option<&str>) -> Result<String> {
     let (host, port) = config::host_port(&config.bind).map_err(Failure::wrong)?;
     if port == 0 {
         let text =
-            format!("{}: bind has port 0, so only --address can say where the program is", file.unwrap_or("bind"));
+            format!("{}: bind uses port 0, so the node's port is unknown; pass --address", file.unwrap_or("bind"));
         return Err(Failure::new(WRONG, text));
     }
     let host = match host.parse::<IpAddr>() {
@@ -92,10 +92,10 @@ fn resolve(place: &str) -> Result<Vec<SocketAddr>> {
     let wrong =
         |_| Failure::new(WRONG, format!("address {place:?}: expected HOST:PORT, [IPV6]:PORT, a host or a port"));
     let (host, port) = config::contact(place.trim()).map_err(wrong)?;
-    let unknown = |why: String| Failure::new(UNREACHABLE, format!("{place}: {why}"));
+    let unknown = |why: String| Failure::new(UNREACHABLE, format!("cannot resolve {place}: {why}"));
     let found = (host, port).to_socket_addrs();
     let addresses: Vec<SocketAddr> = found.map_err(|e| unknown(e.to_string()))?.collect();
-    if addresses.is_empty() { Err(unknown("the name has no address".into())) } else { Ok(addresses) }
+    if addresses.is_empty() { Err(unknown("no addresses found".into())) } else { Ok(addresses) }
 }
 
 #[cfg(test)]

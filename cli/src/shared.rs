@@ -1,4 +1,4 @@
-//! `kv`, `log`, `leader`: the maps, logs and elections that members share.
+//! `kv`, `log`, `leader`: replicated maps, event logs and elections.
 
 use bruit_core::runtime::tools::Request;
 use serde_json::{Value, json};
@@ -20,7 +20,9 @@ pub fn kv(args: &Args) -> Result<u8> {
         "get" => {
             let [_, map, key] = args.expect(["get", "MAP", "KEY"])?;
             let found = ask(&Request::MapGet { map: own(map), key: own(key) }, &[])?;
-            let Some(found) = found.into_iter().next() else { return Err(Failure::new(NO, "the answer is empty")) };
+            let Some(found) = found.into_iter().next() else {
+                return Err(Failure::new(NO, "empty response from the node"));
+            };
             if is_json { output::json(&with_value(found))? } else { raw(&found.data)? }
         }
         "put" => {
@@ -66,7 +68,7 @@ pub fn log(args: &Args) -> Result<u8> {
     let line = |piece: &Piece| {
         if let Some(gap) = piece.value.get("gap") {
             let count = gap.as_u64().map_or(String::new(), |count| format!("{count} "));
-            return format!("{count}events are missing here: no member keeps them any more");
+            return format!("gap: {count}events are no longer available from any member");
         }
         let at = output::date(piece.value["created"].as_u64().unwrap_or_default());
         let (member, topic) = (output::text(&piece.value, "member"), output::text(&piece.value, "topic"));
@@ -97,14 +99,14 @@ pub fn log(args: &Args) -> Result<u8> {
     Ok(WELL)
 }
 
-/// Prints pieces as they come: all, or as many as `--count` says.
+/// Prints items as they arrive, up to `--count`.
 fn follow(args: &Args, request: &Request, text: impl Fn(&Piece) -> String) -> Result<()> {
     let (is_json, count) = (args.is_json()?, args.number::<usize>("count")?.unwrap_or(usize::MAX));
     let mut program = Program::reach(&Settings::new(args)?)?;
     let (question, mut seen) = (program.begin(request, &[])?, 0);
     while seen < count {
         match program.next(question, None)? {
-            // Everything that was there has come.
+            // This marks the end of the existing entries.
             Next::Piece(piece) if piece.value["ready"] == true => {}
             Next::Piece(piece) => {
                 seen += 1;
@@ -133,7 +135,7 @@ pub fn leader(args: &Args) -> Result<u8> {
     let [name] = args.expect(["ELECTION"])?;
     let name = name.unwrap_or_default().to_owned();
     let agreed = Program::reach(&Settings::new(args)?)?.ask(&Request::Agreed { name: name.clone() })?;
-    // An election and a lock are claims of the empty key under their name.
+    // Elections and locks both claim the empty key under their name.
     let entry = agreed.iter().find(|piece| piece.value["key"] == "");
     let holder = entry.and_then(|piece| piece.value["holders"].as_object()?.iter().next());
     if args.is_json()? {
@@ -147,6 +149,6 @@ pub fn leader(args: &Args) -> Result<u8> {
     }
     match holder {
         Some(_) => Ok(WELL),
-        None => Err(Failure::new(NO, format!("nobody holds {name:?}"))),
+        None => Err(Failure::new(NO, format!("election or lock {name:?} has no holder"))),
     }
 }

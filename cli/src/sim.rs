@@ -1,4 +1,4 @@
-//! `sim`: simulated clusters, as `make sim` runs them.
+//! `sim`: runs the simulator, like `make sim`.
 
 use bruit_core::sim::command;
 

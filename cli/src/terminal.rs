@@ -1,4 +1,4 @@
-//! The few system calls that std does not have.
+//! System calls that std does not wrap.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -8,19 +8,19 @@ use std::time::Duration;
 /// The signals that ask a process to end.
 const END_SIGNALS: Signals = Signals(&[libc::SIGINT, libc::SIGTERM, libc::SIGHUP]);
 
-/// Writing to a closed pipe ends the process, as for other tools. Rust's runtime ignores that signal.
+/// Restores the default action of SIGPIPE, which Rust's runtime ignores, so that a closed pipe ends the process.
 pub fn die_of_closed_pipes() {
     // SAFETY: no handler is installed; the default action runs no code of this process.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
 }
 
-/// For commands that write to sockets and pipes of their own, where the error is handled.
+/// Ignores SIGPIPE, for commands that handle write errors on their own sockets and pipes.
 pub fn survive_closed_pipes() {
     // SAFETY: as above.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
 }
 
-/// Lines and columns of the terminal at standard output. `None`: it is no terminal.
+/// The terminal's rows and columns, or `None` if standard output is not a terminal.
 pub fn size() -> Option<(usize, usize)> {
     let mut size = libc::winsize { ws_row: 0, ws_col: 0, ws_xpixel: 0, ws_ypixel: 0 };
     // SAFETY: the call writes a `winsize`.
@@ -28,10 +28,10 @@ pub fn size() -> Option<(usize, usize)> {
     (rc == 0 && size.ws_row > 0).then(|| (size.ws_row.into(), size.ws_col.into()))
 }
 
-/// Single keys are read without Enter and without echo, until this is dropped or a signal ends the process.
+/// Disables line buffering and echo until this is dropped or a signal ends the process.
 pub struct Keys(libc::termios);
 
-/// The settings of the terminal, for the handler of signals.
+/// The original terminal settings, for the signal handler.
 static SETTINGS: OnceLock<libc::termios> = OnceLock::new();
 
 extern "C" fn restore_and_end(signal: libc::c_int) {
@@ -85,7 +85,7 @@ impl Drop for Keys {
     }
 }
 
-/// A command inherits the signals that [`take_end_signals`] has blocked. Then only SIGKILL would end it.
+/// Unblocks the signals that a child would inherit from [`take_end_signals`]. Otherwise it would not see them.
 pub fn unblock_signals(command: &mut Command) {
     // SAFETY: changing the signal mask is allowed between fork and exec.
     unsafe {
@@ -96,7 +96,7 @@ pub fn unblock_signals(command: &mut Command) {
     };
 }
 
-/// Blocks the signals that ask this process to end, for all threads that begin from now on. [`wait_for_end`] takes them.
+/// Blocks the termination signals in this thread and all later ones. [`wait_for_end`] receives them.
 pub fn take_end_signals() {
     END_SIGNALS.block();
 }

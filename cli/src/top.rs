@@ -1,7 +1,7 @@
-//! `top`: the members as a table that renews itself.
+//! `top`: a live table of the members.
 //!
-//! Most columns are what the asked program knows. Each member knows only itself how far it is behind, and only voters know who
-//! leads them. So each look also asks the voters, and the members at the top of the table.
+//! Most columns come from the connected node. Only a member itself knows its replication lag, and only voters know the
+//! Raft leader, so each refresh also queries the voters and the members at the top of the table.
 
 use std::cmp::Ordering;
 use std::fmt::Write;
@@ -19,32 +19,32 @@ use crate::{Result, UNREACHABLE, WELL, output};
 
 const EVERY: Duration = Duration::from_secs(1);
 
-/// How many other members one look asks. Chosen: the lines of a large window.
+/// The maximum number of other members queried per refresh. Chosen to fill a large window.
 const ASKED_MAX: usize = 64;
 
-/// How long they may take while a person looks, because keys wait meanwhile.
+/// Their timeout in interactive mode, where key presses wait for the refresh.
 const GLANCE: Duration = Duration::from_millis(300);
 
-/// The columns, and the fields that they are sorted by. The key `s` goes from one to the next.
+/// Column titles and their sort fields. The `s` key cycles through them.
 const COLUMNS: [(&str, &str); 10] = [
     ("NAME", "name"),
     ("STATUS", "state"),
-    ("FOR", "state_age"),
-    ("ACCUSED BY", "accusers"),
+    ("AGE", "state_age"),
+    ("SUSPECTED BY", "accusers"),
     ("RTT", "rtt"),
-    ("BEHIND", "behind"),
+    ("LAG", "behind"),
     ("QUEUED", "queued_bytes"),
     ("INBOX", "inbox"),
-    ("HEARD", "heard"),
-    ("RELIABLE", "reliability"),
+    ("LAST SEEN", "heard"),
+    ("SCORE", "reliability"),
 ];
 
-/// Which members are shown. The key `f` goes from one to the next.
+/// The member filter. The `f` key cycles through the values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shown {
     All,
     Live,
-    /// Those that are suspected or dead, that answer badly, that are behind, or for which something waits.
+    /// Members that are suspected, dead, unreliable or lagging, or have queued messages.
     Troubled,
 }
 
@@ -78,7 +78,7 @@ impl Shown {
     }
 }
 
-/// One look at the cluster.
+/// The data of one refresh.
 struct Look {
     info: Value,
     members: Vec<Value>,
@@ -100,7 +100,7 @@ pub fn top(args: &Args) -> Result<u8> {
         let patience = if keys.is_some() { GLANCE } else { PATIENCE };
         let found = look(&mut program, &settings, args.get("leader"), (column, shown), patience);
         let found = match found {
-            // It may be restarting. A person who looks wants to see it come back.
+            // The node may be restarting, so keep retrying in interactive mode.
             Err(e) if e.exit == UNREACHABLE && keys.is_some() => Err(e),
             found => Ok(found?),
         };
@@ -121,7 +121,7 @@ pub fn top(args: &Args) -> Result<u8> {
                 Ok(look) => table(look, column, shown, lines.saturating_sub(2)),
                 Err(e) => e.to_string(),
             };
-            // Home, the text with the rest of each line cleared, and the rest of the screen cleared.
+            // Move the cursor home, then clear the rest of each line and of the screen.
             let text = cut(&text, width).replace('\n', "\u{1b}[K\n");
             output::line(&format!("\u{1b}[H{text}\u{1b}[K\n\u{1b}[7ms: sort  f: filter  q: quit\u{1b}[0m\u{1b}[J"))?;
             match keys.next(until.saturating_duration_since(Instant::now())) {
@@ -136,7 +136,7 @@ pub fn top(args: &Args) -> Result<u8> {
     Ok(WELL)
 }
 
-/// A line that is too long would wrap, and push the head of the table off the screen.
+/// Truncates long lines, which would wrap and push the header off the screen.
 fn cut(text: &str, width: usize) -> String {
     let lines = text.lines().map(|line| line.chars().take(width.saturating_sub(1)).collect::<String>());
     lines.collect::<Vec<_>>().join("\n")
@@ -164,7 +164,7 @@ fn look(
             ["behind", "inbox"].iter().for_each(|field| member[field] = told[field].clone());
         }
     }
-    // A voter that was cut off knows of fewer elections.
+    // A partitioned voter has seen fewer elections.
     if let Some(voter) = infos.iter().max_by_key(|told| (told["leader"].is_string(), told["elections"].as_u64())) {
         ["leader", "leader_age", "elections"].iter().for_each(|field| info[field] = voter[field].clone());
     }
@@ -174,12 +174,12 @@ fn look(
         let holder = entry.and_then(|piece| piece.value["holders"].as_object()?.keys().next().cloned());
         holder.unwrap_or_else(|| "nobody".into())
     });
-    // After an error the next look connects again.
+    // Keep the connection only on success, so that the next refresh reconnects after an error.
     *program = Some(reached);
     Ok(Look { info, members, leader })
 }
 
-/// The other members that a look asks: voters first, then those at the top of the table.
+/// The members to query: voters first, then those at the top of the table.
 fn asked(info: &Value, members: &[Value], column: usize, shown: Shown) -> Vec<String> {
     let is_voter = |member: &Value| info["voters"].as_array().is_some_and(|voters| voters.contains(&member["name"]));
     let mut others = sorted(members, column, Shown::Live);
@@ -213,7 +213,7 @@ fn table(look: &Look, column: usize, shown: Shown, lines: usize) -> String {
     if let Some(leaders) = leaders {
         let _ = write!(text, "\n{leaders}");
     }
-    let hidden = if total > fit { format!(", the first {fit} of {total}") } else { String::new() };
+    let hidden = if total > fit { format!(" (first {fit} of {total})") } else { String::new() };
     let _ = writeln!(text, "\n{}{hidden}, by {}", shown.name(), COLUMNS[column].0.to_lowercase());
     let mut cells = vec![COLUMNS.iter().map(|(title, _)| (*title).to_owned()).collect::<Vec<_>>()];
     cells.extend(rows.into_iter().map(row));
@@ -224,14 +224,14 @@ fn table(look: &Look, column: usize, shown: Shown, lines: usize) -> String {
 fn leaders(info: &Value, elected: Option<&str>) -> Option<String> {
     info["voters"].as_array().filter(|voters| !voters.is_empty())?;
     let mut text = match (info["leader"].as_str(), info["elections"].as_u64()) {
-        (_, None) => "no voter answers".into(),
+        (_, None) => "no voter responds".into(),
         (leader, Some(elections)) => {
             let age = output::time(info["leader_age"].as_f64().unwrap_or_default());
-            format!("{} leads the voters, for {age}; elections: {elections}", output::plain(leader.unwrap_or("nobody")))
+            format!("{} leads the voters, for {age}; elections: {elections}", output::plain(leader.unwrap_or("no one")))
         }
     };
     if let Some(elected) = elected {
-        let _ = write!(text, "; leader {}", output::plain(elected));
+        let _ = write!(text, "; election leader: {}", output::plain(elected));
     }
     Some(text)
 }
@@ -259,7 +259,7 @@ fn row(member: &Value) -> Vec<String> {
     ]
 }
 
-/// Names from a to z, states and scores from bad to good, and other numbers from large to small.
+/// Sorts names ascending, states and scores worst first, and other numbers descending.
 fn order(field: &str, a: &Value, b: &Value) -> Ordering {
     let (a, b) = (&a[field], &b[field]);
     let number = |value: &Value| value.as_f64().unwrap_or(-1.0);

@@ -1,7 +1,7 @@
-//! `why`: who declared a member dead, when, and on what evidence.
+//! `why`: explains which members suspected a member or declared it dead, when, and on what evidence.
 //!
-//! Each program remembers the suspicions that it has seen. All live members are asked, through the one that this tool
-//! reaches, because an accuser knows best what it found.
+//! Each node records the suspicions that it has seen. Only an accuser has its own probe results, so the CLI queries the
+//! other live members too, through the connected node.
 
 use std::time::{Duration, Instant};
 
@@ -14,16 +14,16 @@ use crate::members::{about, is_live, status};
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, WELL, output};
 
-/// How many questions are under way at a time. A program answers at most 32.
+/// The number of concurrent requests. A node serves at most 32.
 const AT_ONCE: usize = 16;
 
-/// How many members are asked in a large cluster.
+/// The maximum number of members to query.
 const ASKED_MAX: usize = 256;
 
-/// How long they may take.
+/// The timeout for a member's response.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Asks these members through the program, and returns what each has answered. Each has `patience` for that.
+/// Relays the request to each member and returns their responses. `patience` is the timeout for each.
 pub fn ask_each(
     program: &mut Program,
     members: &[String],
@@ -43,7 +43,7 @@ pub fn ask_each(
                 match program.next(question, Some(until.saturating_duration_since(Instant::now()))) {
                     Ok(Next::Piece(piece)) => pieces.push(piece),
                     Ok(Next::End) => break Ok(pieces),
-                    Ok(Next::Nothing) => break Err(Failure::new(NO, "no answer in time")),
+                    Ok(Next::Nothing) => break Err(Failure::new(NO, "timed out waiting for a response")),
                     Err(e) => break Err(e),
                 }
             };
@@ -64,7 +64,7 @@ pub fn why(args: &Args) -> Result<u8> {
     let member = members.iter().map(|piece| &piece.value).find(|member| member["name"] == name);
     let request = Request::Suspicions { member: Some(name.into()) };
     let mut records: Vec<Value> = program.ask(&request)?.into_iter().map(|piece| piece.value).collect();
-    // Those that have accused it come first.
+    // Query the accusers first.
     let accusers: Vec<&Value> = records.iter().flat_map(accusers_of).map(|accuser| &accuser["name"]).collect();
     let others = members.iter().map(|piece| &piece.value).filter(|other| is_live(other) && other["is_local"] != true);
     let mut others: Vec<&Value> = others.map(|other| &other["name"]).filter(|other| **other != name).collect();
@@ -81,7 +81,7 @@ pub fn why(args: &Args) -> Result<u8> {
     if member.is_none() && records.is_empty() {
         return Err(Failure::new(
             NO,
-            format!("no member is called {name:?}, and no suspicion against it is remembered"),
+            format!("unknown member {name:?}: it is not listed and has no recorded suspicion; see bruit members"),
         ));
     }
     if args.is_json()? {
@@ -102,17 +102,17 @@ fn accusers_of(record: &Value) -> impl Iterator<Item = &Value> {
 fn tell(name: &str, member: Option<&Value>, records: &[Value]) -> Result<()> {
     let now = match member {
         Some(member) => {
-            let age = member["state_age"].as_f64().map_or(String::new(), |age| format!(", for {}", output::time(age)));
+            let age = member["state_age"].as_f64().map_or(String::new(), |age| format!(" (for {})", output::time(age)));
             let status = if member["state"] == "suspect" { "suspected" } else { status(member) };
             format!("{} is {status}{age}", output::plain(name))
         }
-        None => format!("{} is not listed any more", output::plain(name)),
+        None => format!("{} is no longer in the member list", output::plain(name)),
     };
     output::line(&now)?;
     if records.is_empty() {
-        return output::line("no member remembers a suspicion against it");
+        return output::line("no member has recorded a suspicion of it");
     }
-    // A suspicion is named by the run and its incarnation. Members learn of it at slightly different times.
+    // The run and incarnation identify a suspicion. Members learn of it at slightly different times.
     let mut cases: Vec<(&Value, &Value)> =
         records.iter().map(|record| (&record["run"], &record["incarnation"])).collect();
     let began = |case: &(&Value, &Value)| of_case(records, case).filter_map(|record| record["begun"].as_u64()).min();
@@ -126,7 +126,7 @@ fn of_case<'a>(records: &'a [Value], case: &(&'a Value, &'a Value)) -> impl Iter
     records.iter().filter(move |record| record["run"] == *run && record["incarnation"] == *incarnation)
 }
 
-/// One suspicion, with what all members remember of it, in the order of time.
+/// Prints the timeline of one suspicion, merged from all members' records.
 fn tell_case(records: &[&Value]) -> Result<()> {
     let mut lines: Vec<(u64, String)> = Vec::new();
     let mut told: Vec<&Value> = Vec::new();
@@ -139,7 +139,7 @@ fn tell_case(records: &[&Value]) -> Result<()> {
         }
         told.push(name);
         let finding = records.iter().find(|record| record["by"] == *name).map(|record| &record["finding"]);
-        let what = if told.len() == 1 { "suspected it" } else { "suspected it as well" };
+        let what = if told.len() == 1 { "suspected it" } else { "also suspected it" };
         lines.push((
             accuser["at"].as_u64().unwrap_or_default(),
             format!("{} {what}{}", output::text(accuser, "name"), finding.map_or(String::new(), evidence)),
@@ -153,11 +153,11 @@ fn tell_case(records: &[&Value]) -> Result<()> {
             Some("dead") if declared.is_empty() => {
                 let since = record["end"]["at"].as_u64().zip(record["begun"].as_u64());
                 let waited = since.map_or(0, |(end, begun)| end.saturating_sub(begun)) as f64 / 1e3;
-                format!("{by} declared it dead, because no refutation came within {}", output::time(waited))
+                format!("{by} declared it dead: no refutation within {}", output::time(waited))
             }
-            Some("dead") => format!("{declared} declared it dead, and {by} took that over"),
+            Some("dead") => format!("{declared} declared it dead (reported by {by})"),
             Some("left") => "it left the cluster".into(),
-            _ => format!("{by} learned that it is alive: it refuted the suspicion"),
+            _ => format!("it refuted the suspicion (reported by {by})"),
         };
         lines.push((record["end"]["at"].as_u64().unwrap_or_default(), text));
     }
@@ -167,12 +167,12 @@ fn tell_case(records: &[&Value]) -> Result<()> {
 fn evidence(finding: &Value) -> String {
     let Some(asked) = finding["asked"].as_u64() else { return String::new() };
     let nacks = finding["nacks"].as_u64().unwrap_or_default();
-    let others = if asked == 1 { "another member".to_owned() } else { format!("{asked} other members") };
+    let probes = if asked == 1 { "1 indirect probe".to_owned() } else { format!("{asked} indirect probes") };
     match (asked, nacks) {
-        (0, _) => ": it did not answer, and there was nobody else to ask".into(),
-        (_, 0) => format!(": it answered neither directly nor through {others}, and no report came back"),
-        (1, _) => format!(": it answered neither directly nor through {others}"),
-        _ => format!(": it answered neither directly nor through {others}, {nacks} of which found it silent as well"),
+        (0, _) => ": no ack to a direct probe, and no member was available for an indirect one".into(),
+        (_, 0) => format!(": no ack to a direct probe or {probes}, and no nack from the relaying members"),
+        (1, _) => format!(": no ack to a direct probe or {probes}"),
+        _ => format!(": no ack to a direct probe or {probes}, of which {nacks} returned a nack"),
     }
 }
 
@@ -181,9 +181,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn evidence_names_those_that_were_asked() {
+    fn evidence_counts_indirect_probes_and_nacks() {
         assert_eq!(evidence(&Value::Null), "");
-        assert!(evidence(&json!({ "asked": 0, "nacks": 0 })).contains("nobody else"));
-        assert!(evidence(&json!({ "asked": 3, "nacks": 2 })).contains("through 3 other members, 2 of which"));
+        assert!(evidence(&json!({ "asked": 0, "nacks": 0 })).contains("no member was available"));
+        assert!(evidence(&json!({ "asked": 3, "nacks": 2 })).contains("3 indirect probes, of which 2"));
     }
 }

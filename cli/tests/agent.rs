@@ -1,4 +1,4 @@
-//! The agent: a member without a program of its own.
+//! `bruit agent`, the standalone node.
 
 mod support;
 
@@ -58,7 +58,7 @@ fn an_agent_joins_runs_commands_and_leaves() {
 }
 
 #[test]
-fn a_configuration_is_read_again() {
+fn sighup_reloads_the_configuration() {
     let folder = support::Folder::new();
     let config = folder.file("agent.conf", "bind = 127.0.0.1:0\nname = web\nmeta.version = 1\n");
     let mut agent = Running(bruit(&format!("agent --config {config}")).env("BRUIT_CLUSTER", "shop").spawn().unwrap());
@@ -72,12 +72,12 @@ fn a_configuration_is_read_again() {
     assert!(tags().ends_with("version=1\n"), "{}", tags());
     folder.file("agent.conf", "bind = 127.0.0.1:0\nname = web\nmeta.version = 2\n");
     agent.signal(libc::SIGHUP);
-    assert!(lines.any(|line| line.contains("read again")));
+    assert!(lines.any(|line| line.contains("configuration reloaded")));
     assert!(tags().ends_with("version=2\n"), "{}", tags());
 }
 
 #[test]
-fn wrong_words_start_no_agent() {
+fn usage_errors_start_no_agent() {
     for (line, expected) in [
         ("agent --event-handler member-dance=x", "member-dance"),
         ("agent --bind 127.0.0.1:0 --tag role", "expected key=value"),

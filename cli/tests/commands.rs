@@ -1,4 +1,4 @@
-//! The tool against programs that run.
+//! The CLI against running nodes.
 
 mod support;
 
@@ -32,7 +32,7 @@ fn members_are_listed_in_the_format_of_serf() {
     let mut of_serf = cluster.command("members");
     of_serf.env_remove("BRUIT_ADDRESS").env("SERF_RPC_ADDR", address.to_string());
     assert_eq!(ended(&of_serf.output().unwrap()).0, 0);
-    // The tool is no member.
+    // The CLI did not join the cluster.
     assert_eq!(cluster.nodes[0].members().unwrap().iter().count(), 3);
 }
 
@@ -147,7 +147,7 @@ fn events_are_shown_as_they_happen() {
     std::thread::spawn(move || {
         lines.map_while(Result::ok).try_for_each(|line| shown.send(serde_json::from_str(&line).unwrap()))
     });
-    // Nobody can tell from outside when the monitor begins to listen.
+    // There is no way to observe when the monitor has subscribed.
     let (mut seen, mut number) = (Vec::new(), 0);
     eventually("both kinds are shown", || {
         number += 1;
@@ -257,7 +257,7 @@ fn keys_are_changed_for_all_members() {
 
 #[test]
 fn a_death_has_a_story() {
-    assert!(Cluster::new(2, &[]).run("why b").contains("no member remembers a suspicion"));
+    assert!(Cluster::new(2, &[]).run("why b").contains("no member has recorded a suspicion"));
     let cluster = Cluster::new(3, &QUICK);
     testing::cut(&cluster.nodes[0], &cluster.nodes[2]).unwrap();
     testing::cut(&cluster.nodes[1], &cluster.nodes[2]).unwrap();
@@ -267,7 +267,7 @@ fn a_death_has_a_story() {
     eventually("the accuser says what it found", || {
         let story = cluster.run("why c");
         assert!(story.starts_with("c is failed") && story.contains("declared it dead"), "{story}");
-        story.contains(": it answered neither directly nor through") || story.contains(": it did not answer")
+        story.contains(": no ack to a direct probe")
     });
     let remembered = cluster.json("why c");
     assert_eq!(remembered["remembered"][0]["member"], "c", "{remembered}");
@@ -287,7 +287,7 @@ fn a_death_has_a_story() {
 #[test]
 fn a_doctor_visits_every_member() {
     let cluster = Cluster::new(2, &[]);
-    // The program refuses the greeting under the first key, and counts that.
+    // The node rejects the HELLO under the first key, and counts it.
     let keys = cluster.folder.file("keys", &format!("{}\n{KEY}\n", KEY.replace("AAEC", "BBEC")));
     cluster.run(&format!("members --key-file {keys}"));
     let output = cluster.command("doctor --format json").output().unwrap();
@@ -319,7 +319,7 @@ fn a_report_has_no_secrets() {
 
 #[test]
 fn a_table_shows_the_members_and_who_leads_the_voters() {
-    // The asked program does not vote, so it does not know the leader itself.
+    // The connected node is not a voter, so it does not know the leader itself.
     let cluster = Cluster::new(2, &[("quorum", "b"), ("quorum_lease", "1s")]);
     let table = cluster.run("top --count 1");
     assert!(table.contains("2 alive, 0 suspected"), "{table}");

@@ -12,7 +12,7 @@ const PAGE: &str = include_str!("../../docs/reference/cli.md");
 
 /// The commands of the page, with their examples.
 fn rows() -> Vec<(&'static str, &'static str)> {
-    let table = PAGE.split("| command | does | example |").nth(1).expect("the table of commands");
+    let table = PAGE.split("| command | purpose | example |").nth(1).expect("the table of commands");
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
     let row = |line: &'static str| {
         let example = line.split('`').nth(1).expect("an example");
@@ -46,7 +46,7 @@ fn the_examples_work() {
     rows.sort_by_key(|(name, _)| *name == "forget");
     for (name, example) in rows {
         match name {
-            // They go on until they are stopped, and have tests of their own.
+            // These run until stopped, and have their own tests.
             "monitor" | "agent" => continue,
             "forget" => {
                 cluster.nodes[2].leave(PATIENCE).unwrap();
@@ -59,7 +59,7 @@ fn the_examples_work() {
         let variables =
             cluster.command("").get_envs().filter_map(|(k, v)| Some((k.to_owned(), v?.to_owned()))).collect::<Vec<_>>();
         let output = shell.arg("-c").arg(example).envs(variables).env("PATH", &path).output().unwrap();
-        // A doctor may find something.
+        // `doctor` exits with 1 if it finds a problem.
         let is_expected = output.status.success() || name == "doctor" && output.status.code() == Some(1);
         assert!(is_expected, "{example}: {output:?}");
     }

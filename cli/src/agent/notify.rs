@@ -1,4 +1,4 @@
-//! Tells systemd how the agent is, by the protocol of sd_notify(3): a datagram to the socket that NOTIFY_SOCKET names.
+//! Reports the agent's state to systemd with sd_notify(3) datagrams to NOTIFY_SOCKET.
 
 use std::env;
 use std::os::unix::net::UnixDatagram;
@@ -9,7 +9,7 @@ use bruit_core::runtime::{Node, NodeState};
 /// Does nothing if no service manager has started the agent.
 pub fn say(text: &str) {
     let Ok(path) = env::var("NOTIFY_SOCKET") else { return };
-    // An error says that the manager does not listen, and the agent works all the same.
+    // The agent keeps running if the service manager is not listening.
     let _ = UnixDatagram::unbound().and_then(|socket| send(&socket, text.as_bytes(), &path));
 }
 
@@ -28,7 +28,7 @@ fn send(socket: &UnixDatagram, text: &[u8], path: &str) -> std::io::Result<usize
     socket.send_to(text, path)
 }
 
-/// Sends a sign of life twice in each `WatchdogSec`, as long as the node is not in the state FAILED.
+/// Sends a watchdog keepalive twice per `WatchdogSec` until the node fails.
 pub fn keep_saying(node: &Node) {
     let period = env::var("WATCHDOG_USEC").ok().and_then(|text| text.parse().ok()).filter(|&period| period > 0);
     let Some(period) = period.map(Duration::from_micros) else { return };

@@ -1,8 +1,7 @@
-//! Commands that the agent runs on events, with the variables and the input that Serf's agent gives them.
+//! The agent's event handlers, which get the same environment and standard input as Serf's.
 //!
-//! A command is written `script`, `type=script` or `type:name,type=script`. The types are member-join, member-leave,
-//! member-failed, member-update, member-reap, user and query. `/bin/sh` runs it. Each variable has two names: SERF_EVENT,
-//! and BRUIT_EVENT for new scripts.
+//! A handler is specified as `script`, `type=script` or `type:name,type=script`, and runs in `/bin/sh`. [`TYPES`] lists
+//! the event types. Each variable is set under two prefixes, as in SERF_EVENT and BRUIT_EVENT.
 
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
@@ -13,7 +12,7 @@ use bruit_core::view::{Event, EventKind, Member, MemberState};
 
 use crate::{Failure, Result, WRONG};
 
-/// How much output of a command is read. Serf has the same limit.
+/// The maximum output kept from a handler. Serf has the same limit.
 const OUTPUT_MAX: u64 = 8 << 10;
 
 const TYPES: [&str; 7] =
@@ -23,7 +22,7 @@ const TYPES: [&str; 7] =
 pub struct Script {
     /// One of `TYPES`, or `*` for all.
     event: String,
-    /// Only for this topic. Empty: for all.
+    /// The topic to match, or empty for all.
     name: String,
     command: String,
 }
@@ -34,7 +33,10 @@ impl Script {
         let one = |event: &str| {
             let (event, name) = event.split_once(':').unwrap_or((event, ""));
             if event != "*" && !TYPES.contains(&event) {
-                let text = format!("--event-handler {text}: {event:?} is none of {}", TYPES.join(", "));
+                let text = format!(
+                    "--event-handler {text}: unknown event type {event:?}; expected one of {}",
+                    TYPES.join(", ")
+                );
                 return Err(Failure::new(WRONG, text));
             }
             Ok(Script { event: event.into(), name: name.into(), command: command.into() })
@@ -73,7 +75,7 @@ impl Script {
 
     fn log_failure(&self, ran: Result<()>) {
         if let Err(e) = ran {
-            eprintln!("[err] handler {:?}: {e}", self.command);
+            eprintln!("[err] handler {:?} failed: {e}", self.command);
         }
     }
 
@@ -91,7 +93,7 @@ impl Script {
         let (name, time) = if kind == "query" { ("QUERY_NAME", "QUERY_LTIME") } else { ("USER_EVENT", "USER_LTIME") };
         let variables = [(name.to_owned(), message.topic().to_owned()), (time.to_owned(), number), sender];
         let mut input = message.data().to_vec();
-        // `read` in a shell needs the end of the line.
+        // The shell's `read` needs a final newline.
         if !input.is_empty() && !input.ends_with(b"\n") {
             input.push(b'\n');
         }
@@ -125,7 +127,7 @@ impl Script {
             scope.spawn(move || stdin.take().map(|mut stdin| stdin.write_all(input)));
             if let Some(mut stdout) = stdout {
                 let _ = stdout.by_ref().take(OUTPUT_MAX).read_to_end(&mut output);
-                // The rest is read, so that the command can end.
+                // Drain the rest, so that the command does not block on a full pipe.
                 let _ = std::io::copy(&mut stdout, &mut std::io::sink());
             }
         });
@@ -159,7 +161,7 @@ pub fn mask(scripts: &[Script]) -> u32 {
     EventKind::Fatal.bit() | if any { members } else { 0 }
 }
 
-/// The topics that the scripts need. Others stay without a handler, so their senders learn that.
+/// The topics that the scripts handle. Other topics get no handler, so their senders see an error.
 pub fn topics(scripts: &[Script]) -> Vec<String> {
     let mut topics: Vec<String> = Vec::new();
     for script in scripts.iter().filter(|script| matches!(&*script.event, "*" | "user" | "query")) {
@@ -172,11 +174,11 @@ pub fn topics(scripts: &[Script]) -> Vec<String> {
 }
 
 fn text(value: &[u8]) -> String {
-    // A variable cannot have a NUL.
+    // Environment variables cannot contain NUL.
     String::from_utf8_lossy(value).replace('\0', "")
 }
 
-/// Names of variables have capital letters, digits and `_`.
+/// Maps a tag key to a variable name: uppercase letters, digits and `_`.
 fn variable(key: &str) -> String {
     key.to_uppercase().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }

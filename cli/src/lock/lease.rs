@@ -64,8 +64,8 @@ impl Lease {
             if uptime() >= give_up {
                 lease.abandon();
                 let text = format!(
-                    "the lock {name:?} was granted, but its renewals arrive too late to run a command safely; \
-                     ask a program that is closer, or raise quorum_lease"
+                    "lock {name:?} was granted, but its renewals arrive too late to run a command safely; \
+                     connect to a closer node or raise quorum_lease"
                 );
                 return Err(Failure::new(UNREACHABLE, text));
             }
@@ -96,7 +96,7 @@ impl Lease {
         loop {
             let report = match self.program.next(self.request, Some(wait))? {
                 Next::Piece(piece) => piece.value,
-                Next::End => return Err(Failure::new(UNREACHABLE, "the program has ended")),
+                Next::End => return Err(Failure::new(UNREACHABLE, "the node has stopped")),
                 Next::Nothing => return self.probe(),
             };
             let left = Duration::from_millis(report["lease_ms"].as_u64().unwrap_or(0).min(u32::MAX.into()));
