@@ -1,4 +1,4 @@
-// bruit for C++17: thin, header-only, move-only wrappers around bruit.h. The comments there have the details.
+// bruit for C++17: header-only RAII wrappers around bruit.h, which documents each call in full.
 //
 //     bruit::config config;
 //     config.set("name", "a").set("bind", "127.0.0.1:0").seed("127.0.0.1:18946");
@@ -8,8 +8,30 @@
 //     for (bruit::member member : node.members())
 //         std::cout << member.name() << " at " << member.address() << '\n';
 //
-// A call that fails throws bruit::error. An exception of a callback goes to node::on_exception if that is set, else to
-// the log if there is one. It never reaches bruit.
+// Errors: a failed call throws bruit::error. An exception thrown by a callback never unwinds into the library. It goes
+// to the node::on_exception() handler, or else to the log callback, if there is one.
+//
+// Ownership: handles such as node, config, stream and map are move-only and release their resource on destruction.
+// Views such as member, event and message borrow their data; each states how long it is valid.
+//
+// Timeouts are std::chrono durations. Pass bruit::forever to wait without limit, or bruit::now not to wait.
+//
+// Contents:
+//
+// 1. Timeouts and errors: error
+// 2. Identities and descriptor tables: identity, certify, options, counters, errors
+// 3. Membership and metadata: to_meta, from_meta, member, members, ring, group
+// 4. Events: event, joiner
+// 5. Configuration: runtime, config
+// 6. Messages, queries and streams: message, reply, query, answer, stream
+// 7. The node: node
+// 8. Network partitions for tests: cut, heal
+// 9. Replicated collections (CRDTs): entry, change, collection, map, set, counter
+// 10. Event logs: log, projection
+// 11. Logical clocks: vector_clock, hybrid_clock
+// 12. Rate limits, nested maps and text: rate, map_of, text
+// 13. Consensus, locks and leader election: agreed, lock, election
+// 14. Typed messages: codec, to_message, from_message, on_object
 
 #ifndef BRUIT_HPP
 #define BRUIT_HPP
@@ -38,21 +60,23 @@
 #include <utility>
 #include <vector>
 
-// Two plug-ins of one process may have been built with different versions of this file. So the names of its classes
-// contain the version, and each plug-in uses its own: bruit::node is bruit::v0_1_0::node. Between parts that are built
-// separately, pass node::raw().
+// The inline namespace carries the version (bruit::node is bruit::v0_1_0::node), so plug-ins built with different
+// versions of this header can share a process without symbol clashes. Pass node::raw() between separately built
+// components.
 #define BRUIT_HPP_NAMED(major, minor, patch) v##major##_##minor##_##patch
 #define BRUIT_HPP_NAME(major, minor, patch) BRUIT_HPP_NAMED(major, minor, patch)
 
 namespace bruit {
 inline namespace BRUIT_HPP_NAME(BRUIT_VERSION_MAJOR, BRUIT_VERSION_MINOR, BRUIT_VERSION_PATCH) {
 
-/// Waits for ever.
+// ==== 1. Timeouts and errors =========================================================================================
+
+/// A timeout that never expires.
 inline constexpr std::chrono::milliseconds forever{-1};
-/// Begins and returns at once.
+/// A zero timeout: the call does not wait.
 inline constexpr std::chrono::milliseconds now{0};
 
-/// The error codes BRUIT_E_* as a std::error_category.
+/// The std::error_category of the BRUIT_E_* codes.
 inline const std::error_category &category() noexcept {
     struct codes final : std::error_category {
         const char *name() const noexcept override { return "bruit"; }
@@ -62,22 +86,22 @@ inline const std::error_category &category() noexcept {
     return instance;
 }
 
-/// The exception of a failed call. code().value() is a BRUIT_E_*, and what() explains it.
+/// Thrown by a failed call. code().value() is a BRUIT_E_* code, and what() describes the cause.
 class error : public std::system_error {
 public:
     error(int code, const std::string &text) : std::system_error(code, category(), text) {}
-    /// The operating system's errno, or 0.
+    /// The underlying errno, or 0.
     int os() const noexcept { return os_; }
-    /// "E_TIMEOUT"
+    /// The name of the code, such as "E_TIMEOUT".
     std::string_view name() const noexcept { return bruit_err_name(code().value()); }
-    /// Whether the other member's application caused the error: its handler failed or did not reply, or it has none. False if a handler
-    /// failed with a code that this node uses as well, such as BRUIT_E_NOT_FOUND.
+    /// Whether the remote application caused the error: its handler failed, did not reply or does not exist. False if
+    /// the handler failed with a code that also occurs locally, such as BRUIT_E_NOT_FOUND.
     bool is_remote() const noexcept {
         int value = code().value();
         return value == BRUIT_E_REMOTE || value == BRUIT_E_NO_REPLY || value == BRUIT_E_NO_HANDLER;
     }
 
-    /// The error of the last call that failed on this thread.
+    /// Builds the error for the last failed call on this thread.
     static error last(int code) {
         error made(code, bruit_last_error());
         made.os_ = bruit_last_errno();
@@ -109,7 +133,7 @@ inline std::vector<const char *> pointers(const std::vector<std::string> &texts)
     return all;
 }
 
-/// Returns the text that a function writes to a buffer. Enlarges the buffer until the text fits.
+/// Returns the string that `call` writes to a buffer, growing the buffer as needed.
 template <class Call> std::string text(Call call) {
     std::string buffer(64, '\0');
     for (;;) {
@@ -128,7 +152,7 @@ template <class Call> std::string text(Call call) {
 using log_function = std::function<void(int level, std::string_view target, std::string_view text)>;
 using exception_function = std::function<void(std::exception_ptr)>;
 
-/// Receives the exceptions of a node's callbacks. The subscriptions share it, so that the node can be moved.
+/// Routes exceptions from a node's callbacks. Subscriptions share it, so the node object can move.
 struct sink {
     std::shared_ptr<log_function> log;
     std::mutex lock;
@@ -146,7 +170,7 @@ struct sink {
             else if (log && *log)
                 (*log)(BRUIT_LEVEL_ERROR, "callback", what(thrown));
         } catch (...) {
-            // If the handler itself throws, nobody is left to inform.
+            // An exception from the handler itself has nowhere to go.
         }
     }
 
@@ -163,7 +187,9 @@ struct sink {
 
 } // namespace detail
 
-/// A range over a table of the library, which is never freed.
+// ==== 2. Identities and descriptor tables ============================================================================
+
+/// A range over one of the library's static tables.
 template <class Row> class table {
 public:
     table(const Row *rows, std::size_t count) noexcept : rows_(rows), count_(count) {}
@@ -176,42 +202,44 @@ private:
     std::size_t count_;
 };
 
-/// The public key of the identity in a file, which is made if there is none.
+/// Returns the public key of the identity in `file`, creating the file if it does not exist.
 inline std::string identity(const std::string &file) {
     return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
         return bruit_identity(file.c_str(), buffer, cap, len);
     });
 }
-/// Confirms as an authority that a name belongs to an identity. A lifetime of 0: for ever.
+/// Issues a certificate that binds `name` to a member's identity. With a `lifetime` of 0 it never expires.
 inline void certify(const std::string &authority_file, const std::string &member_file, const std::string &cluster,
                     const std::string &name, std::chrono::milliseconds lifetime = now) {
     detail::check(bruit_identity_certify(authority_file.c_str(), member_file.c_str(), cluster.c_str(), name.c_str(),
                                          static_cast<std::uint64_t>(lifetime.count())));
 }
 
-/// All options of a configuration.
+/// Describes all configuration options.
 inline table<bruit_option_desc> options() {
     std::size_t count = 0;
     const bruit_option_desc *rows = bruit_option_descs(&count);
     return {rows, count};
 }
-/// The names and meanings of the fields of node::stats(). node::counters() has the counters of later versions as well.
+/// Describes the fields of node::stats(). node::counters() also returns counters added in later versions.
 inline table<bruit_stat_desc> counters() {
     std::size_t count = 0;
     const bruit_stat_desc *rows = bruit_stat_descs(&count);
     return {rows, count};
 }
-/// All error codes, BRUIT_OK first.
+/// Describes all error codes, starting with BRUIT_OK.
 inline table<bruit_err_desc> errors() {
     std::size_t count = 0;
     const bruit_err_desc *rows = bruit_err_descs(&count);
     return {rows, count};
 }
 
-/// The text that a value of metadata has in all languages. T is bool, a whole number, a floating-point number, or a
+// ==== 3. Membership and metadata =====================================================================================
+
+/// Encodes a metadata value in the text format that all bindings share. T is bool, an integer, a floating-point type or
 /// std::chrono::system_clock::time_point.
 ///
-/// node.set_meta({{"load", bruit::to_meta(0.7)}, {"ready", bruit::to_meta(true)}});
+///     node.set_meta({{"load", bruit::to_meta(0.7)}, {"ready", bruit::to_meta(true)}});
 template <class T> std::string to_meta(const T &value) {
     return detail::text([&](char *buf, std::size_t cap, std::size_t *len) {
         if constexpr (std::is_same_v<T, bool>)
@@ -227,7 +255,7 @@ template <class T> std::string to_meta(const T &value) {
     });
 }
 
-/// Reads such a text. Throws BRUIT_E_INVALID if it has another type, or if the number does not fit into T.
+/// Decodes a value from to_meta(). Throws BRUIT_E_INVALID if it has another type or does not fit in T.
 template <class T> T from_meta(std::string_view text) {
     if constexpr (std::is_same_v<T, bool>) {
         int value = 0;
@@ -237,7 +265,7 @@ template <class T> T from_meta(std::string_view text) {
         std::int64_t value = 0;
         detail::check(bruit_meta_to_int(text.data(), text.size(), &value));
         if (static_cast<std::int64_t>(static_cast<T>(value)) != value || (std::is_unsigned_v<T> && value < 0))
-            throw error(BRUIT_E_INVALID, "the value is " + std::string(text) + ": expected a number that fits into its type");
+            throw error(BRUIT_E_INVALID, "metadata value " + std::string(text) + " is out of range for the requested integer type");
         return static_cast<T>(value);
     } else if constexpr (std::is_floating_point_v<T>) {
         double value = 0;
@@ -269,15 +297,15 @@ public:
     std::chrono::milliseconds state_age() const noexcept {
         return std::chrono::milliseconds(static_cast<std::chrono::milliseconds::rep>(raw_->state_age_ms));
     }
-    /// 0 if unknown.
+    /// The round-trip time, or 0 if unknown.
     std::chrono::microseconds rtt() const noexcept {
         return std::chrono::microseconds(static_cast<std::chrono::microseconds::rep>(raw_->rtt_us));
     }
     std::uint32_t app_version() const noexcept { return raw_->app_version; }
-    /// The version of bruit's protocol that the member speaks.
+    /// The member's bruit protocol version.
     std::uint32_t protocol() const noexcept { return raw_->protocol; }
 
-    /// A value of the member's metadata.
+    /// Returns a metadata value, or std::nullopt if the key is not set.
     std::optional<std::string_view> meta(const std::string &key) const {
         const void *value = nullptr;
         std::size_t len = 0;
@@ -288,13 +316,13 @@ public:
         return std::string_view(static_cast<const char *>(value), len);
     }
 
-    /// The same with its type: member.meta<double>("load"). See from_meta().
+    /// Returns a value decoded by from_meta(), as in member.meta<double>("load").
     template <class T> std::optional<T> meta(const std::string &key) const {
         std::optional<std::string_view> value = meta(key);
         return value ? std::optional<T>(from_meta<T>(*value)) : std::nullopt;
     }
 
-    /// All metadata of the member, in the order of keys.
+    /// Returns all metadata, sorted by key.
     std::vector<std::pair<std::string_view, std::string_view>> meta() const {
         std::vector<std::pair<std::string_view, std::string_view>> all(bruit_member_meta_len(raw_));
         for (std::size_t n = 0; n < all.size(); n++) {
@@ -313,18 +341,18 @@ private:
     const bruit_member *raw_;
 };
 
-/// The keys of one member. A number stands for each key. It is the same at all members of a cluster.
+/// One member's keyring. Keys are given by their IDs, which are the same on all members.
 struct member_keys {
     std::string name;
-    /// False if the member did not answer in time.
+    /// False if the member did not respond in time.
     bool answered;
-    /// The keys that the member opens packets with.
+    /// The keys that the member accepts for decryption.
     std::vector<std::uint64_t> keys;
-    /// The key that the member seals packets with. 0: it sends in clear, or did not answer.
+    /// The key that the member encrypts with, or 0 if it sends plaintext or did not respond.
     std::uint64_t seals;
 };
 
-/// A snapshot of all members.
+/// An immutable snapshot of the member list.
 class members {
 public:
     explicit members(bruit_members *raw) noexcept : raw_(raw) {}
@@ -359,10 +387,10 @@ public:
     /// `index` must be less than size().
     member operator[](std::size_t index) const noexcept { return member(bruit_members_at(raw_.get(), index)); }
 
-    /// To compare with event::view().
+    /// The snapshot's version, comparable with event::view().
     std::uint64_t view() const noexcept { return bruit_members_view(raw_.get()); }
     member local() const noexcept { return member(bruit_members_local(raw_.get())); }
-    /// All members as JSON: see bruit_members_json().
+    /// Returns the snapshot as JSON. See bruit_members_json().
     std::string json() const {
         return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
             return bruit_members_json(raw_.get(), buffer, cap, len);
@@ -372,15 +400,15 @@ public:
         const bruit_member *found = bruit_members_find(raw_.get(), name.c_str());
         return found ? std::optional<member>(member(found)) : std::nullopt;
     }
-    /// The members that are alive or suspected and have "key", or "key=value".
+    /// Returns the alive or suspected members whose metadata matches "key" or "key=value".
     std::vector<member> with(const std::string &key_or_key_value) const {
         std::vector<const bruit_member *> found(size());
         found.resize(bruit_members_with(raw_.get(), key_or_key_value.c_str(), found.data(), found.size()));
         return std::vector<member>(found.begin(), found.end());
     }
 
-    /// Up to `count` different random members with all of these tags, without this node. A suspected one comes only if there are
-    /// too few others.
+    /// Samples up to `count` distinct members that match all `tags`, excluding this node. Suspected members are chosen
+    /// only if there are too few others.
     std::vector<member> random(std::size_t count, const std::vector<std::string> &tags = {}) const {
         std::vector<const char *> pointers = detail::pointers(tags);
         std::vector<const bruit_member *> found(std::min(count, size()));
@@ -397,10 +425,12 @@ private:
     std::unique_ptr<bruit_members, freed> raw_;
 };
 
-/// Says which members own a key, as of one snapshot: bruit::ring(node.members(), {"role=cache"}).owner("user:42").
+/// Assigns keys to the members of one snapshot by rendezvous hashing.
+///
+///     bruit::ring(node.members(), {"role=cache"}).owner("user:42")
 class ring {
 public:
-    /// The members with all of these tags: each "key", "key=value" or "key*=part of the value". None: all members.
+    /// Builds a ring of the alive or suspected members that match all `tags`: "key", "key=value" or "key*=substring".
     explicit ring(const members &of, const std::vector<std::string> &tags = {}) {
         std::vector<const char *> pointers = detail::pointers(tags);
         bruit_ring *raw = nullptr;
@@ -408,22 +438,22 @@ public:
         raw_.reset(raw);
     }
 
-    /// Empty if no member has the tags. The member is valid as long as the ring.
+    /// Returns the key's owner, or std::nullopt if the ring is empty. The member is valid as long as the ring.
     std::optional<member> owner(std::string_view key) const {
         const bruit_member *found = bruit_ring_owner(raw_.get(), key.data(), key.size());
         return found ? std::optional<member>(member(found)) : std::nullopt;
     }
-    /// The owner and its replicas, the best first: `count` members, or all if there are fewer.
+    /// Returns up to `count` members in order of preference: the owner, then its replicas.
     std::vector<member> owners(std::string_view key, std::size_t count) const {
         std::vector<const bruit_member *> found(std::min(count, size()));
         bruit_ring_owners(raw_.get(), key.data(), key.size(), found.data(), found.size());
         return std::vector<member>(found.begin(), found.end());
     }
-    /// Whether the key has another owner than in an earlier ring.
+    /// Whether the key's owner differs from its owner in `before`.
     bool moved(const ring &before, std::string_view key) const {
         return detail::check(bruit_ring_moved(raw_.get(), before.raw(), key.data(), key.size())) != 0;
     }
-    /// How many members it has.
+    /// The number of members in the ring.
     std::size_t size() const noexcept { return bruit_ring_owners(raw_.get(), "", 0, nullptr, 0); }
 
     const bruit_ring *raw() const noexcept { return raw_.get(); }
@@ -435,17 +465,17 @@ private:
     std::unique_ptr<bruit_ring, freed> raw_;
 };
 
-/// A change of one key of one member's metadata: node::on_meta(). Valid during the callback that receives it.
+/// A change to one metadata key, passed to node::on_meta(). Valid only during the callback.
 class meta_change {
 public:
     explicit meta_change(const bruit_meta_change *raw) noexcept : raw_(raw) {}
 
-    /// The name of the member.
+    /// The member's name.
     std::string_view member() const noexcept { return raw_->member; }
     std::string_view key() const noexcept { return raw_->key; }
-    /// The new value. Nothing: the member has deleted the key, or is dead or has left.
+    /// The new value, or std::nullopt if the member deleted the key, died or left.
     std::optional<std::string_view> value() const noexcept { return shown(raw_->value, raw_->len); }
-    /// The value before. Nothing: the key is new.
+    /// The previous value, or std::nullopt if the key is new.
     std::optional<std::string_view> before() const noexcept { return shown(raw_->before, raw_->before_len); }
 
 private:
@@ -458,7 +488,7 @@ private:
     const bruit_meta_change *raw_;
 };
 
-/// One change of a group: group::update(). Valid during the callback that receives it.
+/// A change reported by group::update(). Valid only during the callback.
 class group_change {
 public:
     explicit group_change(const bruit_group_change *raw) noexcept : raw_(raw) {}
@@ -466,17 +496,17 @@ public:
     /// BRUIT_GROUP_JOINED, _LEFT or _UPDATED.
     std::uint32_t kind() const noexcept { return raw_->kind; }
     bruit::member member() const noexcept { return bruit::member(raw_->member); }
-    /// A pointer of the program, which the group keeps for the member until it has left.
+    /// Your per-member pointer, which the group stores until the member leaves it.
     void *&data() const noexcept { return *raw_->data; }
 
 private:
     const bruit_group_change *raw_;
 };
 
-/// The members with some tags, and who has joined and left since the last update().
+/// Tracks the members that match a set of tags, and reports changes between calls to update().
 class group {
 public:
-    /// states: bits 1 << BRUIT_MEMBER_ALIVE and so on. 0: alive or suspected.
+    /// `states` is a mask of bits such as 1 << BRUIT_MEMBER_ALIVE. 0 selects alive and suspected members.
     explicit group(const std::vector<std::string> &tags = {}, std::uint32_t states = 0) {
         std::vector<const char *> pointers = detail::pointers(tags);
         bruit_group *raw = nullptr;
@@ -484,8 +514,9 @@ public:
         raw_.reset(raw);
     }
 
-    /// void(const bruit::group_change &) receives each change since the last call, on this thread. If it throws, update()
-    /// throws the first exception after it has reported all changes. Returns how many there were.
+    /// Calls `callback(const bruit::group_change &)` on this thread for each change since the last update, and returns
+    /// the number of changes. If the callback throws, the remaining changes are still reported, and then the first
+    /// exception is rethrown.
     template <class Callback> std::size_t update(const members &current, Callback callback) {
         struct call {
             Callback &callback;
@@ -509,7 +540,7 @@ public:
     std::size_t size() const noexcept { return bruit_group_len(raw_.get()); }
     /// `index` must be less than size(). The member is valid until the next update().
     member operator[](std::size_t index) const noexcept { return member(bruit_group_at(raw_.get(), index, nullptr)); }
-    /// The program's pointer for the member at `index`.
+    /// Your pointer for the member at `index`.
     void *data(std::size_t index) const noexcept {
         void *kept = nullptr;
         bruit_group_at(raw_.get(), index, &kept);
@@ -523,21 +554,23 @@ private:
     std::unique_ptr<bruit_group, freed> raw_;
 };
 
-/// A view of one event. Valid during the callback, or as long as the taken_event.
+// ==== 4. Events ======================================================================================================
+
+/// A view of one event. Valid during the callback, or as long as its taken_event.
 class event {
 public:
     explicit event(const bruit_event *raw) noexcept : raw_(raw) {}
 
-    /// BRUIT_EVENT_*
+    /// A BRUIT_EVENT_* value.
     std::uint32_t kind() const noexcept { return raw_->kind; }
     std::string_view name() const noexcept { return bruit_event_name(raw_->kind); }
-    /// Bits BRUIT_CHANGED_*
+    /// A mask of BRUIT_CHANGED_* bits.
     std::uint32_t changed() const noexcept { return raw_->changed; }
     std::uint64_t view() const noexcept { return raw_->view; }
     bool has_member() const noexcept { return raw_->member != nullptr; }
     std::optional<bruit::member> member() const { return optional(raw_->member); }
     std::optional<bruit::member> before() const { return optional(raw_->before); }
-    /// The keys of the member's metadata that are new, have another value, or are deleted.
+    /// The metadata keys that were added, changed or deleted.
     std::vector<std::string_view> changed_keys() const {
         std::vector<std::string_view> all;
         for (const char *key = nullptr; (key = bruit_event_next_key(raw_, key)) != nullptr;)
@@ -558,7 +591,7 @@ private:
     const bruit_event *raw_;
 };
 
-/// An event that node::next_event returned. It may outlive its node.
+/// An owned event, returned by node::next_event(). It may outlive the node.
 class taken_event : public event {
 public:
     explicit taken_event(const bruit_event *raw) noexcept : event(raw), own_(raw) {}
@@ -570,13 +603,13 @@ private:
     std::unique_ptr<const bruit_event, freed> own_;
 };
 
-/// A member that wants to join the cluster. Valid during the callback that receives it.
+/// A join request, passed to node::on_join(). Valid only during the callback.
 class joiner {
 public:
     explicit joiner(const bruit_joiner *raw) noexcept : raw_(raw) {}
-    /// The member as it describes itself.
+    /// The joining member, as it describes itself.
     bruit::member member() const noexcept { return bruit::member(raw_->member); }
-    /// Sets the reason that the joiner gets, and returns false, which refuses the joiner.
+    /// Sets the reason for a refusal and returns false, so you can write `return joiner.refuse("...")`.
     bool refuse(const std::string &reason) const {
         detail::check(bruit_joiner_refuse(raw_, reason.c_str()));
         return false;
@@ -587,7 +620,9 @@ private:
     const bruit_joiner *raw_;
 };
 
-/// Threads that nodes share: see config::runtime.
+// ==== 5. Configuration ===============================================================================================
+
+/// A set of threads that several nodes can share. Attach it with config::runtime().
 class runtime {
 public:
     runtime() { detail::check(bruit_runtime_new(&raw_)); }
@@ -607,7 +642,7 @@ private:
     bruit_runtime *raw_ = nullptr;
 };
 
-/// The settings of a node. Setters can be chained.
+/// A node's configuration. Setters can be chained.
 class config {
 public:
     config() { detail::check(bruit_config_new(&raw_)); }
@@ -622,7 +657,7 @@ public:
             bruit_config_free(raw_);
     }
 
-    /// A copy. It has its own function, so that no copy is made by accident.
+    /// Returns a copy. There is no copy constructor, to prevent accidental copies.
     config dup() const {
         config copy(nullptr);
         detail::check(bruit_config_dup(raw_, &copy.raw_));
@@ -638,7 +673,7 @@ public:
         detail::check(bruit_config_load(raw_, path.c_str()));
         return *this;
     }
-    /// Reads an option, or "seeds" or "meta", both joined by ", ", or "meta.KEY".
+    /// Returns the value of an option or of "meta.KEY". "seeds" and "meta" return lists joined by ", ".
     std::string get(const std::string &key) const {
         return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
             return bruit_config_get(raw_, key.c_str(), buffer, cap, len);
@@ -648,22 +683,22 @@ public:
         detail::check(bruit_config_add_seed(raw_, address.c_str()));
         return *this;
     }
-    /// BRUIT_KEY_LEN bytes.
+    /// Adds a cluster key of BRUIT_KEY_LEN bytes.
     config &key(std::string_view bytes) {
         detail::check(bruit_config_add_key(raw_, bytes.data(), bytes.size()));
         return *this;
     }
-    /// Who may read and write topics of the logs that are opened with this configuration: see bruit_config_add_rule().
+    /// Adds a topic access rule for logs opened with this configuration. See bruit_config_add_rule().
     config &rule(const std::string &topic, const std::string &readers, const std::string &writers) {
         detail::check(bruit_config_add_rule(raw_, topic.c_str(), readers.c_str(), writers.c_str()));
         return *this;
     }
     config &meta(const std::string &key, std::string_view value) {
-        const char *data = value.empty() ? "" : value.data(); // an empty value is not a missing one
+        const char *data = value.empty() ? "" : value.data(); // a null pointer would delete the key
         detail::check(bruit_config_set_meta(raw_, key.c_str(), data, value.size()));
         return *this;
     }
-    /// The node starts without this key in its metadata.
+    /// Removes a key from the initial metadata.
     config &erase_meta(const std::string &key) {
         detail::check(bruit_config_set_meta(raw_, key.c_str(), nullptr, 0));
         return *this;
@@ -676,8 +711,8 @@ public:
         detail::check(bruit_config_set_runtime(raw_, shared.raw()));
         return *this;
     }
-    /// void(int level, std::string_view target, std::string_view text). Its exceptions are ignored. An empty function
-    /// turns the log off.
+    /// Sets the log callback, void(int level, std::string_view target, std::string_view text). Its exceptions are
+    /// ignored. An empty function disables logging.
     config &on_log(int max_level, detail::log_function hear) {
         if (!hear) {
             detail::check(bruit_config_on_log(raw_, max_level, nullptr, nullptr, nullptr));
@@ -687,7 +722,7 @@ public:
         auto shared = std::make_shared<detail::log_function>(std::move(hear));
         auto user = std::make_unique<std::shared_ptr<detail::log_function>>(shared);
         detail::check(bruit_config_on_log(raw_, max_level, &log, user.get(), &log_freed));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         log_ = std::move(shared);
         return *this;
     }
@@ -702,7 +737,7 @@ private:
         try {
             (**static_cast<std::shared_ptr<detail::log_function> *>(user))(level, target, text);
         } catch (...) {
-            // A log that fails has no place to report that.
+            // A failure in the log callback cannot be logged.
         }
     }
     static void log_freed(void *user) noexcept { delete static_cast<std::shared_ptr<detail::log_function> *>(user); }
@@ -711,7 +746,9 @@ private:
     std::shared_ptr<detail::log_function> log_;
 };
 
-/// A message of a member. Valid during the callback that receives it. keep() is for longer.
+// ==== 6. Messages, queries and streams ===============================================================================
+
+/// A view of a received message. Valid only during the callback; call keep() to retain it.
 class message {
 public:
     explicit message(const bruit_message *raw) noexcept : raw_(raw) {}
@@ -719,19 +756,20 @@ public:
     std::uint64_t epoch() const noexcept { return raw_->epoch; }
     std::string_view topic() const noexcept { return raw_->topic; }
     std::string_view data() const noexcept { return {static_cast<const char *>(raw_->data), raw_->len}; }
-    /// Bits BRUIT_MESSAGE_*
+    /// A mask of BRUIT_MESSAGE_* bits.
     std::uint32_t flags() const noexcept { return raw_->flags; }
-    /// The sender waits for reply() or fail().
+    /// Whether the sender expects reply() or fail().
     bool is_request() const noexcept { return raw_->flags & BRUIT_MESSAGE_REQUEST; }
-    /// The message is a query to many members: node::query().
+    /// Whether the message came from node::query().
     bool is_query() const noexcept { return raw_->flags & BRUIT_MESSAGE_QUERY; }
     bool is_broadcast() const noexcept { return raw_->flags & BRUIT_MESSAGE_BROADCAST; }
-    /// The number that the sender's call returned: of a broadcast, a request or a receipt; 0 if it returned none.
+    /// The broadcast, request or receipt number that the sender's call returned, or 0 if it returned none.
     std::uint64_t number() const noexcept { return raw_->number; }
-    /// When a broadcast or a query was sent, by this machine's clock; the epoch for others.
+    /// When a broadcast or query was sent, on this machine's clock. The Unix epoch for other messages.
     std::chrono::system_clock::time_point sent() const noexcept { return time_point(raw_->sent_ms); }
     std::chrono::system_clock::time_point received() const noexcept { return time_point(raw_->received_ms); }
-    /// The member from which this node got it; "" for this node itself, and for a member that is not listed any more.
+    /// The last hop: the member that passed the message to this node. Empty if that is this node or is no longer
+    /// listed.
     std::string through() const {
         return detail::text([&](char *buf, std::size_t cap, std::size_t *len) { return bruit_message_through(raw_, buf, cap, len); });
     }
@@ -739,7 +777,7 @@ public:
     void fail(const std::string &text, int code = BRUIT_E_REMOTE) const {
         detail::check(bruit_message_fail(raw_, code, text.c_str()));
     }
-    /// Keeps the message without copying its data. If a request is released without a reply, the requester gets
+    /// Retains the message without copying its data. If you release a request without replying, the requester gets
     /// BRUIT_E_NO_REPLY.
     class kept_message keep() const;
 
@@ -754,18 +792,18 @@ private:
     }
 };
 
-/// What a validator decides about a broadcast: node.on_validate().
+/// A validator's decision on a broadcast. See node::on_validate().
 enum class verdict {
     reject = 0,
     accept = 1,
-    /// Accepted for this node only: delivered here, and neither passed on nor kept for other members.
+    /// Deliver locally, but neither forward the broadcast nor retain it for other members.
     here = BRUIT_VALIDATE_HERE,
 };
 
-/// A message that this object owns. It may outlive the node.
+/// An owned message. It may outlive the node.
 class kept_message : public message {
 public:
-    /// Takes ownership of a message that bruit_message_ref(), bruit_node_request() or bruit_node_recv() returned.
+    /// Takes ownership of a message from bruit_message_ref(), bruit_node_request() or bruit_node_recv().
     explicit kept_message(bruit_message *raw) noexcept : message(raw), owned_(raw) {}
 
 private:
@@ -775,19 +813,19 @@ private:
     std::unique_ptr<bruit_message, unref> owned_;
 };
 
-/// The result of node::request_start(). Valid during the callback that receives it. get() is for longer.
+/// The outcome of node::request_start(). Valid only during the callback; call get() to retain the reply.
 class reply {
 public:
     reply(int status, const bruit_message *raw, const char *text) noexcept : status_(status), raw_(raw), text_(text) {}
-    /// True if there is a reply.
+    /// Whether a reply arrived.
     explicit operator bool() const noexcept { return raw_ != nullptr; }
-    /// BRUIT_OK, or why there is no reply.
+    /// BRUIT_OK, or the error code of the failed request.
     int status() const noexcept { return status_; }
     std::string_view text() const noexcept { return text_; }
     std::string_view data() const noexcept {
         return raw_ ? std::string_view(static_cast<const char *>(raw_->data), raw_->len) : std::string_view();
     }
-    /// The reply. Without one, it throws what node::request() would throw.
+    /// Returns the reply, or throws the error that node::request() would throw.
     kept_message get() const {
         if (!raw_)
             throw error(status_, text_);
@@ -800,49 +838,49 @@ private:
     const char *text_;
 };
 
-/// How many members a broadcast reached: node.broadcast_wait().
+/// The result of node::broadcast_wait().
 struct reach {
-    /// How many members have delivered it to their applications.
+    /// The number of members that delivered the broadcast to their application.
     std::size_t reached;
-    /// How many members, without this node, were listed as alive when it was sent.
+    /// The number of other members that were listed as alive when it was sent.
     std::size_t listed;
 };
 
-/// The members to ask, and the data to send: node.query().
+/// The parameters of node::query().
 struct query {
     std::string topic;
     std::string data;
-    /// Ask only these members. Empty: all others.
+    /// Query only these members. Empty selects all other members.
     std::vector<std::string> names{};
-    /// Ask only members with all of this metadata, "key" or "key=value".
+    /// Query only members that match all of these tags: "key" or "key=value".
     std::vector<std::string> tags{};
-    /// How long to wait for answers. 0: the usual time in a cluster of this size.
+    /// How long to collect responses. 0 selects a default based on the cluster size.
     std::chrono::milliseconds timeout{0};
-    /// How many other members pass on a copy of each answer: 0 to 8.
+    /// How many other members relay a copy of each response, from 0 to 8.
     std::uint32_t relay = 0;
-    /// BRUIT_ACKS, BRUIT_LOOPBACK
+    /// Any of BRUIT_ACKS and BRUIT_LOOPBACK.
     std::uint32_t flags = 0;
 };
 
-/// One result of a query. Valid during the callback that receives it. keep() is for longer.
+/// One result of a query. Valid only during the callback; call keep() to retain a response.
 class answer {
 public:
     explicit answer(const bruit_answer *raw) noexcept : raw_(raw) {}
-    /// BRUIT_ANSWER_*
+    /// A BRUIT_ANSWER_* value.
     std::uint32_t kind() const noexcept { return raw_->kind; }
     std::string_view sender() const noexcept { return raw_->sender; }
-    /// BRUIT_OK, or why there is no answer, or why the query ended.
+    /// BRUIT_OK, or the reason why the member did not respond or the query ended.
     int status() const noexcept { return raw_->status; }
     std::string_view text() const noexcept { return raw_->text; }
     std::string_view data() const noexcept {
         return raw_->reply ? std::string_view(static_cast<const char *>(raw_->reply->data), raw_->reply->len) : std::string_view();
     }
-    /// Keeps the answer beyond the callback. Empty if there is no answer.
+    /// Retains the response, or returns std::nullopt if this result has none.
     std::optional<kept_message> keep() const {
         return raw_->reply ? std::optional<kept_message>(std::in_place, bruit_message_ref(raw_->reply)) : std::nullopt;
     }
-    /// At the end: how many members were asked, how many answered, how many received the query, and how many were gone
-    /// before they answered.
+    /// Totals in the final result: members that were queried, responded, received the query, or were gone before
+    /// responding.
     std::size_t asked() const noexcept { return raw_->asked; }
     std::size_t answered() const noexcept { return raw_->answered; }
     std::size_t heard() const noexcept { return raw_->heard; }
@@ -855,11 +893,11 @@ private:
 
 inline kept_message message::keep() const { return kept_message(bruit_message_ref(raw_)); }
 
-/// A byte stream in both directions. One thread may read it while another thread writes it. The destructor closes it.
+/// A bidirectional byte stream. One thread may read while another writes. The destructor closes it.
 class stream {
 public:
     stream() noexcept = default;
-    /// Takes ownership of a stream that bruit_node_open_stream() returned or a callback received.
+    /// Takes ownership of a stream from bruit_node_open_stream() or a stream callback.
     explicit stream(bruit_stream *raw) noexcept : raw_(raw) {}
     stream(stream &&other) noexcept : raw_(std::exchange(other.raw_, nullptr)) {}
     stream &operator=(stream &&other) noexcept {
@@ -868,27 +906,28 @@ public:
     }
     ~stream() { close(); }
 
-    /// Returns how many bytes were read, 0 at the end. Throws BRUIT_E_TIMEOUT, or BRUIT_E_BUSY if the timeout is 0.
+    /// Returns the number of bytes read, or 0 at end of stream. Throws BRUIT_E_TIMEOUT, or BRUIT_E_BUSY with a zero
+    /// timeout.
     std::size_t read(void *buf, std::size_t cap, std::chrono::milliseconds timeout) {
         return static_cast<std::size_t>(detail::check(bruit_stream_read(raw_, buf, cap, detail::milliseconds(timeout))));
     }
-    /// Returns how many bytes were written, which depends on the room.
+    /// Returns the number of bytes written, which flow control may limit to fewer than data.size().
     std::size_t write(std::string_view data, std::chrono::milliseconds timeout) {
         return static_cast<std::size_t>(
             detail::check(bruit_stream_write(raw_, data.data(), data.size(), detail::milliseconds(timeout))));
     }
-    /// Writes all data, and waits for room as often as necessary.
+    /// Writes all of `data`, blocking under backpressure.
     void write_all(std::string_view data) {
         while (!data.empty())
             data.remove_prefix(static_cast<std::size_t>(
                 detail::check(bruit_stream_write(raw_, data.data(), data.size(), BRUIT_FOREVER))));
     }
-    /// Writes a message that the other side reads as a whole with read_message().
+    /// Writes one framed message, which the peer reads whole with read_message().
     void write_message(std::string_view data, std::chrono::milliseconds timeout) {
         detail::check(bruit_stream_write_message(raw_, data.data(), data.size(), detail::milliseconds(timeout)));
     }
-    /// Reads the next message, of at most `limit` bytes. No value: the stream has ended. A longer message is
-    /// BRUIT_E_BUFFER, and can still be read.
+    /// Reads the next framed message, or returns std::nullopt at end of stream. A message longer than `limit` throws
+    /// BRUIT_E_BUFFER and stays available for another read.
     std::optional<std::string> read_message(std::size_t limit, std::chrono::milliseconds timeout) {
         std::string data;
         std::size_t len = 0;
@@ -904,7 +943,7 @@ public:
             return data;
         }
     }
-    /// Reads all data to the end of the stream, and waits for it.
+    /// Blocks until end of stream and returns all data.
     std::string read_all() {
         std::string all;
         char part[16384];
@@ -912,8 +951,8 @@ public:
             all.append(part, static_cast<std::size_t>(count));
         return all;
     }
-    /// A descriptor that is readable when read() would not wait, or with BRUIT_STREAM_WRITE when write() would not
-    /// wait.
+    /// Returns a descriptor that polls readable when read() would not block, or, with BRUIT_STREAM_WRITE, when write()
+    /// would not.
     int fd(int which = BRUIT_STREAM_READ) const { return detail::check(bruit_stream_fd(raw_, which)); }
     std::string peer() const {
         return detail::text([&](char *buf, std::size_t cap, std::size_t *len) { return bruit_stream_peer(raw_, buf, cap, len); });
@@ -921,12 +960,11 @@ public:
     std::string topic() const {
         return detail::text([&](char *buf, std::size_t cap, std::size_t *len) { return bruit_stream_topic(raw_, buf, cap, len); });
     }
-    /// Ends the stream with an error, because its data is incomplete. The other side can read the data that arrived,
-    /// and then gets this error.
+    /// Aborts the stream to signal incomplete data. The peer reads the data that arrived, then gets this error.
     void fail(const std::string &text, int code = BRUIT_E_REMOTE) {
         detail::check(bruit_stream_fail(raw_, code, text.c_str()));
     }
-    /// Ends the direction from this side.
+    /// Closes the write direction (half-close).
     void shutdown() { detail::check(bruit_stream_shutdown(raw_)); }
     void close() noexcept {
         if (raw_ != nullptr)
@@ -939,12 +977,14 @@ private:
     bruit_stream *raw_ = nullptr;
 };
 
-/// One member of one cluster. Thread-safe, except for moving the object.
+// ==== 7. The node ====================================================================================================
+
+/// A member of a cluster. All methods are thread-safe, but moving the object is not.
 ///
-/// The destructor stops the node and waits for a running callback, as std::jthread does. So callbacks may capture
-/// `this` of an object whose last member is the node. During the destructor, hold no lock that a callback takes. In a
-/// callback of its own node the destructor cannot wait. There it releases the node, and the current callback is the
-/// last. release() gives up a node without waiting.
+/// Like std::jthread, the destructor stops the node and waits for any running callback. Callbacks can therefore capture
+/// `this` of an object whose last data member is the node. Do not destroy a node while holding a lock that a callback
+/// takes. Inside one of the node's own callbacks the destructor cannot wait: it calls release() instead, and that
+/// callback is the last.
 class node {
 public:
     explicit node(const config &from) : sink_(std::make_shared<detail::sink>()) {
@@ -958,57 +998,61 @@ public:
         return *this;
     }
     ~node() {
-        // Callbacks may use this object until the node has stopped, so nothing is written to it before.
+        // Callbacks may use this object until the node has stopped, so do not modify it before then.
         if (raw_ && bruit_node_free(raw_) == BRUIT_E_DEADLOCK)
             bruit_node_release(raw_);
     }
 
+    // --- Lifecycle and membership ---
+
+    /// Binds the sockets, starts the threads and begins joining the seeds.
     void start() { detail::check(bruit_node_start(raw_)); }
-    /// Returns how many members answered.
+    /// Joins through these addresses, in addition to the seeds, and returns how many responded.
     int join(const std::vector<std::string> &addresses, std::chrono::milliseconds timeout) {
         std::vector<const char *> texts = detail::pointers(addresses);
         return detail::check(bruit_node_join(raw_, texts.data(), texts.size(), detail::milliseconds(timeout)));
     }
-    /// Pings a member, and returns how long its answer took.
+    /// Pings a member and returns the round-trip time.
     std::chrono::microseconds ping(const std::string &member, std::chrono::milliseconds timeout) {
         std::uint64_t took = 0;
         detail::check(bruit_node_ping(raw_, member.c_str(), detail::milliseconds(timeout), &took));
         return std::chrono::microseconds(took);
     }
-    /// Compares notes with a member now, or with a random one (""), and returns what was exchanged.
+    /// Runs anti-entropy now with `member`, or with a random one if it is empty, and reports what was exchanged.
     bruit_synced sync(const std::string &member, std::chrono::milliseconds timeout) {
         bruit_synced synced{};
         synced.size = sizeof synced;
         detail::check(bruit_node_sync(raw_, member.empty() ? nullptr : member.c_str(), detail::milliseconds(timeout), &synced));
         return synced;
     }
-    /// The names of the members with which this node exchanges broadcasts directly, each on a line of its own.
+    /// Returns the active view, one name per line: the members that this node exchanges broadcasts with directly.
     std::string neighbours() const {
         return detail::text([&](char *buf, std::size_t cap, std::size_t *len) { return bruit_node_neighbours(raw_, buf, cap, len); });
     }
-    /// The addresses that can replace a lost neighbour, each on a line of its own.
+    /// Returns the passive view, one address per line: the candidates to replace a lost neighbour.
     std::string passive_view() const {
         return detail::text([&](char *buf, std::size_t cap, std::size_t *len) { return bruit_node_passive_view(raw_, buf, cap, len); });
     }
-    /// When a member was last heard, how reliable it is, and how much was exchanged with it.
+    /// Returns per-member statistics: last contact, reliability and traffic.
     bruit_about about(const std::string &member) const {
         bruit_about found{};
         found.size = sizeof found;
         detail::check(bruit_node_about(raw_, member.c_str(), &found));
         return found;
     }
-    /// Waits until the first view is complete. Then members() lists all members. Throws BRUIT_E_TIMEOUT, or
-    /// BRUIT_E_REFUSED with the reason.
+    /// Waits until the initial view is complete, so that members() lists every member. Throws BRUIT_E_TIMEOUT, or
+    /// BRUIT_E_REFUSED with the cluster's reason.
     void settled(std::chrono::milliseconds timeout) { detail::check(bruit_node_settled(raw_, detail::milliseconds(timeout))); }
-    /// Removes a member that is dead or has left from the lists of all members at once.
+    /// Removes a dead or departed member from every member list immediately.
     void forget(const std::string &member) { detail::check(bruit_node_forget(raw_, member.c_str())); }
-    /// The node starts nothing by itself until resume(), and answers everybody. See bruit_node_pause().
+    /// Suspends probing and membership gossip until resume(). The node still responds. See bruit_node_pause().
     void pause() { detail::check(bruit_node_pause(raw_)); }
     void resume() { detail::check(bruit_node_resume(raw_)); }
     bool is_paused() const { return detail::check(bruit_node_is_paused(raw_)) == 1; }
+    /// Leaves gracefully, so that other members need not detect a failure. See bruit_node_leave().
     void leave(std::chrono::milliseconds timeout) { detail::check(bruit_node_leave(raw_, detail::milliseconds(timeout))); }
-    /// Returns false if the node is still stopping after the timeout. Throws BRUIT_E_IO if the node has stopped, but could not
-    /// flush to its "data_dir". The destructor cannot report that.
+    /// Stops the node, or returns false if it is still stopping after the timeout. Throws BRUIT_E_IO if it stopped but
+    /// could not flush to "data_dir", which the destructor cannot report.
     bool stop(std::chrono::milliseconds timeout = forever) {
         int code = bruit_node_stop(raw_, detail::milliseconds(timeout));
         if (code == BRUIT_E_TIMEOUT)
@@ -1016,20 +1060,22 @@ public:
         detail::check(code);
         return true;
     }
-    /// Stops the node, and waits until it has stopped. Afterwards this object is empty, also if it throws BRUIT_E_IO.
+    /// Stops the node, waits for it and frees it. The object is then empty, even if the call throws BRUIT_E_IO.
     void free() {
         int code = bruit_node_free(raw_);
         if (code == BRUIT_OK || code == BRUIT_E_IO)
             raw_ = nullptr;
         detail::check(code);
     }
-    /// Gives up the node without waiting. A running callback may outlast this call. Afterwards this object is empty.
+    /// Releases the node without waiting, and leaves the object empty. A running callback may outlast the call.
     void release() {
         detail::check(bruit_node_release(raw_));
         raw_ = nullptr;
     }
 
-    /// BRUIT_NODE_*
+    // --- State and configuration ---
+
+    /// Returns a BRUIT_NODE_* value.
     int state() const { return detail::check(bruit_node_state(raw_)); }
     std::string name() const {
         return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
@@ -1042,17 +1088,17 @@ public:
         });
     }
 
+    /// Changes a live option (BRUIT_OPTION_LIVE).
     void set(const std::string &key, const std::string &value) {
         detail::check(bruit_node_set(raw_, key.c_str(), value.c_str()));
     }
-    /// The current value of an option, or of "seeds", "meta" or "meta.KEY".
+    /// Returns the current value of an option, "seeds", "meta" or "meta.KEY".
     std::string get(const std::string &key) const {
         return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
             return bruit_node_get(raw_, key.c_str(), buffer, cap, len);
         });
     }
-    /// Applies a new configuration as a whole, or nothing of it. Returns the names of the options that differ and need
-    /// a restart.
+    /// Applies a new configuration atomically. Returns the changed options that need a restart to take effect.
     std::vector<std::string> configure(const config &to) {
         std::string names = detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
             return bruit_node_configure(raw_, to.raw(), buffer, cap, len);
@@ -1064,86 +1110,97 @@ public:
         }
         return all;
     }
-    /// Whether this node votes, and has what the others have decided. Wait for it before you restart the next voter.
+
+    // --- Raft voters ---
+
+    /// Whether this node is a voter and has caught up. In a rolling restart, wait for this before restarting the next
+    /// voter.
     bool is_ready_voter() const { return detail::check(bruit_node_is_ready_voter(raw_)) == 1; }
-    /// Who votes, such as "a,b,c".
+    /// Returns the voters' names, such as "a,b,c".
     std::string voters() const {
         return detail::text(
             [&](char *buffer, std::size_t cap, std::size_t *len) { return bruit_node_voters(raw_, buffer, cap, len); });
     }
-    /// Changes who votes, to "a,b,d" for example. Locks and keys stay.
+    /// Reconfigures the voters, for example to "a,b,d". Locks and agreed keys are preserved.
     void set_voters(const std::string &names, std::chrono::milliseconds timeout) {
         detail::check(bruit_node_set_voters(raw_, names.c_str(), detail::milliseconds(timeout)));
     }
-    /// Begins anew with these voters, because a majority of the old ones is lost for good: see bruit_node_reset_voters().
+    /// Starts a new voter group after a permanent loss of quorum. All locks are lost. See bruit_node_reset_voters().
     void reset_voters(const std::string &names, std::chrono::milliseconds timeout) {
         detail::check(bruit_node_reset_voters(raw_, names.c_str(), detail::milliseconds(timeout)));
     }
-    /// Changes metadata. Several keys in one call are one UPDATE. std::nullopt deletes a key:
-    /// node.set_meta({{"role", "db"}, {"zone", std::nullopt}}).
+
+    // --- Metadata ---
+
+    /// Updates metadata. One call produces one UPDATE event, and std::nullopt deletes a key:
+    ///
+    ///     node.set_meta({{"role", "db"}, {"zone", std::nullopt}});
     void set_meta(std::initializer_list<std::pair<std::string, std::optional<std::string>>> changes) {
         std::vector<bruit_kv> all = changed_keys(changes);
         detail::check(bruit_node_set_meta(raw_, all.data(), all.size()));
     }
-    /// The same, and the keys that get a value disappear after `ttl`, unless they are set again before.
+    /// Updates metadata with a TTL: the keys expire unless you set them again in time.
     void set_meta(std::initializer_list<std::pair<std::string, std::optional<std::string>>> changes, std::chrono::milliseconds ttl) {
         std::vector<bruit_kv> all = changed_keys(changes);
         detail::check(bruit_node_set_meta_for(raw_, all.data(), all.size(), static_cast<std::uint64_t>(std::max<std::int64_t>(ttl.count(), 0))));
     }
-    /// How long ago this node learned of the value that a key of a member's metadata has. Throws BRUIT_E_NOT_FOUND if there is none.
+    /// Returns how long ago this node learned the current value of a member's key. Throws BRUIT_E_NOT_FOUND if it has
+    /// none.
     std::chrono::milliseconds meta_age(const std::string &member, const std::string &key) const {
         std::uint64_t age = 0;
         detail::check(bruit_node_meta_age(raw_, member.c_str(), key.c_str(), &age));
         return std::chrono::milliseconds(static_cast<std::chrono::milliseconds::rep>(age));
     }
-    /// void(const bruit::meta_change &) receives the metadata of all live members whose keys begin with `prefix`, and then every
-    /// change. Returns the subscription, for unsubscribe.
+
+    // --- Subscriptions ---
+    // Pass the returned ID to unsubscribe().
+
+    /// Reports the current metadata of all live members under the key `prefix`, then every change.
     std::uint64_t on_meta(const std::string &prefix, std::function<void(const meta_change &)> hear) {
         auto user = std::make_unique<meta_hearer>(meta_hearer{std::move(hear), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_node_on_meta(raw_, prefix.c_str(), &meta_changed, user.get(), &meta_hearer_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
 
-    /// void(const bruit_gossip &) receives which members this node sends news to, and what it exchanges with whom. Its pointers are
-    /// valid during the call. Returns the subscription, for unsubscribe.
+    /// Reports this node's gossip targets and exchanges. Pointers in the argument are valid only during the callback.
     std::uint64_t on_gossip(std::function<void(const bruit_gossip &)> hear) {
         auto user = std::make_unique<gossip_hearer>(gossip_hearer{std::move(hear), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_node_on_gossip(raw_, &gossiped, user.get(), &gossip_hearer_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
-    /// void(const bruit::event &). Returns the subscription, for unsubscribe.
+    /// Subscribes to the events in `mask`, a set of BRUIT_EVENT_* bits.
     std::uint64_t on_event(std::uint32_t mask, std::function<void(const event &)> hear) {
         auto user = std::make_unique<listener>(listener{std::move(hear), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_node_on_event(raw_, mask, &heard, user.get(), &listener_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
-    /// void(const bruit::message &), for one topic or for all ("*"). If it throws while it handles a request, the
-    /// requester gets BRUIT_E_REMOTE with the text of the exception. Returns the subscription, for unsubscribe.
+    /// Subscribes to a topic, or to all topics with "*". If the callback throws while handling a request, the requester
+    /// gets BRUIT_E_REMOTE with the exception's message.
     std::uint64_t on_message(const std::string &topic, std::function<void(const message &)> hear) {
         auto user = std::make_unique<hearer>(hearer{std::move(hear), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_node_on_message(raw_, topic.c_str(), &said, user.get(), &hearer_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
-    /// As on_message. With BRUIT_HISTORY it first gets the broadcasts that the cluster still keeps, and then the new ones.
+    /// Like on_message(), with flags. BRUIT_HISTORY first replays the broadcasts that the cluster still retains.
     std::uint64_t on_message_with(const std::string &topic, std::uint32_t flags, std::function<void(const message &)> hear) {
         auto user = std::make_unique<hearer>(hearer{std::move(hear), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_node_on_message_with(raw_, topic.c_str(), flags, &said, user.get(), &hearer_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
-    /// The broadcasts under a topic, or under all ("*"), that this node still keeps for others, with its own.
+    /// Returns the broadcasts that this node retains for a topic, or for all with "*", including its own.
     std::vector<kept_message> kept(const std::string &topic) {
         std::vector<bruit_message *> raw;
-        // More may arrive between the two calls.
+        // More broadcasts may arrive between counting and fetching.
         for (std::size_t count = 0;; count = raw.size()) {
             raw.assign(count, nullptr);
             auto all = static_cast<std::size_t>(detail::check(bruit_node_kept(raw_, topic.c_str(), raw.data(), count)));
@@ -1160,18 +1217,21 @@ public:
             messages.emplace_back(one);
         return messages;
     }
-    /// bool(const bruit::joiner &) accepts or refuses each member that wants to join through this node. An exception
-    /// refuses it as well, and its text is the reason. Returns the subscription, for unsubscribe.
+    /// Sets admission control for members that join through this node: return true to accept. An exception refuses the
+    /// join, with its message as the reason.
     std::uint64_t on_join(std::function<bool(const joiner &)> accepts) {
         auto user = std::make_unique<porter>(porter{std::move(accepts), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_node_on_join(raw_, &knocked, user.get(), &porter_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
-    /// std::vector<std::string>() lists seeds, besides those of the configuration, whenever the node contacts seeds. It may
-    /// take its time. After an exception the node asks again later. An empty function removes it. See
-    /// bruit_node_on_seeds().
+
+    // --- Custom discovery and transports ---
+    // An empty function removes a hook.
+
+    /// Supplies additional seeds whenever the node contacts its seeds. The hook may block. If it throws, the node
+    /// retries later. See bruit_node_on_seeds().
     void on_seeds(std::function<std::vector<std::string>()> lists) {
         if (!lists) {
             detail::check(bruit_node_on_seeds(raw_, nullptr, nullptr, nullptr));
@@ -1179,11 +1239,10 @@ public:
         }
         auto user = std::make_unique<registry>(registry{[lists](const char *) { return lists(); }, sink_});
         detail::check(bruit_node_on_seeds(raw_, &searched, user.get(), &registry_freed));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
     }
-    /// std::vector<std::string>(const std::string &host) returns the IP addresses of a host name, instead of the system. It
-    /// may be called on several threads at a time. After an exception the name does not resolve. An empty function removes
-    /// it. See bruit_node_on_resolve().
+    /// Replaces the system resolver: the hook maps a host name to IP addresses, and may run on several threads at once.
+    /// An exception fails the lookup. See bruit_node_on_resolve().
     void on_resolve(std::function<std::vector<std::string>(const std::string &)> resolves) {
         if (!resolves) {
             detail::check(bruit_node_on_resolve(raw_, nullptr, nullptr, nullptr));
@@ -1191,11 +1250,10 @@ public:
         }
         auto user = std::make_unique<registry>(registry{std::move(resolves), sink_});
         detail::check(bruit_node_on_resolve(raw_, &searched, user.get(), &registry_freed));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
     }
-    /// int(const std::string &address) connects to a member, instead of the node, and returns the descriptor of a connected
-    /// stream socket, or -1 with the reason in errno. It may be called on several threads at a time. After an exception
-    /// there is no connection. An empty function removes it. See bruit_node_on_dial().
+    /// Replaces outgoing connects: the hook returns a connected stream socket for an address, or -1 with errno set, and
+    /// may run on several threads at once. An exception fails the connection. See bruit_node_on_dial().
     void on_dial(std::function<int(const std::string &)> dials) {
         if (!dials) {
             detail::check(bruit_node_on_dial(raw_, nullptr, nullptr, nullptr));
@@ -1203,14 +1261,12 @@ public:
         }
         auto user = std::make_unique<dialer>(dialer{std::move(dials), sink_});
         detail::check(bruit_node_on_dial(raw_, &dialed, user.get(), &dialer_freed));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
     }
-    /// Passes on a connected stream socket that the program has accepted for this node. It then belongs to bruit. See
-    /// bruit_node_accept().
+    /// Hands the node a connected stream socket that you accepted. bruit takes ownership. See bruit_node_accept().
     void accept(int connection) { detail::check(bruit_node_accept(raw_, connection)); }
-    /// void(const std::string &address, std::string_view packet) carries all packets of this node, instead of its sockets.
-    /// Somebody passes them to deliver() of the node with that address. Call it before start(). An empty function removes
-    /// it. See bruit_node_on_send().
+    /// Replaces the node's sockets: the hook gets each outgoing packet with its destination address, and you pass it to
+    /// deliver() on that node. Call this before start(). See bruit_node_on_send().
     void on_send(std::function<void(const std::string &, std::string_view)> carries) {
         if (!carries) {
             detail::check(bruit_node_on_send(raw_, nullptr, nullptr, nullptr));
@@ -1218,30 +1274,33 @@ public:
         }
         auto user = std::make_unique<carrier>(carrier{std::move(carries), sink_});
         detail::check(bruit_node_on_send(raw_, &carried, user.get(), &carrier_freed));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
     }
-    /// Passes on a packet of the node with the address `from`. See bruit_node_deliver().
+    /// Delivers a packet from the node at address `from`. See bruit_node_deliver().
     void deliver(const std::string &from, std::string_view packet) {
         detail::check(bruit_node_deliver(raw_, from.c_str(), packet.data(), packet.size()));
     }
-    /// Validates the broadcasts of other members under a topic, or under all ("*"), before this node passes them on. An
-    /// exception rejects the broadcast.
+
+    // --- Broadcasts ---
+
+    /// Validates other members' broadcasts on a topic, or on all with "*", before this node forwards them. Returning
+    /// false or throwing rejects the broadcast. Returns the subscription ID.
     std::uint64_t on_validate(const std::string &topic, std::function<bool(const message &)> accepts) {
         auto user = std::make_unique<judge>(judge{std::move(accepts), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_node_on_validate(raw_, topic.c_str(), &judged, user.get(), &judge_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
-    /// Sends a message to all members. flags: BRUIT_LOOPBACK, BRUIT_ORDERED, BRUIT_WAIT.
+    /// Like the overload above, but the validator can also return verdict::here.
     std::uint64_t on_validate(const std::string &topic, std::function<verdict(const message &)> decides) {
         auto user = std::make_unique<referee>(referee{std::move(decides), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_node_on_validate(raw_, topic.c_str(), &decided, user.get(), &referee_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
-    /// Sends a message to all members except some, and returns its number. The excluded members pass it on all the same.
+    /// Broadcasts to all members but those in `except`, which still forward it. Returns the broadcast's number.
     std::uint64_t broadcast_with(const std::string &topic, std::string_view data, const std::vector<std::string> &except = {},
                                  std::uint32_t flags = 0) {
         std::vector<const char *> names;
@@ -1251,38 +1310,41 @@ public:
         detail::check(bruit_node_broadcast_with(raw_, topic.c_str(), data.data(), data.size(), flags, names.data(), names.size(), &number));
         return number;
     }
+    /// Broadcasts to all members. Flags: BRUIT_LOOPBACK, BRUIT_ORDERED, BRUIT_WAIT.
     void broadcast(const std::string &topic, std::string_view data, std::uint32_t flags = 0) {
         detail::check(bruit_node_broadcast(raw_, topic.c_str(), data.data(), data.size(), flags));
     }
-    /// Sends a message to all members, and waits until their applications have it. A member that is not counted in time
-    /// may have it all the same. flags: BRUIT_LOOPBACK, BRUIT_ORDERED.
+    /// Broadcasts and waits until the members' applications have received it. A member that is not counted before the
+    /// timeout may still have it. Flags: BRUIT_LOOPBACK, BRUIT_ORDERED.
     reach broadcast_wait(const std::string &topic, std::string_view data, std::chrono::milliseconds timeout, std::uint32_t flags = 0) {
         reach all{};
         detail::check(bruit_node_broadcast_wait(raw_, topic.c_str(), data.data(), data.size(), flags, detail::milliseconds(timeout),
                                                 &all.reached, &all.listed));
         return all;
     }
-    /// Sends a message to one member. flags: BRUIT_RELIABLE, BRUIT_WAIT, or 0 for a datagram that may be lost.
+
+    // --- Direct messages, queries and requests ---
+
+    /// Sends a message to one member. Flags: BRUIT_RELIABLE, BRUIT_WAIT, or 0 for a best-effort datagram.
     void send(const std::string &member, const std::string &topic, std::string_view data, std::uint32_t flags = BRUIT_RELIABLE) {
         detail::check(bruit_node_send(raw_, member.c_str(), topic.c_str(), data.data(), data.size(), flags));
     }
-    /// Sends a message reliably, and returns the number of its receipt. A BRUIT_EVENT_RECEIPT with this number as its
-    /// id() reports that the member has the message. If its status() is not BRUIT_OK, the member may not have it, and
-    /// status() says why.
+    /// Sends reliably and returns a receipt ID. A BRUIT_EVENT_RECEIPT with that id() reports the outcome: a status() of
+    /// BRUIT_OK confirms delivery, and any other gives the reason why the member may not have the message.
     std::uint64_t send_with_receipt(const std::string &member, const std::string &topic, std::string_view data) {
         bruit_out out = parcel(topic, data, BRUIT_RECEIPT);
         out.member = member.c_str();
         submit(out);
         return out.id;
     }
-    /// Sends a message to all other members with this metadata, "key" or "key=value". Returns how many they are.
+    /// Sends to all other members that match `tag`, "key" or "key=value", and returns their number.
     int send_to_holders(const std::string &tag, const std::string &topic, std::string_view data, std::uint32_t flags = BRUIT_RELIABLE) {
         bruit_out out = parcel(topic, data, flags);
         out.tag = tag.c_str();
         return submit(out);
     }
-    /// Sends a message to each of these members. Returns BRUIT_OK or an error for each, in their order. With
-    /// BRUIT_RECEIPT, `receipts` gets the numbers of the receipts, as from send_with_receipt().
+    /// Sends to each listed member and returns their status codes, in order. With BRUIT_RECEIPT, `receipts` gets the
+    /// receipt IDs, as in send_with_receipt().
     std::vector<int> send_to_each(const std::vector<std::string> &members, const std::string &topic, std::string_view data, std::uint32_t flags = BRUIT_RELIABLE,
                                   std::vector<std::uint64_t> *receipts = nullptr) {
         std::vector<const char *> names = detail::pointers(members);
@@ -1301,8 +1363,8 @@ public:
             throw error::last(out.status);
         return statuses;
     }
-    /// Sends a query to all other members, or to those that match. void(const bruit::answer &) receives each answer,
-    /// and the end. Returns a number for cancel().
+    /// Queries all other members, or those that match. The callback gets each result, then a final one. Returns an ID
+    /// for cancel().
     std::uint64_t query(const bruit::query &what, std::function<void(const answer &)> hear) {
         std::vector<const char *> names = detail::pointers(what.names), tags = detail::pointers(what.tags);
         bruit_query raw{};
@@ -1320,19 +1382,19 @@ public:
         auto user = std::make_unique<asker>(asker{std::move(hear), sink_});
         std::uint64_t id = 0;
         detail::check(bruit_node_query_start(raw_, &raw, &answered, user.get(), &asker_freed, &id));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return id;
     }
     /// Cancels a request or a query.
     void cancel(std::uint64_t id) { detail::check(bruit_node_cancel(raw_, id)); }
-    /// Sends a request, waits for the reply, and returns it.
+    /// Sends a request and blocks until the reply arrives.
     kept_message request(const std::string &member, const std::string &topic, std::string_view data, std::chrono::milliseconds timeout) {
         bruit_message *reply = nullptr;
         detail::check(bruit_node_request(raw_, member.c_str(), topic.c_str(), data.data(), data.size(), detail::milliseconds(timeout), &reply));
         return kept_message(reply);
     }
-    /// Sends a request, and returns at once. void(const bruit::reply &) receives the reply, or the reason why there is
-    /// none. It is not called if the node stops first. Returns a number for cancel().
+    /// Sends a request without blocking. The callback gets the reply or the error, unless the node stops first. Returns
+    /// an ID for cancel().
     std::uint64_t request_start(const std::string &member, const std::string &topic, std::string_view data, std::chrono::milliseconds timeout, std::function<void(const reply &)> hear) {
         bruit_out out = parcel(topic, data, 0);
         out.member = member.c_str();
@@ -1340,20 +1402,20 @@ public:
         auto user = std::make_unique<requester>(requester{std::move(hear), sink_});
         std::uint64_t id = 0;
         detail::check(bruit_node_request_start(raw_, &out, &replied, user.get(), &requester_freed, &id));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return id;
     }
-    /// Sends a request, and returns at once. The future gets the reply, or throws what request() throws, or
-    /// BRUIT_E_CANCELED if the node stops first. The reply arrives on the thread that runs callbacks. So do not wait
-    /// for the future in a callback, nor on the thread that dispatches.
+    /// Sends a request without blocking. The future yields the reply, or throws like request(), or throws
+    /// BRUIT_E_CANCELED if the node stops first. The callback thread completes the future, so never wait for it in a
+    /// callback or on the thread that calls dispatch().
     std::future<kept_message> request_async(const std::string &member, const std::string &topic, std::string_view data, std::chrono::milliseconds timeout) {
         auto promised = std::make_shared<promise>();
         std::future<kept_message> answer = promised->answer.get_future();
         request_start(member, topic, data, timeout, [promised](const reply &reply) { promised->keep(reply); });
         return answer;
     }
-    /// Takes at most `max` messages without a callback, or none if no message arrives in time. The first call
-    /// subscribes to all topics: call it once before start() to receive every message.
+    /// Receives up to `max` messages without a callback; the result is empty on timeout. The first call subscribes to
+    /// all topics, so call it once before start() to miss nothing.
     std::vector<kept_message> recv(std::size_t max, std::chrono::milliseconds timeout) {
         std::vector<bruit_message *> raw(max);
         std::vector<kept_message> taken;
@@ -1363,35 +1425,48 @@ public:
             taken.emplace_back(raw[static_cast<std::size_t>(n)]);
         return taken;
     }
-    /// Opens a byte stream to a member. flags: BRUIT_COMPRESS.
+
+    // --- Streams ---
+
+    /// Opens a byte stream to a member. Flags: BRUIT_COMPRESS.
     stream open_stream(const std::string &member, const std::string &topic, std::uint32_t flags = 0) {
         bruit_stream *opened = nullptr;
         detail::check(bruit_node_open_stream(raw_, member.c_str(), topic.c_str(), flags, &opened));
         return stream(opened);
     }
-    /// void(bruit::stream) receives the streams that members open under a topic, or under all ("*"). Returns the
-    /// subscription.
+    /// Accepts incoming streams on a topic, or on all with "*". Returns the subscription ID.
     std::uint64_t on_stream(const std::string &topic, std::function<void(stream)> take) {
         auto user = std::make_unique<taker>(taker{std::move(take), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_node_on_stream(raw_, topic.c_str(), &given, user.get(), &taker_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
+
+    // --- Callback control ---
+
+    /// Ends a subscription, waiting for its callback if another thread is running it.
     void unsubscribe(std::uint64_t subscription) { detail::check(bruit_node_unsubscribe(raw_, subscription)); }
-    /// void(std::exception_ptr) receives the exceptions of callbacks, on the thread that ran the callback.
+    /// Sets the handler for exceptions thrown by callbacks. It runs on the thread that ran the callback.
     void on_exception(detail::exception_function handle) {
         auto shared = std::make_shared<detail::exception_function>(std::move(handle));
         std::lock_guard<std::mutex> guard(sink_->lock);
         sink_->handler = std::move(shared);
     }
 
+    // --- Event loop integration, for dispatch mode "manual" ---
+
+    /// Returns a descriptor that polls readable while events are pending. Do not read, write or close it.
     int event_fd() const { return detail::check(bruit_node_event_fd(raw_)); }
+    /// Runs callbacks for up to `max` pending events (0: all that are pending now), and returns their number.
     int dispatch(int max = 0) { return detail::check(bruit_node_dispatch(raw_, max)); }
+    /// Waits for pending events. Returns false after the timeout, wakeup() or a signal.
     bool wait(std::chrono::milliseconds timeout) {
         return detail::check(bruit_node_wait(raw_, detail::milliseconds(timeout))) == 1;
     }
+    /// Interrupts wait() or recv().
     void wakeup() { detail::check(bruit_node_wakeup(raw_)); }
+    /// Takes one pending event without running its callbacks. Use either this or dispatch().
     std::optional<taken_event> next_event() {
         const bruit_event *taken = nullptr;
         if (detail::check(bruit_node_next_event(raw_, &taken)) == 0)
@@ -1399,28 +1474,34 @@ public:
         return std::optional<taken_event>(std::in_place, taken);
     }
 
+    // --- The member list ---
+
+    /// Returns a snapshot of the member list.
     bruit::members members() const {
         bruit_members *snapshot = nullptr;
         detail::check(bruit_node_members(raw_, &snapshot));
         return bruit::members(snapshot);
     }
+    /// The version of the current view.
     std::uint64_t view() const noexcept { return bruit_node_view(raw_); }
 
-    /// Opens packets with one more key from now on: at this node, or with BRUIT_KEYS_EVERYWHERE at all members. Returns
-    /// the keys that the members report.
+    // --- Key rotation ---
+    // Calls affect this node, or all members with BRUIT_KEYS_EVERYWHERE, and return their keyrings.
+
+    /// Adds a key for decryption.
     std::vector<member_keys> install_key(std::string_view key, std::uint32_t flags = 0,
                                          std::chrono::milliseconds timeout = forever) {
         bruit_keys *keys = nullptr;
         detail::check(bruit_keys_install(raw_, key.data(), key.size(), flags, detail::milliseconds(timeout), &keys));
         return told(keys);
     }
-    /// Seals packets with an installed key from now on.
+    /// Starts encrypting with an installed key.
     std::vector<member_keys> use_key(std::string_view key, std::uint32_t flags = 0, std::chrono::milliseconds timeout = forever) {
         bruit_keys *keys = nullptr;
         detail::check(bruit_keys_use(raw_, key.data(), key.size(), flags, detail::milliseconds(timeout), &keys));
         return told(keys);
     }
-    /// Refuses packets that are sealed with this key from now on.
+    /// Removes a key, so that packets encrypted with it are rejected.
     std::vector<member_keys> remove_key(std::string_view key, std::uint32_t flags = 0,
                                         std::chrono::milliseconds timeout = forever) {
         bruit_keys *keys = nullptr;
@@ -1433,7 +1514,9 @@ public:
         return told(keys);
     }
 
-    /// The current values of all counters. Names and descriptions live as long as the library.
+    // --- Metrics ---
+
+    /// Returns the current value of every counter. The names and descriptions are static strings.
     std::vector<bruit_counter> counters() const {
         std::vector<bruit_counter> all;
         std::size_t count = 200;
@@ -1445,7 +1528,7 @@ public:
         all.resize(count);
         return all;
     }
-    /// All counters, and what this node knows of its cluster, as text that Prometheus reads: see bruit_node_metrics().
+    /// Returns the counters and cluster state in the Prometheus text format. See bruit_node_metrics().
     std::string metrics() const {
         return detail::text(
             [&](char *buffer, std::size_t cap, std::size_t *len) { return bruit_node_metrics(raw_, buffer, cap, len); });
@@ -1495,7 +1578,7 @@ private:
     }
     static void listener_freed(void *user) noexcept { delete static_cast<listener *>(user); }
 
-    /// They lead to the texts in `changes`.
+    /// The result points into `changes`.
     static std::vector<bruit_kv> changed_keys(const std::initializer_list<std::pair<std::string, std::optional<std::string>>> &changes) {
         std::vector<bruit_kv> all;
         for (const auto &[key, value] : changes)
@@ -1549,7 +1632,7 @@ private:
     }
     static void refuse(const bruit_message *raw, const char *text) noexcept {
         if (raw->flags & BRUIT_MESSAGE_REQUEST)
-            bruit_message_fail(raw, BRUIT_E_REMOTE, text); // BRUIT_E_STATE if the handler had replied already
+            bruit_message_fail(raw, BRUIT_E_REMOTE, text); // fails harmlessly if the handler already replied
     }
     static void hearer_freed(void *user) noexcept { delete static_cast<hearer *>(user); }
 
@@ -1594,7 +1677,7 @@ private:
     }
     static void requester_freed(void *user) noexcept { delete static_cast<requester *>(user); }
 
-    /// A promise that is always kept. If no reply comes, its destructor sets an exception.
+    /// A promise that is never broken: if no reply arrives, the destructor stores an exception.
     struct promise {
         std::promise<kept_message> answer;
         bool is_kept = false;
@@ -1611,9 +1694,9 @@ private:
             if (is_kept)
                 return;
             try {
-                answer.set_exception(std::make_exception_ptr(error(BRUIT_E_CANCELED, "the node was stopped before the reply arrived")));
+                answer.set_exception(std::make_exception_ptr(error(BRUIT_E_CANCELED, "the node stopped before the reply arrived")));
             } catch (...) {
-                // If there is no memory for that, the future throws std::future_error with broken_promise.
+                // Out of memory: the future throws std::future_error with broken_promise instead.
             }
         }
     };
@@ -1669,7 +1752,7 @@ private:
     static int searched(const bruit_search *search, void *user) noexcept {
         registry *by = static_cast<registry *>(user);
         try {
-            // A malformed address is an exception like those of the function.
+            // A malformed address is reported like an exception from the hook.
             for (const std::string &address : by->find(search->host))
                 detail::check(bruit_search_add(search, address.c_str()));
             return BRUIT_OK;
@@ -1731,20 +1814,24 @@ private:
     std::shared_ptr<detail::sink> sink_;
 };
 
-/// For tests: from now on nothing passes between two nodes of this process, as in a broken network, until heal(). Datagrams are lost,
-/// connections carry nothing, and nobody gets an error. one_way: only what `a` sends is lost.
+// ==== 8. Network partitions for tests ================================================================================
+
+/// Partitions two nodes in this process until heal(). Datagrams are dropped and connections stall, without errors. With
+/// `one_way`, only traffic from `a` to `b` is dropped.
 inline void cut(node &a, node &b, bool one_way = false) {
     detail::check(bruit_node_cut(a.raw(), b.raw(), one_way ? BRUIT_CUT_ONE_WAY : 0));
 }
-/// For tests: the network between two nodes works again, in both directions.
+/// Heals the partition between two nodes, in both directions.
 inline void heal(node &a, node &b) { detail::check(bruit_node_heal(a.raw(), b.raw())); }
-/// For tests: the network works again between all nodes of this process.
+/// Heals all partitions in this process.
 inline void heal() { detail::check(bruit_node_heal(nullptr, nullptr)); }
 
-/// One key of a collection. It never changes, and may outlive the collection. Copies share it.
+// ==== 9. Replicated collections (CRDTs) ==============================================================================
+
+/// An immutable, reference-counted entry of a collection. It may outlive the collection.
 class entry {
 public:
-    /// Takes ownership of an entry that bruit_data_get() or bruit_entry_ref() returned.
+    /// Takes ownership of an entry from bruit_data_get() or bruit_entry_ref().
     explicit entry(const bruit_entry *raw) noexcept : raw_(raw) {}
     entry(const entry &other) noexcept : raw_(bruit_entry_ref(other.raw_)) {}
     entry(entry &&other) noexcept : raw_(std::exchange(other.raw_, nullptr)) {}
@@ -1754,25 +1841,25 @@ public:
     }
     ~entry() { bruit_entry_unref(raw_); }
 
-    /// BRUIT_ENTRY_*
+    /// A BRUIT_ENTRY_* value.
     std::uint32_t kind() const noexcept { return raw_->kind; }
     std::string_view key() const noexcept { return {static_cast<const char *>(raw_->key), raw_->key_len}; }
     std::string_view value() const noexcept { return {static_cast<const char *>(raw_->value), raw_->len}; }
-    /// Of a counter.
+    /// A counter's value.
     std::int64_t number() const noexcept { return raw_->number; }
-    /// The same at all members. A later write has a higher one.
+    /// The write's version, which is the same on all members. A later write has a higher version.
     std::uint64_t version() const noexcept { return raw_->version; }
-    /// The member that wrote the value, or "". Of agreed keys: the member that holds the key, if is_held().
+    /// The member that wrote the value, or "". For an agreed key with is_held(), the holder.
     std::string_view member() const noexcept { return raw_->member; }
-    /// In a watch: where a later one goes on after this entry.
+    /// In a watch, the position from which a later watch can resume after this entry.
     std::uint64_t position() const noexcept { return raw_->position; }
-    /// Of an event in a log, when its member wrote it, by the clock of that member.
+    /// For a log event, when it was written, on the writer's clock.
     std::chrono::system_clock::time_point created() const noexcept {
         return std::chrono::system_clock::time_point(std::chrono::milliseconds(raw_->created_ms));
     }
-    /// This node wrote the value.
+    /// Whether this node wrote the value.
     bool is_own() const noexcept { return (raw_->flags & BRUIT_IS_OWN) != 0; }
-    /// Of agreed keys: a member holds it. number() is its fence.
+    /// For an agreed key, whether a member holds it. number() is then the fencing token.
     bool is_held() const noexcept { return (raw_->flags & BRUIT_IS_HELD) != 0; }
     const bruit_entry *raw() const noexcept { return raw_; }
 
@@ -1782,7 +1869,7 @@ private:
 
 namespace detail {
 
-/// Walks over a snapshot, which it keeps. `Show` makes of an entry what the program sees.
+/// Iterates over a snapshot and keeps it alive. `Show` converts each entry to the value type.
 template <class Show> class entry_iterator {
 public:
     using iterator_category = std::input_iterator_tag;
@@ -1791,7 +1878,7 @@ public:
     using pointer = void;
     using reference = value_type;
 
-    /// The end of every snapshot.
+    /// The end iterator of every snapshot.
     entry_iterator() noexcept = default;
     explicit entry_iterator(std::shared_ptr<const bruit_entries> entries) noexcept
         : entries_(std::move(entries)), left_(bruit_entries_len(entries_.get())) {}
@@ -1832,12 +1919,12 @@ struct key_and_number {
 
 } // namespace detail
 
-/// The entries of a collection at one moment, in the order of their keys.
+/// A snapshot of a collection's entries, sorted by key.
 class entries {
 public:
     using iterator = detail::entry_iterator<detail::whole>;
 
-    /// Takes ownership of a snapshot that bruit_data_list() returned.
+    /// Takes ownership of a snapshot from bruit_data_list().
     explicit entries(bruit_entries *raw) : raw_(raw, [](bruit_entries *all) noexcept { bruit_entries_free(all); }) {}
     std::size_t size() const noexcept { return bruit_entries_len(raw_.get()); }
     bool empty() const noexcept { return size() == 0; }
@@ -1851,48 +1938,49 @@ private:
     std::shared_ptr<const bruit_entries> raw_;
 };
 
-/// One write of several, for collection::write().
+/// One operation in a collection::write() batch.
 class change {
 public:
-    /// A value of a map, or without a value an element of a set.
+    /// Sets a map value or, without a value, inserts a set element.
     static change put(std::string key, std::string value = {}) { return change(std::move(key), std::move(value)); }
     static change erase(std::string key) {
         change made(std::move(key), {});
         made.raw_.flags = BRUIT_WRITE_DELETE;
         return made;
     }
-    /// Deletes all keys that begin with this, also of a counter, as far as this node sees them.
+    /// Deletes all keys with this prefix that this node has seen. Works on counters too.
     static change erase_all(std::string prefix) {
         change made(std::move(prefix), {});
         made.raw_.flags = BRUIT_WRITE_DELETE | BRUIT_WRITE_PREFIX;
         return made;
     }
-    /// Adds to a number of a counter.
+    /// Adds to a counter.
     static change add(std::string key, std::int64_t number) {
         change made(std::move(key), {});
         made.raw_.number = number;
         return made;
     }
 
-    /// The value or element expires after this time.
+    /// Sets a TTL on the value or element.
     change &ttl(std::chrono::milliseconds time) noexcept {
         raw_.ttl_ms = static_cast<std::uint64_t>(time.count());
         return *this;
     }
-    /// For agreed keys: writes only if the key still has this version, or with 0 if nobody has written or holds it.
+    /// Compare-and-swap for agreed keys: writes only if the key still has this version. 0 requires a key that is
+    /// neither written nor held.
     change &if_version(std::uint64_t version) noexcept {
         raw_.flags |= BRUIT_WRITE_IF;
         raw_.version = version;
         return *this;
     }
-    /// Writes only if the key still has this version at this node, or with 0 if there is no such key. This is no lock: if
-    /// another member writes the key at the same time, the later write wins.
+    /// Writes only if the local replica has this version, or, with 0, lacks the key. This is not a distributed
+    /// compare-and-swap: against a concurrent write on another member, the later write wins.
     change &if_local(std::uint64_t version) noexcept {
         raw_.flags |= BRUIT_WRITE_IF_LOCAL;
         raw_.version = version;
         return *this;
     }
-    /// Valid as long as this object, if it does not move.
+    /// The result is valid until this object is moved or destroyed.
     bruit_write raw() const noexcept {
         bruit_write shown = raw_;
         shown.key = key_.data();
@@ -1909,11 +1997,11 @@ private:
     bruit_write raw_{};
 };
 
-/// What two members have exchanged.
+/// The result of an anti-entropy exchange between two members.
 struct exchanged {
-    /// The other member.
+    /// The peer's name.
     std::string member;
-    /// How many events, or entries of a collection, came from it and were new here, and how many went to it.
+    /// The number of new events or entries received from the peer, and the number sent to it.
     std::uint64_t received, sent;
     std::chrono::nanoseconds took;
 
@@ -1922,8 +2010,8 @@ struct exchanged {
     }
 };
 
-/// What map, set, counter, log and agreed have in common. All members share a collection by its name. Each has a copy, so reading needs
-/// no network. The destructor closes it at this node.
+/// The base of map, set, counter, log and agreed. Members that open the same name share the collection. Each has a
+/// replica, so reads are local. The destructor closes this node's handle.
 class collection {
 public:
     collection(collection &&other) noexcept : raw_(std::exchange(other.raw_, nullptr)), sink_(std::move(other.sink_)) {}
@@ -1934,7 +2022,7 @@ public:
     }
     ~collection() { close(); }
 
-    /// Reads a key with all that is known about it.
+    /// Returns the key's entry, including its version and writer, or std::nullopt.
     std::optional<entry> get(std::string_view key) const {
         const bruit_entry *found = nullptr;
         if (detail::check(bruit_data_get(raw_, key.data(), key.size(), &found)) == 0)
@@ -1944,19 +2032,19 @@ public:
     bool contains(std::string_view key) const {
         return detail::check(bruit_data_get(raw_, key.data(), key.size(), nullptr)) == 1;
     }
-    /// All entries whose keys begin with this.
+    /// Returns a snapshot of the entries whose keys start with `prefix`.
     entries list(std::string_view prefix = {}) const {
         bruit_entries *all = nullptr;
         detail::check(bruit_data_list(raw_, prefix.data(), prefix.size(), &all));
         return entries(all);
     }
-    /// All values that members wrote to the key at the same time, the latest first. For a counter, what each has added.
+    /// Returns the key's concurrent values, latest first. For a counter, returns each member's contribution.
     entries siblings(std::string_view key) const {
         bruit_entries *all = nullptr;
         detail::check(bruit_data_siblings(raw_, key.data(), key.size(), &all));
         return entries(all);
     }
-    /// Makes all of these writes, or throws and makes none. Returns a number for wait().
+    /// Applies all changes, or throws and applies none. Returns a ticket for wait().
     std::uint64_t write(const std::vector<change> &changes) {
         std::vector<bruit_write> all;
         for (const change &one : changes)
@@ -1965,34 +2053,34 @@ public:
         detail::check(bruit_data_write(raw_, all.data(), all.size(), &ticket));
         return ticket;
     }
-    /// Waits until other members have a write: how many, BRUIT_MAJORITY or BRUIT_ALL. Without a number from write(), it
-    /// waits for all that this node has written so far. Throws BRUIT_E_TIMEOUT.
+    /// Waits until `copies` other members have a write; `copies` can also be BRUIT_MAJORITY or BRUIT_ALL. Without a
+    /// ticket from write(), waits for all of this node's writes so far. Throws BRUIT_E_TIMEOUT.
     void wait(int copies, std::chrono::milliseconds timeout, std::uint64_t ticket = 0) {
         detail::check(bruit_data_wait(raw_, ticket, copies, detail::milliseconds(timeout)));
     }
-    /// void(const bruit::entry &) receives the entries whose keys begin with `prefix`, then BRUIT_ENTRY_READY, and then
-    /// every change. `from`: entry::position() of an earlier watch, to receive only what has changed since. The watch ends
-    /// with this object, or by node::unsubscribe() with the number that is returned.
+    /// Reports the current entries under `prefix`, then BRUIT_ENTRY_READY, then every change. To resume an earlier
+    /// watch, pass its last entry::position() as `from`. The watch ends with this object, or when you pass the returned
+    /// ID to node::unsubscribe().
     std::uint64_t watch(std::string_view prefix, std::function<void(const entry &)> hear, std::uint64_t from = 0) {
         return subscribe(std::move(hear), [&](void *user, std::uint64_t *subscription) {
             return bruit_data_on_entry(raw_, prefix.data(), prefix.size(), from, &changed, user, &watcher_freed, subscription);
         });
     }
-    /// Compares with another member now: afterwards each of the two has what the other one had. Without a name one is chosen. Throws
-    /// BRUIT_E_NOT_FOUND if the member has not opened this, and BRUIT_E_TIMEOUT.
+    /// Runs anti-entropy now, so that both sides have each other's writes. An empty `member` picks a peer. Throws
+    /// BRUIT_E_TIMEOUT, or BRUIT_E_NOT_FOUND if the member has not opened the collection.
     exchanged exchange(std::chrono::milliseconds timeout, const std::string &member = {}) {
         bruit_exchange done{};
         done.size = sizeof done;
         detail::check(bruit_data_exchange(raw_, member.empty() ? nullptr : member.c_str(), detail::milliseconds(timeout), &done));
         return exchanged::from(done);
     }
-    /// How this node chooses the members that it compares with: BRUIT_CHOOSE_ANY, _ROBIN, _OLDEST or _RELIABLE.
+    /// Sets the anti-entropy peer selection policy: BRUIT_CHOOSE_ANY, _ROBIN, _OLDEST or _RELIABLE.
     void choose_by(std::uint32_t choice) { detail::check(bruit_data_choose_by(raw_, choice)); }
     void close() noexcept {
         if (raw_ != nullptr)
             bruit_data_close(std::exchange(raw_, nullptr));
     }
-    /// Closes it like close(), but throws BRUIT_E_IO if the latest changes could not be written to "data_dir".
+    /// Like close(), but throws BRUIT_E_IO if the latest changes could not be flushed to "data_dir".
     void close_checked() {
         if (raw_ != nullptr)
             detail::check(bruit_data_close(std::exchange(raw_, nullptr)));
@@ -2006,12 +2094,12 @@ protected:
     collection(const node &at, std::uint32_t kind, const std::string &name, const config *options, const bruit_store &store) : sink_(at.sink_) {
         detail::check(bruit_data_open_in(at.raw_, kind, name.c_str(), options ? options->raw() : nullptr, &store, &raw_));
     }
-    /// `begin` registers the callback with its data, and returns the result of bruit.
+    /// `begin` registers the callback with its user data and returns the C result code.
     template <class Begin> std::uint64_t subscribe(std::function<void(const entry &)> hear, Begin begin) {
         auto user = std::make_unique<watcher>(watcher{std::move(hear), sink_});
         std::uint64_t subscription = 0;
         detail::check(begin(user.get(), &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
     bool erase_key(std::string_view key) { return detail::check(bruit_data_delete(raw_, key.data(), key.size())) == 1; }
@@ -2040,7 +2128,7 @@ protected:
     static void watcher_freed(void *user) noexcept { delete static_cast<watcher *>(user); }
 };
 
-/// Keys with values that all members share. If members write a key at the same time, the later write wins.
+/// An eventually consistent map. Among concurrent writes to a key, the last writer wins.
 ///
 ///     bruit::map flags(node, "flags");
 ///     flags.put("dark", "on");
@@ -2054,20 +2142,20 @@ public:
 
     map(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_MAP, name, options) {}
-    /// `ttl`: the value expires after this time.
+    /// Sets a value. A nonzero `ttl` makes it expire.
     void put(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) { put_for(key, value, ttl); }
     std::optional<std::string> operator[](std::string_view key) const {
         std::optional<entry> found = get(key);
         return found ? std::optional<std::string>(found->value()) : std::nullopt;
     }
-    /// Returns whether there was such a key.
+    /// Deletes a key and returns whether it existed.
     bool erase(std::string_view key) { return erase_key(key); }
-    /// Over a snapshot, which later writes do not change.
+    /// Iterates over a snapshot.
     iterator begin() const { return iterator(list().shared()); }
     iterator end() const noexcept { return iterator(); }
 };
 
-/// A set that all members share. If one member adds an element while another one deletes it, it stays.
+/// An eventually consistent, add-wins set: an insert survives a concurrent delete.
 ///
 ///     bruit::set bans(node, "bans");
 ///     bans.insert("10.0.0.7", std::chrono::minutes(10));
@@ -2079,16 +2167,16 @@ public:
 
     set(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_SET, name, options) {}
-    /// `ttl`: the element expires after this time. To insert it again renews it.
+    /// Inserts an element. A nonzero `ttl` makes it expire, and inserting it again renews it.
     void insert(std::string_view element, std::chrono::milliseconds ttl = {}) { put_for(element, {}, ttl); }
-    /// Returns whether there was such an element.
+    /// Deletes an element and returns whether it existed.
     bool erase(std::string_view element) { return erase_key(element); }
-    /// Over a snapshot, which later writes do not change.
+    /// Iterates over a snapshot.
     iterator begin() const { return iterator(list().shared()); }
     iterator end() const noexcept { return iterator(); }
 };
 
-/// Numbers that all members add to. No addition is lost.
+/// Eventually consistent counters, by key. Concurrent additions all count.
 ///
 ///     bruit::counter hits(node, "hits");
 ///     hits.add("/index.html");
@@ -2102,37 +2190,39 @@ public:
     void add(std::string_view key, std::int64_t number = 1) {
         detail::check(bruit_data_add(raw_, key.data(), key.size(), number));
     }
-    /// The sum of all that members have added; 0 if there is no such key.
+    /// Returns the sum over all members, or 0 for an unknown key.
     std::int64_t operator[](std::string_view key) const {
         std::optional<entry> found = get(key);
         return found ? found->number() : 0;
     }
-    /// Over a snapshot, which later writes do not change.
+    /// Iterates over a snapshot.
     iterator begin() const { return iterator(list().shared()); }
     iterator end() const noexcept { return iterator(); }
 };
 
-/// What has happened in an event log: see log::on_activity().
+// ==== 10. Event logs =================================================================================================
+
+/// A replication event, passed to log::on_activity().
 struct activity {
-    /// BRUIT_ACTIVITY_*.
+    /// A BRUIT_ACTIVITY_* value.
     std::uint32_t kind;
-    /// BRUIT_ACTIVITY_EXCHANGED: BRUIT_OK, or why it has ended early.
+    /// For BRUIT_ACTIVITY_EXCHANGED: BRUIT_OK, or the reason why the exchange ended early.
     int status;
-    /// The event that was added or has come.
+    /// The event that was appended or received.
     std::optional<entry> event;
-    /// The member that sent the event, or with which events were exchanged.
+    /// The member that sent the event, or the peer of the exchange.
     std::string member;
     std::optional<exchanged> exchange;
-    /// BRUIT_ACTIVITY_MISSED: how many.
+    /// For BRUIT_ACTIVITY_MISSED: the number missed.
     std::uint64_t missed;
 };
 
-/// Tries whether a store of the application keeps all promises of bruit_store, and throws what it does not keep. `open` returns the
-/// table of the same store each time.
+/// Checks a custom store against the bruit_store contract, and throws an error that describes a violation. `open` must
+/// open the same store on every call.
 inline void check_store(bruit_open_store_fn open, void *user) { detail::check(bruit_store_check(open, user)); }
 
-/// Events that all members share, each with a topic. Every member gets every event once, and never before an event that its writer had
-/// read. In an entry the key() is the topic, and the value() is the data.
+/// A replicated event log with causal order: no event is delivered before one that its writer had read. Readers get
+/// each event, or a gap in its place. In an entry, key() is the topic and value() is the data.
 ///
 ///     bruit::log orders(node, "orders");
 ///     orders.append("paid", "order 17");
@@ -2145,39 +2235,42 @@ inline void check_store(bruit_open_store_fn open, void *user) { detail::check(br
 class log : private collection {
 public:
     log(const node &at, const std::string &name, const config *options = nullptr) : collection(at, BRUIT_DATA_LOG, name, options) {}
-    /// With a store of the application: see bruit_store in bruit.h.
+    /// Opens the log in a custom store. See bruit_store in bruit.h.
     log(const node &at, const std::string &name, const bruit_store &store, const config *options = nullptr)
         : collection(at, BRUIT_DATA_LOG, name, options, store) {}
-    /// Returns when the event is in the store of this node.
+    /// Appends an event, and returns once it is in this node's store.
     void append(std::string_view topic, std::string_view data) { put_for(topic, data, {}); }
-    /// Several events at once, each as change::put(topic, data), which is much faster. Returns a number for wait().
+    /// Appends a batch of change::put(topic, data), which is much faster than single appends. Returns a ticket for
+    /// wait().
     using collection::write;
     using collection::wait;
-    /// void(const bruit::entry &) receives the events that are kept and whose topics begin with `prefix`, then BRUIT_ENTRY_READY, and
-    /// then every new event. BRUIT_ENTRY_GAP: events are missing, as many as number() says.
+    /// Reports the retained events whose topics start with `prefix`, then BRUIT_ENTRY_READY, then each new event.
+    /// BRUIT_ENTRY_GAP marks missing events, and number() counts them.
     using collection::watch;
-    /// The same for a reader with a name, which goes on where done() said, also after a restart.
+    /// Like watch(), for a named reader that resumes from its last done() position, even after a restart. After a crash
+    /// it may get events again. See bruit_data_done().
     std::uint64_t follow(const std::string &reader, std::string_view prefix, std::function<void(const entry &)> hear) {
         return subscribe(std::move(hear), [&](void *user, std::uint64_t *subscription) {
             return bruit_data_follow(raw_, reader.c_str(), prefix.data(), prefix.size(), &changed, user, &watcher_freed, subscription);
         });
     }
-    /// The reader has handled all events before this entry::position().
+    /// Commits the reader's offset: pass the entry::position() of the last event that it handled.
     void done(const std::string &reader, std::uint64_t position) { detail::check(bruit_data_done(raw_, reader.c_str(), position)); }
-    /// void(const bruit::activity &) learns which events this node adds, which come from whom, and what members exchange. `kinds`: bits
-    /// BRUIT_ACTIVITY_*, or 0 for all. `prefix` and `member`: only events of such topics, and of this member.
+    /// Reports local appends, received events and exchanges. `kinds` is a mask of BRUIT_ACTIVITY_* bits, or 0 for all.
+    /// `prefix` and `member` filter events by topic and member.
     std::uint64_t on_activity(std::function<void(const activity &)> hear, std::uint32_t kinds = 0, std::string_view prefix = {},
                               const std::string &member = {}) {
         auto user = std::make_unique<observer>(observer{std::move(hear), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_data_on_activity(raw_, kinds, prefix.data(), prefix.size(), member.empty() ? nullptr : member.c_str(), &happened,
                                              user.get(), &observer_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
     using collection::choose_by;
     using collection::exchange;
-    /// BRUIT_BEFORE, BRUIT_AFTER, BRUIT_SAME, or BRUIT_CONCURRENT if neither writer had the other event.
+    /// Compares two events causally: BRUIT_BEFORE, BRUIT_AFTER, BRUIT_SAME, or BRUIT_CONCURRENT if neither writer had
+    /// the other's event.
     int compare(const entry &event, const entry &other) const {
         return detail::check(bruit_data_compare(raw_, event.raw(), other.raw()));
     }
@@ -2206,20 +2299,21 @@ private:
     static void observer_freed(void *user) noexcept { delete static_cast<observer *>(user); }
 };
 
-/// State that is computed from the events of a log, each of which counts exactly once.
+/// State folded from a log's events (event sourcing), applying each event at most once.
 ///
 ///     bruit::projection<int> total(0, [](int &total, const bruit::entry &event) { total += std::stoi(std::string(event.value())); });
 ///     orders.watch("", [&](const bruit::entry &event) { total.take(event); }, total.position());
 ///
-/// A snapshot has the state together with the events that are in it. So no event counts twice and none is left out after a restart, and
-/// a snapshot also fits another member's copy of the log. All methods may be called from any thread.
+/// A snapshot records the state together with the events that it includes. Restoring one therefore neither repeats nor
+/// skips events, even against another member's replica of the log. All methods are thread-safe.
 template <class State> class projection {
 public:
-    /// `apply`: void(State &, const bruit::entry &). `version`: of `start` and `apply`; snapshots of another one are not used.
+    /// `apply` updates the state for one event. Change `version` whenever `start` or `apply` changes: restore() ignores
+    /// snapshots of other versions.
     projection(State start, std::function<void(State &, const entry &)> apply, std::uint32_t version = 1)
         : start_(std::move(start)), apply_(std::move(apply)), version_(version), now_{start_, 0, 0, {}} {}
-    /// Applies an event, unless it was applied before. Returns whether it was applied. Take events of all topics, in order. If `apply`
-    /// throws, the event does not count as applied.
+    /// Applies an event unless it is a duplicate, and returns whether it did. Pass the events of all topics, in order.
+    /// If `apply` throws, the event does not count as applied.
     bool take(const entry &event) {
         std::lock_guard<std::mutex> guard(lock_);
         if (event.kind() == BRUIT_ENTRY_GAP && event.number() > 0 && !is_replaying_) {
@@ -2244,20 +2338,21 @@ public:
         now_.position = event.position();
         return is_new;
     }
-    /// A copy of what the events so far have made of the state.
+    /// Returns a copy of the current state.
     State state() const { return read([](const computed &from) { return from.state; }); }
-    /// Where log::watch() goes on.
+    /// The position from which log::watch() should resume.
     std::uint64_t position() const { return read([](const computed &from) { return from.position; }); }
-    /// How many events were never applied, because no member kept them any more.
+    /// The number of events that were never applied because no member retained them.
     std::uint64_t missing() const { return read([](const computed &from) { return from.missing; }); }
-    /// Forgets the state. A watch from the beginning computes it again, from the events that are kept.
+    /// Resets the state. Watch from the beginning to recompute it from the retained events.
     void rebuild() {
         std::lock_guard<std::mutex> guard(lock_);
         now_ = computed{start_, 0, 0, {}};
         unidentified_ = 0;
         is_replaying_ = false;
     }
-    /// `encode`: std::string(const State &). Write the snapshot to a new file, and rename that, so that there is always a whole one.
+    /// Serializes the projection with `std::string encode(const State &)`. To store it atomically, write a new file and
+    /// rename it.
     template <class Encode> std::string snapshot(Encode encode) const {
         return read([&](const computed &from) {
             std::string text = "projection " + std::to_string(version_) + ' ' + std::to_string(from.position) + ' ' + std::to_string(from.missing);
@@ -2266,8 +2361,8 @@ public:
             return text + '\n' + encode(from.state);
         });
     }
-    /// Goes on from a snapshot. `decode`: State(std::string_view). Returns false if it has another version; then nothing has changed.
-    /// Throws BRUIT_E_CORRUPT if it is none.
+    /// Restores a snapshot with `State decode(std::string_view)`. Returns false, and changes nothing, if it has another
+    /// version. Throws BRUIT_E_CORRUPT if it is malformed.
     template <class Decode> bool restore(std::string_view snapshot, Decode decode) {
         const std::string_view name = "projection";
         const std::size_t end = snapshot.find('\n');
@@ -2284,7 +2379,7 @@ public:
                 numbers.clear();
         }
         if (numbers.size() < 3 || numbers.size() % 2 == 0)
-            throw error(BRUIT_E_CORRUPT, "this is no snapshot of a projection");
+            throw error(BRUIT_E_CORRUPT, "invalid projection snapshot: pass the output of snapshot()");
         if (numbers[0] != version_)
             return false;
         computed found{decode(snapshot.substr(end + 1)), numbers[1], numbers[2], {}};
@@ -2301,7 +2396,7 @@ private:
     struct computed {
         State state;
         std::uint64_t position, missing;
-        /// How many events of each writer have been applied. They come in order.
+        /// The last sequence number applied from each writer. A writer's events arrive in order.
         std::map<std::uint64_t, std::uint64_t> applied;
     };
     template <class Read> auto read(Read read) const {
@@ -2314,13 +2409,15 @@ private:
     const std::uint32_t version_;
     mutable std::mutex lock_;
     computed now_;
-    /// Events that gaps have reported, and that no later event of their writer has identified yet. They count once.
+    /// Events counted by gaps but not yet attributed to a writer, so that they are not counted twice.
     std::uint64_t unidentified_ = 0;
-    /// The reader has gone back, so the gaps before the next new event may have been counted already.
+    /// The reader has rewound, so gaps before the next new event may already be counted.
     bool is_replaying_ = false;
 };
 
-/// How many events of each participant are known, for versions of data of your own: see bruit_clock_compare().
+// ==== 11. Logical clocks =============================================================================================
+
+/// A vector clock for versioning your own data. See bruit_clock_compare().
 ///
 ///     bruit::vector_clock mine, theirs;
 ///     mine.increment("a");
@@ -2329,7 +2426,7 @@ private:
 class vector_clock {
 public:
     vector_clock() = default;
-    /// Throws BRUIT_E_INVALID for a text that str() did not return.
+    /// Parses the output of str(). Throws BRUIT_E_INVALID if it is malformed.
     explicit vector_clock(const std::string &text) {
         change([&](char *buf, std::size_t cap, std::size_t *len) { return bruit_clock_merge(text.c_str(), "", buf, cap, len); });
     }
@@ -2343,14 +2440,14 @@ public:
             return bruit_clock_merge(text_.c_str(), other.text_.c_str(), buf, cap, len);
         });
     }
-    /// BRUIT_BEFORE, BRUIT_AFTER, BRUIT_SAME or BRUIT_CONCURRENT.
+    /// Returns BRUIT_BEFORE, BRUIT_AFTER, BRUIT_SAME or BRUIT_CONCURRENT.
     int compare(const vector_clock &other) const { return detail::check(bruit_clock_compare(text_.c_str(), other.text_.c_str())); }
     std::uint64_t operator[](const std::string &name) const {
         std::uint64_t count = 0;
         detail::check(bruit_clock_get(text_.c_str(), name.c_str(), &count));
         return count;
     }
-    /// JSON, such as {"a":3,"b":1}.
+    /// The clock as JSON, such as {"a":3,"b":1}.
     const std::string &str() const noexcept { return text_; }
 
 private:
@@ -2362,16 +2459,18 @@ private:
     std::string text_ = "{}";
 };
 
-/// Makes stamps that order what happens at several members: see bruit_clock_stamp(). Threads may share it.
+/// A hybrid logical clock (HLC), whose timestamps respect causality across members. Thread-safe. See
+/// bruit_clock_stamp().
 ///
 ///     static bruit::hybrid_clock clock;
-///     std::uint64_t answer = clock.stamp(question);
+///     std::uint64_t reply_stamp = clock.stamp(request_stamp);
 class hybrid_clock {
 public:
-    /// With the last stamp of an earlier clock, stamps also rise over a restart.
+    /// Pass the last timestamp of the previous run to keep timestamps increasing across a restart.
     explicit hybrid_clock(std::uint64_t after = 0) noexcept : last_(after) {}
     hybrid_clock(const hybrid_clock &) = delete;
     hybrid_clock &operator=(const hybrid_clock &) = delete;
+    /// Returns a timestamp above all earlier ones and above `seen`, which you received from another member.
     std::uint64_t stamp(std::uint64_t seen = 0) {
         std::uint64_t made = 0;
         detail::check(bruit_clock_stamp(&last_, seen, &made));
@@ -2382,8 +2481,10 @@ private:
     std::uint64_t last_;
 };
 
-/// Numbers that all members have added to in the last second, or in another window of time, for rate limits. An addition counts for at
-/// least the window, and for at most a tenth of it longer.
+// ==== 12. Rate limits, nested maps and text ==========================================================================
+
+/// Sliding-window counters for approximate cluster-wide rate limits. An addition counts for the window, plus at most a
+/// tenth.
 ///
 ///     bruit::rate requests(node, "api", 1s);
 ///     if (requests.add(address) > 5)
@@ -2391,7 +2492,7 @@ private:
 class rate : public collection {
 public:
     rate(const node &at, const std::string &name, std::chrono::milliseconds window) : rate(at, name, options(at, window)) {}
-    /// Returns the sum in the window, with this addition.
+    /// Adds to a key and returns its total in the window, including this addition.
     std::int64_t add(std::string_view key, std::int64_t number = 1) {
         detail::check(bruit_data_add(raw_, key.data(), key.size(), number));
         return (*this)[key];
@@ -2411,8 +2512,8 @@ private:
     }
 };
 
-/// A map whose values are themselves collections: bruit::set, bruit::counter or bruit::map. It is one collection of that kind, whose
-/// keys have two parts (see bruit_data_write()).
+/// A map of collections, where `Inner` is bruit::set, bruit::counter or bruit::map. It is stored as one `Inner` with
+/// composite keys. See bruit_data_write().
 ///
 ///     bruit::map_of<bruit::set> carts(node, "carts");
 ///     carts["ann"].insert("apple");
@@ -2421,7 +2522,7 @@ private:
 ///     carts.erase("ann");
 template <class Inner> class map_of {
 public:
-    /// What is under one key. It has the methods of `Inner`, and must not outlive the map.
+    /// A view of the collection under one key, with the methods of `Inner`. It must not outlive the map.
     class value {
     public:
         template <class... More> void put(std::string_view key, const More &...more) { all_->put(whole(key), more...); }
@@ -2430,9 +2531,9 @@ public:
         bool erase(std::string_view key) { return all_->erase(whole(key)); }
         bool contains(std::string_view key) const { return all_->contains(whole(key)); }
         auto operator[](std::string_view key) const { return (*all_)[whole(key)]; }
-        /// The entries, with whole keys. map_of::split() takes them apart.
+        /// Returns the entries with their composite keys, which map_of::split() decodes.
         entries list() const { return all_->list(prefix_); }
-        /// The keys, or the elements of a set.
+        /// Returns the inner keys, or a set's elements.
         std::vector<std::string> keys() const {
             std::vector<std::string> found;
             for (const entry &one : list())
@@ -2451,11 +2552,11 @@ public:
 
     map_of(const node &at, const std::string &name, const config *options = nullptr) : all_(at, name, options) {}
     value operator[](std::string_view key) { return value(all_, prefix(key)); }
-    /// Whether there is anything under the key.
+    /// Whether the key has any entries.
     bool contains(std::string_view key) const { return !all_.list(prefix(key)).empty(); }
-    /// Deletes what this node sees under the key, at once. What another member adds there at the same time stays.
+    /// Deletes all entries under the key that this node has seen, in one write. Concurrent additions survive.
     void erase(std::string_view key) { all_.write({change::erase_all(prefix(key))}); }
-    /// The keys that have anything under them.
+    /// Returns the keys that have entries.
     std::vector<std::string> keys() const {
         std::vector<std::string> found;
         for (const entry &one : all_.list())
@@ -2463,10 +2564,10 @@ public:
                 found.push_back(std::move(parts->first));
         return found;
     }
-    /// The collection with all entries, to wait for a write, or to watch.
+    /// The underlying collection, for wait() and watch().
     Inner &all() noexcept { return all_; }
 
-    /// What all whole keys under this key begin with.
+    /// Returns the prefix of all composite keys under `key`.
     static std::string prefix(std::string_view key) {
         std::string made;
         for (char byte : key)
@@ -2477,7 +2578,7 @@ public:
         made += '\0';
         return made;
     }
-    /// The two parts of a whole key. Nothing: it is not of such a map.
+    /// Splits a composite key into its outer and inner keys, or returns std::nullopt if it is malformed.
     static std::optional<std::pair<std::string, std::string_view>> split(std::string_view whole) {
         std::string key;
         for (std::size_t at = 0; at < whole.size(); at++) {
@@ -2498,12 +2599,13 @@ private:
     Inner all_;
 };
 
-/// One change of a text: text::watch(). Valid during the callback that receives it.
+/// An edit, passed to text::watch(). Valid only during the callback.
 class edit {
 public:
     explicit edit(const bruit_edit *raw) noexcept : raw_(raw) {}
 
-    /// BRUIT_ENTRY_PUT: `deleted()` characters after the first `at()` were replaced by `inserted()`; BRUIT_ENTRY_READY or _GAP.
+    /// BRUIT_ENTRY_PUT means that inserted() replaced deleted() characters at offset at(). The other kinds are
+    /// BRUIT_ENTRY_READY and BRUIT_ENTRY_GAP.
     std::uint32_t kind() const noexcept { return raw_->kind; }
     std::size_t at() const noexcept { return raw_->at; }
     std::size_t deleted() const noexcept { return raw_->deleted; }
@@ -2514,7 +2616,7 @@ private:
     const bruit_edit *raw_;
 };
 
-/// A text that members edit together. Positions count Unicode characters, and texts are UTF-8.
+/// Collaboratively edited text (a sequence CRDT). Strings are UTF-8, and offsets count Unicode characters.
 ///
 ///     bruit::text notes(node, "notes");
 ///     notes.insert(0, "hello");
@@ -2534,20 +2636,20 @@ public:
         detail::check(bruit_text_insert(raw_, at, characters.data(), characters.size()));
     }
     void erase(std::size_t at, std::size_t count) { detail::check(bruit_text_delete(raw_, at, count)); }
-    /// How many characters it has.
+    /// The length in characters.
     std::size_t size() const {
         std::size_t count = 0;
         detail::check(bruit_text_len(raw_, &count));
         return count;
     }
     bool empty() const { return size() == 0; }
-    /// Some characters, or all of them.
+    /// Returns a substring, or by default the whole text.
     std::string str(std::size_t at = 0, std::size_t count = npos) const {
         const bruit_entry *found = nullptr;
         detail::check(bruit_text_read(raw_, at, count, &found));
         return std::string(entry(found).value());
     }
-    /// Names the place after the first `at` characters. All members can look up where it is: position().
+    /// Returns a stable reference to offset `at`, which any member can resolve with position().
     bruit_anchor anchor(std::size_t at) const {
         bruit_anchor named{};
         detail::check(bruit_text_anchor(raw_, at, &named));
@@ -2558,14 +2660,14 @@ public:
         detail::check(bruit_text_position(raw_, &anchor, &at));
         return at;
     }
-    /// void(const bruit::edit &) receives the text as one insertion, then BRUIT_ENTRY_READY, and then every edit. `from`:
-    /// edit::position() of an earlier watch, to receive only later edits. The watch ends with this object, or by
-    /// node::unsubscribe() with the number that is returned.
+    /// Reports the current text as one insertion, then BRUIT_ENTRY_READY, then every edit. To resume an earlier watch,
+    /// pass its last edit::position() as `from`. The watch ends with this object, or when you pass the returned ID to
+    /// node::unsubscribe().
     std::uint64_t watch(std::function<void(const edit &)> hear, std::uint64_t from = 0) {
         auto user = std::make_unique<reader>(reader{std::move(hear), sink_});
         std::uint64_t subscription = 0;
         detail::check(bruit_text_on_edit(raw_, from, &edited, user.get(), &reader_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
 
@@ -2585,18 +2687,23 @@ private:
     static void reader_freed(void *user) noexcept { delete static_cast<reader *>(user); }
 };
 
-/// When a member stands for election: bruit::election, agreed::stand_if().
+// ==== 13. Consensus, locks and leader election =======================================================================
+
+/// The conditions under which a member is a candidate, for bruit::election and agreed::stand_if().
 struct candidacy {
-    /// Only while the member has all of this metadata: each "key", "key=value" or "key*=part of the value".
+    /// Tags that the member must all match: "key", "key=value" or "key*=substring".
     std::vector<std::string> tags{};
-    /// A member that has the tags is asked as well, again after each change of its metadata. An exception says no.
+    /// An extra predicate for a member that matches the tags, evaluated again whenever its metadata changes. An
+    /// exception counts as false.
     std::function<bool(const member &)> may_lead{};
-    /// When the lead is free, the candidate with the highest priority gets it.
+    /// When there is no leader, the candidate with the highest priority wins.
     std::uint32_t priority = 0;
 };
 
-/// Keys that a majority of the voters decides about (the option "quorum"). A write is final when the call returns, and throws
-/// BRUIT_E_NO_QUORUM if too few voters can be reached. Reading needs no network, and may be old: see refresh().
+/// Consensus-backed keys, replicated with Raft among the voters of the "quorum" option. A write is committed when the
+/// call returns, and throws BRUIT_E_NO_QUORUM if no majority is reachable. Reads are local and may be stale; call
+/// refresh() first for a linearizable read. Voters keep the keys in memory, so they do not survive the loss of a
+/// majority.
 ///
 ///     bruit::agreed settings(node, "settings");
 ///     settings.refresh(1s);
@@ -2612,24 +2719,24 @@ public:
         std::optional<entry> found = get(key);
         return found ? std::optional<std::string>(found->value()) : std::nullopt;
     }
-    /// Returns whether there was a value.
+    /// Deletes a key and returns whether it had a value.
     bool erase(std::string_view key) { return erase_key(key); }
-    /// Stands for election: see bruit::election. The candidacy ends with this object, or by node::unsubscribe() with the number that
-    /// is returned.
+    /// Becomes a candidate for `key`, as in bruit::election. The candidacy ends with this object, or when you pass the
+    /// returned ID to node::unsubscribe().
     std::uint64_t stand(std::string_view key, std::function<void(const entry &)> hear) {
         return subscribe(std::move(hear), [&](void *user, std::uint64_t *subscription) {
             return bruit_data_stand(raw_, key.data(), key.size(), &changed, user, &watcher_freed, subscription);
         });
     }
-    /// The same. When the lead is free, the candidate with the highest priority gets it.
+    /// Becomes a candidate with a priority. When there is no leader, the highest priority wins.
     std::uint64_t stand(std::string_view key, std::function<void(const entry &)> hear, std::uint32_t priority) {
         return subscribe(std::move(hear), [&](void *user, std::uint64_t *subscription) {
             return bruit_data_stand_with(
                 raw_, key.data(), key.size(), priority, &changed, user, &watcher_freed, subscription);
         });
     }
-    /// The same, but this member stands only while the condition holds. A leader that may not lead any more calls `hear` first, and
-    /// gives the lead back when that has returned.
+    /// Becomes a conditional candidate, eligible only while `when` holds. A leader that no longer qualifies calls
+    /// `hear` first, and steps down when it returns.
     std::uint64_t stand_if(std::string_view key, const candidacy &when, std::function<void(const entry &)> hear) {
         std::vector<const char *> tags = detail::pointers(when.tags);
         bruit_candidacy raw{};
@@ -2642,16 +2749,16 @@ public:
         std::uint64_t subscription = 0;
         detail::check(bruit_data_stand_if(raw_, key.data(), key.size(), &raw, &changed, static_cast<watcher *>(user.get()),
                                           &candidate_freed, &subscription));
-        user.release(); // bruit owns it now
+        user.release(); // ownership passed to bruit
         return subscription;
     }
-    /// Whether this object still holds a key with that fence, as far as this node knows. It takes nanoseconds.
+    /// Whether this handle still holds `key` with this fencing token. The check is local and cheap.
     bool check(std::string_view key, std::uint64_t fence) const noexcept {
         return bruit_data_check(raw_, key.data(), key.size(), fence) == BRUIT_OK;
     }
-    /// Returns when this node's copy contains everything that was decided before the call.
+    /// A read barrier: waits until the local replica has every write committed before the call.
     void refresh(std::chrono::milliseconds timeout) { wait(BRUIT_MAJORITY, timeout); }
-    /// Over a snapshot, which later writes do not change.
+    /// Iterates over a snapshot.
     iterator begin() const { return iterator(list().shared()); }
     iterator end() const noexcept { return iterator(); }
 
@@ -2672,7 +2779,7 @@ private:
     static void candidate_freed(void *user) noexcept { delete static_cast<candidate *>(static_cast<watcher *>(user)); }
 };
 
-/// A lock that one member at a time holds. The destructor gives it back. It must not outlive `keys`.
+/// A lease-based distributed lock with a fencing token. The destructor releases it. It must not outlive `keys`.
 ///
 ///     bruit::agreed jobs(node, "jobs");
 ///     bruit::lock nightly(jobs, "nightly", 5s);
@@ -2680,11 +2787,11 @@ private:
 ///         store.write(next_part(), nightly.fence());
 class lock {
 public:
-    /// Waits until no other member holds the key. Throws BRUIT_E_TIMEOUT, with a timeout of 0 BRUIT_E_BUSY, and BRUIT_E_NO_QUORUM.
+    /// Acquires the lock. Throws BRUIT_E_TIMEOUT (BRUIT_E_BUSY with a zero timeout) or BRUIT_E_NO_QUORUM.
     lock(agreed &keys, std::string key, std::chrono::milliseconds timeout) : keys_(keys.raw()), key_(std::move(key)) {
         detail::check(bruit_data_claim(keys_, key_.data(), key_.size(), detail::milliseconds(timeout), &fence_));
     }
-    /// The same, but `permits` claims can hold the key at a time. Of those that wait, the highest priority goes first.
+    /// Acquires a semaphore with up to `permits` holders. Waiters with a higher priority go first.
     lock(agreed &keys, std::string key, std::chrono::milliseconds timeout, std::uint32_t permits, std::uint32_t priority = 0)
         : keys_(keys.raw()), key_(std::move(key)) {
         detail::check(bruit_data_claim_with(
@@ -2703,17 +2810,18 @@ public:
             bruit_data_release(keys_, key_.data(), key_.size(), fence_, 0);
     }
 
-    /// Higher than that of every earlier holder. Pass it on with each write, and let the store refuse lower ones than it has seen.
+    /// The fencing token, which exceeds that of every earlier holder. Send it with each write, and have the protected
+    /// resource reject tokens below the highest that it has seen.
     std::uint64_t fence() const noexcept { return fence_; }
-    /// Whether the lock is still held, as far as this node knows. It takes nanoseconds. Once false, it stays false, unless
-    /// the voters refuse to hand it over.
+    /// Whether the lock is still held. The check is local and cheap. Once false it stays false, unless the voters
+    /// refuse a pending hand_over().
     bool check() const noexcept { return bruit_data_check(keys_, key_.data(), key_.size(), fence_) == BRUIT_OK; }
-    /// Gives it back, and waits until others can have it. Throws BRUIT_E_LOST if it was lost before.
+    /// Releases the lock and waits until others can acquire it. Throws BRUIT_E_LOST if it was already lost.
     void release(std::chrono::milliseconds timeout) {
         bruit_data *keys = std::exchange(keys_, nullptr);
         detail::check(bruit_data_release(keys, key_.data(), key_.size(), fence_, detail::milliseconds(timeout)));
     }
-    /// Gives it to a member that waits for it, before all others. Throws BRUIT_E_NOT_FOUND if that member does not wait.
+    /// Transfers the lock to a waiting member, ahead of other waiters. Throws BRUIT_E_NOT_FOUND if it is not waiting.
     void hand_over(const std::string &member, std::chrono::milliseconds timeout) {
         detail::check(
             bruit_data_hand_over(keys_, key_.data(), key_.size(), fence_, member.c_str(), detail::milliseconds(timeout)));
@@ -2726,70 +2834,73 @@ private:
     std::uint64_t fence_ = 0;
 };
 
-/// One of the members that stand for election under the same name leads. The others learn who it is. The destructor gives the lead
-/// back.
+/// Leader election among the members that use the same name. Every candidate learns who leads. The destructor steps
+/// down.
 ///
 ///     bruit::election scheduler(node, "scheduler", [](const bruit::entry &leader) {
 ///         if (leader.is_own())
-///             start_working(leader.number()); // the fence
+///             start_working(leader.number()); // the fencing token
 ///         else
-///             stop_working(); // leader.member() leads, or with "" nobody
+///             stop_working(); // leader.member() is the leader, or "" if there is none
 ///     });
 class election {
 public:
-    /// void(const bruit::entry &) is called whenever another member leads, or nobody.
+    /// Becomes a candidate. `hear` runs whenever the leader changes, including when there is none.
     election(const node &at, const std::string &name, std::function<void(const entry &)> hear, std::uint32_t priority = 0)
         : keys_(at, name) {
         keys_.stand({}, std::move(hear), priority);
     }
-    /// The same, but this member stands only while the condition holds. All members can say it in the same words:
+    /// Becomes a candidate that is eligible only while `when` holds, so all members can run the same code:
     ///
     ///     bruit::election writer(node, "writer", {{"role=db"}}, on_leader);
     election(const node &at, const std::string &name, const candidacy &when, std::function<void(const entry &)> hear)
         : keys_(at, name) {
         keys_.stand_if({}, when, std::move(hear));
     }
-    /// Whether this member still leads with that fence, as far as this node knows. It takes nanoseconds.
+    /// Whether this member still leads with this fencing token. The check is local and cheap.
     bool check(std::uint64_t fence) const noexcept { return keys_.check({}, fence); }
 
 private:
     agreed keys_;
 };
 
-/// How the objects of a type travel as messages. A program specialises it for its own types, and takes the JSON library of its
-/// choice:
+// ==== 14. Typed messages =============================================================================================
+
+/// Serializes a type for messaging. Specialize it for your types, with any JSON library:
 ///
 ///     template <> struct bruit::codec<price> {
 ///         static constexpr const char *name = "Price"; // the topic
 ///         static constexpr std::uint32_t version = 1;
 ///         static std::string encode(const price &value) { return nlohmann::json{{"article", value.article}}.dump(); }
-///         /// Also reads earlier versions. Throws if it cannot.
+///         /// Must also decode earlier versions. Throws on invalid input.
 ///         static price decode(std::string_view value, std::uint32_t version);
 ///     };
 ///
 ///     node.send("b", "Price", bruit::to_message(price{"apple"}));
 template <class T> struct codec;
 
-/// The data of a message or of a reply, as Python's bruit.typed and Rust write it: {"version":1,"value":{"article":"apple"}}
+/// Encodes a message or reply in the envelope that Python's bruit.typed and Rust use:
+/// {"version":1,"value":{"article":"apple"}}
 template <class T> std::string to_message(const T &value) {
     return "{\"version\":" + std::to_string(codec<T>::version) + ",\"value\":" + codec<T>::encode(value) + "}";
 }
 
-/// The object of such data. Throws BRUIT_E_CORRUPT: this is none; BRUIT_E_UNSUPPORTED: it has a later version.
+/// Decodes the output of to_message(). Throws BRUIT_E_CORRUPT if it is malformed, or BRUIT_E_UNSUPPORTED if its version
+/// is newer than the codec's.
 template <class T> T from_message(std::string_view data) {
-    auto corrupt = [](const std::string &why) { return error(BRUIT_E_CORRUPT, std::string("this is no ") + codec<T>::name + ": " + why); };
+    auto corrupt = [](const std::string &why) { return error(BRUIT_E_CORRUPT, std::string("cannot decode ") + codec<T>::name + ": " + why); };
     const std::string_view head = "{\"version\":", middle = ",\"value\":";
     std::uint32_t version = 0;
     if (data.substr(0, head.size()) != head || data.back() != '}')
-        throw corrupt("it does not begin with a version");
+        throw corrupt("expected a JSON object that starts with \"version\"");
     const char *first = data.data() + head.size(), *last = data.data() + data.size();
     auto read = std::from_chars(first, last, version);
     data = std::string_view(read.ptr, static_cast<std::size_t>(last - read.ptr));
     if (read.ec != std::errc() || data.substr(0, middle.size()) != middle)
-        throw corrupt("it does not begin with a version and a value");
+        throw corrupt("expected a numeric \"version\" followed by \"value\"");
     if (version > codec<T>::version)
         throw error(BRUIT_E_UNSUPPORTED, std::string(codec<T>::name) + " has version " + std::to_string(version) +
-                                             ", and this program knows it up to " + std::to_string(codec<T>::version));
+                                             ", but this program's codec supports only up to " + std::to_string(codec<T>::version));
     try {
         return codec<T>::decode(data.substr(middle.size(), data.size() - middle.size() - 1), version);
     } catch (const std::exception &why) {
@@ -2797,8 +2908,8 @@ template <class T> T from_message(std::string_view data) {
     }
 }
 
-/// void(const T &, const bruit::message &) is called for every object of a type. `on_error` gets the messages that cannot be decoded,
-/// with the errors of from_message(). Returns the subscription.
+/// Subscribes to messages of type T. `on_error` gets each undecodable message with the error from from_message().
+/// Returns the subscription ID.
 template <class T>
 std::uint64_t on_object(node &at, std::function<void(const T &, const message &)> hear, std::function<void(const message &, const error &)> on_error) {
     return at.on_message(codec<T>::name, [hear = std::move(hear), on_error = std::move(on_error)](const message &given) {
