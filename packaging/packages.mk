@@ -1,4 +1,4 @@
-# Packages for other machines, in build/packages. docs/operations/install.md says what each is for. The Makefile includes this file.
+# Builds the distributable packages into build/packages; see docs/operations/install.md. Included by the Makefile.
 
 PACKAGES := build/packages
 
@@ -18,11 +18,11 @@ packages: deb-tools musl-tools source deb wheel wheel-musl static
 
 # The commit, not the changes since then.
 source:
-	$(SAY) 'packing the sources'
+	$(SAY) 'building the source archive'
 	@mkdir -p $(PACKAGES)
-	@test -e .git || { echo 'the archive is made from a git repository, and this folder is none'; exit 1; }
+	@test -e .git || { echo 'make source needs a git clone, and this directory is not one'; exit 1; }
 	@git archive -9 --prefix=bruit-$(VERSION)/ --output=$(PACKAGES)/bruit-$(VERSION).tar.gz HEAD
-	@git diff --quiet HEAD || echo 'note: changes that are not committed are not in the archive'
+	@git diff --quiet HEAD || echo 'note: the archive omits uncommitted changes'
 
 # These two name missing tools before anything is built.
 deb-tools:
@@ -32,7 +32,7 @@ musl-tools: tools
 	@sh packaging/for_target.sh $(MUSL) true
 
 deb: deb-tools $(RELEASED) $(TOOL)
-	$(SAY) 'making the Debian packages'
+	$(SAY) 'building the Debian packages'
 	@rm -rf $(PACKAGES)/stage $(PACKAGES)/*.deb
 	@$(MAKE) --no-print-directory install install-cli DESTDIR=$(PACKAGES)/stage PREFIX=/usr \
 	  LIBDIR=/usr/lib/$$(dpkg-architecture -qDEB_HOST_MULTIARCH) >/dev/null
@@ -57,7 +57,7 @@ wheel-musl: musl-tools $(VENV)/zig
 
 # One file that runs on every Linux.
 static: musl-tools $(VENV)/zig
-	$(SAY) 'building the tool without shared libraries'
+	$(SAY) 'building the static CLI'
 	@mkdir -p $(PACKAGES)
 	@. $(BIN)/activate && RUSTFLAGS='-C link-self-contained=no -C strip=symbols' \
 	  sh packaging/for_target.sh $(MUSL) $(CARGO) zigbuild --release --package bruit-cli --bin bruit
@@ -69,5 +69,5 @@ $(VENV)/tries-packages: $(VENV)/made
 
 # Installs each package on a system that has nothing else, and uses it there. Needs root, Debian, and `make packages`.
 test-packages: $(VENV)/tries-packages
-	$(SAY) 'trying the packages'
+	$(SAY) 'testing the packages'
 	@$(BIN)/python packaging/trials/try.py $(TRIALS)

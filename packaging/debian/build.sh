@@ -1,4 +1,4 @@
-# Makes libbruit0, libbruit-dev and bruit from the files that `make deb` has installed in OUTPUT/stage.
+# Builds libbruit0, libbruit-dev and bruit from the files that `make deb` staged in OUTPUT/stage.
 #
 #     build.sh OUTPUT VERSION MAINTAINER
 set -eu
@@ -14,7 +14,7 @@ rm -rf "$work"
 mkdir -p "$work/debian"
 printf 'Source: bruit\nMaintainer: %s\n' "$maintainer" >"$work/debian/control"
 
-# take PACKAGE FILE…: moves files of the stage into a package.
+# take PACKAGE FILE…: moves staged files into a package.
 take() {
     package=$1
     shift
@@ -46,7 +46,7 @@ License: Apache-2.0
 END
 }
 
-# pack PACKAGE SECTION DEPENDS MULTI-ARCH, with the description at standard input.
+# pack PACKAGE SECTION DEPENDS MULTI-ARCH, with the description on standard input.
 pack() {
     root=$work/$1 docs=$work/$1/usr/share/doc/$1
     mkdir -p "$root/DEBIAN" "$docs"
@@ -55,7 +55,7 @@ pack() {
     gzip -9n >"$docs/changelog.Debian.gz" <<END
 bruit ($version) unstable; urgency=medium
 
-  * Packaged by \`make deb\`. changelog.gz has the changes of this version.
+  * Packaged by \`make deb\`. See changelog.gz for upstream changes.
 
  -- $maintainer  $(date --utc --rfc-email --date "@$SOURCE_DATE_EPOCH")
 END
@@ -86,21 +86,25 @@ mkdir -p "$work/libbruit0/DEBIAN"
 echo "libbruit 0 libbruit0 (>= ${version%-*})" >"$work/libbruit0/DEBIAN/shlibs"
 echo 'activate-noawait ldconfig' >"$work/libbruit0/DEBIAN/triggers"
 pack libbruit0 libs "$(needs "libbruit0/$lib/$library")" same <<'END'
-embeddable gossip: shared library
- bruit turns programs into a cluster. Each program embeds one node as a library.
- Nodes list all members, notice which of them die, and exchange messages and
- shared state over UDP and TCP.
+embeddable gossip library - runtime
+ bruit is an embeddable gossip library. It provides cluster membership, failure
+ detection, messaging, CRDTs, a replicated event log and Raft-backed locks,
+ without a server.
+ .
+ This package contains the shared library.
 END
 
 take libbruit-dev "$lib/libbruit.so" "$lib/libbruit.a" "$lib/pkgconfig/bruit.pc" "$lib/cmake/bruit" \
     usr/include/bruit.h usr/include/bruit.hpp usr/include/bruit.cdef
 strip --strip-debug "$work/libbruit-dev/$lib/libbruit.a"
 pack libbruit-dev libdevel "libbruit0 (= $version), libc6-dev" same <<'END'
-embeddable gossip: files for development
- bruit turns programs into a cluster. Each program embeds one node as a library.
+embeddable gossip library - development files
+ bruit is an embeddable gossip library. It provides cluster membership, failure
+ detection, messaging, CRDTs, a replicated event log and Raft-backed locks,
+ without a server.
  .
- This package has the headers for C and C++, the static library, and files for
- pkg-config and CMake.
+ This package contains the C and C++ headers, the static library, and the
+ pkg-config and CMake files.
 END
 
 take bruit usr/bin/bruit usr/share/man/man1/bruit.1 usr/share/bash-completion/completions/bruit \
@@ -115,12 +119,13 @@ mkdir -p "$work/bruit/DEBIAN"
 echo /etc/bruit/agent.conf >"$work/bruit/DEBIAN/conffiles"
 for script in postinst prerm postrm; do install -m 755 "$from/$script" "$work/bruit/DEBIAN/$script"; done
 pack bruit net "adduser, $(needs bruit/usr/bin/bruit)" foreign <<'END'
-embeddable gossip: command-line tool and agent
- bruit turns programs into a cluster. Each program embeds one node as a library.
+embeddable gossip library - CLI and agent
+ bruit is an embeddable gossip library. It provides cluster membership, failure
+ detection, messaging, CRDTs, a replicated event log and Raft-backed locks,
+ without a server.
  .
- This package has the tool that asks any running program about its cluster, and
- an agent for hosts without such a program. The agent is a service of systemd,
- which is off until you enable it.
+ This package contains the CLI, which inspects and controls a running cluster,
+ and a standalone agent. The agent's systemd service is disabled by default.
 END
 
 rm -rf "$work"

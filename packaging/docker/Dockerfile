@@ -1,15 +1,15 @@
-# The command-line tool and agent as an image, for hosts without a program that embeds bruit:
+# An image with the CLI and the agent:
 #
 #     docker build --file packaging/docker/Dockerfile --tag bruit .
 
 FROM rust:1-slim AS build
 WORKDIR /bruit
 COPY . .
-# The tool brings its C library, so the image needs only a shell, for the commands of --event-handler.
+# The binary is static. The image needs a shell only for --event-handler commands.
 RUN cargo rustc --release --package bruit-cli --bin bruit -- -C target-feature=+crt-static -C strip=symbols
 
 FROM busybox:stable
-# For seeds that begin with wss://.
+# For wss:// seeds.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /bruit/target/release/bruit /bin/bruit
 USER 65532:65532

@@ -1,4 +1,4 @@
-# Three members that find each other by the name of their service:
+# Three members that discover each other through the service name:
 #
 #     openssl rand -base64 32 >packaging/docker/bruit.key
 #     docker compose --file packaging/docker/compose.yaml up --detach
@@ -22,6 +22,6 @@ services:
     security_opt: ["no-new-privileges:true"]
 
 secrets:
-  # The user of the image has to be able to read it.
+  # Must be readable by user 65532.
   bruit.key:
     file: ./bruit.key

@@ -1,10 +1,10 @@
-# Three agents that find each other by the name of a headless service:
+# Three agents that discover each other through a headless service:
 #
 #     kubectl create secret generic bruit --from-literal=key="$(openssl rand -base64 32)"
 #     kubectl apply --filename packaging/kubernetes/bruit.yaml
 #     kubectl exec bruit-0 -- bruit members
 #
-# A program that embeds bruit needs the same: the service as its seed, the secret as its key, and `http` for the probe.
+# To embed bruit instead, use the service as the seed and the secret as the key, and set `http` for the readiness probe.
 
 apiVersion: v1
 kind: Service
@@ -13,7 +13,7 @@ metadata:
   labels: {app: bruit}
 spec:
   clusterIP: None
-  # A member is ready when it runs, even before it has joined. It joins through members that may not be ready yet.
+  # Pods must be able to join through each other before they are ready.
   publishNotReadyAddresses: true
   selector: {app: bruit}
   ports:
@@ -45,7 +45,7 @@ spec:
         - name: bruit
           image: bruit
           imagePullPolicy: IfNotPresent
-          # With the name of its pod, a restarted member takes the place of its earlier run.
+          # The pod name is stable, so a restarted member replaces its previous run.
           args: [agent, --node, $(POD_NAME), --join, bruit, --set, "http=0.0.0.0:9100"]
           env:
             - name: POD_NAME

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: rule_files: [alerts.yml]. docs/operations/monitoring.md says what to do about each of them.
+# Prometheus alert rules. Load them with `rule_files: [alerts.yml]`; see docs/operations/monitoring.md.
 groups:
   - name: bruit
     rules:
@@ -7,8 +7,8 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} is no healthy member of its cluster'
-          description: 'Its /healthz says why. A node that has just started, or that leaves, is not healthy for a moment.'
+          summary: '{{ $labels.instance }} is unhealthy'
+          description: 'Its /healthz response gives the reason. Nodes are briefly unhealthy while they start or leave.'
 
       - alert: BruitMemberDead
         expr: max by (job) (bruit_members{state="dead"}) > 0
@@ -16,46 +16,46 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $value }} members of {{ $labels.job }} have been dead for ten minutes'
-          description: 'The status page of any member lists them. Members that are gone for good can be removed with forget.'
+          description: 'The status page of any member lists them. Remove members that will not return with `bruit forget`.'
 
       - alert: BruitClusterSplit
         expr: max by (job) (bruit_members{state="alive"}) - min by (job) (bruit_members{state="alive"}) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'The members of {{ $labels.job }} do not all list the same cluster'
-          description: 'Some list {{ $value }} members fewer than others. Either the network between them is cut, or some have another key or label.'
+          summary: 'Members of {{ $labels.job }} disagree about the cluster size'
+          description: 'Some see {{ $value }} fewer live members than others. Look for a network partition, or a mismatched key or cluster label.'
 
       - alert: BruitViewsDiffer
         expr: bruit_views > 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has met {{ $value }} different lists of members'
-          description: 'Lists differ for seconds while members come and go. If they stay different, packets between some members are lost.'
+          summary: '{{ $labels.instance }} has seen {{ $value }} different member lists'
+          description: 'Lists differ for a few seconds during joins and departures. A lasting difference indicates packet loss between members.'
 
       - alert: BruitNodeSlow
         expr: bruit_health_score >= 4
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} misses the answers of others'
-          description: 'Its own link or processor is overloaded, so it suspects others more slowly. The others are probably well.'
+          summary: '{{ $labels.instance }} is missing probe replies'
+          description: 'Its own network or CPU is probably overloaded, so it has slowed its failure detection.'
 
       - alert: BruitBehind
         expr: sum by (job, instance) (bruit_behind) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has been behind with shared data for ten minutes'
-          description: '{{ $value }} broadcasts, writes or events exist elsewhere and have not arrived.'
+          summary: '{{ $labels.instance }} has had replication lag for ten minutes'
+          description: '{{ $value }} broadcasts, writes or events from other members have not arrived.'
 
       - alert: BruitEventsDropped
         expr: increase(bruit_events_dropped_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: 'The program at {{ $labels.instance }} is too slow for its events'
-          description: '{{ $value }} events were dropped in ten minutes: a handler takes too long, or inbox_capacity is too small.'
+          summary: '{{ $labels.instance }} is dropping events'
+          description: '{{ $value }} events were dropped in ten minutes. Speed up the event handler, or raise inbox_capacity.'
 
       - alert: BruitNoLeader
         expr: max by (job) (bruit_quorum_has_leader) == 0
@@ -63,19 +63,19 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'The voters of {{ $labels.job }} have no leader'
-          description: 'No lock is granted and no agreed key can be written. A majority of the voters has to reach each other.'
+          description: 'Locks and writes to agreed keys are unavailable. Restore connectivity among a majority of the voters.'
 
       - alert: BruitElections
         expr: max by (job) (increase(bruit_quorum_elections_total[15m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: 'The voters of {{ $labels.job }} elect leaders again and again'
-          description: '{{ $value }} elections in 15 minutes: a voter is overloaded, or the network between voters loses packets.'
+          summary: 'The voters of {{ $labels.job }} keep electing new leaders'
+          description: '{{ $value }} elections in 15 minutes. Look for an overloaded voter, or packet loss between voters.'
 
       - alert: BruitForeignPackets
         expr: sum by (job, instance) (rate(bruit_rejected_packets_total{reason=~"key|tag"}[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} gets packets that its keys do not open'
-          description: 'A member has another key, or somebody sends forged packets.'
+          summary: '{{ $labels.instance }} receives packets that fail authentication'
+          description: 'A member uses a different key, or the packets are forged.'

@@ -21,7 +21,7 @@ tests:
       - {expr: 'count(ALERTS)', eval_time: 30m, exp_samples: []}
 
   - interval: 1m
-    name: a sick cluster raises all of them
+    name: an unhealthy cluster raises all of them
     input_series:
       - {series: 'bruit_healthy{job="shop", instance="a"}', values: '0x30'}
       - {series: 'bruit_members{job="shop", instance="a", state="alive"}', values: '3x30'}
