@@ -32,7 +32,7 @@ SAY  := @printf '== %s\n'
 
 # The sources of the library and of the wheel. If one of them is newer, they are built again.
 RUST_FILES := Cargo.toml $(wildcard Cargo.lock build.rs) \
-              $(shell find core/src core/Cargo.toml ffi cli/src cli/Cargo.toml -type f 2>/dev/null)
+              $(shell find core/src core/*/src core/Cargo.toml core/*/Cargo.toml ffi cli/src cli/Cargo.toml -type f 2>/dev/null)
 PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -path '*/tests/*' -not -name '*.so' \
                   -not -path '*/.*' 2>/dev/null)
 
@@ -73,7 +73,7 @@ LIB := build/debug/libbruit.so
 
 $(LIB): $(RUST_FILES) | tools
 	$(SAY) 'building libbruit (a minute or two the first time)'
-	@$(CARGO) build --profile plain --package bruit-c --features bruit-core/sim
+	@$(CARGO) build --profile plain --package bruit-c
 	@mkdir -p $(@D)
 	@cp -f target/plain/libbruit.so $(@D)/$(SONAME)
 	@ln -sf $(SONAME) $@
@@ -135,8 +135,8 @@ test-released: tools
 
 # The tests that fail first after a wrong change in the engine or the runtime. They take less than a minute after the first build.
 quick: tools
-	@$(CARGO) test --quiet --package bruit-core --lib
-	@$(CARGO) test --quiet --package bruit-core --test engine -- floors:: transcripts:: vectors:: membership:: pressure::
+	@$(TEST_RUST) --quiet --lib --test source
+	@$(TEST_RUST) --quiet --test engine -- transcripts:: vectors:: membership:: pressure::
 
 # The same for Python.
 quick-python: $(VENV)/wheel $(VENV)/tested-with
@@ -148,14 +148,14 @@ fmt: tools $(VENV)/tested-with
 	@$(BIN)/ruff check --fix --quiet demo bench fuzz packaging tests python examples
 
 doc: tools
-	@$(CARGO) doc --no-deps --document-private-items --package bruit-core
+	@$(CARGO) doc --no-deps --document-private-items $(addprefix --package bruit-,core os proto sim store)
 	@echo 'target/doc/bruit_core/index.html'
 
 # Always all packages, and the tests by name. With another selection of packages cargo builds the core and its tests once more,
 # because some crate then has other features.
-TEST_RUST = $(CARGO) test --features bruit-core/sim
+TEST_RUST = $(CARGO) test
 RUST_TESTS := $(basename $(notdir $(wildcard $(addsuffix /tests/*.rs,core rust cli examples/rust fuzz)))) \
-              $(notdir $(patsubst %/main.rs,%,$(wildcard core/tests/*/main.rs)))
+              $(notdir $(patsubst %/main.rs,%,$(wildcard core/tests/*/main.rs core/sim/tests/*/main.rs)))
 
 test-rust: tools
 	$(SAY) 'building the tests in Rust'
@@ -206,7 +206,7 @@ test-install: tools
 
 lint: tools $(VENV)/tested-with $(VENV)/wheel
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --workspace --all-targets --features bruit-core/sim --quiet -- -D warnings
+	$(CARGO) clippy --workspace --all-targets --quiet -- -D warnings
 	$(CARGO) check --quiet --package bruit-core --no-default-features
 	$(CARGO) fmt $(LINEARIZABLE) --check
 	$(CARGO) clippy $(LINEARIZABLE) --target-dir target/faults --quiet -- -D warnings
@@ -234,7 +234,7 @@ HUGE_PAGES = GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.mmap_threshold=3
 
 # The optimised build runs ten times as fast.
 sim: tools
-	@$(HUGE_PAGES) $(CARGO) run --quiet --release --package bruit-core --features sim --example sim -- $(ARGS)
+	@$(HUGE_PAGES) $(CARGO) run --quiet --release --package bruit-sim --example sim -- $(ARGS)
 
 # Benchmarks use the optimised library and wheel, like users.
 build/bench/callbacks build/bench/collections: build/bench/%: bench/%.c include/bruit.h $(RELEASED)
@@ -273,7 +273,7 @@ bench-servers: tools
 	@PYTHONPATH=bench/side_by_side $(PYTHON) bench/servers $(ARGS)
 
 # These run in the simulator, so every machine gets the same figures. BRUIT_UPDATE=1 accepts new ones.
-PAPERS = $(HUGE_PAGES) $(CARGO) bench --quiet --package bruit-core --features bruit-core/sim --bench papers
+PAPERS = $(HUGE_PAGES) $(CARGO) bench --quiet --package bruit-sim --bench papers
 
 papers: tools
 	$(SAY) 'the experiments of the papers, short'
@@ -284,7 +284,7 @@ papers-full: tools
 	$(PAPERS) -- full
 
 # Built with the simulator, like the papers, so that one build serves both. BRUIT_UPDATE=1 accepts new counts.
-COUNTS = $(CARGO) bench --quiet --package bruit-core --features bruit-core/sim --bench counts
+COUNTS = $(CARGO) bench --quiet --package bruit-core --bench counts
 
 counts: tools
 	$(SAY) 'instructions of the hot paths'
@@ -306,8 +306,8 @@ soak: build/soak/node
 
 swarm: tools
 	$(SAY) 'building the swarm'
-	@$(CARGO) build --quiet --release --package bruit-core --features sim --example swarm
-	@$(CARGO) build --quiet --package bruit-core --features sim --example swarm
+	@$(CARGO) build --quiet --release --package bruit-sim --example swarm
+	@$(CARGO) build --quiet --package bruit-sim --example swarm
 	@target/release/examples/swarm --seeds $(SEEDS) --first $(FIRST) $(SWARM_FLAGS)
 	@debug=$$(target/debug/examples/swarm --seeds 40 --first $(FIRST) --hash) && \
 	  release=$$(target/release/examples/swarm --seeds 40 --first $(FIRST) --hash) && \
@@ -333,7 +333,7 @@ sanitizers: tools
 # Miri runs no C and no assembly, so the files that use ring are left out.
 miri: tools
 	MIRIFLAGS=-Zmiri-disable-isolation PROPTEST_CASES=4 PROPTEST_DISABLE_FAILURE_PERSISTENCE=true \
-	  $(CARGO) +nightly miri test --package bruit-core --lib -- wire:: --skip wire::envelope
+	  $(CARGO) +nightly miri test --package bruit-proto --lib -- wire:: --skip wire::envelope
 
 ## Installation. Run `make release` first, so that `sudo make install` compiles nothing.
 
@@ -346,7 +346,7 @@ $(RELEASED): $(RUST_FILES) | tools
 	@mkdir -p $(@D)
 	@# The C compiler links the unwinder itself: libgcc_s, or libgcc_eh with -static, where libgcc_s does not exist.
 	@$(CARGO) rustc --profile $(PROFILE) --package bruit-c --lib --crate-type staticlib \
-	  $(if $(filter plain,$(PROFILE)),--features bruit-core/sim) -- --print native-static-libs 2>$(@D)/rustc.log \
+	  -- --print native-static-libs 2>$(@D)/rustc.log \
 	  || { cat $(@D)/rustc.log; exit 1; }
 	@sed -n 's/^note: native-static-libs: //p' $(@D)/rustc.log | tail -n 1 | sed 's/-lgcc_s *//' >$(@D)/native-static-libs
 	@test -s $(@D)/native-static-libs || { echo 'rustc named no native libraries'; cat $(@D)/rustc.log; exit 1; }

@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 use std::ffi::{c_char, c_int, c_void};
 
-use bruit_core::collection::vector::{Dot, Writer};
 use bruit_core::error::Result;
+use bruit_core::replication::version_vector::{Dot, Writer};
 use bruit_core::runtime::Place;
 
 use crate::callback::bruit_free_fn;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{ptr, slice};
 
 use bruit_core::error::{Error, Result};
-use bruit_core::event_log::store::{Found, Store, StoreError, Stored};
+use bruit_core::log::store::{Found, Store, StoreError, Stored};
 use bruit_core::runtime::store::check;
 
 use crate::callback::{User, bruit_free_fn};

@@ -224,12 +224,12 @@ fn a_rust_program_of_an_earlier_version_compiles_and_runs() {
 #[test]
 fn rust_types_that_came_later_can_grow() {
     let known = fs::read_to_string(tree().join("types.txt")).unwrap();
-    let runtime = fs::read_to_string(root().join("core/src/runtime/mod.rs")).unwrap();
+    let runtime = fs::read_to_string(root().join("core/src/runtime.rs")).unwrap();
     let reexported: String = runtime.split("pub use ").skip(1).filter_map(|text| text.split(';').next()).collect();
     let words = |text: &str| text.split(|c: char| !c.is_alphanumeric()).map(str::to_owned).collect::<Vec<_>>();
     let (known, reexported) = (words(&known), words(&reexported));
     let mut checked = 0;
-    for (file, text) in rust_files(&root().join("core/src")) {
+    for (file, text) in ["core/proto/src", "core/src"].iter().flat_map(|source| rust_files(&root().join(source))) {
         let is_for_applications =
             ["config.rs", "error.rs", "id.rs", "message.rs", "view.rs"].iter().any(|name| file == *name);
         // From a blank line to the next one: an item with its attributes.
@@ -237,9 +237,9 @@ fn rust_types_that_came_later_can_grow() {
             let Some(at) = item.find("\npub struct ").or(item.find("\npub enum ")) else { continue };
             let (attributes, item) = item.split_at(at + 1);
             let name = &words(item)[2];
-            if known.contains(name)
-                || !(is_for_applications || file.starts_with("runtime/") && reexported.contains(name))
-            {
+            let is_of_runtime =
+                ["node/", "delivery/", "types.rs", "stats.rs"].iter().any(|start| file.starts_with(start));
+            if known.contains(name) || !(is_for_applications || is_of_runtime && reexported.contains(name)) {
                 continue;
             }
             checked += 1;
@@ -252,10 +252,7 @@ fn rust_types_that_came_later_can_grow() {
                 }
             };
             let can_grow = has_private || attributes.contains("#[non_exhaustive]");
-            assert!(
-                can_grow,
-                "core/src/{file}: {name} needs #[non_exhaustive], or a private field: see docs/reference/abi.md"
-            );
+            assert!(can_grow, "{file}: {name} needs #[non_exhaustive], or a private field: see docs/reference/abi.md");
         }
     }
     assert!(checked > 1);
@@ -375,7 +372,7 @@ fn programs_with_shorter_structs_run_with_a_later_library() {
             cargo.env_remove(name);
         }
     }
-    let words = "build --quiet --offline --profile plain --package later --features bruit-core/sim --target-dir";
+    let words = "build --quiet --offline --profile plain --package later --target-dir";
     let built = cargo.current_dir(&later).args(words.split(' ')).arg(target).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     let dir = target.join("plain").display().to_string();

@@ -1,6 +1,6 @@
 //! `sim`: runs the simulator, like `make sim`.
 
-use bruit_core::sim::command;
+use bruit_sim::command;
 
 use crate::args::Args;
 use crate::{Failure, NO, Result, WELL, WRONG};

@@ -11,7 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use bruit_core::event_log::store::{Found, Store};
+use bruit_core::log::store::{Found, Store};
 use bruit_core::runtime::store::segments::Segments;
 use report::{Row, median, number, spread};
 

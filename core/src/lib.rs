@@ -83,39 +83,31 @@
 #![cfg_attr(not(feature = "std"), no_std)]
 #![deny(unsafe_code)]
 
-extern crate alloc;
-
-pub mod application;
-pub mod collection;
-pub mod config;
-pub mod endpoint;
-pub mod engine;
-pub mod entry_frames;
-pub mod error;
-pub mod event_log;
-pub mod gossip_schedule;
-pub mod id;
-#[allow(unsafe_code)]
-pub mod key_memory;
-pub mod link;
-pub mod members;
-pub mod message;
-pub mod mutation;
-pub mod outbox;
-pub mod protocol;
-pub mod rng;
-pub mod time;
-pub mod vector_clock;
-pub mod view;
-pub mod wire;
-
+#[cfg(feature = "std")]
+mod admin;
+#[cfg(feature = "std")]
+pub mod applications;
+#[cfg(feature = "std")]
+mod delivery;
+#[cfg(feature = "std")]
+mod discovery;
+#[cfg(all(feature = "std", feature = "testing"))]
+pub mod fuzzing;
+#[cfg(feature = "std")]
+mod net;
+#[cfg(feature = "std")]
+mod node;
+#[cfg(feature = "json")]
+pub mod objects;
 #[cfg(feature = "std")]
 pub mod runtime;
-#[cfg(feature = "sim")]
-pub mod sim;
+#[cfg(feature = "std")]
+mod stats;
+#[cfg(feature = "std")]
+mod types;
 
-pub use config::Config;
-pub use error::{Code, Error, Result};
+pub use bruit_proto::*;
+#[cfg(feature = "sim")]
+pub use bruit_sim as sim;
 #[cfg(feature = "std")]
 pub use runtime::{Node, Runtime};
-pub use view::{Event, EventKind, Member, MemberState, View};

@@ -2,13 +2,13 @@
 //!
 //! A member that lies can write anything into a collection. It must not cause a panic at the others, or endless work.
 
-use bruit_core::collection::batch::{Operation, Write};
-use bruit_core::collection::circle::Copies;
-use bruit_core::collection::journal::{FORMAT, Journal, Loader, Progress};
-use bruit_core::collection::messages::{self, CollectionId};
-use bruit_core::collection::replica::{Kind, Letter, Mate, Outcome, Replica, Settings};
-use bruit_core::collection::vector::Writer;
+use bruit_core::crdt::batch::{Operation, Write};
+use bruit_core::crdt::journal::{FORMAT, Journal, Loader, Progress};
+use bruit_core::crdt::messages::{self, CollectionId};
+use bruit_core::crdt::replica::{Kind, Outcome, Outgoing, Replica, ReplicaPeer, Settings};
 use bruit_core::id::{NodeName, RunId};
+use bruit_core::replication::peers::Copies;
+use bruit_core::replication::version_vector::Writer;
 use bruit_core::time::{Duration, Instant, Now, Wall};
 
 use crate::script::Script;
@@ -81,24 +81,24 @@ impl World {
     }
 
     fn meet(&mut self) {
-        let mate = |(i, replica): (usize, &Replica)| Mate {
+        let peer = |(i, replica): (usize, &Replica)| ReplicaPeer {
             name: name(i),
             run: run_id(i),
             writer: replica.writer(),
             is_live: true,
         };
-        let mates: Vec<Mate> = self.replicas.iter().enumerate().map(mate).collect();
+        let peers: Vec<ReplicaPeer> = self.replicas.iter().enumerate().map(peer).collect();
         for i in 0..COUNT {
-            let others = mates.iter().filter(|mate| mate.run != run_id(i)).cloned().collect();
-            self.call(i, |replica, now, out| replica.set_mates(now, others, out));
+            let others = peers.iter().filter(|peer| peer.run != run_id(i)).cloned().collect();
+            self.call(i, |replica, now, out| replica.set_peers(now, others, out));
         }
     }
 
     fn call<T>(&mut self, i: usize, f: impl FnOnce(&mut Replica, Now, &mut Outcome) -> T) -> T {
         let (now, mut out) = (self.now(), Outcome::default());
         let value = f(&mut self.replicas[i], now, &mut out);
-        let to = |letter: Letter| Some((i, letter.to.get() as usize - 1, letter.bytes)).filter(|mail| mail.1 < COUNT);
-        self.mail.extend(out.letters.into_iter().filter_map(to));
+        let to = |letter: Outgoing| Some((i, letter.to.get() as usize - 1, letter.bytes)).filter(|mail| mail.1 < COUNT);
+        self.mail.extend(out.outgoing.into_iter().filter_map(to));
         self.mail.truncate(256);
         value
     }

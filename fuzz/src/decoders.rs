@@ -3,12 +3,12 @@
 use std::fmt::Debug;
 use std::sync::LazyLock;
 
-use bruit_core::collection::messages::{self as replicas, CollectionId};
-use bruit_core::collection::text::span::{Content, Head};
-use bruit_core::event_log::messages as logs;
-use bruit_core::event_log::record::Record;
-use bruit_core::event_log::total::Cut;
-use bruit_core::protocol::quorum::machine::Machine;
+use bruit_core::consensus::machine::Machine;
+use bruit_core::crdt::messages::{self as replicas, CollectionId};
+use bruit_core::crdt::text::span::{Content, Head};
+use bruit_core::log::messages as logs;
+use bruit_core::log::record::Record;
+use bruit_core::log::total_order::Cut;
 use bruit_core::runtime::{fuzzing, tools, unpack};
 use bruit_core::time::Wall;
 use bruit_core::vector_clock::VectorClock;

@@ -1,6 +1,6 @@
 //! Damage in the files of an event log. A store that opens them finds records, damage or an error, and goes on from there.
 
-use bruit_core::event_log::store::{Found, Store, Stored};
+use bruit_core::log::store::{Found, Store, Stored};
 use bruit_core::runtime::store::segments::Segments;
 use bruit_core::sim::disk::Disk;
 

@@ -6,16 +6,16 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bruit_core::collection::messages::CollectionId;
-use bruit_core::collection::replica::{Letter, Mate};
-use bruit_core::collection::vector::Writer;
-use bruit_core::event_log::access::Access;
-use bruit_core::event_log::log::{Log, Outcome, Settings};
-use bruit_core::event_log::reader::Reader;
-use bruit_core::event_log::record::Record;
-use bruit_core::event_log::retention::Keep;
-use bruit_core::event_log::store::{Found, Store};
+use bruit_core::crdt::messages::CollectionId;
+use bruit_core::crdt::replica::{Outgoing, ReplicaPeer};
 use bruit_core::id::{NodeName, RunId};
+use bruit_core::log::access::Access;
+use bruit_core::log::reader::Reader;
+use bruit_core::log::record::Record;
+use bruit_core::log::replica::{Log, Outcome, Settings};
+use bruit_core::log::retention::Keep;
+use bruit_core::log::store::{Found, Store};
+use bruit_core::replication::version_vector::Writer;
 use bruit_core::runtime::store::memory::Memory;
 use bruit_core::time::{Duration, Instant, Now, Wall};
 
@@ -111,16 +111,16 @@ impl World {
     }
 
     fn meet(&mut self) {
-        let mate = |(i, member): (usize, &Member)| Mate {
+        let peer = |(i, member): (usize, &Member)| ReplicaPeer {
             name: name(i),
             run: run_id(i),
             writer: member.log.writer(),
             is_live: true,
         };
-        let mates: Vec<Mate> = self.members.iter().enumerate().map(mate).collect();
+        let peers: Vec<ReplicaPeer> = self.members.iter().enumerate().map(peer).collect();
         for i in 0..COUNT {
-            let others = mates.iter().filter(|mate| mate.run != run_id(i)).cloned().collect();
-            self.call(i, |log, now, out| log.set_mates(now, others, out));
+            let others = peers.iter().filter(|peer| peer.run != run_id(i)).cloned().collect();
+            self.call(i, |log, now, out| log.set_peers(now, others, out));
         }
     }
 
@@ -134,11 +134,11 @@ impl World {
             log.batch_stored(now, batch, &mut out);
         }
         log.tidy(now, &mut out);
-        let mut letters = std::mem::take(&mut out.letters);
+        let mut outgoing = std::mem::take(&mut out.outgoing);
         while let Some(message) = log.next_message() {
             log.sent(&message);
             match log.addressed(&message) {
-                Some(addressed) => letters.extend(addressed),
+                Some(addressed) => outgoing.extend(addressed),
                 None => self.mail.extend((0..COUNT).filter(|&to| to != i).map(|to| (i, to, message.clone()))),
             }
         }
@@ -148,11 +148,11 @@ impl World {
             assert!(turn < 10_000, "one message leads to jobs without an end");
             let (done, mut out) = (job.run(ID, 200, &**store).expect("memory does not fail"), Outcome::default());
             log.done(now, done, &mut out);
-            letters.extend(out.letters);
+            outgoing.extend(out.outgoing);
             jobs.extend(out.jobs);
         }
-        let to = |letter: Letter| Some((i, letter.to.get() as usize - 1, letter.bytes)).filter(|mail| mail.1 < COUNT);
-        self.mail.extend(letters.into_iter().filter_map(to));
+        let to = |letter: Outgoing| Some((i, letter.to.get() as usize - 1, letter.bytes)).filter(|mail| mail.1 < COUNT);
+        self.mail.extend(outgoing.into_iter().filter_map(to));
         self.mail.truncate(256);
     }
 

@@ -2,12 +2,12 @@
 //!
 //! Voters that lie can break every promise about locks. They must not cause a panic, endless talk, or memory without a bound.
 
+use bruit_core::consensus::client::Client;
+use bruit_core::consensus::group::{Cx, Group, Say};
+use bruit_core::consensus::mutants::Rules;
+use bruit_core::consensus::raft::Timing;
 use bruit_core::id::{Epoch, NodeName, RunId};
 use bruit_core::outbox::Agreed;
-use bruit_core::protocol::quorum::broken_rules::Rules;
-use bruit_core::protocol::quorum::client::Client;
-use bruit_core::protocol::quorum::group::{Cx, Group, Say};
-use bruit_core::protocol::quorum::raft::Timing;
 use bruit_core::rng::Rng;
 use bruit_core::time::{Duration, Instant};
 use bruit_core::wire::agreement::{Reply, Request, Write};

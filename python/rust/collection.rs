@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering::*};
 use std::time::{Duration, Instant};
 
 use bruit_core::Config;
-use bruit_core::collection::messages::KEY_MAX;
-use bruit_core::collection::nested;
+use bruit_core::crdt::messages::KEY_MAX;
+use bruit_core::crdt::nested;
 use bruit_core::error::{Code, Error};
 use bruit_core::runtime::{self, Change, CollectionKind, Copies, DataEntry, EntryView, Operation, Wait, Write};
 use pyo3::exceptions::{PyKeyError, PyTypeError};

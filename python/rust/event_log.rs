@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use bruit_core::Config;
-use bruit_core::collection::vector::{Dot, Writer};
 use bruit_core::error::{Code, Error};
-use bruit_core::event_log::store::Store;
+use bruit_core::log::store::Store;
 use bruit_core::message::Body;
+use bruit_core::replication::version_vector::{Dot, Writer};
 use bruit_core::runtime::{self, LogAccess, LogEvent, LogNews, Place, Wait};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};

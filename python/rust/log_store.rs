@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
 use std::sync::{Arc, Mutex};
 
-use bruit_core::event_log::store::{Found, Store, StoreError, Stored};
+use bruit_core::log::store::{Found, Store, StoreError, Stored};
 use bruit_core::runtime::store::check;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};

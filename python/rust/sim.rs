@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use bruit_core::config::{self, Config};
 use bruit_core::error::Code;
 use bruit_core::id::NodeName;
-use bruit_core::sim::{self, Fates, Network, NodeIndex, PendingPacket, Run, Scenario, Topology, compare};
 use bruit_core::wire::frame::kind_name;
+use bruit_sim::{self, Fates, Network, NodeIndex, PendingPacket, Run, Scenario, Topology, compare};
 use pyo3::exceptions::PyIndexError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
@@ -28,7 +28,7 @@ use crate::wait::{SLICE, seconds};
 const STEPS: u32 = 256;
 
 #[pyclass(frozen, module = "bruit._native")]
-pub struct SimReport(sim::Report);
+pub struct SimReport(bruit_sim::Report);
 
 #[pymethods]
 impl SimReport {
@@ -38,7 +38,7 @@ impl SimReport {
 
     #[staticmethod]
     fn from_json(py: Python<'_>, text: &str) -> PyResult<SimReport> {
-        py.detach(|| sim::Report::from_json(text)).map(SimReport).or_raise()
+        py.detach(|| bruit_sim::Report::from_json(text)).map(SimReport).or_raise()
     }
 
     fn assert_reaches(&self, share: f64, within: f64) -> PyResult<()> {
@@ -106,21 +106,21 @@ pub fn sim_run(
 /// Compares reports. Returns the comparison as JSON, and its table as text.
 #[pyfunction]
 pub fn sim_compare(runs: Vec<(String, Bound<'_, SimReport>)>) -> (String, String) {
-    let runs: Vec<(&str, &sim::Report)> = runs.iter().map(|(name, report)| (&**name, &report.get().0)).collect();
+    let runs: Vec<(&str, &bruit_sim::Report)> = runs.iter().map(|(name, report)| (&**name, &report.get().0)).collect();
     let comparison = compare(&runs);
     (comparison.to_json(), comparison.to_string())
 }
 
 #[pyclass(frozen, module = "bruit._native")]
-pub struct SimWorld(Mutex<sim::World>);
+pub struct SimWorld(Mutex<bruit_sim::World>);
 
 impl SimWorld {
     /// Calls a function with the world. It does not hold the interpreter's lock while it waits for the lock of the world.
-    fn with<T: Send>(&self, py: Python<'_>, call: impl FnOnce(&mut sim::World) -> T + Send) -> T {
+    fn with<T: Send>(&self, py: Python<'_>, call: impl FnOnce(&mut bruit_sim::World) -> T + Send) -> T {
         py.detach(|| call(&mut self.lock()))
     }
 
-    fn lock(&self) -> MutexGuard<'_, sim::World> {
+    fn lock(&self) -> MutexGuard<'_, bruit_sim::World> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -129,7 +129,7 @@ impl SimWorld {
         &self,
         py: Python<'_>,
         i: usize,
-        call: impl FnOnce(&mut sim::World, NodeIndex) -> T + Send,
+        call: impl FnOnce(&mut bruit_sim::World, NodeIndex) -> T + Send,
     ) -> PyResult<T> {
         self.with(py, |world| if i < world.len() { Ok(call(world, i)) } else { Err(world.len()) })
             .map_err(|len| PyIndexError::new_err(format!("node {i} of {len}")))
@@ -144,7 +144,7 @@ impl SimWorld {
         &self,
         py: Python<'_>,
         time: Duration,
-        mut done: impl FnMut(&mut sim::World) -> bool + Send,
+        mut done: impl FnMut(&mut bruit_sim::World) -> bool + Send,
     ) -> PyResult<Option<Duration>> {
         const LOOK: Duration = Duration::from_millis(1);
         let start = self.with(py, |world| world.now().mono);
@@ -195,7 +195,7 @@ fn config(options: &[(String, String)], seeds: Vec<String>) -> PyResult<Config> 
 impl SimWorld {
     #[new]
     fn new(seed: u64, sealed: bool) -> SimWorld {
-        let mut world = sim::World::new(seed);
+        let mut world = bruit_sim::World::new(seed);
         world.sealed = sealed;
         SimWorld(Mutex::new(world))
     }
@@ -327,11 +327,11 @@ impl SimWorld {
     /// How many seconds it took until all nodes agree. None if they did not agree within `time`.
     fn run_until_agree(&self, py: Python<'_>, time: f64) -> PyResult<Option<f64>> {
         let time = seconds(Some(time))?.unwrap_or_default();
-        Ok(self.run(py, time, sim::World::agree)?.map(|took| took.as_secs_f64()))
+        Ok(self.run(py, time, bruit_sim::World::agree)?.map(|took| took.as_secs_f64()))
     }
 
     fn agree(&self, py: Python<'_>) -> bool {
-        self.with(py, sim::World::agree)
+        self.with(py, bruit_sim::World::agree)
     }
 
     fn members(&self, py: Python<'_>, i: usize) -> PyResult<Members> {

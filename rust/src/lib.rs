@@ -124,7 +124,7 @@ pub use bruit_core::runtime::{
 };
 
 // Event logs, and clocks that order what happened at different members.
-pub use bruit_core::collection::vector::Dot;
+pub use bruit_core::replication::version_vector::Dot;
 pub use bruit_core::runtime::{
     Activity, ActivityFilter, ActivityReader, EventLog, HybridClock, LogAccess, LogEvent, LogNews, LogReader, Place,
 };
@@ -172,7 +172,7 @@ pub mod sans_io {
 
 /// Where event logs keep their records: in memory, on disk, or in a [`Store`](store::Store) of yours.
 pub mod store {
-    pub use bruit_core::event_log::store::{Found, Store, StoreError, Stored};
+    pub use bruit_core::log::store::{Found, Store, StoreError, Stored};
     pub use bruit_core::runtime::store::{check, memory, segments};
 }
 

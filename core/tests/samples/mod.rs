@@ -1,18 +1,18 @@
 //! Frames of every kind, small ones and the largest possible ones.
 #![allow(dead_code)] // Each test uses a part.
 
-use bruit_core::id::{COUNTER_MAX, Epoch, Incarnation, NodeName, RunId, Version};
-use bruit_core::wire::agreement::{self, Act, Answer, News, Reply, Request, Standing, Watch, Write};
-use bruit_core::wire::cursor::Writer;
-use bruit_core::wire::extensions;
-use bruit_core::wire::frame::{
+use bruit_proto::id::{COUNTER_MAX, Epoch, Incarnation, NodeName, RunId, Version};
+use bruit_proto::wire::agreement::{self, Act, Answer, News, Reply, Request, Standing, Watch, Write};
+use bruit_proto::wire::cursor::Writer;
+use bruit_proto::wire::extensions;
+use bruit_proto::wire::frame::{
     Beats, Contact, Contacts, EXTENSION_MAX, Entries, Frame, Gossip, Graft, Hold, Ihave, Item, ItemKind, Lane, Marks,
     Record, Runs, Spans, StateEntry, SummaryEntry, Traits, Way,
 };
-use bruit_core::wire::kept::Kept;
-use bruit_core::wire::query_terms::{Terms, Texts};
-use bruit_core::wire::quorum::{self, Call, Configuration, Generation, Index, Payload, Position, Term, Voter};
-use bruit_core::wire::tools::Tool;
+use bruit_proto::wire::kept::Kept;
+use bruit_proto::wire::query_terms::{Terms, Texts};
+use bruit_proto::wire::quorum::{self, Call, Configuration, Generation, Index, Payload, Position, Term, Voter};
+use bruit_proto::wire::tools::Tool;
 
 /// The data that the frames borrow.
 pub struct Stock {

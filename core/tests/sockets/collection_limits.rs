@@ -1,7 +1,7 @@
 //! Shared collections at their limits, between real nodes.
 
 use crate::support::{LIMIT, Witness, calm, cluster, config, eventually, set};
-use bruit_core::collection::messages::{KEY_MAX, VALUE_MAX};
+use bruit_core::crdt::messages::{KEY_MAX, VALUE_MAX};
 use bruit_core::error::Code;
 use bruit_core::runtime::{Collection, CollectionKind, Copies, Operation, Wait, Write};
 

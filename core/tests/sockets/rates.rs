@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{LIMIT, calm, cluster, eventually};
 use bruit_core::Config;
-use bruit_core::collection::replica::Kind;
+use bruit_core::crdt::replica::Kind;
 use bruit_core::error::Code;
 use bruit_core::runtime::{Collection, Copies, Node, Wait};
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::support::{LIMIT, Witness, calm, config, eventually, set};
-use bruit_core::collection::circle::Copies;
 use bruit_core::error::Code;
+use bruit_core::replication::peers::Copies;
 use bruit_core::runtime::{Collection, CollectionKind, LogNews, Wait};
 use bruit_core::view::EventKind;
 

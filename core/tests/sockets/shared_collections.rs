@@ -6,9 +6,9 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::{LIMIT, Witness, calm, cluster, config, eventually};
-use bruit_core::collection::circle::Copies;
-use bruit_core::collection::replica::Kind;
+use bruit_core::crdt::replica::Kind;
 use bruit_core::error::Code;
+use bruit_core::replication::peers::Copies;
 use bruit_core::runtime::{Change, Collection, Wait};
 
 const LONG: Wait = Wait::For(LIMIT);

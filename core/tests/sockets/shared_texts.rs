@@ -3,8 +3,8 @@
 use std::sync::mpsc;
 
 use crate::support::{LIMIT, Witness, calm, cluster, config, eventually, set};
-use bruit_core::collection::circle::Copies;
 use bruit_core::error::Code;
+use bruit_core::replication::peers::Copies;
 use bruit_core::runtime::{Change, CollectionKind, Edit, Position, SharedText, Wait, Watch};
 
 const LONG: Wait = Wait::For(LIMIT);

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
-use bruit_core::event_log::store::{Found, Store, StoreError, Stored};
+use bruit_core::log::store::{Found, Store, StoreError, Stored};
 use bruit_core::rng::Rng;
 use bruit_core::runtime::store::check;
 use bruit_core::runtime::store::memory::Memory;

@@ -3,10 +3,10 @@
 use std::sync::mpsc;
 
 use crate::support::{LIMIT, Witness, calm, cluster, eventually};
-use bruit_core::collection::circle::Copies;
-use bruit_core::collection::nested;
-use bruit_core::collection::replica::Kind;
+use bruit_core::crdt::nested;
+use bruit_core::crdt::replica::Kind;
 use bruit_core::error::Code;
+use bruit_core::replication::peers::Copies;
 use bruit_core::runtime::{Change, Collection, Operation, Position, Wait, Write};
 
 const LONG: Wait = Wait::For(LIMIT);

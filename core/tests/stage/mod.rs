@@ -7,13 +7,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bruit_core::config::Config;
-use bruit_core::engine::{Engine, Identity, Inbound, Input};
-use bruit_core::id::{Epoch, Incarnation, NodeName, RunId, Version};
-use bruit_core::outbox::{Completion, Destination, Outbox, PACKETS_MAX, Via};
-use bruit_core::time::{Instant, Now, Wall};
-use bruit_core::view::{Event, EventKind, MemberState};
-use bruit_core::wire::frame::{Entries, Frame, Frames, Record, Traits};
+use bruit_proto::config::Config;
+use bruit_proto::engine::{Engine, Identity, Inbound, Input};
+use bruit_proto::id::{Epoch, Incarnation, NodeName, RunId, Version};
+use bruit_proto::outbox::{Completion, Destination, Outbox, PACKETS_MAX, Via};
+use bruit_proto::time::{Instant, Now, Wall};
+use bruit_proto::view::{Event, EventKind, MemberState};
+use bruit_proto::wire::frame::{Entries, Frame, Frames, Record, Traits};
 
 /// The run ids of the other members. Number 0 is the engine itself.
 pub fn run(i: u64) -> RunId {

@@ -1,0 +1,37 @@
+//! The clocks. No other file reads them.
+
+use bruit_proto::time::{Instant, Now, Wall};
+
+/// The time for a turn of the engine. Its wall time may be some milliseconds old, because that is faster to read.
+pub fn now() -> Now {
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    let wall = libc::CLOCK_REALTIME_COARSE;
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    let wall = libc::CLOCK_REALTIME;
+    Now { mono: mono(), wall: millis(wall) }
+}
+
+/// `CLOCK_BOOTTIME` continues while the machine sleeps, so a suspend counts as lost time. Other systems, and kernels
+/// that refuse it, use the plain monotonic clock.
+pub fn mono() -> Instant {
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    if let Some(nanos) = read(libc::CLOCK_BOOTTIME) {
+        return Instant::from_nanos(nanos);
+    }
+    Instant::from_nanos(read(libc::CLOCK_MONOTONIC).unwrap_or(0))
+}
+
+pub fn wall() -> Wall {
+    millis(libc::CLOCK_REALTIME)
+}
+
+fn millis(clock: libc::clockid_t) -> Wall {
+    Wall(read(clock).unwrap_or(0) / 1_000_000)
+}
+
+fn read(clock: libc::clockid_t) -> Option<u64> {
+    let mut t = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `t` is valid for writing.
+    let rc = unsafe { libc::clock_gettime(clock, &mut t) };
+    (rc == 0).then(|| t.tv_sec as u64 * 1_000_000_000 + t.tv_nsec as u64)
+}

@@ -1,0 +1,49 @@
+//! Creates and renames directory entries so that they survive a power failure.
+//!
+//! fsync(2) on a file does not persist its name. That takes an fsync of the directory that holds the name, and the same holds
+//! for the name of that directory.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+/// Creates a directory and its missing ancestors, and syncs the parent of each.
+///
+/// The parent of the deepest existing level is synced too: a process that created that level may have crashed before its sync.
+pub fn create_dir_all(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        // The directory may belong to a file system that is mounted on a read-only one.
+        let _ = sync_parent(path);
+        return Ok(());
+    }
+    if parent(path) != path {
+        create_dir_all(parent(path))?;
+    }
+    match fs::create_dir(path) {
+        Err(e) if !path.is_dir() => Err(e),
+        _ => sync_parent(path),
+    }
+}
+
+/// Renames a file within its directory, replacing any file of the new name. The caller has synced the file's content.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_parent(to)
+}
+
+/// Persists the creation or removal of `path`.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    match File::open(parent(path)) {
+        Ok(directory) => directory.sync_all(),
+        // A directory that is writable but not readable cannot be opened, so there is no way to sync it.
+        Err(e) if e.kind() == ErrorKind::PermissionDenied => Ok(()),
+        Err(e) => Err(e),
+    }
+}
+
+fn parent(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
+        parent => parent.unwrap_or(path),
+    }
+}

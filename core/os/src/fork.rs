@@ -1,0 +1,191 @@
+//! Forked children: every call on an inherited node returns `E_FORKED`, and no socket of the parent stays open.
+//!
+//! Only the thread that forks exists in the child. bruit's threads are gone, and a lock that one of them held stays
+//! locked for ever. So before every call takes a lock, it checks whether it runs in another process than the node's. It
+//! reads a word in a page that the kernel clears in every child (`MADV_WIPEONFORK`, Linux 4.14), which also works if
+//! the fork was a bare system call. Without such a page it compares the process id, which costs a system call, and the
+//! number of forks that the fork handler has counted. The id alone is not enough: the first process of a container has
+//! the id 1, and so has a child in a process namespace of its own.
+//!
+//! The fork handler closes the sockets and lock files. Otherwise a child that never calls exec would keep the parent's
+//! port in use and its `data_dir` locked.
+//! Handles that are dropped in the child leak their contents: their descriptors are closed already, and the numbers may
+//! belong to other files by then.
+
+use std::ops::Deref;
+use std::os::fd::AsRawFd;
+use std::ptr;
+use std::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering::*};
+
+use crate::descriptors::{Inode, Owned};
+use bruit_proto::error::{Code, Error};
+
+/// How many descriptors can be listed at once. Further ones stay open in a child until it calls exec.
+const LISTED_MAX: usize = 4096;
+
+/// Entries made by [`entry`], or 0. It is a plain array of atomics, because the fork handler may not lock or allocate.
+static LISTED: [AtomicU64; LISTED_MAX] = [const { AtomicU64::new(0) }; LISTED_MAX];
+/// The place where the search for a free entry begins.
+static HINT: AtomicUsize = AtomicUsize::new(0);
+/// How many forks there were between the first process and this one.
+static GENERATION: AtomicU32 = AtomicU32::new(0);
+/// The word in the page that the kernel clears in children: the number of the process that wrote it. Null before the
+/// first node, and [`NO_PAGE`] if the kernel has no such pages.
+static MARK: AtomicPtr<AtomicU32> = AtomicPtr::new(ptr::null_mut());
+static NO_PAGE: AtomicU32 = AtomicU32::new(0);
+/// The last number that this process or one of its ancestors took. A child continues from its parent's number, so it
+/// never takes that of an ancestor.
+static LAST: AtomicU32 = AtomicU32::new(0);
+
+/// Installs the fork handler and the page. If two threads do so at once, the handler is installed twice, which does no
+/// harm, and both use the same page. No thread waits here, because in a forked child the other thread may not exist.
+pub fn install() {
+    if MARK.load(Acquire).is_null() {
+        // SAFETY: `in_child` only uses atomics, fstat(2) and close(2), which are async-signal-safe.
+        unsafe { libc::pthread_atfork(None, None, Some(in_child)) };
+        let page = wiped_page().unwrap_or(&raw const NO_PAGE as *mut AtomicU32);
+        // The page of the slower thread is not used.
+        let _ = MARK.compare_exchange(ptr::null_mut(), page, AcqRel, Acquire);
+    }
+}
+
+/// The page is never unmapped.
+#[cfg(target_os = "linux")]
+fn wiped_page() -> Option<*mut AtomicU32> {
+    let size = size_of::<AtomicU32>();
+    let (access, kind) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+    // SAFETY: a new mapping at an address that the kernel chooses.
+    let page = unsafe { libc::mmap(ptr::null_mut(), size, access, kind, -1, 0) };
+    if page == libc::MAP_FAILED {
+        return None;
+    }
+    // SAFETY: exactly this mapping.
+    let wiped = unsafe { libc::madvise(page, size, libc::MADV_WIPEONFORK) } == 0;
+    wiped.then_some(page.cast())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn wiped_page() -> Option<*mut AtomicU32> {
+    None
+}
+
+/// A number that is not 0 and differs from that of every ancestor.
+fn this_process() -> u64 {
+    install();
+    let mark = MARK.load(Acquire);
+    if ptr::eq(mark, &NO_PAGE) {
+        return u64::from(generation()) << 32 | u64::from(std::process::id());
+    }
+    // SAFETY: `install` has mapped the page, which is never unmapped, and zero is a valid value.
+    let mark = unsafe { &*mark };
+    let number = match mark.load(Acquire) {
+        0 => {
+            let new = LAST.fetch_add(1, AcqRel) + 1;
+            mark.compare_exchange(0, new, AcqRel, Acquire).map_or_else(|other| other, |_| new)
+        }
+        number => number,
+    };
+    number.into()
+}
+
+pub fn generation() -> u32 {
+    GENERATION.load(Acquire)
+}
+
+/// Remembers a process, and knows whether the current one is a forked child of it. A process id is not enough: the
+/// first process of a container and a child in a process namespace of its own both have the id 1.
+#[derive(Debug, Default)]
+pub struct Born(AtomicU64);
+
+impl Born {
+    /// Remembers the current process.
+    pub fn here(&self) {
+        self.0.store(this_process(), Release);
+    }
+
+    pub fn nowhere(&self) {
+        self.0.store(0, Release);
+    }
+
+    /// Whether the current process is another one. False if no process was remembered.
+    pub fn elsewhere(&self) -> bool {
+        let process = self.0.load(Acquire);
+        process != 0 && process != this_process()
+    }
+}
+
+/// The error of a call on a handle that belongs to another process.
+pub fn forked() -> Error {
+    Error::new(Code::Forked, "the node was started by another process; make a new node in the child")
+}
+
+extern "C" fn in_child() {
+    GENERATION.fetch_add(1, AcqRel);
+    for slot in &LISTED {
+        let listed = slot.swap(0, AcqRel);
+        let fd = (listed >> 32) as i32 - 1;
+        // The program may have closed the descriptor, and opened another file with its number.
+        if fd >= 0 && entry(fd) == Some(listed) {
+            // SAFETY: the descriptor is ours. Its owner in this process leaks it instead of closing it again.
+            unsafe { libc::close(fd) };
+        }
+    }
+}
+
+/// The descriptor plus 1, and below it as much of the inode's number as fits. For sockets that is the whole number.
+fn entry(fd: i32) -> Option<u64> {
+    Some((fd as u64 + 1) << 32 | Inode::of(fd)?.number() & u64::from(u32::MAX))
+}
+
+/// A socket or lock file that is closed in forked children.
+#[derive(Debug)]
+pub struct Listed<T: AsRawFd> {
+    socket: Owned<T>,
+    slot: Option<usize>,
+}
+
+impl<T: AsRawFd> Listed<T> {
+    pub fn new(socket: T) -> Listed<T> {
+        let slot = entry(socket.as_raw_fd()).and_then(|mark| {
+            let first = HINT.load(Relaxed);
+            (0..LISTED_MAX)
+                .map(|i| (first + i) % LISTED_MAX)
+                .find(|&i| LISTED[i].compare_exchange(0, mark, AcqRel, Relaxed).is_ok())
+        });
+        if let Some(i) = slot {
+            HINT.store(i + 1, Relaxed);
+        }
+        Listed { socket: Owned::new(socket), slot }
+    }
+
+    /// Whether the descriptor still stands for this socket, so the program has not closed it.
+    pub fn is_ours(&self) -> bool {
+        self.socket.is_ours()
+    }
+
+    /// Whether another listed descriptor of this process stands for the same file.
+    pub fn is_listed_twice(&self) -> bool {
+        let own = self.socket.as_raw_fd();
+        let Some(inode) = Inode::of(own) else { return false };
+        let mut listed = LISTED.iter().map(|slot| (slot.load(Acquire) >> 32) as i32 - 1);
+        listed.any(|fd| fd >= 0 && fd != own && Inode::of(fd) == Some(inode))
+    }
+}
+
+impl<T: AsRawFd> Deref for Listed<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.socket
+    }
+}
+
+impl<T: AsRawFd> Drop for Listed<T> {
+    /// The entry is removed before the socket is closed, so the fork handler never closes another file.
+    fn drop(&mut self) {
+        if let Some(i) = self.slot {
+            LISTED[i].store(0, Release);
+            HINT.store(i, Relaxed);
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Random bytes from the system.
+
+use bruit_proto::error::{Code, Error, Result};
+
+pub fn random<const N: usize>() -> Result<[u8; N]> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map_err(|e| Error::new(Code::Io, format!("the system has no random numbers: {e}")))?;
+    Ok(bytes)
+}

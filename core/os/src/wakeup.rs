@@ -1,0 +1,140 @@
+//! A place where a thread sleeps until another thread wakes it, its time is over, or a signal handler has run on it.
+//!
+//! It is an event count on a futex. A thread reads the count, checks its condition, and sleeps only if the count is
+//! still the same. So no wake-up is lost between the check and the sleep, and no lock is needed. It has two properties
+//! that a condition variable does not have:
+//!
+//! - [`Bell::ring`] changes one word and makes at most one system call, so a signal handler may call it.
+//! - A signal handler that runs on the sleeping thread ends the sleep. So a program that waits for events notices the
+//!   flag that its handler has set.
+
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+#[derive(Debug, Default)]
+pub struct Bell {
+    rings: AtomicU32,
+    sleepers: AtomicU32,
+}
+
+/// Why a sleep has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Slept {
+    /// Another thread has called `ring`. The condition may still be false.
+    Rung,
+    /// The deadline has come.
+    Late,
+    /// A signal handler has run on this thread. After a fork in that handler this may be the child.
+    Signal,
+}
+
+impl Bell {
+    /// Read this before checking the condition.
+    pub fn count(&self) -> u32 {
+        self.rings.load(SeqCst)
+    }
+
+    /// Wakes all sleepers. A signal handler may call it.
+    pub fn ring(&self) {
+        self.rings.fetch_add(1, SeqCst);
+        if self.sleepers.load(SeqCst) > 0 {
+            imp::wake_all(&self.rings);
+        }
+    }
+
+    /// Sleeps unless `ring` was called since `count` was read, until `deadline` at most (`None`: for ever).
+    pub fn sleep(&self, count: u32, deadline: Option<Instant>) -> Slept {
+        let left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
+        if left.is_some_and(|left| left.is_zero()) {
+            return Slept::Late;
+        }
+        self.sleepers.fetch_add(1, SeqCst);
+        let slept = imp::sleep(&self.rings, count, left.unwrap_or(LONGEST).min(LONGEST));
+        self.sleepers.fetch_sub(1, SeqCst);
+        // After the longest sleep the caller checks its condition, and sleeps again.
+        if slept == Slept::Late && deadline.is_none_or(|at| Instant::now() < at) { Slept::Rung } else { slept }
+    }
+}
+
+/// A sleep has a limit even if the caller's wait has none. After a handler that was installed with SA_RESTART, Linux
+/// continues a sleep without a timeout, and ends one with a timeout.
+const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+
+#[cfg(all(any(target_os = "linux", target_os = "android"), target_pointer_width = "64"))]
+mod imp {
+    use super::*;
+    use std::io;
+
+    pub(super) fn sleep(word: &AtomicU32, expected: u32, time: Duration) -> Slept {
+        let time = libc::timespec { tv_sec: time.as_secs() as _, tv_nsec: time.subsec_nanos() as _ };
+        let operation = libc::FUTEX_WAIT | libc::FUTEX_PRIVATE_FLAG;
+        // SAFETY: the word and the time exist until the call returns, and the kernel only reads them.
+        let rc = unsafe { libc::syscall(libc::SYS_futex, word.as_ptr(), operation, expected, &raw const time) };
+        match io::Error::last_os_error().raw_os_error() {
+            Some(libc::ETIMEDOUT) if rc < 0 => Slept::Late,
+            Some(libc::EINTR) if rc < 0 => Slept::Signal,
+            // It was woken, or the word had changed already.
+            _ => Slept::Rung,
+        }
+    }
+
+    pub(super) fn wake_all(word: &AtomicU32) {
+        let operation = libc::FUTEX_WAKE | libc::FUTEX_PRIVATE_FLAG;
+        // SAFETY: the kernel uses the address of the word as a name, and does not access the word.
+        unsafe { libc::syscall(libc::SYS_futex, word.as_ptr(), operation, i32::MAX) };
+    }
+}
+
+/// On systems without a futex that we can use, a sleeping thread checks the count from time to time.
+#[cfg(not(all(any(target_os = "linux", target_os = "android"), target_pointer_width = "64")))]
+mod imp {
+    use super::*;
+
+    /// The time between two checks. Nobody derived it: it costs nothing, and no person notices the delay.
+    const LOOK_MS: libc::c_int = 5;
+
+    pub(super) fn sleep(word: &AtomicU32, expected: u32, time: Duration) -> Slept {
+        let until = Instant::now() + time;
+        while word.load(SeqCst) == expected {
+            if Instant::now() >= until {
+                return Slept::Late;
+            }
+            // SAFETY: no descriptors are given. A signal handler ends the call, however it was installed.
+            if unsafe { libc::poll(std::ptr::null_mut(), 0, LOOK_MS) } < 0 {
+                return Slept::Signal;
+            }
+        }
+        Slept::Rung
+    }
+
+    pub(super) fn wake_all(_: &AtomicU32) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ring_between_the_check_and_the_sleep_is_not_lost() {
+        let bell = Bell::default();
+        let count = bell.count();
+        bell.ring();
+        assert_eq!(bell.sleep(count, None), Slept::Rung);
+        assert_eq!(bell.sleep(bell.count(), Some(Instant::now())), Slept::Late);
+        assert_eq!(bell.sleep(bell.count(), Some(Instant::now() + Duration::from_millis(2))), Slept::Late);
+    }
+
+    #[test]
+    fn one_ring_wakes_all_sleepers() {
+        let bell = Bell::default();
+        let count = bell.count();
+        std::thread::scope(|scope| {
+            let sleepers: Vec<_> = (0..4).map(|_| scope.spawn(|| bell.sleep(count, None))).collect();
+            while bell.sleepers.load(SeqCst) < 4 {
+                std::thread::yield_now();
+            }
+            bell.ring();
+            assert!(sleepers.into_iter().all(|sleeper| sleeper.join().unwrap() == Slept::Rung));
+        });
+    }
+}

@@ -1,0 +1,473 @@
+//! Late listeners: a new listener gets the broadcasts that are still kept, and then the new ones.
+//!
+//! ```text
+//! listener ──▶ waits until this node knows its cluster
+//!          ──▶ this node asks the members that have been there longest (KEPT), unless it was there as long itself
+//!          ──▶ the cut: everything that is kept, in order, and then all that arrives
+//! ```
+//!
+//! At the cut each broadcast is on one side: it was delivered here before, or was never for this node, and then it is
+//! part of the history; or it still waits here, or is on its way, and then the listener gets it with all others.
+//!
+//! What was fetched stays here for `broadcast_keep`, for further listeners, and for members that ask. Its bytes are
+//! bounded by `broadcast_window`. Without late listeners none of this exists.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Bound::{Excluded, Included, Unbounded};
+
+use super::links::stream;
+use super::origins::OriginLookup;
+use super::window::KeptBroadcast;
+use super::{Cx, Plumtree, large};
+use crate::id::{Epoch, NodeName, RunId};
+use crate::membership::table::Members;
+use crate::message::{ALL_TOPICS, Body, Delivery, Listener, Manner, Passage, WEIGHT};
+use crate::outbox::{Destination, Via};
+use crate::time::{Duration, Instant, Now, Wall};
+use crate::wire::cursor::Writer;
+use crate::wire::frame::{Frame, Gossip, Way};
+use crate::wire::kept::{self, Kept, Place};
+use crate::wire::query_terms::{Except, Terms};
+
+/// How many members have to answer. One alone may have missed something, or have a smaller window.
+const SOURCES: usize = 2;
+
+/// How many members are asked at most, if some do not answer. Members of earlier versions do not.
+const ASKED_MAX: usize = 6;
+
+/// How long a member may take for a page, in gossip intervals. The number is not derived.
+const PATIENCE: u32 = 5;
+
+/// How many bytes a page has at most, if it has more than one broadcast.
+const PAGE_MAX: usize = 96 << 10;
+
+/// How many places of the window one page looks at. So a question about a rare topic costs no more than others.
+const LOOKS_MAX: usize = 4096;
+
+/// By how much the estimated time of a broadcast may be wrong. It is the margin of a GRAFT.
+pub(super) const MARGIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    listeners: VecDeque<(Listener, String)>,
+    search: Option<Search>,
+    /// How many questions this node has asked.
+    asked: u64,
+    /// Broadcasts from before this node's start.
+    earlier: BTreeMap<(RunId, u64), EarlierBroadcast>,
+    bytes: usize,
+    /// When to go on.
+    next: Option<Instant>,
+}
+
+/// The questions for the first listener.
+#[derive(Debug)]
+struct Search {
+    /// Members to ask, the best one last.
+    candidates: Vec<RunId>,
+    open: Option<Question>,
+    /// How many members have sent their last page.
+    complete: usize,
+}
+
+/// A question for one page.
+#[derive(Clone, Copy, Debug)]
+struct Question {
+    to: RunId,
+    id: u64,
+    after: Place,
+    until: Instant,
+}
+
+#[derive(Debug)]
+struct EarlierBroadcast {
+    who: (NodeName, Epoch),
+    body: Body,
+    after: u64,
+    hops: u32,
+    sent: Instant,
+    received: Instant,
+    through: Option<RunId>,
+    /// A new one that a validator accepted for this node only, while a listener waits.
+    is_for_here: bool,
+}
+
+impl Plumtree {
+    /// What this node keeps under a topic, or under all (`"*"`): in the order of time, and of one sender in the order
+    /// in which it was sent.
+    pub fn kept(&mut self, now: Now, members: &Members, topic: &str) -> Vec<Delivery> {
+        let kept = self.find(now, &members.local().name, topic, |_, is_for_here| !is_for_here);
+        kept.iter().for_each(|delivery| self.ready.hand_over(delivery));
+        kept
+    }
+
+    pub fn add_late_listener(&mut self, now: Now, listener: Listener, topic: &str) {
+        let history = self.history.get_or_insert_default();
+        history.listeners.push_back((listener, topic.into()));
+        history.next = Some(now.mono);
+    }
+
+    pub fn history_deadline(&self) -> Option<Instant> {
+        self.history.as_ref().and_then(|history| history.next)
+    }
+
+    /// How many bytes of broadcasts from before its start this node has fetched.
+    pub fn earlier_bytes(&self) -> usize {
+        self.history.as_ref().map_or(0, |history| history.bytes)
+    }
+
+    /// Goes on with what the first late listener waits for, if it is time. True: its history is complete, and
+    /// [`Plumtree::history`] has it once all broadcasts are delivered. `is_settled`: this node knows its cluster.
+    pub fn on_history_deadline(&mut self, cx: &mut Cx<'_>, members: &Members, is_settled: bool) -> bool {
+        let (now, born) = (cx.now.mono, self.born);
+        let Some(history) = self.history.as_mut().filter(|history| history.next.is_some_and(|at| at <= now)) else {
+            return false;
+        };
+        history.forget_old(now, cx.config.broadcast_keep);
+        if history.listeners.is_empty() {
+            // What was fetched stays for a while.
+            history.next = Some(now + cx.config.broadcast_keep / 4);
+            self.history.take_if(|history| history.earlier.is_empty());
+            return false;
+        }
+        history.next = Some(now + cx.config.gossip_interval);
+        if !is_settled {
+            return false;
+        }
+        let begin = || Search { candidates: candidates(cx, members, born), open: None, complete: 0 };
+        let search = history.search.get_or_insert_with(begin);
+        if let Some(question) = search.open.filter(|question| question.until > now) {
+            history.next = Some(question.until);
+            return false;
+        }
+        // A member that did not answer in time is given up.
+        search.open = None;
+        while search.complete < SOURCES
+            && let Some(run) = search.candidates.pop()
+        {
+            if let Some(to) = stream(members, run) {
+                history.ask(cx, to, run, None);
+                return false;
+            }
+        }
+        self.take_over(cx, members);
+        true
+    }
+
+    /// The history of the first late listener, and its end. `None` as long as broadcasts wait for the application, or parts
+    /// of earlier ones arrive: each broadcast has to be on one side of the cut.
+    pub fn history(&mut self, now: Now, members: &Members) -> Option<Vec<Delivery>> {
+        let earlier = self.history.iter().flat_map(|history| &history.earlier);
+        let are_complete = earlier.into_iter().all(|(&id, earlier)| !self.is_arriving(now.mono, id, &earlier.body));
+        let history = self.history.as_mut().filter(|_| self.ready.bytes() == 0 && are_complete)?;
+        let (listener, topic) = history.listeners.pop_front()?;
+        (history.search, history.next) = (None, Some(now.mono));
+        // These follow the history.
+        let waiting: BTreeSet<(RunId, u64)> = self.order.waiting().collect();
+        let me = members.local();
+        let mut found = self.find(now, &me.name, &topic, |id, _| id.0 != me.run && !waiting.contains(&id));
+        found.push(Delivery::end_of_history(me.name.clone(), me.epoch, me.run, &topic));
+        for delivery in &mut found {
+            delivery.passage.listener = Some(listener);
+            self.ready.hand_over(delivery);
+        }
+        Some(found)
+    }
+
+    /// Decides which of the fetched broadcasts are from before this node's start. They count as received from now on.
+    /// The others are on their way.
+    fn take_over(&mut self, cx: &mut Cx<'_>, members: &Members) {
+        let Some(history) = &mut self.history else { return };
+        // The times are estimates, but what was sent before an earlier broadcast is earlier.
+        let mut last: BTreeMap<RunId, u64> = BTreeMap::new();
+        for (&(run, seq), earlier) in history.earlier.iter().rev() {
+            let skipped = match self.origins.get(&run) {
+                Some(origin) => origin.before,
+                // Nothing new will come from a member that is gone.
+                None => members.find(run).map_or(u64::MAX, |_| 0),
+            };
+            if !earlier.is_for_here && (earlier.sent < self.born || seq <= skipped) {
+                last.entry(run).or_insert(seq);
+            }
+        }
+        let bytes = &mut history.bytes;
+        history.earlier.retain(|(run, seq), earlier| {
+            let is_earlier = earlier.is_for_here || last.get(run).is_some_and(|last| seq <= last);
+            *bytes -= if is_earlier { 0 } else { weight(&earlier.body) };
+            is_earlier
+        });
+        for (run, seq) in last {
+            if matches!(self.know(cx, members, run), OriginLookup::Found) {
+                let origin = self.origins.get_mut(&run).expect("we know it");
+                (origin.is_taken_over, origin.before) = (true, origin.before.max(seq));
+                if !origin.seen.covers(1, seq) {
+                    origin.top = origin.top.max(seq);
+                    self.skip(cx, run, seq);
+                }
+            } else {
+                let mut seen = self.past.take(run).unwrap_or_default();
+                seen.skip(seq);
+                self.past.put(run, seen);
+                self.trim_past(cx);
+            }
+        }
+    }
+
+    fn find(&self, now: Now, me: &str, topic: &str, is_wanted: impl Fn((RunId, u64), bool) -> bool) -> Vec<Delivery> {
+        let is_wanted = |id, is_for_here, body: &Body| {
+            is_under(topic, body) && is_wanted(id, is_for_here) && !Except::has(body.terms(), me)
+        };
+        let wall = |at: Instant| Wall(now.wall.0.saturating_sub(now.mono.since(at).as_millis() as u64));
+        let delivery =
+            |who: &(NodeName, Epoch), (run, seq), body: Body, (received, sent): (Instant, Instant), through| {
+                let mut delivery = Delivery::new(who.0.clone(), who.1, run, Manner::Broadcast { seq }, body);
+                let age = received.since(sent).as_millis() as u32;
+                delivery.passage = Passage { received: wall(received), age, through, listener: None };
+                delivery
+            };
+        let mut found: Vec<(Instant, (RunId, u64), Delivery)> = Vec::new();
+        for (received, run, seq) in self.window.in_order_of_arrival() {
+            let (Some(kept), Some(origin)) = (self.window.get(run, seq), self.origins.get(&run)) else { continue };
+            let Some(who) = origin.who.as_ref().filter(|_| is_wanted((run, seq), false, &kept.body)) else {
+                continue;
+            };
+            let Some(body) = self.whole((run, seq), &kept.body) else { continue };
+            let through = kept.by.and_then(|slot| self.links[slot as usize].as_ref()).map(|link| link.run);
+            found.push((received, (run, seq), delivery(who, (run, seq), body, (received, kept.sent), through)));
+        }
+        for (&id, earlier) in self.history.iter().flat_map(|history| &history.earlier) {
+            if is_wanted(id, earlier.is_for_here, &earlier.body)
+                && self.window.get(id.0, id.1).is_none()
+                && let Some(body) = self.whole(id, &earlier.body)
+            {
+                let times = (earlier.received, earlier.sent);
+                found.push((earlier.sent, id, delivery(&earlier.who, id, body, times, earlier.through)));
+            }
+        }
+        found.sort_by_key(|&(at, ..)| at);
+        // Each sender keeps its turns, and takes them in the order of its sequence.
+        let turns: Vec<RunId> = found.iter().map(|&(_, (run, _), _)| run).collect();
+        found.sort_by_key(|&(_, id, _)| id);
+        let mut by_origin: BTreeMap<RunId, VecDeque<Delivery>> = BTreeMap::new();
+        for (_, (run, _), delivery) in found {
+            by_origin.entry(run).or_default().push_back(delivery);
+        }
+        turns.iter().filter_map(|run| by_origin.get_mut(run)?.pop_front()).collect()
+    }
+
+    /// A broadcast is delivered and not kept. Listeners that wait find it in their history.
+    pub(super) fn keep_for_listeners(&mut self, cx: &Cx<'_>, delivery: &Delivery) {
+        let Some(history) = self.history.as_mut().filter(|history| !history.listeners.is_empty()) else { return };
+        let Manner::Broadcast { seq } = delivery.manner else { return };
+        if history.bytes + weight(&delivery.body) > cx.config.broadcast_window {
+            return;
+        }
+        let received = cx.now.mono;
+        let earlier = EarlierBroadcast {
+            who: (delivery.from.clone(), delivery.epoch),
+            body: delivery.body.clone(),
+            after: 0,
+            hops: 0,
+            sent: received - Duration::from_millis(delivery.passage.age.into()),
+            received,
+            through: delivery.passage.through,
+            is_for_here: true,
+        };
+        history.bytes += weight(&earlier.body);
+        if let Some(old) = history.earlier.insert((delivery.run, seq), earlier) {
+            history.bytes -= weight(&old.body);
+        }
+    }
+
+    // --- between members ---
+
+    /// KEPT, from a live member. `false`: it is malformed, or an answer that was not asked for.
+    pub fn on_kept(&mut self, cx: &mut Cx<'_>, from: Destination, body: &[u8]) -> bool {
+        match Kept::read(body) {
+            Ok(Kept::Ask { id, topic, after }) => {
+                self.send_page(cx, from, id, topic, after);
+                true
+            }
+            Ok(Kept::Page { id, next, broadcasts }) => self.on_page(cx, from, id, next, broadcasts),
+            Err(_) => false,
+        }
+    }
+
+    fn send_page(&mut self, cx: &mut Cx<'_>, to: Destination, id: u64, topic: &str, after: Place) {
+        let (mut page, mut next, mut looks) = (Vec::new(), None, 0);
+        let earlier = self.history.iter().flat_map(|history| match after {
+            Some(after) => history.earlier.range((Excluded(after), Unbounded)),
+            None => history.earlier.range(..),
+        });
+        let mut earlier = earlier.peekable();
+        let mut window = self.window.behind(after).peekable();
+        let mut last = after;
+        loop {
+            let from_window = match (window.peek(), earlier.peek()) {
+                (Some((id, _)), Some((other, _))) => id <= *other,
+                (Some(_), None) => true,
+                (None, Some(_)) => false,
+                (None, None) => break,
+            };
+            if looks == LOOKS_MAX || page.len() >= PAGE_MAX {
+                next = last;
+                break;
+            }
+            looks += 1;
+            let ((run, seq), who, body, after, hops, sent, is_for_here) = if from_window {
+                let Some((id, kept)) = window.next() else { break };
+                last = Some(id);
+                let Some(KeptBroadcast { body, after, hops, sent, .. }) = kept else { continue };
+                let who = self.origins.get(&id.0).and_then(|origin| origin.who.as_ref());
+                // The announcement of a large broadcast was passed on, although its parts are not all here.
+                let is_open = !self.order.is_blocked(id) || self.large.is_incomplete(id);
+                let Some(who) = who.filter(|_| is_open) else { continue };
+                (id, who, body, *after, *hops, *sent, false)
+            } else {
+                let Some((&id, earlier)) = earlier.next() else { break };
+                last = Some(id);
+                let EarlierBroadcast { who, body, after, hops, sent, is_for_here, .. } = earlier;
+                (id, who, body, *after, *hops, *sent, *is_for_here)
+            };
+            if !is_under(topic, self.announcement(run, body)) || is_for_here {
+                continue;
+            }
+            let gossip = Gossip {
+                origin: run,
+                seq,
+                hops: hops + 1,
+                age: cx.now.mono.since(sent).as_millis() as u64,
+                way: Way { repair: true, ..Way::default() },
+                topic: body.topic(),
+                data: body.data(),
+                after,
+                terms: body.terms(),
+                by: Some((&who.0, who.1)),
+            };
+            Frame::Gossip(gossip).write(&mut page);
+        }
+        self.counts.answered += 1;
+        send(cx, to, &Kept::Page { id, next, broadcasts: &page });
+    }
+
+    fn on_page(&mut self, cx: &mut Cx<'_>, from: Destination, id: u64, next: Place, page: &[u8]) -> bool {
+        let Some(history) = &mut self.history else { return false };
+        let Some(search) = &mut history.search else { return false };
+        let is_it = |question: &mut Question| (Some(question.to), question.id) == (from.run, id);
+        let Some(question) = search.open.take_if(is_it) else { return false };
+        let is_last = next <= question.after;
+        search.complete += usize::from(is_last);
+        for gossip in kept::broadcasts(page) {
+            history.add(cx, question.to, &gossip);
+        }
+        match is_last {
+            true => history.next = Some(cx.now.mono),
+            false => history.ask(cx, from, question.to, next),
+        }
+        true
+    }
+}
+
+impl History {
+    pub fn get(&self, id: (RunId, u64)) -> Option<&Body> {
+        self.earlier.get(&id).map(|earlier| &earlier.body)
+    }
+
+    /// The later broadcasts of the same origin, and when they were sent.
+    pub fn behind(&self, (run, seq): (RunId, u64)) -> impl Iterator<Item = (&Body, Instant)> {
+        let later = self.earlier.range((Excluded((run, seq)), Included((run, u64::MAX))));
+        later.map(|(_, earlier)| (&earlier.body, earlier.sent))
+    }
+
+    /// Asks a member for its next page.
+    fn ask(&mut self, cx: &mut Cx<'_>, to: Destination, run: RunId, after: Place) {
+        let (Some((_, topic)), Some(search)) = (self.listeners.front(), &mut self.search) else { return };
+        self.asked += 1;
+        let until = cx.now.mono + cx.config.gossip_interval * PATIENCE;
+        search.open = Some(Question { to: run, id: self.asked, after, until });
+        self.next = Some(until);
+        send(cx, to, &Kept::Ask { id: self.asked, topic, after });
+    }
+
+    fn add(&mut self, cx: &Cx<'_>, through: RunId, gossip: &Gossip<'_>) {
+        let &Gossip { origin, seq, hops, age, topic, data, after, terms, by, .. } = gossip;
+        let Some((Ok(name), epoch)) = by.map(|(name, epoch)| (NodeName::new(name), epoch)) else { return };
+        let (len, age) = (topic.len() + terms.len() + data.len() + OVERHEAD, Duration::from_millis(age));
+        // The parts of large broadcasts come only if they are wanted.
+        let is_wanted = self.listeners.front().is_some_and(|(_, wanted)| is_topic_of(wanted, topic));
+        let is_wanted = is_wanted || topic == large::TOPIC;
+        if !is_wanted
+            || age > cx.config.broadcast_keep
+            || self.bytes + len > cx.config.broadcast_window
+            || self.earlier.contains_key(&(origin, seq))
+        {
+            return;
+        }
+        let (received, body) = (cx.now.mono, Body::asking(topic, terms, data));
+        self.bytes += weight(&body);
+        let sent = received - age;
+        let earlier = EarlierBroadcast {
+            who: (name, epoch),
+            body,
+            after,
+            hops,
+            sent,
+            received,
+            through: Some(through),
+            is_for_here: false,
+        };
+        self.earlier.insert((origin, seq), earlier);
+    }
+
+    fn forget_old(&mut self, now: Instant, keep: Duration) {
+        let (bytes, is_over) = (&mut self.bytes, self.listeners.is_empty());
+        self.earlier.retain(|_, earlier| {
+            let is_kept = now.since(earlier.sent) <= keep && !(earlier.is_for_here && is_over);
+            *bytes -= if is_kept { 0 } else { weight(&earlier.body) };
+            is_kept
+        });
+    }
+}
+
+/// The members to ask, the best one last: random ones of those that have been there for `broadcast_keep`, or else
+/// those that have been there longest. None if this node has been there that long itself.
+fn candidates(cx: &mut Cx<'_>, members: &Members, born: Instant) -> Vec<RunId> {
+    let keep = cx.config.broadcast_keep;
+    if cx.now.mono.since(born) > keep {
+        return Vec::new();
+    }
+    let me = members.local().run;
+    let mut all: Vec<(Epoch, RunId)> =
+        members.live().filter(|(_, e)| e.run != me).map(|(_, e)| (e.epoch, e.run)).collect();
+    all.sort_unstable();
+    let since = Epoch(cx.now.wall.0.saturating_sub(keep.as_millis() as u64));
+    let old = all.partition_point(|&(epoch, _)| epoch < since);
+    cx.rng.shuffle(&mut all[..old]);
+    all.truncate(ASKED_MAX);
+    all.into_iter().rev().map(|(_, run)| run).collect()
+}
+
+/// Whether a listener of `wanted` gets this broadcast. Queries are answered in their time or not at all.
+fn is_under(wanted: &str, body: &Body) -> bool {
+    is_topic_of(wanted, large::topic_of(body)) && (body.terms().is_empty() || Terms::read(body.terms()).is_err())
+}
+
+/// Topics of bruit itself belong to no listener.
+fn is_topic_of(wanted: &str, topic: &str) -> bool {
+    !topic.starts_with("bruit/") && (wanted == ALL_TOPICS || wanted == topic)
+}
+
+/// How many bytes an earlier broadcast costs besides its content.
+const OVERHEAD: usize = size_of::<(RunId, u64, EarlierBroadcast)>() + WEIGHT;
+
+fn weight(body: &Body) -> usize {
+    body.len() + OVERHEAD
+}
+
+fn send(cx: &mut Cx<'_>, to: Destination, kept: &Kept<'_>) {
+    let mut body = Vec::new();
+    kept.write(&mut Writer(&mut body));
+    cx.out.send(Destination { via: Via::Stream, ..to }, &Frame::Kept { body: &body });
+}

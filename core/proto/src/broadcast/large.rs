@@ -1,0 +1,564 @@
+//! Large broadcasts travel in [pieces](crate::wire::pieces): first an announcement, and then parts of [`PART`] bytes. Small
+//! broadcasts pass between the parts, so none waits for a large one.
+//!
+//! For the tree each piece is a broadcast like any other: with a sequence, kept for members that missed it, and repaired.
+//! This file cuts large broadcasts into pieces where they are sent, and puts them together where they are delivered.
+//!
+//! | step | what happens |
+//! |---|---|
+//! | [`Plumtree::broadcast`] | sends the announcement. Its sequence is the number of the whole. The parts wait here |
+//! | [`Plumtree::send_parts`] | sends the next parts, while no neighbour has yet to confirm too many of them |
+//! | a piece arrives | it is passed on at once, and kept here until the others have arrived |
+//! | all pieces are here | the whole takes the place of the announcement: it is validated, waits for earlier ones, and is delivered |
+//! | a part is lost, or there is no room | the whole is given up, and reported as one [`Lost`] |
+//!
+//! Under a validated topic only the announcement waits for the verdict. Without it no member can put the parts together.
+//!
+//! Bounds: incomplete broadcasts of one origin have at most half of `broadcast_window`, and those of all origins have four
+//! times `broadcast_window`. The memory of their parts is shared with the window, as long as they are in it.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::flow::limit;
+use super::seen::SeenSequences;
+use super::window::KeptBroadcast;
+use super::{Cx, Lost, Plumtree};
+use crate::config::Config;
+use crate::id::RunId;
+use crate::membership::table::Members;
+use crate::message::{Body, DATA_TOPIC, Delivery, Manner};
+use crate::time::{Duration, Instant};
+use crate::wire::cursor::Writer;
+use crate::wire::frame::Way;
+use crate::wire::pieces::{Part, Piece};
+use crate::wire::query_terms::{Except, Terms};
+
+/// The topic of the pieces.
+pub(super) const TOPIC: &str = "bruit/large";
+
+/// Broadcasts of up to this size travel whole, because members of earlier versions know no pieces.
+pub const WHOLE_MAX: usize = 512 << 10;
+
+/// How many bytes a part has. A neighbour confirms as many at once. It delays a small broadcast behind it by 3 ms on a
+/// line of 100 Mbit/s.
+const PART: usize = 32 << 10;
+
+/// How many parts leave in one turn at most. The outbox has room for them even with many neighbours.
+const PARTS_AT_ONCE: usize = 4;
+
+/// How many incomplete broadcasts of all origins there are at most, and how many of one origin. An origin sends one after
+/// the other, so more of them are incomplete only if much is lost. As many are remembered that this node ignores.
+pub const INCOMPLETE_MAX: usize = 256;
+const INCOMPLETE_OF_ONE: usize = 16;
+
+/// How old the latest part may be if further ones are expected. On a slow line parts wait for each other. Chosen.
+const ARRIVAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(super) struct LargeBroadcasts {
+    outgoing: VecDeque<Outgoing>,
+    /// When to send the next parts, even if nothing else happens.
+    next: Option<Instant>,
+    incoming: BTreeMap<(RunId, u64), Incoming>,
+    bytes: usize,
+    /// The latest broadcasts that this node will not put together, so that the loss of further parts is not reported.
+    ignored: VecDeque<Ignored>,
+    /// What is to be reported.
+    given_up: VecDeque<Lost>,
+}
+
+/// A broadcast of this node whose parts are not all sent.
+#[derive(Debug)]
+struct Outgoing {
+    seq: u64,
+    body: Body,
+    sent: usize,
+}
+
+/// A broadcast of which pieces are missing.
+#[derive(Debug)]
+struct Incoming {
+    len: usize,
+    /// By the place where they begin.
+    parts: BTreeMap<usize, Body>,
+    bytes: usize,
+    announced: Option<Announced>,
+    /// When the last piece arrived, and when to look at this broadcast again.
+    heard: Instant,
+    check: Instant,
+}
+
+#[derive(Debug)]
+struct Announced {
+    /// Its body is the announcement.
+    delivery: Delivery,
+    sent: Instant,
+    topic: String,
+    after: u64,
+    /// The application will validate the whole. Until then the announcement is not passed on.
+    withheld: Option<(KeptBroadcast, Way)>,
+}
+
+/// A broadcast whose parts are not collected any more.
+#[derive(Debug)]
+struct Ignored {
+    id: (RunId, u64),
+    /// How many parts may still arrive.
+    parts: u64,
+}
+
+/// Whether a broadcast travels in pieces. Replicas cut what they send themselves.
+pub fn is_large(body: &Body) -> bool {
+    body.len() - body.terms().len() > WHOLE_MAX && !body.is_under(DATA_TOPIC)
+}
+
+/// The largest broadcast in pieces that a member with these options can send, or put together.
+pub fn most(config: &Config) -> usize {
+    config.broadcast_window / 2
+}
+
+/// How many bytes the parts of incomplete broadcasts have at most. All members may send a large one at the same time, and
+/// then most of them are incomplete until the end.
+pub fn incomplete_bytes_max(config: &Config) -> usize {
+    config.broadcast_window.saturating_mul(4)
+}
+
+/// The topic under which applications get a broadcast. A part has none of its own.
+pub(super) fn topic_of(body: &Body) -> &str {
+    match body.is_under(TOPIC).then(|| Piece::read(body.data())) {
+        Some(Ok(Piece::Announcement { topic, .. })) => topic,
+        _ => body.topic(),
+    }
+}
+
+fn part_of(body: &Body) -> Option<Part<'_>> {
+    match body.is_under(TOPIC).then(|| Piece::read(body.data())) {
+        Some(Ok(Piece::Part(part))) => Some(part),
+        _ => None,
+    }
+}
+
+fn parts(len: usize) -> u64 {
+    len.div_ceil(PART) as u64
+}
+
+/// How many sequences behind `seq` are missing, up to `upto`.
+fn missing(seen: &SeenSequences, seq: u64, upto: u64) -> u64 {
+    let behind = seen.missing(upto).filter(|&(_, last)| last > seq);
+    behind.map(|(first, last)| last - first.max(seq + 1) + 1).sum()
+}
+
+/// The bytes of parts that are sorted by where they begin. `None`: they are not `len` bytes without a gap.
+fn in_order<'a>(parts: impl Iterator<Item = (usize, &'a [u8])>, len: usize) -> Option<Vec<&'a [u8]>> {
+    let (mut end, mut all) = (0, Vec::new());
+    for (at, bytes) in parts {
+        if at != end {
+            return None;
+        }
+        end += bytes.len();
+        all.push(bytes);
+    }
+    (end == len).then_some(all)
+}
+
+fn piece(terms: &[u8], piece: Piece<'_>) -> Body {
+    let mut data = Vec::new();
+    piece.write(&mut Writer(&mut data));
+    Body::asking(TOPIC, terms, &data)
+}
+
+impl LargeBroadcasts {
+    pub fn deadline(&self) -> Option<Instant> {
+        if self.incoming.is_empty() {
+            return self.next;
+        }
+        let checks = self.incoming.values().map(|incoming| incoming.check);
+        checks.chain(self.next).min()
+    }
+
+    pub fn has_given_up(&self) -> bool {
+        !self.given_up.is_empty()
+    }
+
+    pub fn is_incomplete(&self, id: (RunId, u64)) -> bool {
+        self.incoming.contains_key(&id)
+    }
+
+    /// The first broadcast of that origin whose announcement goes to no other member yet.
+    pub fn first_withheld(&self, origin: RunId) -> Option<u64> {
+        let mut all = self.incoming.range((origin, 0)..=(origin, u64::MAX));
+        all.find(|(_, of_it)| of_it.announced.as_ref().is_some_and(|a| a.withheld.is_some())).map(|(&(_, seq), _)| seq)
+    }
+
+    /// The incomplete broadcast with that announcement. `None`: there is no room for another one.
+    fn entry(&mut self, id: (RunId, u64), len: usize, now: Instant) -> Option<&mut Incoming> {
+        if !self.incoming.contains_key(&id) {
+            let of_one = self.incoming.range((id.0, 0)..=(id.0, u64::MAX)).count();
+            if self.incoming.len() == INCOMPLETE_MAX || of_one == INCOMPLETE_OF_ONE {
+                return None;
+            }
+        }
+        let new = || Incoming { len, parts: BTreeMap::new(), bytes: 0, announced: None, heard: now, check: now };
+        Some(self.incoming.entry(id).or_insert_with(new))
+    }
+
+    fn has_room(&self, origin: RunId, len: usize, config: &Config) -> bool {
+        let of_it = self.incoming.range((origin, 0)..=(origin, u64::MAX)).map(|(_, incoming)| incoming.bytes);
+        self.bytes + len <= incomplete_bytes_max(config) && of_it.sum::<usize>() + len <= most(config)
+    }
+
+    fn ignore(&mut self, id: (RunId, u64), parts: u64) {
+        if self.ignored.len() == INCOMPLETE_MAX {
+            self.ignored.pop_front();
+        }
+        self.ignored.push_back(Ignored { id, parts });
+    }
+
+    fn ignored(&mut self, id: (RunId, u64)) -> Option<&mut Ignored> {
+        self.ignored.iter_mut().find(|ignored| ignored.id == id)
+    }
+
+    fn take(&mut self, id: (RunId, u64)) -> Option<Incoming> {
+        let incoming = self.incoming.remove(&id)?;
+        self.bytes -= incoming.bytes;
+        Some(incoming)
+    }
+}
+
+impl Incoming {
+    /// How many parts have yet to arrive.
+    fn missing(&self) -> u64 {
+        parts(self.len.saturating_sub(self.bytes))
+    }
+
+    fn note(&mut self, now: Instant, config: &Config) {
+        (self.heard, self.check) = (now, now + config.broadcast_keep);
+    }
+
+    /// The whole, under its own topic. `None`: parts overlap, or there is no memory for it.
+    fn join(&self, topic: &str, terms: &[u8]) -> Option<Body> {
+        let parts = self.parts.values().filter_map(part_of).map(|part| (part.at, part.bytes));
+        Body::joining(topic, terms, &in_order(parts, self.len)?)
+    }
+}
+
+impl Plumtree {
+    /// How many broadcasts are incomplete, how many bytes their parts have, and how many are ignored.
+    pub fn incomplete(&self) -> (usize, usize, usize) {
+        (self.large.incoming.len(), self.large.bytes, self.large.ignored.len())
+    }
+
+    /// Whether parts of this node's broadcasts have yet to be sent.
+    pub fn has_parts_to_send(&self) -> bool {
+        !self.large.outgoing.is_empty()
+    }
+
+    // --- sending ---
+
+    pub(super) fn announce_large(
+        &mut self,
+        cx: &mut Cx<'_>,
+        members: &Members,
+        whole: Body,
+        ordered: bool,
+    ) -> Delivery {
+        let announcement = Piece::Announcement { len: whole.data().len(), topic: whole.topic() };
+        let after = ordered.then_some(whole.topic());
+        let mut delivery = self.send_own(cx, members, piece(whole.terms(), announcement), after);
+        if let Manner::Broadcast { seq } = delivery.manner {
+            self.large.outgoing.push_back(Outgoing { seq, body: whole.clone(), sent: 0 });
+        }
+        delivery.body = whole;
+        delivery
+    }
+
+    /// Sends the next parts of this node's broadcasts. Only a quarter of what may be on its way are parts, so that a small
+    /// broadcast is never behind much of a large one.
+    pub fn send_parts(&mut self, cx: &mut Cx<'_>, members: &Members) {
+        for _ in 0..PARTS_AT_ONCE {
+            let is_busy = members.live_len() > 1 && self.is_busy(cx.now.mono, cx.config, members, limit(cx.config) / 4);
+            let Some(next) = self.large.outgoing.front_mut().filter(|_| !is_busy && !cx.out.is_half_full()) else {
+                break;
+            };
+            let (data, at) = (next.body.data(), next.sent);
+            let end = data.len().min(at + PART);
+            let part = Part { of: next.seq, len: data.len(), at, bytes: &data[at..end] };
+            let (part, is_last) = (piece(&[], Piece::Part(part)), end == data.len());
+            next.sent = end;
+            if is_last {
+                self.large.outgoing.pop_front();
+            }
+            self.send_own(cx, members, part, None);
+        }
+        // Usually a confirmation arrives before that.
+        let pause = cx.config.gossip_flush.max(Duration::from_millis(1));
+        self.large.next = self.has_parts_to_send().then(|| cx.now.mono + pause);
+    }
+
+    // --- receiving ---
+
+    /// A piece of another member's broadcast has arrived for the first time.
+    pub(super) fn on_piece(
+        &mut self,
+        cx: &mut Cx<'_>,
+        members: &Members,
+        (run, seq): (RunId, u64),
+        delivery: Delivery,
+        (kept, way): (KeptBroadcast, Way),
+    ) {
+        let body = kept.body.clone();
+        match Piece::read(body.data()) {
+            Ok(Piece::Announcement { len, topic }) => {
+                self.on_announcement(cx, members, (run, seq), (len, topic), delivery, (kept, way));
+            }
+            Ok(Piece::Part(part)) => {
+                self.pass_on(cx, run, seq, way, kept);
+                self.on_part(cx, (run, seq), part, &body);
+            }
+            Err(_) => {
+                // It may be of a later version, so members beyond this one may understand it.
+                self.counts.refused += 1;
+                self.pass_on(cx, run, seq, way, kept);
+            }
+        }
+    }
+
+    fn on_announcement(
+        &mut self,
+        cx: &mut Cx<'_>,
+        members: &Members,
+        id: (RunId, u64),
+        (len, topic): (usize, &str),
+        delivery: Delivery,
+        (kept, way): (KeptBroadcast, Way),
+    ) {
+        let (after, sent) = (kept.after, kept.sent);
+        let is_for_us = !Except::has(kept.body.terms(), &members.local().name);
+        let is_query = Terms::read(kept.body.terms()).is_ok();
+        let needs_verdict = is_for_us && !is_query && self.validations.concerns(topic);
+        let withheld = if needs_verdict {
+            Some((kept, way))
+        } else {
+            self.pass_on(cx, id.0, id.1, way, kept);
+            None
+        };
+        if !is_for_us {
+            let missing = self.large.take(id).map_or(parts(len), |incoming| incoming.missing());
+            self.large.ignore(id, missing);
+            return self.hold_back(id.0, id.1, after);
+        }
+        // What is too large to be validated here is not passed on either.
+        let most = if needs_verdict { most(cx.config).min(cx.config.validation_bytes) } else { most(cx.config) };
+        // Parts that belong to no such broadcast were forged.
+        if self.large.incoming.get(&id).is_some_and(|incoming| incoming.len != len) {
+            self.counts.refused += 1;
+            self.large.take(id);
+        }
+        self.order.block(id.0, id.1);
+        let announced = Announced { delivery, sent, topic: topic.into(), after, withheld };
+        let has_room = topic.len() + len <= most && self.large.ignored(id).is_none();
+        match self.large.entry(id, len, cx.now.mono).filter(|_| has_room) {
+            Some(incoming) => {
+                incoming.announced = Some(announced);
+                incoming.note(cx.now.mono, cx.config);
+                self.put_together(cx, id);
+            }
+            None => {
+                let missing = self.large.take(id).map_or(parts(len), |incoming| incoming.missing());
+                if self.large.ignored(id).is_none() {
+                    self.large.ignore(id, missing);
+                }
+                self.forgo(id, Some(announced));
+            }
+        }
+    }
+
+    fn on_part(&mut self, cx: &mut Cx<'_>, (run, seq): (RunId, u64), part: Part<'_>, body: &Body) {
+        let (id, now) = ((run, part.of), cx.now.mono);
+        if let Some(ignored) = self.large.ignored(id) {
+            ignored.parts = ignored.parts.saturating_sub(1);
+            return;
+        }
+        let is_announced = self.large.incoming.get(&id).is_some_and(|incoming| incoming.announced.is_some());
+        if !is_announced && self.origins.get(&run).is_some_and(|origin| origin.seen.contains(part.of)) {
+            // It is from before this node's start.
+            self.large.take(id);
+            return self.large.ignore(id, parts(part.len - part.at - part.bytes.len()));
+        }
+        let has_room = self.large.has_room(run, part.bytes.len(), cx.config);
+        let incoming = if part.of < seq { self.large.entry(id, part.len, now) } else { None };
+        let is_new = |incoming: &&mut Incoming| incoming.len == part.len && !incoming.parts.contains_key(&part.at);
+        let Some(incoming) = incoming.filter(is_new) else {
+            self.counts.refused += 1;
+            return;
+        };
+        if !has_room {
+            return self.give_up(id);
+        }
+        incoming.parts.insert(part.at, body.clone());
+        incoming.bytes += part.bytes.len();
+        incoming.note(now, cx.config);
+        self.large.bytes += part.bytes.len();
+        self.put_together(cx, id);
+    }
+
+    /// Delivers a large broadcast if all of its pieces are here, and there is room for it.
+    fn put_together(&mut self, cx: &mut Cx<'_>, id: (RunId, u64)) {
+        let (run, seq) = id;
+        let Some(incoming) = self.large.incoming.get_mut(&id).filter(|incoming| incoming.bytes >= incoming.len) else {
+            return;
+        };
+        let (Some(announced), Some(origin)) = (&incoming.announced, self.origins.get(&run)) else { return };
+        let len = announced.topic.len() + incoming.len;
+        let waits = announced.after > 0 && !self.order.is_open(run, &origin.seen, announced.after);
+        let needs_verdict = announced.withheld.is_some() && self.validations.concerns(&announced.topic);
+        let is_full = waits && self.order.bytes() + len > cx.config.broadcast_window
+            || needs_verdict && self.validations.bytes() + len > cx.config.validation_bytes;
+        if is_full {
+            incoming.check = cx.now.mono + cx.config.gossip_interval;
+            return;
+        }
+        let Some(body) = incoming.join(&announced.topic, announced.delivery.body.terms()) else {
+            return self.give_up(id);
+        };
+        let Some(Announced { mut delivery, sent, after, withheld, .. }) =
+            self.large.take(id).and_then(|incoming| incoming.announced)
+        else {
+            return;
+        };
+        delivery.body = body;
+        delivery.passage.received = cx.now.wall;
+        delivery.passage.age = cx.now.mono.since(sent).as_millis() as u32;
+        match withheld {
+            Some((kept, way)) if needs_verdict => {
+                self.counts.validated += 1;
+                self.validations.ask(id, delivery, kept, way, cx.now.mono + cx.config.validation_timeout);
+            }
+            withheld => {
+                // Nobody validates it any more.
+                withheld.into_iter().for_each(|(kept, way)| self.pass_on(cx, run, seq, way, kept));
+                self.hand_out(run, seq, after, delivery);
+            }
+        }
+    }
+
+    // --- what is lost ---
+
+    /// Looks at incomplete broadcasts whose time has come.
+    pub(super) fn check_large(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
+        self.large.next = self.large.next.filter(|&at| at > now);
+        let due = self.large.incoming.iter().filter(|(_, incoming)| incoming.check <= now).map(|(&id, _)| id);
+        for id in due.collect::<Vec<_>>() {
+            let Some(incoming) = self.large.incoming.get_mut(&id) else { continue };
+            incoming.check = now + cx.config.gossip_interval;
+            match now.since(incoming.heard) < cx.config.broadcast_keep {
+                true => self.put_together(cx, id),
+                // No member keeps the missing parts any more.
+                false => self.give_up(id),
+            }
+        }
+    }
+
+    /// The next broadcast that was given up. To be reported before anything is delivered that has waited for it.
+    pub fn given_up(&mut self) -> Option<Lost> {
+        let lost = self.large.given_up.pop_front()?;
+        self.counts.lost += lost.count;
+        Some(lost)
+    }
+
+    fn give_up(&mut self, id: (RunId, u64)) {
+        if let Some(incoming) = self.large.take(id) {
+            self.large.ignore(id, incoming.missing());
+            self.forgo(id, incoming.announced);
+        }
+    }
+
+    /// Broadcasts that follow this one wait for it no longer. Its loss is reported, unless it is a query: its sender waits
+    /// for a while only. A broadcast without an announcement is reported when that arrives, or is lost.
+    fn forgo(&mut self, (origin, seq): (RunId, u64), announced: Option<Announced>) {
+        let Some(announced) = announced else { return };
+        if matches!(announced.delivery.manner, Manner::Broadcast { .. }) {
+            self.large.given_up.push_back(Lost { origin, first: seq, last: seq, count: 1 });
+        }
+        self.hold_back(origin, seq, announced.after);
+    }
+
+    /// Sequences up to `upto` will not arrive any more. Gives up the broadcasts that have a part among them. Returns how
+    /// many of the missing sequences were parts.
+    pub(super) fn forgo_cut(&mut self, run: RunId, upto: u64) -> u64 {
+        if self.large.incoming.is_empty() && self.large.ignored.is_empty() {
+            return 0;
+        }
+        let Some(origin) = self.origins.get(&run) else { return 0 };
+        let cut = self.large.incoming.range((run, 0)..=(run, upto));
+        let cut = cut.filter(|((_, seq), it)| it.announced.is_none() || missing(&origin.seen, *seq, upto) > 0);
+        let cut: Vec<(RunId, u64)> = cut.map(|(&id, _)| id).collect();
+        cut.into_iter().for_each(|id| self.give_up(id));
+        let (Some(origin), mut parts) = (self.origins.get(&run), 0) else { return 0 };
+        for ignored in self.large.ignored.iter_mut().filter(|ignored| ignored.id.0 == run) {
+            let of_it = ignored.parts.min(missing(&origin.seen, ignored.id.1, upto).saturating_sub(parts));
+            ignored.parts -= of_it;
+            parts += of_it;
+        }
+        parts
+    }
+
+    /// A loss is reported once, with the large broadcasts that it has cut. Each of them counts as one.
+    pub(super) fn with_cut(&mut self, mut lost: Lost) -> Lost {
+        self.large.given_up.retain(|given_up| {
+            let is_other = given_up.origin != lost.origin || given_up.first > lost.last;
+            if !is_other {
+                (lost.first, lost.count) = (lost.first.min(given_up.first), lost.count + given_up.count);
+            }
+            is_other
+        });
+        lost
+    }
+
+    // --- what is kept ---
+
+    /// The broadcast as applications get it. `None`: it is a part, or not all parts are kept.
+    pub(super) fn whole(&self, id: (RunId, u64), body: &Body) -> Option<Body> {
+        if !body.is_under(TOPIC) {
+            return Some(body.clone());
+        }
+        let Ok(Piece::Announcement { len, topic }) = Piece::read(body.data()) else { return None };
+        let (parts, _) = self.kept_parts(id, len);
+        Body::joining(topic, body.terms(), &in_order(parts.into_iter(), len)?)
+    }
+
+    /// Whether further parts of a broadcast are most likely on their way, because one was sent a short while ago.
+    pub(super) fn is_arriving(&self, now: Instant, id: (RunId, u64), body: &Body) -> bool {
+        let announcement = body.is_under(TOPIC).then(|| Piece::read(body.data()));
+        let Some(Ok(Piece::Announcement { len, .. })) = announcement else { return false };
+        let (parts, last) = self.kept_parts(id, len);
+        last.is_some_and(|at| now.since(at) < ARRIVAL) && in_order(parts.into_iter(), len).is_none()
+    }
+
+    /// The parts of a broadcast that this node keeps, by where they begin, and when the last of them was sent.
+    fn kept_parts(&self, (run, seq): (RunId, u64), len: usize) -> (BTreeMap<usize, &[u8]>, Option<Instant>) {
+        let earlier = self.history.iter().flat_map(|history| history.behind((run, seq)));
+        let kept = self.window.behind(Some((run, seq))).take_while(|((origin, _), _)| *origin == run);
+        let kept = kept.filter_map(|(_, kept)| kept.map(|kept| (&kept.body, kept.sent)));
+        let (mut parts, mut bytes, mut last) = (BTreeMap::new(), 0, None);
+        for (part, sent) in earlier.chain(kept).filter_map(|(body, sent)| Some((part_of(body)?, sent))) {
+            if part.of == seq && part.len == len && parts.insert(part.at, part.bytes).is_none() {
+                (bytes, last) = (bytes + part.bytes.len(), last.max(Some(sent)));
+                if bytes == len {
+                    break;
+                }
+            }
+        }
+        (parts, last)
+    }
+
+    /// The announcement of a part, if it is kept. Other broadcasts are their own.
+    pub(super) fn announcement<'a>(&'a self, run: RunId, body: &'a Body) -> &'a Body {
+        let Some(Part { of, .. }) = part_of(body) else { return body };
+        let earlier = || self.history.iter().find_map(|history| history.get((run, of)));
+        self.window.get(run, of).map(|kept| &kept.body).or_else(earlier).unwrap_or(body)
+    }
+}

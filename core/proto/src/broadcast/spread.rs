@@ -1,0 +1,277 @@
+//! How a new broadcast goes on. There are two ways, and this file is where they differ.
+//!
+//! | | `broadcast = tree` | `broadcast = rumor` |
+//! |---|---|---|
+//! | it goes to | eager neighbours | `rumor_fanout` random members in each round; with `membership = partial`, neighbours that may not have it |
+//! | when | at once | in rounds of a [`GossipSchedule`]: soon for the first time, then each `gossip_interval` |
+//! | how often | once | `rumor_mult` · ⌈log10(n + 1)⌉ times. In one round only, if this node had missed it. A broadcast that is too large for a datagram, at most as often as there are other members besides its origin |
+//! | by | the link to that neighbour | a datagram, if it fits; at most `rumor_batch` bytes to each member in a round |
+//! | announced to | lazy neighbours | no member: comparing vectors finds what all have missed |
+//! | a gap is requested after | `gossip_flush` | two `gossip_interval`, because the broadcast is most likely on its way |
+//! | too much is on its way while | a neighbour has yet to confirm it ([`flow`](super::flow)) | it was sent to no member |
+//!
+//! Rumors work as in Demers et al. (PODC 1987) and memberlist: those that were sent least often go first, and no member
+//! says that it knows one already. With a table of all members they need no overlay, so it sleeps. Everything else is
+//! the same: sequences, windows, order, verdicts, and repair.
+//!
+//! Members of both kinds work together. A broadcast that arrives along a tree is passed on as a rumor, and a rumor is
+//! pushed along the tree.
+
+use alloc::collections::BTreeMap;
+use core::ops::Bound;
+
+use super::links::lazy_in;
+use super::window::KeptBroadcast;
+use super::{Cx, LARGE, Plumtree};
+use crate::config::{Broadcast, Config, Membership};
+use crate::id::RunId;
+use crate::membership::gossip_schedule::{self, GossipSchedule};
+use crate::membership::table::{DRAW_MAX, Members};
+use crate::outbox::{Destination, Via};
+use crate::time::{Duration, Instant, nanos};
+use crate::wire::frame::{Frame, Way};
+
+/// How many rumors wait to be sent again at most. Beyond that, those that were sent most often are dropped: by now they
+/// are known, or found by comparing vectors.
+pub const HOT_MAX: usize = 65_536;
+
+/// The rumors that still spread.
+#[derive(Debug, Default)]
+pub(super) struct Rumors {
+    gossip_schedule: GossipSchedule,
+    /// By how often each was sent, and then in the order in which they arrived.
+    hot: BTreeMap<(u32, u64), ActiveRumor>,
+    turns: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ActiveRumor {
+    id: (RunId, u64),
+    /// Other members most likely have it, so one round is enough.
+    repair: bool,
+}
+
+/// For how long a gap may be nothing but a changed order.
+pub(super) fn patience(config: &Config) -> Duration {
+    match config.broadcast {
+        Broadcast::Tree => config.gossip_flush,
+        Broadcast::Rumor => config.gossip_interval * 2,
+    }
+}
+
+/// A member that gets rumors in a round, and which of our links leads to it.
+#[derive(Clone, Copy, Debug)]
+struct RumorTarget {
+    to: Destination,
+    slot: Option<u8>,
+}
+
+impl Rumors {
+    pub fn deadline(&self) -> Option<Instant> {
+        self.gossip_schedule.deadline()
+    }
+
+    pub fn len(&self) -> usize {
+        self.hot.len()
+    }
+
+    fn add(&mut self, now: Instant, config: &Config, hot: ActiveRumor) {
+        if self.hot.len() == HOT_MAX {
+            self.hot.pop_last();
+        }
+        self.put(0, hot);
+        self.gossip_schedule.on_news(now, config);
+    }
+
+    fn put(&mut self, told: u32, hot: ActiveRumor) {
+        self.turns += 1;
+        self.hot.insert((told, self.turns), hot);
+    }
+}
+
+impl Plumtree {
+    /// Keeps a broadcast for members that miss it, and passes it on.
+    pub(super) fn pass_on(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64, way: Way, mut kept: KeptBroadcast) {
+        // If the broadcast had to wait, its origin may be gone.
+        let Some(origin) = self.origins.get_mut(&run) else { return };
+        origin.passed += kept.body.len() as u64;
+        kept.at = origin.passed;
+        origin.by_ring = way.ring && self.ring.is_used(cx.now.mono);
+        match cx.config.broadcast {
+            Broadcast::Tree => {
+                let news = origin.news.get_or_insert((seq, seq));
+                *news = (news.0.min(seq), news.1.max(seq));
+                if *news == (seq, seq) {
+                    self.fresh.push(run);
+                }
+                if !origin.by_ring {
+                    self.push(cx, run, seq, way, &mut kept);
+                }
+                self.announce_soon(cx);
+            }
+            Broadcast::Rumor => {
+                self.rumors.add(cx.now.mono, cx.config, ActiveRumor { id: (run, seq), repair: way.repair });
+            }
+        }
+        self.window.keep(cx.now.mono, run, seq, kept);
+        self.window.trim(cx.now.mono, cx.config.broadcast_window, cx.config.broadcast_keep);
+        self.stir(cx);
+    }
+
+    // --- along a tree ---
+
+    /// Sends a broadcast to the eager neighbours at once. The others get an announcement.
+    fn push(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64, way: Way, kept: &mut KeptBroadcast) {
+        let (now, Way { own, repair, .. }) = (cx.now.mono, way);
+        let Some(origin) = self.origins.get_mut(&run) else { return };
+        if !own && !repair {
+            // The origin has sent nothing for a while, and begins anew.
+            origin.lazy = None;
+        }
+        let lazy = *lazy_in(&mut self.shared, origin, own);
+        // The neighbour that pushes to this node most likely has a repaired broadcast.
+        let skip = kept.had | if repair { origin.via.map_or(0, |via| 1 << via) } else { 0 };
+        let is_unsettled = now.since(origin.pruned) < cx.config.gossip_interval * 10;
+        let eager = |slot: usize| (lazy | skip) >> slot & 1 == 0;
+        if kept.body.len() > LARGE && kept.hops > 0 && is_unsettled {
+            for (_, link) in self.links.iter().enumerate().filter(|&(slot, _)| eager(slot)) {
+                // Sent before the payload, so that neighbours which have yet to get it from others do not send it here.
+                link.iter().for_each(|link| cx.out.send(link.to, &Frame::Idontwant { origin: run, seq }));
+            }
+        }
+        let mut pushed = 0;
+        let gossip =
+            Frame::Gossip(origin.gossip(cx.config, now, (run, seq), kept, Way { repair, own, ..Way::default() }));
+        for (slot, link) in self.links.iter().enumerate().filter(|&(slot, _)| eager(slot)) {
+            if let Some(link) = link {
+                cx.out.send(link.to, &gossip);
+                self.counts.pushed += 1;
+                pushed |= 1 << slot;
+            }
+        }
+        kept.had |= pushed;
+    }
+
+    fn announce_soon(&mut self, cx: &mut Cx<'_>) {
+        if self.announce.is_none() {
+            let half = cx.config.gossip_interval / 2;
+            self.announce = Some(cx.now.mono + half + Duration::from_nanos(cx.rng.below(nanos(half) + 1)));
+        }
+    }
+
+    /// A neighbour has made its link eager. If broadcasts of that tree came by while the GRAFT was on its way, they were not
+    /// pushed there, and now they would not be announced there either. The last one of each origin follows now.
+    pub(super) fn push_late(&mut self, cx: &mut Cx<'_>, of: RunId, slot: u8, own: bool) {
+        let Some(link) = &self.links[slot as usize] else { return };
+        for &run in if own { core::slice::from_ref(&of) } else { &self.fresh } {
+            if cx.out.is_half_full() {
+                return;
+            }
+            let Some(origin) = self.origins.get(&run).filter(|origin| own || origin.lazy.is_none()) else { continue };
+            let Some((_, seq)) = origin.news else { continue };
+            if let Some(kept) = self.window.get_mut(run, seq).filter(|kept| kept.had >> slot & 1 == 0) {
+                kept.had |= 1 << slot;
+                self.counts.answered += 1;
+                let way = Way { repair: true, own, ..Way::default() };
+                cx.out.send(link.to, &Frame::Gossip(origin.gossip(cx.config, cx.now.mono, (run, seq), kept, way)));
+            }
+        }
+    }
+
+    // --- by rumors ---
+
+    /// Sends a round of rumors, if one is due.
+    pub(super) fn tell_rumors(&mut self, cx: &mut Cx<'_>, members: &Members) {
+        if !self.rumors.gossip_schedule.is_due(cx.now.mono, cx.config) {
+            return;
+        }
+        let mut told_all = self.rumors.hot.is_empty();
+        if !told_all {
+            let targets = self.targets(cx, members);
+            // Members that join later compare their vectors.
+            told_all = targets[0].is_none();
+            self.counts.rounds += u64::from(!told_all);
+            for RumorTarget { to, slot } in targets.into_iter().flatten() {
+                self.tell_one(cx, members, to, slot);
+            }
+        }
+        if told_all {
+            self.rumors.hot.clear();
+            self.rumors.gossip_schedule.stop();
+        }
+        let me = members.local().run;
+        let untold = self.rumors.hot.range(..(1, 0)).find(|(_, hot)| hot.id.0 == me);
+        let kept = untold.and_then(|(_, hot)| self.window.get(me, hot.id.1));
+        let passed = self.origins.get(&me).map_or(0, |origin| origin.passed);
+        self.told = kept.map_or(passed, |kept| kept.at - kept.body.len() as u64);
+    }
+
+    /// The members that get rumors in this round: random ones of all, or of the neighbours if the table does not list
+    /// all.
+    fn targets(&self, cx: &mut Cx<'_>, members: &Members) -> [Option<RumorTarget>; DRAW_MAX] {
+        let (mut targets, mut n) = ([None; DRAW_MAX], 0);
+        let mut add = |listener| {
+            targets[n] = Some(listener);
+            n += 1;
+        };
+        let fanout = cx.config.rumor_fanout.min(DRAW_MAX);
+        match cx.config.membership {
+            Membership::Full => {
+                members.draw(cx.rng, fanout, |_| false, |_, e| add(RumorTarget { to: e.to(), slot: None }));
+            }
+            Membership::Partial => {
+                for (slot, link) in self.links.iter().enumerate() {
+                    let Some(link) = link else { continue };
+                    add(RumorTarget { to: Destination { via: Via::Datagram, ..link.to }, slot: Some(slot as u8) });
+                }
+                cx.rng.shuffle(&mut targets[..n]);
+                targets[fanout..].fill(None);
+            }
+        }
+        targets
+    }
+
+    /// Sends rumors to one member.
+    fn tell_one(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination, slot: Option<u8>) {
+        let (me, limit) = (members.local().run, gossip_schedule::times(cx.config.rumor_mult, members.live_len()));
+        let linked = self.links.iter().enumerate().fold(0, |all, (slot, link)| all | u16::from(link.is_some()) << slot);
+        let (mut at, mut bytes, last) = (Bound::Unbounded, 0, self.rumors.turns);
+        while let Some((&place, &hot)) = self.rumors.hot.range((at, Bound::Unbounded)).next() {
+            at = Bound::Excluded(place);
+            let ((told, turn), (run, seq)) = (place, hot.id);
+            if turn > last {
+                continue;
+            }
+            let (Some(kept), Some(origin)) = (self.window.get_mut(run, seq), self.origins.get(&run)) else {
+                self.rumors.hot.remove(&place);
+                continue;
+            };
+            let bit = slot.map_or(0, |slot| 1 << slot);
+            let others = members.live_len().saturating_sub(1 + usize::from(run != me));
+            if to.run == Some(run) || kept.had & bit != 0 {
+                kept.had |= bit;
+                let all_know = if slot.is_some() { kept.had & linked == linked } else { others == 0 };
+                if all_know {
+                    self.rumors.hot.remove(&place);
+                }
+                continue;
+            }
+            if bytes > 0 && bytes + kept.body.len() > cx.config.rumor_batch || cx.out.is_half_full() {
+                return;
+            }
+            bytes += kept.body.len();
+            let by_link = kept.body.len() > cx.config.max_datagram;
+            kept.had |= bit;
+            let way = Way { repair: hot.repair, lot: true, ..Way::default() };
+            cx.out.send(to, &Frame::Gossip(origin.gossip(cx.config, cx.now.mono, hot.id, kept, way)));
+            self.counts.pushed += 1;
+            self.rumors.hot.remove(&place);
+            let most = if hot.repair { limit.min(cx.config.rumor_fanout) } else { limit };
+            // A link loses nothing, so in a small cluster each member needs the broadcast only once.
+            let most = if by_link { most.min(others) } else { most };
+            if (told as usize) + 1 < most {
+                self.rumors.put(told + 1, hot);
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Validation: under some topics a broadcast waits for the application's verdict before it goes anywhere.
+//!
+//! | | until there is a verdict | after `validation_timeout` | accepted | accepted for here | rejected |
+//! |---|---|---|---|---|---|
+//! | pushed | no | no, and never | at once, if it was in time | no | no |
+//! | announced, and sent on request | no | yes | yes | no | no |
+//! | delivered | no | no | yes | yes | no |
+//!
+//! With any verdict the broadcast counts as received. If there is no room for one, it counts as not received, and is
+//! requested later.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::window::KeptBroadcast;
+use super::{Cx, Plumtree};
+use crate::id::RunId;
+use crate::message::{ALL_TOPICS, Delivery, ValidationResult, WEIGHT};
+use crate::time::Instant;
+use crate::wire::frame::{Frame, Ihave, Way};
+
+#[derive(Debug, Default)]
+pub(super) struct Validations {
+    topics: BTreeSet<String>,
+    cases: BTreeMap<(RunId, u64), PendingValidation>,
+    /// When the broadcasts without a verdict will be late.
+    due: BTreeSet<(Instant, RunId, u64)>,
+    bytes: usize,
+    /// Broadcasts that the application has yet to be asked about.
+    questions: Vec<Delivery>,
+}
+
+#[derive(Debug)]
+struct PendingValidation {
+    delivery: Delivery,
+    after: u64,
+    /// Until the broadcast is late: what to pass on, and how.
+    kept: Option<(KeptBroadcast, Way, Instant)>,
+}
+
+impl Validations {
+    pub fn concerns(&self, topic: &str) -> bool {
+        !self.topics.is_empty() && (self.topics.contains(topic) || self.topics.contains(ALL_TOPICS))
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn concerns_any_of(&self, origin: RunId) -> bool {
+        self.cases.range((origin, 0)..=(origin, u64::MAX)).next().is_some()
+    }
+
+    /// The first broadcast of that origin that was neither announced nor sent yet.
+    pub fn first_of(&self, origin: RunId) -> Option<u64> {
+        let mut all = self.cases.range((origin, 0)..=(origin, u64::MAX));
+        all.find(|(_, case)| case.kept.is_some()).map(|(&(_, seq), _)| seq)
+    }
+
+    /// A neighbour has the broadcast as well.
+    pub fn note(&mut self, origin: RunId, seq: u64, bit: u16) {
+        if let Some((kept, ..)) = self.cases.get_mut(&(origin, seq)).and_then(|case| case.kept.as_mut()) {
+            kept.had |= bit;
+        }
+    }
+
+    pub fn ask(&mut self, id: (RunId, u64), delivery: Delivery, kept: KeptBroadcast, way: Way, until: Instant) {
+        self.bytes += delivery.body.len() + WEIGHT;
+        self.questions.push(delivery.clone());
+        self.due.insert((until, id.0, id.1));
+        self.cases.insert(id, PendingValidation { delivery, after: kept.after, kept: Some((kept, way, until)) });
+    }
+
+    fn close(&mut self, id: (RunId, u64)) -> Option<PendingValidation> {
+        let case = self.cases.remove(&id)?;
+        self.bytes -= case.delivery.body.len() + WEIGHT;
+        if let Some((.., until)) = case.kept {
+            self.due.remove(&(until, id.0, id.1));
+        }
+        Some(case)
+    }
+
+    pub fn has_questions(&self) -> bool {
+        !self.questions.is_empty()
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.due.first().map(|&(until, ..)| until)
+    }
+}
+
+impl Plumtree {
+    /// Broadcasts that the application has yet to be asked about. The caller takes them out.
+    pub fn questions(&mut self) -> &mut Vec<Delivery> {
+        &mut self.validations.questions
+    }
+
+    pub fn validated_topics(&self) -> BTreeSet<String> {
+        self.validations.topics.clone()
+    }
+
+    /// From now on only broadcasts under these topics are validated. Others that wait are accepted.
+    pub fn validate_topics(&mut self, cx: &mut Cx<'_>, topics: BTreeSet<String>) {
+        self.validations.topics = topics;
+        let validations = &self.validations;
+        let free = validations.cases.iter().filter(|(_, case)| !validations.concerns(case.delivery.body.topic()));
+        let free: Vec<(RunId, u64)> = free.map(|(&id, _)| id).collect();
+        free.into_iter().for_each(|(run, seq)| _ = self.on_verdict(cx, run, seq, ValidationResult::PassOn));
+    }
+
+    /// Applies a verdict. Ignores one that is unexpected or comes twice. Returns a rejected broadcast.
+    pub fn on_verdict(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64, result: ValidationResult) -> Option<Delivery> {
+        let PendingValidation { delivery, after, kept } = self.validations.close((run, seq))?;
+        match result {
+            ValidationResult::PassOn => {
+                if let Some((kept, way, _)) = kept {
+                    self.pass_on(cx, run, seq, way, kept);
+                }
+                self.hand_out(run, seq, after, delivery);
+                None
+            }
+            ValidationResult::KeepHere => {
+                self.window.discard(run, seq);
+                self.keep_for_listeners(cx, &delivery);
+                self.hand_out(run, seq, after, delivery);
+                None
+            }
+            ValidationResult::Reject => {
+                self.counts.rejected += 1;
+                self.window.discard(run, seq);
+                self.hold_back(run, seq, after);
+                Some(delivery)
+            }
+        }
+    }
+
+    /// Announces late broadcasts to all neighbours that may not have them. They are pushed to none.
+    pub(super) fn offer_late(&mut self, cx: &mut Cx<'_>) {
+        while let Some(&(until, run, seq)) = self.validations.due.first().filter(|due| due.0 <= cx.now.mono) {
+            self.validations.due.remove(&(until, run, seq));
+            let case = self.validations.cases.get_mut(&(run, seq));
+            let Some((kept, way, _)) = case.and_then(|case| case.kept.take()) else { continue };
+            self.counts.late += 1;
+            let (hops, own) = (kept.hops, way.own);
+            for (_, link) in self.links.iter().enumerate().filter(|(slot, _)| kept.had >> slot & 1 == 0) {
+                let Some(link) = link else { continue };
+                cx.out.send(link.to, &Frame::Ihave(Ihave { origin: run, first: seq, last: seq, hops, own }));
+            }
+            self.window.keep(cx.now.mono, run, seq, kept);
+            self.window.trim(cx.now.mono, cx.config.broadcast_window, cx.config.broadcast_keep);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Compares with neighbours, and now and then with random members, up to which sequence each origin's broadcasts have
+//! arrived.
+
+use super::links::Link;
+use super::origins::OriginLookup;
+use super::spread::patience;
+use super::{Cx, Plumtree};
+use crate::config::Broadcast;
+use crate::id::RunId;
+use crate::membership::table::Members;
+use crate::outbox::Destination;
+use crate::time::{Duration, nanos};
+use crate::wire::frame::{Frame, MARKS_MAX, Marks};
+
+/// How many comparisons follow the last new broadcast at least: some ten minutes. The number is not derived.
+const COMPARISONS: u32 = 24;
+
+impl Plumtree {
+    /// There is a new broadcast that others may have missed, or the overlay has just woken and this node may have
+    /// missed some.
+    pub fn stir(&mut self, cx: &mut Cx<'_>) {
+        let soon = cx.config.gossip_interval * 10;
+        self.comparisons = COMPARISONS;
+        if self.pause != soon || self.compare.is_none() {
+            self.pause = soon;
+            let at = cx.now.mono + soon / 2 + Duration::from_nanos(cx.rng.below(nanos(soon) + 1));
+            self.compare = Some(self.compare.map_or(at, |old| old.min(at)));
+        }
+    }
+
+    /// A member is newly listed, or back. Neighbours compare vectors as soon as there is a link. With rumors the next
+    /// comparison has to be soon, because it picks a random member.
+    pub fn on_newcomer(&mut self, cx: &mut Cx<'_>) {
+        if cx.config.broadcast == Broadcast::Rumor && !self.origins.is_empty() {
+            self.stir(cx);
+        }
+    }
+
+    /// Whether it is time to compare vectors with a member. That happens less and less often after the last broadcast,
+    /// and never if there was none.
+    pub fn compares(&mut self, cx: &mut Cx<'_>, members: &Members) -> bool {
+        if self.compare.is_none_or(|at| at > cx.now.mono) {
+            return false;
+        }
+        let pause = self.pause;
+        self.pause = (pause * 2).min(cx.config.sync_interval.max(pause));
+        let jitter = Duration::from_nanos(cx.rng.below(nanos(self.pause) / 4 + 1));
+        // Kept broadcasts are worth comparing. Afterwards it is still worth comparing that they existed.
+        self.comparisons = self.comparisons.saturating_sub(1);
+        let goes_on = self.comparisons > 0 || !self.window.is_empty();
+        self.compare = goes_on.then_some(cx.now.mono + self.pause - jitter);
+        self.sweep(cx, members);
+        true
+    }
+
+    /// Sends up to which sequence this node has received each origin. Also for origins without kept broadcasts, so that
+    /// members that missed one learn that it is lost.
+    pub fn tell(&mut self, cx: &mut Cx<'_>, to: Destination, ask: bool, neighbour: bool) {
+        self.scratch.clear();
+        let mut n = 0;
+        let from = self.cursor.take().or(RunId::new(1)).expect("one is not zero");
+        for (&run, origin) in self.origins.range(from..).chain(self.origins.range(..from)) {
+            if n == MARKS_MAX {
+                // The next vector begins here.
+                self.cursor = Some(run);
+                break;
+            }
+            if origin.by_ring && cx.now.mono.since(origin.heard) < cx.config.gossip_flush {
+                // The ring most likely brings its latest broadcast there just now. An announcement follows.
+                continue;
+            }
+            Marks::push(&mut self.scratch, run, origin.seen.top());
+            n += 1;
+        }
+        if ask || n > 0 {
+            self.counts.vectors += 1;
+            cx.out.send(to, &Frame::Vector { ask, neighbour, marks: Marks(&self.scratch) });
+        }
+    }
+
+    pub fn on_vector(&mut self, cx: &mut Cx<'_>, members: &Members, from: Destination, ask: bool, marks: Marks<'_>) {
+        let Some(by) = from.run else { return };
+        // Broadcasts from before the link existed are not on their way along it.
+        let is_new = |link: &Link| cx.now.mono.since(link.since) < cx.config.gossip_interval;
+        let wait = if self.link(by).is_some_and(is_new) { Duration::ZERO } else { patience(cx.config) };
+        for (run, seq) in marks.iter() {
+            if run == members.local().run {
+                self.on_taken(cx, members, by, run, (seq, seq));
+            } else if matches!(self.know(cx, members, run), OriginLookup::Found) {
+                self.miss(cx, run, Some((by, seq)), wait);
+            }
+        }
+        if ask {
+            self.tell(cx, from, false, false);
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Decodes files as editors save them: bytes in, text out. It serves configurations and the simulator's scenarios.
+//!
+//! The text is UTF-8, with or without a byte-order mark, or UTF-16 with one. Any other encoding is refused with the
+//! number of the line, because a wrong guess would silently change names and metadata.
+
+use alloc::format;
+use alloc::string::String;
+
+use crate::error::{Code, Error, Result};
+
+/// The text of a file, with LF at the end of each line. `E_INVALID` names the first line that is neither UTF-8 nor,
+/// after its byte-order mark, UTF-16.
+pub fn decode(bytes: &[u8]) -> Result<String> {
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => utf8(rest)?,
+    };
+    match text.find('\0') {
+        None if text.contains('\r') => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
+        None => Ok(text),
+        Some(at) => {
+            Err(refused(&text[..at], "a NUL character: the file is not text, or is UTF-16 without a byte-order mark"))
+        }
+    }
+}
+
+fn utf8(bytes: &[u8]) -> Result<String> {
+    core::str::from_utf8(bytes).map(String::from).map_err(|e| {
+        let (good, bad) = bytes.split_at(e.valid_up_to());
+        let good = core::str::from_utf8(good).expect("it is valid up to there");
+        refused(good, &format!("the byte 0x{:02x} is not UTF-8: save the file as UTF-8", bad[0]))
+    })
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String> {
+    let (pairs, rest) = bytes.as_chunks::<2>();
+    let mut text = String::with_capacity(pairs.len());
+    for char in char::decode_utf16(pairs.iter().map(|&pair| unit(pair))) {
+        match char {
+            Ok(char) => text.push(char),
+            Err(e) => {
+                let unit = e.unpaired_surrogate();
+                return Err(refused(
+                    &text,
+                    &format!("0x{unit:04x} is half a character in UTF-16: the file is damaged"),
+                ));
+            }
+        }
+    }
+    match rest {
+        [] => Ok(text),
+        _ => Err(refused(&text, "the file ends in the middle of a character of UTF-16")),
+    }
+}
+
+/// An error about the text after `before`.
+fn refused(before: &str, why: &str) -> Error {
+    Error::new(Code::Invalid, format!("line {}: {why}", super::line::lines(before).count()))
+}
+
+/// Reads from the disk. An engine without an operating system does not have this part.
+#[cfg(feature = "std")]
+mod disk {
+    use std::fs::File;
+    use std::io::Read;
+    use std::os::unix::fs::MetadataExt;
+    use std::path::Path;
+
+    use super::{Code, Config, Error, Result, String, decode, format};
+
+    /// Largest file, in bytes. No real configuration is that long.
+    const FILE_MAX: u64 = 1 << 20;
+
+    /// The text of a configuration or a scenario. Errors name the file: `E_IO`; `E_TOO_BIG` above 1 MiB; `E_INVALID` if
+    /// [`decode`] refuses the text.
+    pub fn read(path: impl AsRef<Path>) -> Result<String> {
+        let path = path.as_ref();
+        let failed = |e: std::io::Error| Error::io(path.display(), &e);
+        let file = File::open(path).map_err(failed)?;
+        let mut bytes = Vec::new();
+        file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
+        if bytes.len() as u64 > FILE_MAX {
+            return Err(Error::new(Code::TooBig, format!("{}: larger than 1 MiB", path.display())));
+        }
+        decode(&bytes).map_err(|e| in_file(path, e))
+    }
+
+    /// Puts the name of the file in front of an error about its text.
+    pub fn in_file(path: impl AsRef<Path>, e: Error) -> Error {
+        Error { text: format!("{}: {}", path.as_ref().display(), e.text), ..e }
+    }
+
+    impl Config {
+        /// [`Config::load`] for a file in UTF-8, or in UTF-16 with a byte-order mark. Errors name the file and the
+        /// line. After an error nothing has changed.
+        pub fn load_file(&mut self, path: impl AsRef<Path>) -> Result<()> {
+            let path = path.as_ref();
+            let text = read(path).map_err(super::super::unchanged)?;
+            let keys = self.keys.len();
+            self.load(&text).map_err(|e| in_file(path, e))?;
+            if self.keys.len() > keys {
+                self.note_key_file(path);
+            }
+            Ok(())
+        }
+
+        /// Says that a key comes from this file. If all users of the machine may read or change the file, a node with this
+        /// configuration logs a warning when it starts. [`Config::load_file`] calls it.
+        pub fn note_key_file(&mut self, path: impl AsRef<Path>) {
+            self.exposure.0 = self.exposure.0.take().or_else(|| exposure(path));
+        }
+
+        #[doc(hidden)]
+        pub fn exposed_key(&self) -> Option<&str> {
+            self.exposure.0.as_deref()
+        }
+    }
+
+    /// A warning if all users of the machine may read or change a file that has a key.
+    pub fn exposure(path: impl AsRef<Path>) -> Option<String> {
+        let path = path.as_ref();
+        let mode = path.metadata().ok().filter(|about| about.is_file())?.mode() & 0o777;
+        let text = || format!("{} has a key, and is open to all users (mode {mode:o}): chmod o-rw", path.display());
+        (mode & 0o006 != 0).then(text)
+    }
+}
+
+/// The warning about a file that a configuration's key has come from. It is no setting, so it makes no two
+/// configurations differ.
+#[derive(Clone, Default)]
+pub(super) struct Exposure(#[cfg(feature = "std")] Option<String>);
+
+impl PartialEq for Exposure {
+    fn eq(&self, _: &Exposure) -> bool {
+        true
+    }
+}
+
+#[cfg(feature = "std")]
+use super::Config;
+#[cfg(feature = "std")]
+pub use disk::{exposure, in_file, read};

@@ -1,0 +1,386 @@
+//! The replicated state machine: sessions, claims of keys, and small values.
+//!
+//! Every voter applies the same commands in the same order, and so has the same state, answers included. Nothing here knows the
+//! time: that a lease has run out is a command of the leader.
+//!
+//! **One number** counts everything: `last`. A grant's number is its *fence*, a change's is the key's *version*, and what is asked
+//! for first has the lowest. It starts at generation × 2³², so that it grows over the loss of a majority as well.
+//!
+//! **A claim** wants to hold a key. With one permit it is a lock, with several a semaphore, and an election is a lock whose
+//! waiting claims have priorities. A key is given to the next claim by the command that frees it: nobody polls.
+//!
+//! **Once.** An act has a number that its session never uses again. Its answer is kept until the client says that it has it, so a
+//! repeated act changes nothing and gets the same answer.
+
+mod claims;
+mod snapshot;
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+pub use self::claims::Claim;
+use self::claims::Place;
+use super::raft::bootstrap::NUMBER_MAX;
+use crate::id::{NodeName, RunId};
+use crate::time::Duration;
+use crate::wire::agreement::{
+    Act, Answer, Bytes, Command, DELEGATION_KEY, Entry, LIST_MAX, News, Refusal, Session, Standing, WRITE_MAX, Watch,
+    Write,
+};
+use crate::wire::cursor::{Reader, Writer};
+use crate::wire::quorum::{read_seats, write_seats};
+
+/// Sessions at a time. Chosen.
+pub const SESSIONS_MAX: usize = 1024;
+
+/// Acts of a session whose answers are kept. A client has no more under way.
+pub const UNSETTLED_MAX: u64 = 64;
+
+/// All keys, values and claims, in bytes. With as much for sessions and answers they fit into the largest snapshot. Chosen.
+pub const STATE_MAX: usize = 1 << 20;
+
+/// The application changes who votes by writing the names under this key. No collection's keys begin with a zero.
+pub const VOTERS_KEY: &[u8] = b"\0voters";
+
+/// Deleted keys are remembered, so that a client that was away a short while hears only what changed. Chosen.
+const GONE_MAX: usize = 1024;
+
+/// What a key, a claim or an answer counts beside its bytes.
+const WEIGHT: usize = 64;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Machine {
+    last: u64,
+    lease: Duration,
+    /// The generation has just begun: nothing is granted, because holders of the last one may not know that it is over.
+    is_resting: bool,
+    /// The number of the last end of a session. A session with an older ticket might be one that has ended.
+    ended: u64,
+    clients: BTreeMap<RunId, Client>,
+    keys: BTreeMap<Bytes, Item>,
+    /// Keys by their versions, deleted ones included.
+    changes: BTreeMap<u64, Bytes>,
+    /// The versions of deleted keys.
+    gone: BTreeSet<u64>,
+    /// Deletions up to this version are forgotten.
+    horizon: u64,
+    weight: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Client {
+    ticket: u64,
+    name: NodeName,
+    /// It has all answers below this number.
+    settled: u64,
+    answers: BTreeMap<u64, Answer>,
+    /// The keys that it holds or waits for, by the numbers of the claims.
+    claims: BTreeMap<u64, Bytes>,
+}
+
+/// A key with what is said and wanted of it. One without all that was deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Item {
+    version: u64,
+    value: Option<(NodeName, Bytes)>,
+    is_old: bool,
+    permits: u32,
+    holders: BTreeMap<Claim, u64>,
+    queue: BTreeMap<Place, Claim>,
+}
+
+/// What others want to know of a command.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Effects {
+    /// Claims that waited, and were granted.
+    pub granted: Vec<Claim>,
+    /// Sessions that have begun or ended.
+    pub sessions: Vec<RunId>,
+}
+
+/// The write that changes who votes.
+pub fn write_voters(seats: &[NodeName]) -> Write {
+    let mut names = Vec::new();
+    write_seats(&mut Writer(&mut names), seats);
+    Write { key: VOTERS_KEY.into(), expected: None, value: Some(names.into()) }
+}
+
+impl Item {
+    fn is_gone(&self) -> bool {
+        self.value.is_none() && self.holders.is_empty() && self.queue.is_empty()
+    }
+
+    fn weight(&self, key: &Bytes) -> usize {
+        let value = self.value.as_ref().map_or(0, |(name, value)| name.len() + value.len());
+        WEIGHT + key.len() + value + (self.holders.len() + self.queue.len()) * WEIGHT
+    }
+}
+
+impl Machine {
+    /// Begins a generation with the keys that this voter still has. Who votes is another matter now.
+    pub fn begin(&mut self, generation: u32, lease: Duration) {
+        self.last = self.last.max(u64::from(generation) << 32);
+        (self.lease, self.is_resting) = (lease, true);
+        self.clients.clear();
+        self.keys.retain(|key, item| item.value.is_some() && **key != *VOTERS_KEY);
+        (self.changes, self.gone, self.weight) = Default::default();
+        for (key, item) in &mut self.keys {
+            self.last += 1;
+            let value = item.value.take();
+            *item = Item { version: self.last, value, is_old: true, ..Item::default() };
+            self.changes.insert(self.last, key.clone());
+            self.weight += item.weight(key);
+        }
+        (self.ended, self.horizon) = (self.last, self.last);
+    }
+
+    pub fn apply(&mut self, command: &Command, effects: &mut Effects) {
+        match command {
+            Command::Open { session, name } => self.open(*session, name, effects),
+            Command::Act { session, number, settled, act } => {
+                let Some(client) = self.client(*session) else { return };
+                client.settled = client.settled.max(*settled);
+                client.answers = client.answers.split_off(&client.settled);
+                let is_new = !client.answers.contains_key(number);
+                if is_new && (client.settled..client.settled + UNSETTLED_MAX).contains(number) {
+                    let answer = self.act(session.run, *number, act, effects);
+                    let client = self.client(*session).expect("no act ends a session");
+                    client.answers.insert(*number, answer);
+                }
+            }
+            Command::End { session } => {
+                if self.client(*session).is_some() {
+                    self.end(session.run, effects);
+                }
+            }
+            Command::Keep { session, upto, claims } => {
+                let Some(client) = self.client(*session) else { return };
+                let unwanted = client.claims.range(..=upto).map(|(&number, _)| number);
+                let unwanted: Vec<u64> = unwanted.filter(|number| !claims.contains(number)).collect();
+                self.release_all(session.run, unwanted, effects);
+            }
+            Command::Resume => {
+                self.is_resting = false;
+                let keys: Vec<Bytes> = self.keys.keys().cloned().collect();
+                keys.iter().for_each(|key| self.grant(key, effects));
+            }
+            Command::Raise { above } if *above > self.last => {
+                self.last = ((above >> 32).min(u64::from(NUMBER_MAX) - 1) + 1) << 32
+            }
+            Command::Raise { .. } => {}
+        }
+    }
+
+    fn client(&mut self, session: Session) -> Option<&mut Client> {
+        self.clients.get_mut(&session.run).filter(|client| client.ticket == session.ticket)
+    }
+
+    fn open(&mut self, session: Session, name: &NodeName, effects: &mut Effects) {
+        // A ticket from before the last end of a session may belong to that session, whose acts could be repeated.
+        let is_known = self.clients.get(&session.run).is_some_and(|client| client.ticket >= session.ticket);
+        if is_known || session.ticket < self.ended || session.ticket > self.last || self.clients.len() >= SESSIONS_MAX {
+            return;
+        }
+        if self.clients.contains_key(&session.run) {
+            self.end(session.run, effects);
+        }
+        let (answers, claims) = Default::default();
+        let client = Client { ticket: session.ticket, name: name.clone(), settled: 0, answers, claims };
+        self.clients.insert(session.run, client);
+        // The next ticket is another one.
+        self.last += 1;
+        effects.sessions.push(session.run);
+    }
+
+    fn end(&mut self, run: RunId, effects: &mut Effects) {
+        let numbers = self.clients[&run].claims.keys().copied().collect();
+        self.release_all(run, numbers, effects);
+        self.clients.remove(&run);
+        self.last += 1;
+        self.ended = self.last;
+        effects.sessions.push(run);
+    }
+
+    fn act(&mut self, run: RunId, number: u64, act: &Act, effects: &mut Effects) -> Answer {
+        match act {
+            Act::Claim { key, permits, priority, waits } => {
+                self.claim((run, number), key, (*permits, *priority, *waits), effects)
+            }
+            Act::Release { claim, fence } => match self.fence((run, *claim)) {
+                Some(held) if held == *fence => self.release(run, *claim, effects),
+                _ => Answer::Lost,
+            },
+            Act::HandOver { claim, fence, to } => self.hand_over((run, *claim), *fence, to, effects),
+            Act::Write { writes } => self.put(run, writes),
+        }
+    }
+
+    fn put(&mut self, run: RunId, writes: &[Write]) -> Answer {
+        let current = |key| self.keys.get(key).filter(|item| !item.is_gone()).map_or(0, |item| item.version);
+        let changed = writes.iter().position(|w| w.expected.is_some_and(|version| version != current(&w.key)));
+        if let Some(at) = changed {
+            return Answer::Changed { at: at as u32, version: current(&writes[at].key) };
+        }
+        let more: usize = writes.iter().map(|w| w.value.as_ref().map_or(0, |v| WEIGHT + w.key.len() + v.len())).sum();
+        if more > 0 && self.weight + more > STATE_MAX {
+            return Answer::Refused(Refusal::Full);
+        }
+        let name = self.clients[&run].name.clone();
+        for write in writes {
+            self.change(&write.key, |item, _| {
+                item.value = write.value.as_ref().map(|value| (name.clone(), value.clone()));
+                item.is_old = false;
+            });
+        }
+        Answer::Written(self.last)
+    }
+
+    /// Changes a key, and gives it the next version.
+    fn change<T>(&mut self, key: &Bytes, change: impl FnOnce(&mut Item, u64) -> T) -> T {
+        self.last += 1;
+        let version = self.last;
+        let item = self.keys.entry(key.clone()).or_default();
+        if item.version > 0 {
+            self.changes.remove(&item.version);
+            self.gone.remove(&item.version);
+            self.weight -= item.weight(key);
+        }
+        item.version = version;
+        let result = change(item, version);
+        self.weight += item.weight(key);
+        self.changes.insert(version, key.clone());
+        if item.is_gone() {
+            self.gone.insert(version);
+        }
+        if self.gone.len() > GONE_MAX
+            && let Some(version) = self.gone.pop_first()
+            && let Some(key) = self.changes.remove(&version)
+        {
+            self.weight -= self.keys.remove(&key).map_or(0, |item| item.weight(&key));
+            self.horizon = version;
+        }
+        result
+    }
+
+    // --- what can be asked ---
+
+    /// The highest number so far.
+    pub fn last(&self) -> u64 {
+        self.last
+    }
+
+    /// The upper half of the next fence.
+    pub fn generation(&self) -> u32 {
+        (self.last >> 32) as u32
+    }
+
+    /// How long a session lasts without a renewal.
+    pub fn lease(&self) -> Duration {
+        self.lease
+    }
+
+    pub fn is_resting(&self) -> bool {
+        self.is_resting
+    }
+
+    pub fn sessions(&self) -> impl Iterator<Item = Session> + '_ {
+        self.clients.iter().map(|(&run, client)| Session { run, ticket: client.ticket })
+    }
+
+    pub fn has(&self, session: Session) -> bool {
+        self.clients.get(&session.run).is_some_and(|client| client.ticket == session.ticket)
+    }
+
+    /// The session that the run has now.
+    pub fn session(&self, run: RunId) -> Option<Session> {
+        self.clients.get(&run).map(|client| Session { run, ticket: client.ticket })
+    }
+
+    /// Whether the run's session claims [`DELEGATION_KEY`].
+    pub fn has_delegated(&self, run: RunId) -> bool {
+        self.clients.get(&run).is_some_and(|client| client.claims.values().any(|key| **key == *DELEGATION_KEY))
+    }
+
+    pub fn answer(&self, (run, number): Claim) -> Option<Answer> {
+        self.clients.get(&run)?.answers.get(&number).copied()
+    }
+
+    /// The answers that the session's client may not have.
+    pub fn answers(&self, run: RunId, settled: u64) -> impl Iterator<Item = (u64, Answer)> + '_ {
+        let answers = self.clients.get(&run).map(|client| client.answers.range(settled..));
+        answers.into_iter().flatten().map(|(&number, &answer)| (number, answer))
+    }
+
+    pub fn standing(&self, claim: Claim) -> Standing {
+        match self.fence(claim) {
+            None => Standing::Over,
+            Some(0) => Standing::Waits,
+            Some(fence) => Standing::Holds(fence),
+        }
+    }
+
+    /// Whether the session has claims that its client does not list among those that it wants.
+    pub fn has_others(&self, run: RunId, upto: u64, wanted: &[u64]) -> bool {
+        let claims = self.clients.get(&run).map(|client| client.claims.range(..=upto));
+        claims.into_iter().flatten().any(|(number, _)| !wanted.contains(number))
+    }
+
+    /// Whether changes since then can be told. A client that was away for too long, or knows what only a lost majority knew,
+    /// begins anew.
+    pub fn knows(&self, watch: &Watch) -> bool {
+        let Watch { version, gone, .. } = watch;
+        *version > 0 && *version.max(gone) >= self.horizon && *version <= self.last
+    }
+
+    /// What has changed under a prefix, as much as fits into one message.
+    pub fn news(&self, watch: &Watch) -> News {
+        let Watch { prefix, version, gone } = watch;
+        let (from, gone) = if self.knows(watch) { (*version, *gone) } else { (0, self.last) };
+        let (mut entries, mut size, mut upto) = (Vec::new(), 0, self.last);
+        for (&version, key) in self.changes.range(from + 1..) {
+            let item = &self.keys[key];
+            if !key.starts_with(prefix) || from == 0 && item.is_gone() {
+                continue;
+            }
+            size += item.weight(key);
+            if size > WRITE_MAX && !entries.is_empty() || entries.len() == LIST_MAX {
+                upto = version - 1;
+                break;
+            }
+            entries.push(self.entry(key, item));
+        }
+        News { prefix: prefix.clone(), from, upto, gone, entries }
+    }
+
+    /// The key as others see it. `None`: nobody has written or claimed it.
+    pub fn get(&self, key: &[u8]) -> Option<Entry> {
+        let (key, item) = self.keys.get_key_value(key).filter(|(_, item)| !item.is_gone())?;
+        Some(self.entry(key, item))
+    }
+
+    /// The keys that members hold.
+    pub fn held(&self) -> impl Iterator<Item = Entry> + '_ {
+        let held = self.keys.iter().filter(|(key, item)| !item.holders.is_empty() && ***key != *DELEGATION_KEY);
+        held.map(|(key, item)| self.entry(key, item))
+    }
+
+    /// The keys that applications have written.
+    pub fn written(&self) -> impl Iterator<Item = Entry> + '_ {
+        let written = self.keys.iter().filter(|(key, item)| item.value.is_some() && ***key != *VOTERS_KEY);
+        written.map(|(key, item)| self.entry(key, item))
+    }
+
+    /// Who shall vote, if the application has said so, and the number of that change.
+    pub fn wanted_voters(&self) -> Option<(u64, Vec<NodeName>)> {
+        let item = self.keys.get(VOTERS_KEY)?;
+        let (_, names) = item.value.as_ref()?;
+        // A program that writes something else there changes nothing.
+        Some((item.version, read_seats(&mut Reader::new(names)).ok()?))
+    }
+
+    fn entry(&self, key: &Bytes, item: &Item) -> Entry {
+        let name = |run: &RunId| self.clients[run].name.clone();
+        let holders = item.holders.iter().take(LIST_MAX).map(|((run, _), &fence)| (name(run), fence)).collect();
+        Entry { key: key.clone(), version: item.version, value: item.value.clone(), is_old: item.is_old, holders }
+    }
+}

@@ -1,0 +1,264 @@
+//! How a group begins. Raft starts with a configuration that somebody has written to every disk; here nobody has a disk.
+//!
+//! A founding is an election in which *every* seat has to vote:
+//!
+//! ```text
+//! timeout, and all seats are held ──▶ trial: would you? ──all──▶ new term: follow me ──all──▶ leader of a new generation
+//! ```
+//! A run agrees only if no majority of its last configuration is among the new voters, and if the founder's log is at least as
+//! up-to-date as its own (Raft §5.4.1).
+//!
+//! **No group is replaced while its majority lives.** Let C be its last committed configuration, and M a majority of C whose runs
+//! live; they hold their seats, so each is asked. A majority of C has the entry C in its log, so some run of M has it. That run
+//! sees M among the new voters, and refuses.
+//!
+//! **The old group cannot return.** All runs that live have promised the founder's term, so they ignore leaders of earlier ones,
+//! and no majority of the old voters is left to elect another. Should one of those that lost its seat live all the same, such as
+//! a process that was stopped and replaced, then the others do not listen to it. Only a majority of such processes could go on
+//! beside the new group: before a seat is given to another process, the old one has to be dead.
+//!
+//! **Other seats.** All this needs that every seat of C is asked. During a change of the seats only the new ones would be, so no
+//! generation begins then. A run that missed a change would ask the old seats, and a process that was started again knows no better
+//! than its options. So members remember the latest [`Roster`](crate::wire::quorum::Roster), and a run that knows a later one than the
+//! founder refuses.
+//!
+//! **By order.** If seats are lost for good, a person orders the others to begin without them. Nobody can check then that the old
+//! majority is dead, or cannot decide. A run that still hears a leader refuses. Should the old voters come back, the greater
+//! generation dismisses them. The order goes from seat to seat, because only a seat with the latest log can found the generation.
+//!
+//! **Lineage.** A generation is a descendant of the one whose log the founder has, or that an order replaces. If no seat has a log,
+//! nothing shows that the last group is gone, so the new one begins a lineage of its own, and the
+//! [arbiter](super::super::arbiter) decides between them if they ever meet.
+//!
+//! **A failed founding does no harm.** A run that agreed has done no more than enter a new term, as after a failed election. If
+//! the founder crashes later, those that have its state elect a leader as usual, or else all begin again.
+//!
+//! The state machine of the founder begins the generation: keys that it still has survive.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use super::super::mutants::Mutant;
+use super::log::Log;
+use super::{Conclusion, Cx, Raft, Role};
+use crate::id::{NodeName, RunId};
+use crate::time::{Duration, Instant};
+use crate::wire::quorum::{Call, Configuration, Generation, Index, Memory, Position, Term, Voter};
+
+/// No clock gives a higher number, so that there is always a next one. The year 2058.
+const CLOCK_MAX: u32 = (1 << 30) - (1 << 20);
+
+/// Fences stay below 2^62.
+pub const NUMBER_MAX: u32 = (1 << 30) - 1;
+
+#[derive(Debug)]
+pub struct Founder {
+    is_trial: bool,
+    voters: Vec<Voter>,
+    agreed: BTreeSet<RunId>,
+    memory: Memory,
+}
+
+/// An order is given up after this many election timeouts: a minute by default. Chosen.
+const ORDER_LASTS: u32 = 120;
+
+/// The application wants to begin with these seats, though others are lost.
+#[derive(Debug, Default)]
+pub struct Order {
+    number: u64,
+    until: Instant,
+    /// Empty: it is done or given up, or there was none.
+    pub seats: Vec<NodeName>,
+}
+
+impl Memory {
+    /// The number of the next generation: above all that anybody remembers, and no lower than the clock, which still grows
+    /// when nobody remembers anything.
+    pub fn next_generation(self) -> u32 {
+        (self.generation.saturating_add(1)).max(self.clock.min(CLOCK_MAX)).min(NUMBER_MAX)
+    }
+}
+
+impl Raft {
+    /// Begins a generation with these seats, of which one is this run's own, as soon as all of them agree. It has no effect if
+    /// somebody leads.
+    pub fn begin_anew(&mut self, cx: &mut Cx<'_>, seats: Vec<NodeName>) {
+        let (number, until) = (self.order.number.max(cx.clock.into()) + 1, cx.now + cx.timing.election * ORDER_LASTS);
+        self.order = Order { number, until, seats };
+        self.due = cx.now;
+    }
+
+    /// Forgets an order. If another seat still has it, this run takes it again.
+    pub fn cancel_order(&mut self) {
+        self.order = Order::default();
+    }
+
+    pub fn allow_founding(&mut self, may_found: bool) {
+        self.may_found = may_found;
+    }
+
+    /// Whether this run has agreed to a generation that `from` founds in that term.
+    pub fn has_promised(&self, from: RunId, term: Term) -> bool {
+        self.promised == Some((from, term))
+    }
+
+    /// The number of the latest generation that this run has founded by order, or 0.
+    pub fn last_reset(&self) -> u32 {
+        self.reset
+    }
+
+    /// Another seat has such an order.
+    pub(super) fn on_order(&mut self, cx: &Cx<'_>, from: RunId, voters: &[Voter], number: u64) {
+        let has = |run| voters.iter().any(|voter| voter.run == run);
+        if number > self.order.number && has(from) && has(self.me.run) && !self.hears_leader(cx) {
+            let until = cx.now + cx.timing.election * ORDER_LASTS;
+            self.order = Order { number, until, seats: voters.iter().map(|voter| voter.seat.clone()).collect() };
+        }
+    }
+
+    /// The voters of the next generation, if it is time for one: all seats are held, by runs that cannot continue the last one.
+    pub(super) fn founders(&mut self, now: Instant) -> Option<Vec<Voter>> {
+        if self.order.until <= now {
+            self.order.seats.clear();
+        }
+        if !self.may_found {
+            return None;
+        }
+        let configuration = self.log.configuration().1;
+        let seat = |voter: &Voter| voter.seat.clone();
+        let seats: Vec<NodeName> = if !self.order.seats.is_empty() {
+            self.order.seats.clone()
+        } else if self.is_outdated() || configuration.voters.is_empty() {
+            self.roster.seats.clone()
+        } else if configuration.old.iter().all(|old| configuration.voters.iter().any(|voter| voter.seat == old.seat)) {
+            configuration.voters.iter().map(seat).collect()
+        } else {
+            return None;
+        };
+        let voters: Vec<Voter> = seats.iter().map(|seat| self.holder(seat).cloned()).collect::<Option<_>>()?;
+        // Not by its epoch, which rises if this run's clock is behind that of its predecessor.
+        let has_me = voters.iter().any(|voter| voter.run == self.me.run);
+        (has_me && (self.is_ordered(&voters) || !self.is_survived(&voters))).then_some(voters)
+    }
+
+    /// These are the seats that a person has ordered to begin.
+    fn is_ordered(&self, voters: &[Voter]) -> bool {
+        voters.len() == self.order.seats.len() && voters.iter().all(|voter| self.order.seats.contains(&voter.seat))
+    }
+
+    /// A majority of this run's last configuration is among them.
+    fn is_survived(&self, voters: &[Voter]) -> bool {
+        let is_there = |run| voters.iter().any(|voter| voter.run == run);
+        self.log.configuration().1.is_quorum(is_there) && !self.rules.lack(Mutant::HastyFounder)
+    }
+
+    /// Asks all seats whether they would agree.
+    pub(super) fn sound_out(&mut self, cx: &mut Cx<'_>, voters: Vec<Voter>) -> Option<Conclusion> {
+        self.canvass(cx, true, voters)
+    }
+
+    fn canvass(&mut self, cx: &mut Cx<'_>, is_trial: bool, voters: Vec<Voter>) -> Option<Conclusion> {
+        let next = Term(self.term.0 + 1);
+        if !is_trial {
+            self.term = next;
+            self.voted_for = Some(self.me.run);
+            self.restart_timeout(cx);
+        }
+        for voter in voters.iter().filter(|voter| voter.run != self.me.run) {
+            let change = self.log.configuration().1.change;
+            let order = if self.order.seats.is_empty() { 0 } else { self.order.number };
+            let call = Call::Found { is_trial, last: self.log.last(), voters: voters.clone(), change, order };
+            self.ask(cx, voter.run, next, call);
+        }
+        let agreed = BTreeSet::from([self.me.run]);
+        self.role = Role::Founder(Founder { is_trial, voters, agreed, memory: self.recall(cx) });
+        self.count_founders(cx)
+    }
+
+    fn recall(&self, cx: &Cx<'_>) -> Memory {
+        Memory { clock: cx.clock, ..self.memory }
+    }
+
+    pub(super) fn on_found(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: RunId,
+        (group, term): (Generation, Term),
+        is_trial: bool,
+        (last, change): (Position, u64),
+        voters: &[Voter],
+    ) {
+        let has = |run| voters.iter().any(|voter| voter.run == run);
+        let is_first = group == Generation::default() && self.group == Generation::default();
+        let seats = &self.roster.seats;
+        let has_seats = voters.len() == seats.len() && voters.iter().all(|v| seats.contains(&v.seat));
+        let has_latest = (group, change) >= (self.roster.group, self.roster.change);
+        let is_free = term > self.term || !is_trial && term == self.term && self.voted_for == Some(from);
+        let granted = !self.hears_leader(cx)
+            && self.may_found
+            && has(from)
+            && has(self.me.run)
+            // Two first groups with different seats would not notice each other.
+            && (has_seats || !is_first && has_latest || self.is_ordered(voters))
+            && (self.is_ordered(voters) || !self.is_survived(voters))
+            && (group, last) >= (self.group, self.log.last())
+            && is_free;
+        if granted && !is_trial {
+            self.follow(cx, term, None);
+            (self.voted_for, self.promised) = (Some(from), Some((from, term)));
+            let older = |holder: &Voter| !voters.iter().any(|v| v.seat == holder.seat && v.epoch >= holder.epoch);
+            self.holders.retain(older);
+            let newer: Vec<Voter> =
+                voters.iter().filter(|v| self.holders.iter().all(|h| h.seat != v.seat)).cloned().collect();
+            self.holders.extend(newer);
+        }
+        let memory = self.recall(cx);
+        self.answer(cx, from, group, Call::Founding { is_trial, granted, memory });
+    }
+
+    pub(super) fn on_founding(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: RunId,
+        term: Term,
+        is_trial: bool,
+        granted: bool,
+        memory: Memory,
+    ) -> Option<Conclusion> {
+        self.remember(Memory { generation: memory.generation, ..Memory::default() });
+        let Role::Founder(founder) = &mut self.role else { return None };
+        if !granted || is_trial != founder.is_trial || !is_trial && term != self.term {
+            return None;
+        }
+        founder.agreed.insert(from);
+        founder.memory = founder.memory.merge(memory);
+        self.count_founders(cx)
+    }
+
+    fn count_founders(&mut self, cx: &mut Cx<'_>) -> Option<Conclusion> {
+        let Role::Founder(founder) = &self.role else { return None };
+        if !founder.voters.iter().all(|voter| founder.agreed.contains(&voter.run)) {
+            return None;
+        }
+        let (voters, memory) = (founder.voters.clone(), founder.memory);
+        if founder.is_trial {
+            return self.canvass(cx, false, voters);
+        }
+        let remembered = if self.rules.lack(Mutant::Forgetful) { 0 } else { memory.generation };
+        let number = Memory { generation: remembered, ..memory }.next_generation();
+        let is_ordered = self.is_ordered(&voters);
+        let ancestor = if is_ordered && !self.group.exists() { self.roster.group } else { self.group };
+        self.group = Generation::new(number, self.me.run, ancestor);
+        if is_ordered {
+            self.reset = number;
+        }
+        self.remember(Memory { generation: number, ..Memory::default() });
+        // The founder's state is the snapshot with which the log begins.
+        let base = Position { term: self.term, index: Index(1) };
+        self.log = Log::new(base, Configuration::of(voters));
+        (self.commit, self.applied) = (base.index, base.index);
+        self.roster = self.roster().expect("what a log begins with is committed");
+        self.lead(cx);
+        Some(Conclusion::Founded { lease: Duration::from_millis(memory.lease.into()) })
+    }
+}

@@ -1,0 +1,564 @@
+//! Replicas compare with each other, and one that misses something takes it over.
+//!
+//! Broadcasts bring nearly everything. What they do not bring is found here: soon after a change, and every `compare_every`, a
+//! replica sends fingerprints to another one (COMPARE). If they are equal, nothing follows. Otherwise both learn the other's
+//! version vector, and whoever lacks writes waits a moment for broadcasts that are still on their way. Then it asks for the
+//! entries in the order of their keys (PULL), with fingerprints of ranges that it has, and gets those that differ (PAGE).
+//! It asks for the next page when it has applied one, so a slow replica sets the pace.
+//!
+//! ```text
+//! idle ──lacks writes──▶ behind ──after `patience`──▶ pulling ──last page──▶ idle
+//!                           └──broadcasts brought them──▶ idle
+//! ```
+//!
+//! A page replaces what its range had: an entry that is missing there and that its sender knows was deleted. The keys up to
+//! the end of the page then keep its sender's vector (`knowledge`).
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use super::blob::Blob;
+use super::entries::{Range, Sibling};
+use super::messages::{self, Compare, Outline, Page, PageWriter, Pull, RECENT_MAX, Stored, Wants};
+use super::replica::{Outcome, Outgoing, Replica, sibling, stored};
+use crate::id::{NodeName, RunId};
+use crate::replication::acks::Heard;
+use crate::replication::newcomers::{Newcomers, Next};
+use crate::replication::partners::Choice;
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::time::{Duration, Instant, Now};
+
+/// How many ranges a PULL describes at most.
+const RANGES_MAX: usize = 256;
+
+/// A collection is described by at most about this many ranges in all: large ones have larger ranges.
+const RANGES_IN_ALL: usize = 4096;
+
+/// How often a page is asked for before another replica is.
+const TRIES_MAX: u32 = 3;
+
+#[derive(Debug, Default)]
+pub struct Repair {
+    compare_at: Option<Instant>,
+    stage: Stage,
+    /// What another member had when it last had more than this one.
+    ahead: VersionVector,
+    /// The entries of a complete replica or of all others have come once, or there was no other replica.
+    is_complete: bool,
+    newcomers: Newcomers,
+    /// If no other replica is heard of until then, nobody has more than this one.
+    alone_until: Option<Instant>,
+    /// The writers that wrote last, the newest at the end.
+    recent: VecDeque<Writer>,
+    pulls: u64,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    Idle,
+    /// That replica knows writes which are missing here, or `is_equal`: it knows the same, and has other entries.
+    Behind {
+        from: RunId,
+        theirs: VersionVector,
+        is_equal: bool,
+        until: Instant,
+    },
+    Pulling(Pulling),
+}
+
+#[derive(Debug)]
+struct Pulling {
+    from: RunId,
+    number: u64,
+    /// All up to this key is done.
+    after: Option<Blob>,
+    /// What the last PULL described.
+    ranges: Vec<Range>,
+    /// The other replica's vector with its last page.
+    theirs: Option<VersionVector>,
+    wants_whole: bool,
+    /// The other replica was not complete when it sent one of the pages.
+    is_from_newcomer: bool,
+    until: Instant,
+    tries: u32,
+    /// Since when, and how many new entries have come.
+    began: Instant,
+    received: u64,
+}
+
+impl Repair {
+    pub fn note_recent(&mut self, writer: Writer) {
+        if self.recent.back() == Some(&writer) {
+            return;
+        }
+        self.recent.retain(|&other| other != writer);
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(writer);
+    }
+
+    /// Something has changed, or is missing: replicas compare at that time, if not before.
+    pub fn expect_news(&mut self, at: Instant) {
+        self.compare_at = Some(self.compare_at.map_or(at, |planned| planned.min(at)));
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        let stage = match &self.stage {
+            Stage::Idle => None,
+            Stage::Behind { until, .. } | Stage::Pulling(Pulling { until, .. }) => Some(*until),
+        };
+        stage.into_iter().chain(self.compare_at).chain(self.alone_until).min()
+    }
+}
+
+impl Replica {
+    /// Whether the collection had what other replicas have once. Before, a key may be missing here that others show.
+    pub fn is_complete(&self) -> bool {
+        self.repair.is_complete
+    }
+
+    /// Nobody else was known to have the collection open until now, or nobody has it open any more.
+    pub(super) fn meet_others(&mut self, now: Now, out: &mut Outcome) {
+        match self.draw() {
+            None if self.repair.is_complete => {}
+            // News of another one may be on its way.
+            None => _ = self.repair.alone_until.get_or_insert(now.mono + self.settings.patience * 2),
+            Some(from) if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) => {
+                self.start_pull(now, from, None, out);
+            }
+            Some(_) => self.repair.expect_news(now.mono),
+        }
+    }
+
+    /// A replica that can be asked.
+    fn draw(&mut self) -> Option<RunId> {
+        self.peers.draw(&mut self.rng, &[])
+    }
+
+    pub(super) fn repair_tick(&mut self, now: Now, out: &mut Outcome) {
+        if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
+            self.repair.alone_until = None;
+            self.repair.is_complete |= self.peers.is_surely_alone();
+        }
+        match &mut self.repair.stage {
+            Stage::Behind { until, .. } if *until <= now.mono => {
+                let stage = core::mem::replace(&mut self.repair.stage, Stage::Idle);
+                if let Stage::Behind { from, theirs, is_equal, .. } = stage
+                    && (is_equal || !self.known.common().covers_all(&theirs))
+                {
+                    self.start_pull(now, from, Some(theirs), out);
+                }
+            }
+            Stage::Pulling(pulling) if pulling.until <= now.mono => {
+                pulling.tries += 1;
+                if pulling.tries < TRIES_MAX && self.peers.is_live(pulling.from) {
+                    self.pull(now, out);
+                } else {
+                    let &mut Pulling { from, began, received, .. } = pulling;
+                    self.peers.is_silent(now, from, (began, received), &mut out.exchanged);
+                    self.repair.stage = Stage::Idle;
+                    self.repair.expect_news(now.mono);
+                }
+            }
+            _ => {}
+        }
+        if self.repair.compare_at.is_none_or(|at| at > now.mono) {
+            return;
+        }
+        let every = self.settings.compare_every;
+        self.known.settle();
+        self.tidy_orphans();
+        self.repair.compare_at = None;
+        let Some(to) = self.draw() else { return };
+        // Not all replicas at the same time.
+        let pause = every * 3 / 4 + Duration::from_nanos(self.rng.below(crate::time::nanos(every) / 2));
+        self.repair.expect_news(now.mono + pause);
+        if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) {
+            let from = self.repair.newcomers.after_pause(&self.peers, &mut self.rng).unwrap_or(to);
+            return self.start_pull(now, from, None, out);
+        }
+        if self.has_unsent() {
+            return;
+        }
+        let known = Outline::short(self.known.common());
+        self.send_compare(to, known, Wants::Recent, out);
+    }
+
+    /// Acts on what the acknowledgements have concluded. `from`: the replica whose message they took, if any.
+    pub(super) fn follow_acks(&mut self, now: Now, from: Option<RunId>, heard: Heard, out: &mut Outcome) {
+        out.confirmed.extend(heard.confirmed);
+        if let Some(from) = from.filter(|_| heard.should_fetch && !matches!(self.repair.stage, Stage::Pulling(_))) {
+            self.start_pull(now, from, None, out);
+        }
+        if !self.has_unsent() {
+            for to in heard.to_compare {
+                self.send_compare(to, Outline::whole(self.known.common()), Wants::Nothing, out);
+            }
+        }
+    }
+
+    fn send_compare(&mut self, to: RunId, known: Outline, wants: Wants, out: &mut Outcome) {
+        self.counts.compared += 1;
+        let may_be_lost = known.dots.is_empty();
+        let bytes = messages::compare(self.settings.id, &Compare { known, entries: self.entries.fingerprint(), wants });
+        out.outgoing.push(Outgoing { to, bytes, may_be_lost });
+    }
+
+    pub(super) fn on_compare(&mut self, now: Now, from: RunId, compare: &Compare, out: &mut Outcome) {
+        if self.has_unsent() {
+            return;
+        }
+        let theirs = compare.known.restore(self.known.common());
+        let is_same = compare.entries == self.entries.fingerprint();
+        if let Some(theirs) = &theirs {
+            let is_behind = !self.known.common().covers_all(theirs);
+            if !is_behind && is_same && theirs == self.known.common() {
+                self.repair.ahead = VersionVector::default();
+                return;
+            }
+            if is_behind && is_same {
+                // The writes that are missing left nothing, or their entries have come already.
+                self.know_as_much(now, theirs, out);
+            } else if (is_behind || theirs == self.known.common()) && matches!(self.repair.stage, Stage::Idle) {
+                // The same writes leave the same entries. But one of the two may know more about some of the keys, because a
+                // replica has ended in the middle of its pages, and with it the only other copy of its last writes.
+                let (theirs, until) = (theirs.clone(), now.mono + self.settings.patience);
+                self.repair.ahead = theirs.clone();
+                self.repair.stage = Stage::Behind { from, theirs, is_equal: !is_behind, until };
+                self.counts.diverged += u64::from(!is_behind);
+            }
+        }
+        let known = match compare.wants {
+            Wants::Nothing => return,
+            Wants::Recent => Outline::recent(self.known.common(), self.repair.recent.iter().rev().copied()),
+            Wants::Whole => Outline::whole(self.known.common()),
+        };
+        let wants = match theirs {
+            Some(_) => Wants::Nothing,
+            None if compare.known.dots.is_empty() => Wants::Recent,
+            None => Wants::Whole,
+        };
+        self.send_compare(from, known, wants, out);
+    }
+
+    /// All entries are as at a replica that knows this.
+    fn know_as_much(&mut self, now: Now, theirs: &VersionVector, out: &mut Outcome) {
+        self.learn_range(None, None, theirs);
+        self.known.settle();
+        self.after_repair(now, out);
+    }
+
+    fn learn_range(&mut self, after: Option<&[u8]>, upto: Option<&[u8]>, theirs: &VersionVector) {
+        if self.known.limit_parts() {
+            self.orphans.expect();
+        }
+        self.known.learn(after, upto, theirs);
+    }
+
+    fn after_repair(&mut self, now: Now, out: &mut Outcome) {
+        self.tidy_orphans();
+        self.apply_all_waiting(now, out);
+        let known = &self.known;
+        self.peers.acks.answer_all(|writer| known.get(writer), &mut out.outgoing);
+    }
+
+    /// How many writes other replicas are known to have, and this one does not have yet.
+    pub fn behind(&self) -> u64 {
+        self.known.common().lacks(&self.repair.ahead)
+    }
+
+    // --- the side that misses something ---
+
+    fn start_pull(&mut self, now: Now, from: RunId, theirs: Option<VersionVector>, out: &mut Outcome) {
+        self.repair.pulls += 1;
+        let (number, wants_whole) = (self.repair.pulls, theirs.is_none());
+        let (after, ranges, until) = (None, Vec::new(), now.mono);
+        let (began, received) = (now.mono, 0);
+        let pulling = Pulling {
+            from,
+            number,
+            after,
+            ranges,
+            theirs,
+            wants_whole,
+            is_from_newcomer: false,
+            until,
+            tries: 0,
+            began,
+            received,
+        };
+        self.repair.stage = Stage::Pulling(pulling);
+        self.describe(true);
+        self.pull(now, out);
+    }
+
+    /// Prepares the next PULL: what is here after the last key that is done.
+    fn describe(&mut self, with_ranges: bool) {
+        let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
+        let least = self.settings.range.max(self.entries.len() / RANGES_IN_ALL);
+        pulling.ranges = match with_ranges && !self.entries.is_empty() {
+            true => self.entries.ranges(pulling.after.as_deref(), least, RANGES_MAX),
+            false => Vec::new(),
+        };
+        pulling.tries = 0;
+    }
+
+    fn pull(&mut self, now: Now, out: &mut Outcome) {
+        let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
+        pulling.until = now.mono + self.settings.patience * 4 * (1 << pulling.tries);
+        let ranges = pulling.ranges.iter().map(|range| (range.upto.as_deref(), range.fingerprint)).collect();
+        let Pulling { number, wants_whole, .. } = *pulling;
+        let pull = Pull { number, after: pulling.after.as_deref(), wants_whole, ranges };
+        let bytes = messages::pull(self.settings.id, &pull);
+        out.outgoing.push(Outgoing { to: pulling.from, bytes, may_be_lost: false });
+    }
+
+    pub(super) fn on_page(&mut self, now: Now, from: RunId, page: &Page<'_>, out: &mut Outcome) {
+        let Stage::Pulling(pulling) = &mut self.repair.stage else {
+            self.counts.pages_late += 1;
+            return;
+        };
+        let after = pulling.after.take();
+        let is_next = page.upto.is_none_or(|upto| after.as_deref().is_none_or(|after| upto > after));
+        if pulling.from != from || pulling.number != page.number || !is_next {
+            pulling.after = after;
+            self.counts.pages_late += 1;
+            return;
+        }
+        let near = pulling.theirs.as_ref().unwrap_or(self.known.common());
+        let theirs = page.known.restore(near);
+        let is_fit = page.values.iter().all(|(.., stored)| self.settings.kind.takes(stored));
+        let (Some(theirs), true) = (theirs, is_fit) else {
+            pulling.after = after;
+            if pulling.wants_whole || !is_fit {
+                self.counts.malformed += 1;
+                return;
+            }
+            // Too many members write at the same time to name only those that wrote last.
+            pulling.wants_whole = true;
+            return self.pull(now, out);
+        };
+        let ranges = core::mem::take(&mut pulling.ranges);
+        self.counts.pages += 1;
+        self.learn_names(&page.names);
+        let before = self.counts.taken_over;
+        let (after, end) = self.take_page(now, after, &ranges, page, &theirs, out);
+        let count = self.counts.taken_over - before;
+        self.peers.has_received(now, from, count);
+        let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
+        pulling.received += count;
+        pulling.is_from_newcomer |= page.is_of_newcomer;
+        let (pulled, is_from_newcomer) = ((pulling.began, pulling.received), pulling.is_from_newcomer);
+        if end == End::Reached {
+            self.repair.stage = Stage::Idle;
+            self.known.settle();
+            self.after_repair(now, out);
+            self.repair.expect_news(now.mono + self.settings.compare_soon);
+            if self.peers.has_fetched(now, from, pulled, &theirs, &mut out.exchanged) {
+                self.send_compare(from, Outline::whole(self.known.common()), Wants::Nothing, out);
+            }
+            return self.end_pull(now, from, is_from_newcomer, out);
+        }
+        self.repair.pulls += 1;
+        let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
+        (pulling.number, pulling.after, pulling.theirs) = (self.repair.pulls, after, Some(theirs));
+        // A range that has changed here is asked for whole, or it might change each time.
+        self.describe(end != End::Changed);
+        self.pull(now, out);
+    }
+
+    /// All entries of that replica have come.
+    fn end_pull(&mut self, now: Now, from: RunId, is_newcomer: bool, out: &mut Outcome) {
+        let next = match is_newcomer && !self.repair.is_complete {
+            true => self.repair.newcomers.after(from, &self.peers, &self.settings.name, &mut self.rng),
+            false => Next::Complete,
+        };
+        match next {
+            Next::Complete => (self.repair.is_complete, self.repair.newcomers) = (true, Newcomers::default()),
+            Next::Ask(next) => self.start_pull(now, next, None, out),
+            Next::Pause => self.repair.expect_news(now.mono + self.settings.patience),
+        }
+    }
+
+    pub(super) fn learn_names(&mut self, names: &[(Writer, &str)]) {
+        for &(writer, name) in names {
+            if let (false, Ok(name)) = (self.names.contains_key(&writer), NodeName::new(name)) {
+                self.names.insert(writer, name);
+            }
+        }
+    }
+
+    /// Returns up to which key everything is done, and why the page ended there.
+    fn take_page(
+        &mut self,
+        now: Now,
+        after: Option<Blob>,
+        ranges: &[Range],
+        page: &Page<'_>,
+        theirs: &VersionVector,
+        out: &mut Outcome,
+    ) -> (Option<Blob>, End) {
+        let (mut after, mut values, mut same) = (after, &page.values[..], page.same.iter().peekable());
+        let all = [Range { upto: None, fingerprint: 0 }];
+        for (number, range) in (if ranges.is_empty() { &all } else { ranges }).iter().enumerate() {
+            let upto = range.upto.as_deref();
+            let is_whole = page.upto.is_none_or(|end| upto.is_some_and(|upto| upto <= end));
+            let upto = if is_whole { upto } else { page.upto };
+            if is_whole && same.next_if(|&&same| same == number as u64).is_some() {
+                if self.entries.fingerprint_of(after.as_deref(), upto) != range.fingerprint {
+                    return (after, End::Changed);
+                }
+            } else {
+                let end = values.partition_point(|(key, ..)| upto.is_none_or(|upto| *key <= upto));
+                let (of_range, rest) = values.split_at(end);
+                values = rest;
+                self.take_range(now, (after.as_deref(), upto), of_range, theirs, out);
+            }
+            self.learn_range(after.as_deref(), upto, theirs);
+            after = upto.map(Blob::new);
+            if after.is_none() {
+                return (None, End::Reached);
+            }
+            if !is_whole {
+                break;
+            }
+        }
+        (after, End::OfPage)
+    }
+
+    /// Makes the entries between two keys what they are when both replicas' writes are known.
+    pub(super) fn take_range(
+        &mut self,
+        now: Now,
+        (after, upto): (Option<&[u8]>, Option<&[u8]>),
+        theirs: &[(&[u8], Dot, Stored<'_>)],
+        they_know: &VersionVector,
+        out: &mut Outcome,
+    ) {
+        let mut groups = theirs.chunk_by(|(key, ..), (next, ..)| key == next).peekable();
+        let mut changes: Vec<(Blob, Vec<Dot>, Vec<Sibling>)> = Vec::new();
+        let (known, window) = (&self.known, self.settings.window);
+        // A write that this replica knows and no longer has was deleted.
+        let news = |key: &[u8], group: &[(&[u8], Dot, Stored<'_>)], is_here: &dyn Fn(Dot) -> bool| {
+            let known = known.of(key);
+            let new = group.iter().filter(|(_, dot, _)| !known.covers(*dot) && !is_here(*dot));
+            new.map(|(_, dot, stored)| sibling(*dot, stored, window, now.mono)).collect::<Vec<_>>()
+        };
+        for entry in self.entries.after(after).take_while(|entry| upto.is_none_or(|upto| *entry.key <= *upto)) {
+            while let Some(group) = groups.next_if(|group| group[0].0 < &*entry.key) {
+                let key = group[0].0;
+                changes.push((Blob::new(key), Vec::new(), news(key, group, &|_| false)));
+            }
+            let group = groups.next_if(|group| group[0].0 == &*entry.key).unwrap_or_default();
+            let is_there = |dot: Dot| group.binary_search_by_key(&dot, |(_, dot, _)| *dot).is_ok();
+            // A write that the other replica knows and no longer has was deleted there.
+            let gone = entry.siblings().map(|sibling| sibling.dot);
+            let gone = gone.filter(|&dot| they_know.covers(dot) && !is_there(dot)).collect();
+            let is_here = |dot: Dot| entry.siblings().any(|sibling| sibling.dot == dot);
+            changes.push((entry.key.clone(), gone, news(&entry.key, group, &is_here)));
+        }
+        for group in groups {
+            let key = group[0].0;
+            changes.push((Blob::new(key), Vec::new(), news(key, group, &|_| false)));
+        }
+        for (key, gone, new) in changes.into_iter().filter(|(_, gone, new)| !gone.is_empty() || !new.is_empty()) {
+            self.counts.taken_over += (gone.len() + new.len()) as u64;
+            new.iter().filter(|new| !they_know.covers(new.dot)).for_each(|new| self.on_orphan(&key, new.dot));
+            self.take_over(now, &key, &gone, new, out);
+        }
+    }
+
+    // --- the side that has more ---
+
+    pub(super) fn on_pull(&mut self, now: Now, from: RunId, pull: &Pull<'_>, out: &mut Outcome) {
+        if self.has_unsent() {
+            // A page would show values that may be replaced before their delta leaves. It is asked for again.
+            return;
+        }
+        // A page says one vector for all of its keys.
+        let (known, bound) = self.known.after(pull.after);
+        let all = [(None, 0)];
+        let ranges = if pull.ranges.is_empty() { &all[..] } else { &pull.ranges[..] };
+        let (mut page, mut after, mut end) = (PageWriter::default(), pull.after, bound.map(|bound| &**bound));
+        let (mut count, theirs) = (0, self.peers.known_by(from));
+        'ranges: for (number, &(upto, fingerprint)) in ranges.iter().enumerate() {
+            let is_whole = bound.is_none_or(|bound| upto.is_some_and(|upto| *upto <= **bound));
+            if is_whole && !pull.ranges.is_empty() && self.entries.fingerprint_of(after, upto) == fingerprint {
+                page.same.push(number as u64);
+            } else {
+                let is_in = |key: &[u8]| upto.is_none_or(|upto| *key <= *upto) && bound.is_none_or(|b| *key <= **b);
+                for entry in self.entries.after(after).take_while(|entry| is_in(&entry.key)) {
+                    let mut siblings: Vec<&Sibling> = entry.siblings().collect();
+                    siblings.sort_unstable_by_key(|sibling| sibling.dot);
+                    let is_new = |sibling: &&&Sibling| theirs.is_none_or(|theirs| !theirs.covers(sibling.dot));
+                    count += siblings.iter().filter(is_new).count() as u64;
+                    for sibling in siblings {
+                        page.write(&entry.key, sibling.dot, &stored(sibling, now.mono));
+                    }
+                    if page.bytes() >= self.settings.page {
+                        end = Some(&entry.key);
+                        break 'ranges;
+                    }
+                }
+            }
+            if !is_whole {
+                end = bound.map(|bound| &**bound);
+                break;
+            }
+            (after, end) = (upto, upto);
+        }
+        let is_common = known == self.known.common();
+        let known = match pull.wants_whole || !is_common {
+            true => Outline::whole(known),
+            false => Outline::recent(known, self.repair.recent.iter().rev().copied()),
+        };
+        let name = |writer: Writer| self.names.get(&writer).map_or("", |name| &**name);
+        page.is_of_newcomer = !self.repair.is_complete;
+        let bytes = page.finish((self.settings.id, pull.number), end, &known, name);
+        let is_last = end.is_none();
+        out.outgoing.push(Outgoing { to: from, bytes, may_be_lost: false });
+        self.peers.has_served(now, from, count, is_last, &mut out.exchanged);
+    }
+
+    // --- exchanges with a result ---
+
+    /// Compares with one replica now; `None`: with one that is chosen. Returns the number of the exchange, which is in
+    /// [`Outcome::exchanged`] when it is over; `None`: there are too many already. Send what is unsent before.
+    pub fn exchange(&mut self, now: Now, with: Option<NodeName>, out: &mut Outcome) -> Option<u64> {
+        let id = self.peers.begin_exchange(now, with, self.known.common())?;
+        self.exchange_tick(now, out);
+        Some(id)
+    }
+
+    /// How this replica chooses the ones that it compares with. `me`: this member's name.
+    pub fn choose_by(&mut self, choice: Choice, me: NodeName) {
+        self.peers.choose_by(choice, me);
+    }
+
+    pub fn stop_exchange(&mut self, id: u64) {
+        self.peers.stop_exchange(id);
+    }
+
+    pub(super) fn exchange_tick(&mut self, now: Now, out: &mut Outcome) {
+        while let Some(with) = self.peers.next_exchange(now, &mut self.rng, &mut out.exchanged) {
+            // One pull at a time. Repair that nobody waits for begins anew afterwards. So does a pull that is older than its exchange.
+            let peers = &self.peers;
+            let is_busy = matches!(&self.repair.stage, Stage::Pulling(p) if peers.is_exchanging_with(p.from, p.began));
+            if !is_busy {
+                self.start_pull(now, with, None, out);
+            }
+        }
+    }
+}
+
+/// Why a page was not followed further.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    OfPage,
+    /// All keys are done.
+    Reached,
+    /// A range that was the same has changed here since.
+    Changed,
+}

@@ -1,0 +1,150 @@
+//! Several writes at once: all of them, or none.
+//!
+//! All are checked before the first one is applied, so nothing is ever taken back. That holds for this replica, under one lock.
+//! The others get the writes with the next deltas, and may see some of them a moment earlier than the rest.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::blob::Blob;
+use super::entries::Value;
+use super::quota::Growth;
+use super::replica::{Kind, Replica};
+use super::write::plus;
+use crate::error::{Code, Error, Result};
+use crate::time::{Duration, Now};
+
+/// One write of several.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Write<'a> {
+    pub key: &'a [u8],
+    pub operation: Operation<'a>,
+    /// It expires after this time. Only for [`Operation::Put`] and [`Operation::Insert`].
+    pub life: Option<Duration>,
+    /// Only if the key has this version in this replica; 0: if it has no value. For maps and sets.
+    pub if_version: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation<'a> {
+    /// Writes a value into a map.
+    Put(&'a [u8]),
+    /// Adds the key to a set, as an element.
+    Insert,
+    /// Adds to a counter.
+    Add(i64),
+    /// Deletes a key of a map, or an element of a set.
+    Delete,
+    /// Deletes all keys that begin with this one. Values and additions that this replica does not know yet stay. Counters allow it, too.
+    /// If a member adds to a key at the same time, all that this member has added there stays.
+    DeleteAll,
+}
+
+impl<'a> Write<'a> {
+    pub fn new(key: &'a [u8], operation: Operation<'a>) -> Write<'a> {
+        Write { key, operation, life: None, if_version: None }
+    }
+}
+
+/// The changes that the writes checked so far will make.
+#[derive(Default)]
+struct Planned<'a> {
+    growth: Growth,
+    /// The length of the longest value for each key.
+    longest: BTreeMap<&'a [u8], usize>,
+    /// This writer's parts of a counter.
+    parts: BTreeMap<&'a [u8], i64>,
+}
+
+impl Replica {
+    /// Applies all writes in their order. Versions are compared before the first of them. Returns the number of the last write,
+    /// for [`Replica::wait`]. `gone` receives the keys that [`Operation::DeleteAll`] has deleted.
+    ///
+    /// `E_CHANGED`: a key has another version; and the errors of [`Replica::put`], [`Replica::insert`], [`Replica::add`] and
+    /// [`Replica::delete`]. Nothing changed then.
+    pub fn write_all(&mut self, now: Now, writes: &[Write<'_>], gone: &mut Vec<Blob>) -> Result<u64> {
+        let mut planned = Planned::default();
+        for (n, write) in writes.iter().enumerate() {
+            self.check_write(now, write, &mut planned).map_err(|e| match writes.len() {
+                1 => e,
+                _ => Error { text: format!("writes[{n}]: {}", e.text), ..e },
+            })?;
+        }
+        for Write { key, operation, life, .. } in writes {
+            match operation {
+                Operation::Put(value) => self.put_value(now, key, *life, || Value::Bytes(Blob::new(value))),
+                Operation::Insert => self.put_value(now, key, *life, || Value::Number(0)),
+                Operation::Add(number) => {
+                    let (own, before) = self.own_part(now.mono, key);
+                    // Within 64 bits, because the sums were planned.
+                    self.set_own_part(now, key, own, before + number)
+                }
+                Operation::Delete => self.remove(now, key),
+                Operation::DeleteAll => {
+                    let first = gone.len();
+                    gone.extend(self.entries.with_prefix(key).map(|entry| entry.key.clone()));
+                    gone[first..].iter().for_each(|key| _ = self.remove(now, key));
+                    self.last_write()
+                }
+            };
+        }
+        Ok(self.last_write())
+    }
+
+    fn check_write<'a>(&self, now: Now, write: &Write<'a>, planned: &mut Planned<'a>) -> Result<()> {
+        let &Write { key, operation, life, if_version } = write;
+        let value = match operation {
+            Operation::Put(value) => {
+                self.must_be(Kind::Map, "a value")?;
+                value.len()
+            }
+            Operation::Insert => {
+                self.must_be(Kind::Set, "an element")?;
+                0
+            }
+            Operation::Add(number) => {
+                self.must_be(Kind::Counter, "a number")?;
+                let before = planned.parts.get(key).copied().unwrap_or_else(|| self.own_part(now.mono, key).1);
+                planned.parts.insert(key, plus(before, number)?);
+                0
+            }
+            Operation::Delete => {
+                self.must_delete()?;
+                0
+            }
+            Operation::DeleteAll if if_version.is_some() => {
+                let text = "a prefix has no version to compare, only a key; nothing changed";
+                return Err(Error::new(Code::Unsupported, text));
+            }
+            Operation::DeleteAll => 0,
+        };
+        let is_deletion = matches!(operation, Operation::Delete | Operation::DeleteAll);
+        if life.is_some() && (is_deletion || matches!(operation, Operation::Add(_))) {
+            let text = "only a value of a map and an element of a set can have a lifetime; nothing changed";
+            return Err(Error::new(Code::Unsupported, text));
+        }
+        if !is_deletion && planned.longest.get(key).is_none_or(|&longest| longest < value) {
+            self.must_fit(key, value, planned.growth)?;
+            let Growth { all, own } = self.growth(key, value);
+            planned.growth = Growth { all: planned.growth.all + all, own: planned.growth.own + own };
+            planned.longest.insert(key, value);
+        }
+        if_version.map_or(Ok(()), |version| self.must_have(now, key, version))
+    }
+
+    fn must_have(&self, now: Now, key: &[u8], version: u64) -> Result<()> {
+        if self.settings.kind == Kind::Counter {
+            let text = "a counter has no versions to compare: it only adds; nothing changed";
+            return Err(Error::new(Code::Unsupported, text));
+        }
+        let found = self.get(now.mono, key).map_or(0, |item| item.stamp.0);
+        if found == version {
+            return Ok(());
+        }
+        let text = format!("the key has version {found} here, and not {version}; nothing changed");
+        Err(Error::new(Code::Changed, text))
+    }
+}

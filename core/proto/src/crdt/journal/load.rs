@@ -1,0 +1,161 @@
+//! Rebuilds a replica from the records of its journal.
+//!
+//! A transaction takes effect with its commit, so after a crash the replica has a state that it had before.
+//!
+//! If a record is lost, the entries of all other records are still loaded. But the version vectors stay as they were at the last
+//! commit before the loss: a vector that covered a lost write would make other replicas delete it. Entries beyond those vectors
+//! are [`orphans`](crate::crdt::orphans).
+
+use alloc::vec::Vec;
+use core::mem::take;
+
+use super::format1::Format1;
+use super::mutants::{Mutant, Rules};
+use super::record::{Item, Record};
+use super::{Journal, Stage};
+use crate::crdt::blob::Blob;
+use crate::crdt::entries::{Entry, Sibling};
+use crate::crdt::replica::{Kind, Replica, sibling};
+use crate::replication::version_vector::Dot;
+use crate::time::{Duration, Now};
+
+/// Takes the records of one file, in order, for a new replica.
+#[derive(Debug, Default)]
+pub struct Loader {
+    format1: Option<Format1>,
+    /// The number that the next record should have.
+    next: u64,
+    has_commit: bool,
+    is_damaged: bool,
+    /// The records of a transaction whose commit has not come yet.
+    uncommitted: Vec<Vec<u8>>,
+    /// An entry whose values have not all come yet, and how many it has.
+    entry: Option<(Blob, u64, Vec<Sibling>)>,
+    /// The version vectors of the current transaction.
+    known: Vec<Dot>,
+    ranges: Vec<(Option<Blob>, Vec<Dot>)>,
+    rules: Rules,
+}
+
+#[derive(Debug)]
+pub struct Loaded {
+    /// Tracks later changes of the replica, and appends to the file if `can_append`.
+    pub journal: Journal,
+    /// The file is of the current format, and ends with a commit. Otherwise a new file has to replace it.
+    pub can_append: bool,
+    /// Records are missing or malformed.
+    pub is_damaged: bool,
+}
+
+impl Loader {
+    /// For a file of this format, from 1 to [`FORMAT`](super::FORMAT).
+    pub fn new(format: u8) -> Loader {
+        Loader { format1: (format == 1).then(Format1::default), ..Loader::default() }
+    }
+
+    pub fn read(&mut self, replica: &mut Replica, now: Now, bytes: &[u8]) {
+        if let Some(format1) = &mut self.format1 {
+            return format1.read(replica, now, bytes);
+        }
+        let record = Record::read(bytes).filter(|(record, _)| record.number >= self.next);
+        if record.as_ref().is_none_or(|(record, _)| record.number > self.next) {
+            self.apply_uncommitted(replica, now);
+            (self.is_damaged, self.entry) = (true, None);
+        }
+        let Some((record, items)) = record else { return };
+        self.next = record.number.saturating_add(1);
+        // A file gets its name only after its first commit, so the first transaction need not be held back.
+        if self.has_commit && !record.is_commit && !self.is_damaged && !self.rules.lack(Mutant::LoadsUncommitted) {
+            return self.uncommitted.push(bytes.to_vec());
+        }
+        self.apply_uncommitted(replica, now);
+        self.apply(replica, now, &record, items);
+    }
+
+    /// After the last record. The replica tracks its changes from now on.
+    pub fn finish(mut self, replica: &mut Replica) -> Loaded {
+        if let Some(format1) = self.format1.take() {
+            format1.finish(replica);
+        }
+        replica.find_orphans();
+        if replica.settings.kind == Kind::Text {
+            replica.load_text();
+        }
+        replica.entries.track_changes();
+        let is_damaged = self.is_damaged || self.next > 0 && !self.has_commit;
+        let own = replica.writer();
+        let writers = replica.entries.after(None).flat_map(Entry::siblings).map(|sibling| sibling.dot.writer);
+        let journal = Journal {
+            nameless: writers.filter(|&writer| replica.name(writer).is_none()).collect(),
+            stage: Stage::Committed,
+            next: self.next,
+            named: replica.names.keys().copied().filter(|&writer| writer != own).collect(),
+            known: replica.known.clone(),
+            attachment: replica.attachment.clone(),
+            rules: self.rules,
+        };
+        Loaded { journal, can_append: self.has_commit && !is_damaged && self.uncommitted.is_empty(), is_damaged }
+    }
+
+    /// From now on this loader breaks that rule.
+    #[cfg(feature = "testing")]
+    pub fn mutate(&mut self, mutant: Option<Mutant>) {
+        self.rules = Rules::without(mutant);
+    }
+
+    fn apply_uncommitted(&mut self, replica: &mut Replica, now: Now) {
+        for bytes in take(&mut self.uncommitted) {
+            let (record, items) = Record::read(&bytes).expect("it was read before");
+            self.apply(replica, now, &record, items);
+        }
+    }
+
+    fn apply(&mut self, replica: &mut Replica, now: Now, record: &Record<'_>, items: Vec<Item<'_>>) {
+        let age = Duration::from_millis(now.wall.0.saturating_sub(record.wall));
+        for item in items {
+            match item {
+                Item::Entry { key, values } => self.entry = Some((Blob::new(key.0), values, Vec::new())),
+                Item::Value { dot, stamp, ttl_ms, content } => {
+                    let stored = content.stored(stamp, ttl_ms, age);
+                    let is_fit = replica.settings.kind.takes(&stored) && dot.writer != replica.writer();
+                    match &mut self.entry {
+                        Some((.., values)) if is_fit => {
+                            values.push(sibling(dot, &stored, replica.settings.window, now.mono));
+                        }
+                        _ => (self.is_damaged, self.entry) = (true, None),
+                    }
+                }
+                Item::Name(writer, name) => replica.learn_names(&[(writer, name)]),
+                Item::Tombstone(key, dot) => replica.bury(key.0, &[dot]),
+                Item::Known(dot) => self.known.push(dot),
+                Item::Range(upto) => self.ranges.push((upto.map(|key| Blob::new(key.0)), Vec::new())),
+                Item::KnownInRange(dot) => self.ranges.last_mut().into_iter().for_each(|(_, dots)| dots.push(dot)),
+                Item::Attachment(bytes) => replica.attachment = bytes.0.to_vec(),
+            }
+            if let Some((key, _, values)) = self.entry.take_if(|(_, count, values)| values.len() as u64 == *count) {
+                self.replace_entry(replica, now, &key, values);
+            }
+        }
+        if record.is_commit {
+            self.commit(replica);
+        }
+    }
+
+    fn replace_entry(&self, replica: &mut Replica, now: Now, key: &[u8], values: Vec<Sibling>) {
+        if self.is_damaged {
+            // No version vector will say that these were deleted.
+            let before = replica.entries.get(key).into_iter().flat_map(Entry::siblings).map(|sibling| sibling.dot);
+            let gone: Vec<Dot> = before.filter(|&dot| values.iter().all(|value| value.dot != dot)).collect();
+            replica.bury(key, &gone);
+        }
+        replica.restore_entry(now, key, values);
+    }
+
+    fn commit(&mut self, replica: &mut Replica) {
+        let (known, ranges) = (take(&mut self.known), take(&mut self.ranges));
+        self.has_commit = true;
+        if !self.is_damaged || self.rules.lack(Mutant::CoversLostRecords) {
+            self.is_damaged |= !replica.known.restore(&known, ranges);
+        }
+    }
+}

@@ -1,0 +1,672 @@
+//! What replicas of a collection send each other.
+//!
+//! Each message starts with the number of its collection, which stands for name and kind, and the number of the message's kind.
+//!
+//! | number | message | way | what it says |
+//! |---:|---|---|---|
+//! | 1 | DELTA | broadcast | one writer's latest writes, without a hole, and which values they replace |
+//! | 2 | COMPARE | to one replica | fingerprints of what the sender knows and has |
+//! | 3 | PULL | to one replica | asks for entries after a key, and gives fingerprints of those it has |
+//! | 4 | PAGE | answers PULL | which ranges are the same, the entries of the others, and the sender's vector |
+//! | 5 | ASK | to one replica | asks to be told when the replica has the sender's writes up to a number |
+//! | 6 | HAVE | answers ASK | up to which number the replica has them |
+//! | 32 | LIST | to any member | asks which replicas its member table lists |
+//! | 33 | LISTED | answers LIST | those replicas, dead ones included |
+//!
+//! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST and LISTED
+//! as well, and have further messages of their own (`event_log::messages`).
+//!
+//! Members that have not opened the collection pass its broadcasts on and ignore the rest. Unknown numbers are ignored, and
+//! what a later version appends to a part is skipped.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::clock::Stamp;
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::time::Duration;
+use crate::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
+
+/// The longest key, in bytes.
+pub const KEY_MAX: usize = 4 << 10;
+
+/// The longest value, in bytes. All replicas have the same limit, or they would never agree.
+pub const VALUE_MAX: usize = 256 << 10;
+
+/// How many writers a COMPARE or a PAGE names that wrote last. Most often the receiver then knows the whole vector.
+pub const RECENT_MAX: usize = 64;
+
+const DELTA: u8 = 1;
+const COMPARE: u8 = 2;
+const PULL: u8 = 3;
+const PAGE: u8 = 4;
+const ASK: u8 = 5;
+const HAVE: u8 = 6;
+const LIST: u8 = 32;
+const LISTED: u8 = 33;
+
+/// Names a collection in messages: a hash of its kind and name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CollectionId(pub u64);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message<'a> {
+    Delta(Delta<'a>),
+    Compare(Compare),
+    Pull(Pull<'a>),
+    Page(Page<'a>),
+    /// These three with their part of [`ack_messages`](crate::replication::ack_messages).
+    Ask(Dot, &'a [u8]),
+    Have(Dot, &'a [u8]),
+    Listed(&'a [u8]),
+}
+
+/// The writes from `first` to `last` of one writer. What is missing between them left nothing: it was replaced since.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Delta<'a> {
+    pub writer: Writer,
+    pub first: u64,
+    pub last: u64,
+    pub writes: Vec<Write<'a>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write<'a> {
+    pub seq: u64,
+    pub key: &'a [u8],
+    /// The values that its writer had seen at this key.
+    pub replaced: Vec<Dot>,
+    /// `None`: they were deleted, or this value was replaced since.
+    pub stored: Option<Stored<'a>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stored<'a> {
+    pub stamp: Stamp,
+    /// How much longer it lives. A date would depend on clocks.
+    pub left: Option<Duration>,
+    pub value: Raw<'a>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Raw<'a> {
+    Bytes(&'a [u8]),
+    Number(i64),
+}
+
+/// A version vector, or enough of it for a receiver that knows nearly the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outline {
+    pub fingerprint: u64,
+    pub is_whole: bool,
+    /// Of all writers, or of those that wrote last.
+    pub dots: Vec<Dot>,
+}
+
+/// How much of its vector the sender of a COMPARE wants to be told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wants {
+    Nothing,
+    Recent,
+    Whole,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compare {
+    pub known: Outline,
+    pub entries: u64,
+    pub wants: Wants,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pull<'a> {
+    pub number: u64,
+    pub after: Option<&'a [u8]>,
+    pub wants_whole: bool,
+    /// Where each range ends (`None`: at the end), and its fingerprint. Without ranges all entries are wanted.
+    pub ranges: Vec<(Option<&'a [u8]>, u64)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Page<'a> {
+    /// Of its PULL.
+    pub number: u64,
+    /// Up to this key it says everything; `None`: to the end.
+    pub upto: Option<&'a [u8]>,
+    pub known: Outline,
+    /// Of the ranges that were asked about, the numbers of those that are the same.
+    pub same: Vec<u64>,
+    /// In the order of their keys.
+    pub values: Vec<(&'a [u8], Dot, Stored<'a>)>,
+    /// The names of the members that wrote them.
+    pub names: Vec<(Writer, &'a str)>,
+    /// Its sender is not complete yet: see [`newcomers`](crate::replication::newcomers).
+    pub is_of_newcomer: bool,
+}
+
+impl Outline {
+    /// Only the fingerprint.
+    pub fn short(vector: &VersionVector) -> Outline {
+        Outline { fingerprint: vector.fingerprint(), is_whole: vector.is_empty(), dots: Vec::new() }
+    }
+
+    pub fn recent(vector: &VersionVector, recent: impl Iterator<Item = Writer>) -> Outline {
+        if vector.len() <= RECENT_MAX {
+            return Outline::whole(vector);
+        }
+        let dots = recent.take(RECENT_MAX).map(|writer| Dot { writer, seq: vector.get(writer) }).collect();
+        Outline { fingerprint: vector.fingerprint(), is_whole: false, dots }
+    }
+
+    pub fn whole(vector: &VersionVector) -> Outline {
+        Outline { fingerprint: vector.fingerprint(), is_whole: true, dots: vector.iter().collect() }
+    }
+
+    /// For a receiver that knows exactly `before`.
+    pub fn between(before: &VersionVector, now: &VersionVector) -> Outline {
+        let dots = now.iter().filter(|dot| before.get(dot.writer) != dot.seq).collect();
+        Outline { fingerprint: now.fingerprint(), is_whole: false, dots }
+    }
+
+    /// The vector, for a receiver that knows one which differs only in the writers that are named.
+    pub fn restore(&self, near: &VersionVector) -> Option<VersionVector> {
+        let mut vector = if self.is_whole { VersionVector::default() } else { near.clone() };
+        self.dots.iter().for_each(|&dot| vector.set(dot));
+        (vector.fingerprint() == self.fingerprint).then_some(vector)
+    }
+
+    pub(crate) fn write(&self, w: &mut Bytes<'_>) {
+        w.0.extend_from_slice(&self.fingerprint.to_le_bytes());
+        w.byte(self.is_whole.into());
+        w.varint(self.dots.len() as u64);
+        self.dots.iter().for_each(|&dot| write_dot(w, dot));
+    }
+
+    pub(crate) fn read(r: &mut Reader<'_>) -> Read<Outline> {
+        let (fingerprint, is_whole) = (fixed(r)?, r.byte()? & 1 != 0);
+        Ok(Outline { fingerprint, is_whole, dots: list(r, read_dot)? })
+    }
+}
+
+/// Small numbers of either sign have short varints.
+fn zigzag(number: i64) -> u64 {
+    ((number << 1) ^ (number >> 63)) as u64
+}
+
+fn unzigzag(number: u64) -> i64 {
+    (number >> 1) as i64 ^ -((number & 1) as i64)
+}
+
+fn fixed(r: &mut Reader<'_>) -> Read<u64> {
+    Ok(u64::from_le_bytes(r.take(8)?.try_into().map_err(|_| Malformed)?))
+}
+
+pub(crate) fn read_writer(r: &mut Reader<'_>) -> Read<Writer> {
+    Writer::new(fixed(r)?).ok_or(Malformed)
+}
+
+pub(crate) fn write_writer(w: &mut Bytes<'_>, writer: Writer) {
+    w.0.extend_from_slice(&writer.get().to_le_bytes());
+}
+
+pub(crate) fn read_dot(r: &mut Reader<'_>) -> Read<Dot> {
+    Ok(Dot { writer: read_writer(r)?, seq: r.counter()? })
+}
+
+pub(crate) fn write_dot(w: &mut Bytes<'_>, dot: Dot) {
+    write_writer(w, dot.writer);
+    w.varint(dot.seq);
+}
+
+/// A count, and that many of them. The count alone takes no memory.
+pub(crate) fn list<'a, T>(r: &mut Reader<'a>, read: impl Fn(&mut Reader<'a>) -> Read<T>) -> Read<Vec<T>> {
+    let count = r.varint()?;
+    if count > r.len() as u64 {
+        return Err(Malformed);
+    }
+    (0..count).map(|_| read(r)).collect()
+}
+
+fn key<'a>(r: &mut Reader<'a>) -> Read<&'a [u8]> {
+    r.bytes().and_then(|key| if key.len() <= KEY_MAX { Ok(key) } else { Err(Malformed) })
+}
+
+/// A key, or the end of all keys.
+fn bound<'a>(r: &mut Reader<'a>) -> Read<Option<&'a [u8]>> {
+    if r.byte()? == 0 { Ok(None) } else { key(r).map(Some) }
+}
+
+fn write_bound(w: &mut Bytes<'_>, bound: Option<&[u8]>) {
+    w.byte(bound.is_some().into());
+    bound.into_iter().for_each(|key| w.bytes(key));
+}
+
+impl<'a> Stored<'a> {
+    const IS_NUMBER: u8 = 1;
+    const EXPIRES: u8 = 2;
+
+    fn write(&self, w: &mut Bytes<'_>) {
+        let is_number = matches!(self.value, Raw::Number(_));
+        w.byte(u8::from(is_number) * Self::IS_NUMBER + u8::from(self.left.is_some()) * Self::EXPIRES);
+        w.varint(self.stamp.0);
+        self.left.into_iter().for_each(|left| w.varint(u64::try_from(left.as_millis()).unwrap_or(u64::MAX)));
+        match self.value {
+            Raw::Bytes(bytes) => w.bytes(bytes),
+            Raw::Number(number) => w.varint(zigzag(number)),
+        }
+    }
+
+    fn read(r: &mut Reader<'a>) -> Read<Stored<'a>> {
+        let (flags, stamp) = (r.byte()?, Stamp(r.counter()?));
+        let left = if flags & Self::EXPIRES == 0 { None } else { Some(Duration::from_millis(r.varint()?)) };
+        let value = match flags & Self::IS_NUMBER {
+            0 => Raw::Bytes(r.bytes()?),
+            _ => Raw::Number(unzigzag(r.varint()?)),
+        };
+        match value {
+            Raw::Bytes(bytes) if bytes.len() > VALUE_MAX => Err(Malformed),
+            _ => Ok(Stored { stamp, left, value }),
+        }
+    }
+}
+
+/// Writers are named once in a message, and then by a small number.
+#[derive(Debug, Default)]
+pub struct Table {
+    numbers: BTreeMap<Writer, u64>,
+    writers: Vec<Writer>,
+}
+
+impl Table {
+    fn number(&mut self, writer: Writer) -> u64 {
+        let next = self.writers.len() as u64;
+        let number = *self.numbers.entry(writer).or_insert(next);
+        if number == next {
+            self.writers.push(writer);
+        }
+        number
+    }
+
+    fn write(&self, w: &mut Bytes<'_>) {
+        w.varint(self.writers.len() as u64);
+        self.writers.iter().for_each(|&writer| write_writer(w, writer));
+    }
+}
+
+fn short_dot(r: &mut Reader<'_>, writers: &[Writer]) -> Read<Dot> {
+    let writer = usize::try_from(r.varint()?).ok().and_then(|at| writers.get(at)).ok_or(Malformed)?;
+    Ok(Dot { writer: *writer, seq: r.counter()? })
+}
+
+/// Makes a delta, write by write.
+#[derive(Debug)]
+pub struct DeltaWriter {
+    head: Vec<u8>,
+    writes: Vec<u8>,
+    table: Table,
+    writer: Writer,
+    first: u64,
+    last: u64,
+}
+
+impl DeltaWriter {
+    pub fn new(id: CollectionId, writer: Writer, first: u64) -> DeltaWriter {
+        let mut table = Table::default();
+        table.number(writer);
+        DeltaWriter { head: start(id, DELTA), writes: Vec::new(), table, writer, first, last: first - 1 }
+    }
+
+    pub fn write(
+        &mut self,
+        seq: u64,
+        key: &[u8],
+        replaced: impl Iterator<Item = Dot> + Clone,
+        stored: Option<Stored<'_>>,
+    ) {
+        let (table, before) = (&mut self.table, self.last);
+        Bytes(&mut self.writes).prefixed(|w| {
+            w.varint(seq - before);
+            w.bytes(key);
+            w.varint(replaced.clone().count() as u64);
+            for dot in replaced {
+                w.varint(table.number(dot.writer));
+                w.varint(dot.seq);
+            }
+            w.byte(stored.is_some().into());
+            stored.into_iter().for_each(|stored| stored.write(w));
+        });
+        self.last = seq;
+    }
+
+    /// How many bytes the delta has so far, at most.
+    pub fn bytes(&self) -> usize {
+        // A writer takes eight bytes, its numbers and the lengths some more.
+        self.head.len() + self.writes.len() + 8 * self.table.writers.len() + 40
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
+    /// The delta covers all writes up to `last`.
+    pub fn finish(mut self, last: u64) -> Vec<u8> {
+        debug_assert!(self.writer == self.table.writers[0] && last >= self.last);
+        let mut w = Bytes(&mut self.head);
+        w.varint(self.first);
+        w.varint(last);
+        self.table.write(&mut w);
+        w.0.append(&mut self.writes);
+        self.head
+    }
+}
+
+/// Makes a page, entry by entry.
+#[derive(Debug, Default)]
+pub struct PageWriter {
+    values: Vec<u8>,
+    table: Table,
+    pub same: Vec<u64>,
+    pub is_of_newcomer: bool,
+}
+
+impl PageWriter {
+    pub fn write(&mut self, key: &[u8], dot: Dot, stored: &Stored<'_>) {
+        let table = &mut self.table;
+        Bytes(&mut self.values).prefixed(|w| {
+            w.bytes(key);
+            w.varint(table.number(dot.writer));
+            w.varint(dot.seq);
+            stored.write(w);
+        });
+    }
+
+    /// How many bytes its entries take.
+    pub fn bytes(&self) -> usize {
+        self.values.len()
+    }
+
+    pub fn finish<'n>(
+        self,
+        (id, number): (CollectionId, u64),
+        upto: Option<&[u8]>,
+        known: &Outline,
+        name: impl Fn(Writer) -> &'n str,
+    ) -> Vec<u8> {
+        let mut bytes = start(id, PAGE);
+        let mut w = Bytes(&mut bytes);
+        w.varint(number);
+        write_bound(&mut w, upto);
+        known.write(&mut w);
+        w.varint(self.same.len() as u64);
+        self.same.iter().for_each(|&range| w.varint(range));
+        w.varint(self.table.writers.len() as u64);
+        for &writer in &self.table.writers {
+            write_writer(&mut w, writer);
+            w.text(name(writer));
+        }
+        w.bytes(&self.values);
+        if self.is_of_newcomer {
+            w.byte(1);
+        }
+        bytes
+    }
+}
+
+pub(crate) fn start(id: CollectionId, kind: u8) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(64);
+    bytes.extend_from_slice(&id.0.to_le_bytes());
+    bytes.push(kind);
+    bytes
+}
+
+pub fn compare(id: CollectionId, compare: &Compare) -> Vec<u8> {
+    let mut bytes = start(id, COMPARE);
+    let mut w = Bytes(&mut bytes);
+    compare.known.write(&mut w);
+    w.0.extend_from_slice(&compare.entries.to_le_bytes());
+    w.byte(compare.wants as u8);
+    bytes
+}
+
+pub fn pull(id: CollectionId, pull: &Pull<'_>) -> Vec<u8> {
+    let mut bytes = start(id, PULL);
+    let mut w = Bytes(&mut bytes);
+    w.varint(pull.number);
+    write_bound(&mut w, pull.after);
+    w.byte(pull.wants_whole.into());
+    w.varint(pull.ranges.len() as u64);
+    for &(upto, fingerprint) in &pull.ranges {
+        write_bound(&mut w, upto);
+        w.0.extend_from_slice(&fingerprint.to_le_bytes());
+    }
+    bytes
+}
+
+pub fn ask(id: CollectionId, dot: Dot) -> Vec<u8> {
+    let mut bytes = start(id, ASK);
+    write_dot(&mut Bytes(&mut bytes), dot);
+    bytes
+}
+
+pub fn have(id: CollectionId, dot: Dot) -> Vec<u8> {
+    let mut bytes = start(id, HAVE);
+    write_dot(&mut Bytes(&mut bytes), dot);
+    bytes
+}
+
+/// Whether it is a delta.
+pub fn is_delta(bytes: &[u8]) -> bool {
+    bytes.get(8) == Some(&DELTA)
+}
+
+/// Whether replicas compare what they have with it. They can compare only what they have sent.
+pub fn is_comparison(bytes: &[u8]) -> bool {
+    matches!(bytes.get(8), Some(&(COMPARE | PULL | PAGE)))
+}
+
+pub fn list_replicas(id: CollectionId) -> Vec<u8> {
+    start(id, LIST)
+}
+
+pub fn listed(id: CollectionId) -> Vec<u8> {
+    start(id, LISTED)
+}
+
+/// The collection that a LIST asks about, and the part that follows; `None` for other messages.
+pub fn asks_for_list(bytes: &[u8]) -> Option<(CollectionId, &[u8])> {
+    if bytes.get(8) == Some(&LIST) { Some((collection(bytes)?, &bytes[9..])) } else { None }
+}
+
+/// Whose message it is.
+pub fn collection(bytes: &[u8]) -> Option<CollectionId> {
+    fixed(&mut Reader::new(bytes)).ok().map(CollectionId)
+}
+
+impl<'a> Message<'a> {
+    /// Reads all of it, or nothing. `None`: a later version's.
+    pub fn read(bytes: &'a [u8]) -> Read<Option<Message<'a>>> {
+        let r = &mut Reader::new(bytes);
+        fixed(r)?;
+        Ok(Some(match r.byte()? {
+            DELTA => Message::Delta(read_delta(r)?),
+            COMPARE => {
+                let (known, entries) = (Outline::read(r)?, fixed(r)?);
+                let wants = match r.byte()? {
+                    0 => Wants::Nothing,
+                    1 => Wants::Recent,
+                    _ => Wants::Whole,
+                };
+                Message::Compare(Compare { known, entries, wants })
+            }
+            PULL => {
+                let (number, after, wants_whole) = (r.varint()?, bound(r)?, r.byte()? & 1 != 0);
+                let ranges = list(r, |r| Ok((bound(r)?, fixed(r)?)))?;
+                let ends = ranges.iter().map(|&(upto, _)| upto);
+                if !in_order(after, ends) {
+                    return Err(Malformed);
+                }
+                Message::Pull(Pull { number, after, wants_whole, ranges })
+            }
+            PAGE => Message::Page(read_page(r)?),
+            ASK => Message::Ask(read_dot(r)?, r.rest()),
+            HAVE => Message::Have(read_dot(r)?, r.rest()),
+            LISTED => Message::Listed(r.rest()),
+            _ => return Ok(None),
+        }))
+    }
+}
+
+/// Each bound is above the one before it, and none follows the end.
+fn in_order<'a>(after: Option<&'a [u8]>, bounds: impl Iterator<Item = Option<&'a [u8]>>) -> bool {
+    let (mut last, mut is_over) = (after, false);
+    for bound in bounds {
+        if is_over || bound.is_some_and(|bound| last.is_some_and(|last| last >= bound)) {
+            return false;
+        }
+        (last, is_over) = (bound, bound.is_none());
+    }
+    true
+}
+
+fn read_delta<'a>(r: &mut Reader<'a>) -> Read<Delta<'a>> {
+    let (first, last) = (r.counter()?, r.counter()?);
+    let writers = list(r, read_writer)?;
+    let &writer = writers.first().ok_or(Malformed)?;
+    if first == 0 || last < first {
+        return Err(Malformed);
+    }
+    let (mut writes, mut seq) = (Vec::new(), first - 1);
+    while !r.is_empty() {
+        let write = r.part(|r| {
+            seq = seq.checked_add(r.varint()?).filter(|&next| next > seq && next <= last).ok_or(Malformed)?;
+            let (key, replaced) = (key(r)?, list(r, |r| short_dot(r, &writers))?);
+            let stored = if r.byte()? & 1 == 0 { None } else { Some(Stored::read(r)?) };
+            if replaced.iter().any(|dot| dot.writer == writer && dot.seq >= seq) {
+                return Err(Malformed);
+            }
+            Ok(Write { seq, key, replaced, stored })
+        })?;
+        writes.push(write);
+    }
+    Ok(Delta { writer, first, last, writes })
+}
+
+fn read_page<'a>(r: &mut Reader<'a>) -> Read<Page<'a>> {
+    let (number, upto, known) = (r.varint()?, bound(r)?, Outline::read(r)?);
+    let same = list(r, Reader::varint)?;
+    let names = list(r, |r| Ok((read_writer(r)?, r.text()?)))?;
+    let writers: Vec<Writer> = names.iter().map(|&(writer, _)| writer).collect();
+    let mut values: Vec<(&[u8], Dot, Stored<'_>)> = Vec::new();
+    let mut rest = Reader::new(r.bytes()?);
+    while !rest.is_empty() {
+        let value = rest.part(|r| Ok((key(r)?, short_dot(r, &writers)?, Stored::read(r)?)))?;
+        let is_next = values.last().is_none_or(|&(key, dot, _)| (key, dot) < (value.0, value.1));
+        if !is_next || upto.is_some_and(|upto| value.0 > upto) {
+            return Err(Malformed);
+        }
+        values.push(value);
+    }
+    if !same.is_sorted_by(|a, b| a < b) {
+        return Err(Malformed);
+    }
+    let is_of_newcomer = !r.is_empty() && r.byte()? & 1 != 0;
+    Ok(Page { number, upto, known, same, values, names, is_of_newcomer })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: CollectionId = CollectionId(7);
+
+    fn dot(writer: u64, seq: u64) -> Dot {
+        Dot { writer: Writer::new(writer).unwrap(), seq }
+    }
+
+    fn stored(value: Raw<'_>, left: Option<u64>) -> Stored<'_> {
+        Stored { stamp: Stamp(1 << 60), left: left.map(Duration::from_millis), value }
+    }
+
+    fn samples() -> Vec<(Vec<u8>, Message<'static>)> {
+        let known = Outline { fingerprint: 99, is_whole: false, dots: Vec::from([dot(1, 2), dot(9, 300)]) };
+        let writes = Vec::from([
+            Write { seq: 12, key: b"a", replaced: Vec::new(), stored: Some(stored(Raw::Bytes(b"one"), None)) },
+            Write { seq: 13, key: b"", replaced: Vec::from([dot(5, 1), dot(3, 12)]), stored: None },
+            Write { seq: 400, key: b"c", replaced: Vec::new(), stored: Some(stored(Raw::Number(-5), Some(60_000))) },
+        ]);
+        let delta = Delta { writer: dot(3, 0).writer, first: 11, last: 500, writes };
+        let mut writer = DeltaWriter::new(ID, delta.writer, delta.first);
+        for write in &delta.writes {
+            writer.write(write.seq, write.key, write.replaced.iter().copied(), write.stored);
+        }
+        let mut page = PageWriter { same: Vec::from([0, 2]), ..PageWriter::default() };
+        let values = Vec::from([
+            (&b"k"[..], dot(6, 2), stored(Raw::Bytes(b""), Some(1))),
+            (&b"k"[..], dot(8, 1), stored(Raw::Bytes(b"v"), None)),
+            (&b"l"[..], dot(8, 3), stored(Raw::Number(i64::MIN), None)),
+        ]);
+        values.iter().for_each(|(key, dot, stored)| page.write(key, *dot, stored));
+        let names = Vec::from([(dot(6, 0).writer, ""), (dot(8, 0).writer, "a")]);
+        let page = page.finish((ID, 4), Some(b"m"), &known, |writer| if writer.get() == 8 { "a" } else { "" });
+        let page_read = Page {
+            number: 4,
+            upto: Some(b"m"),
+            known: known.clone(),
+            same: Vec::from([0, 2]),
+            values,
+            names,
+            is_of_newcomer: false,
+        };
+        let ranges = Vec::from([(Some(&b"b"[..]), 5), (None, 6)]);
+        let pulled = Pull { number: 4, after: Some(b"a"), wants_whole: true, ranges };
+        let compared = Compare { known, entries: 77, wants: Wants::Recent };
+        Vec::from([
+            (writer.finish(delta.last), Message::Delta(delta)),
+            (page, Message::Page(page_read)),
+            (pull(ID, &pulled), Message::Pull(pulled)),
+            (compare(ID, &compared), Message::Compare(compared)),
+            (ask(ID, dot(1, 2)), Message::Ask(dot(1, 2), &[])),
+            (have(ID, dot(1, 2)), Message::Have(dot(1, 2), &[])),
+        ])
+    }
+
+    #[test]
+    fn messages_are_read_as_they_were_written() {
+        for (bytes, message) in samples() {
+            assert_eq!(Message::read(&bytes), Ok(Some(message)));
+            assert_eq!(collection(&bytes), Some(ID));
+        }
+        assert_eq!(Message::read(&start(ID, 99)), Ok(None), "a later version's");
+    }
+
+    #[test]
+    fn damaged_messages_never_panic_and_take_no_more_memory_than_they_bring() {
+        for (bytes, _) in samples() {
+            for at in 0..bytes.len() {
+                for bit in 0..8 {
+                    let mut damaged = bytes.clone();
+                    damaged[at] ^= 1 << bit;
+                    if let Ok(Some(Message::Page(page))) = Message::read(&damaged) {
+                        assert!(page.values.len() + page.same.len() + page.names.len() < bytes.len());
+                    }
+                }
+                let _ = Message::read(&bytes[..at]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_vector_is_restored_from_a_near_one_or_not_at_all() {
+        let mut theirs = VersionVector::default();
+        (1..=200).for_each(|writer| theirs.raise(dot(writer, writer)));
+        let mut ours = theirs.clone();
+        theirs.raise(dot(7, 100));
+        theirs.raise(dot(300, 1));
+        ours.raise(dot(8, 50));
+        let recent = [300, 8, 7].map(|writer| dot(writer, 0).writer);
+        assert_eq!(Outline::recent(&theirs, recent.into_iter()).restore(&ours), Some(theirs.clone()));
+        assert_eq!(Outline::recent(&theirs, recent.into_iter().take(1)).restore(&ours), None);
+        assert_eq!(Outline::short(&theirs).restore(&theirs), Some(theirs.clone()));
+        assert_eq!(Outline::whole(&theirs).restore(&VersionVector::default()), Some(theirs));
+    }
+}

@@ -1,0 +1,32 @@
+//! Delta-state CRDTs: the maps, sets, counters and texts that members share.
+//!
+//! | module | |
+//! |---|---|
+//! | [`replica`] | one member's copy, and reading it |
+//! | [`write`](mod@write), [`batch`], [`quota`] | local writes, atomic batches, and their size limits |
+//! | [`apply`] | the deltas of other members |
+//! | [`anti_entropy`], [`exchange`] | finding and fetching what a replica lacks: periodically, and on request |
+//! | [`ttl`], [`window`] | expiring values, and counters over a sliding window |
+//! | [`text`], [`nested`] | collaborative text, and maps of collections |
+//! | [`journal`], [`orphans`] | the records that keep a replica on disk, and values from files with holes |
+//! | [`messages`] | what replicas send each other |
+//! | [`entries`], [`knowledge`], [`clock`], [`blob`] | the stored values, the applied writes, hybrid timestamps, shared bytes |
+
+pub mod anti_entropy;
+pub mod apply;
+pub mod batch;
+pub mod blob;
+pub mod clock;
+pub mod entries;
+pub mod exchange;
+pub mod journal;
+pub mod knowledge;
+pub mod messages;
+pub mod nested;
+pub mod orphans;
+pub mod quota;
+pub mod replica;
+pub mod text;
+pub mod ttl;
+pub mod window;
+pub mod write;

@@ -1,0 +1,428 @@
+//! One member's copy of a collection: it writes, applies what others write, and reads.
+//!
+//! Delta state replicated data types: Almeida, Shoker, Baquero (Journal of Parallel and Distributed Computing 111, 2018), with the
+//! observed removal of Shapiro et al. (2011). One rule serves all kinds. A write gets a dot, and names the dots of the values
+//! that it replaces. So what a replica has depends only on which writes it knows, in whatever order they came.
+//!
+//! | kind | a write replaces | shown |
+//! |---|---|---|
+//! | map | all values of the key that its writer sees | the value with the highest stamp |
+//! | set | the same; a removal replaces them by nothing | the element is in the set if any value is left |
+//! | counter | its writer's own part | the sum of all parts (with a window: `window`) |
+//! | text | all values of a few characters that its writer sees | what was typed and not deleted (`text`) |
+//!
+//! The writes of one writer travel as deltas, without holes. A delta waits until everything that it names is known. What was
+//! lost on the way is found by comparing replicas (`repair`).
+//!
+//! Nothing here sends, waits or reads a clock. What is to be sent, and which keys changed, is in [`Outcome`].
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use super::anti_entropy::Repair;
+use super::apply::Waiting;
+use super::blob::Blob;
+use super::clock::{HybridClock, Stamp};
+use super::entries::{Entries, Entry, FOREVER, Sibling, Value};
+use super::exchange::Ended;
+use super::knowledge::Knowledge;
+use super::messages::{CollectionId, Message, Raw, Stored};
+use super::orphans::Orphans;
+use super::text::order::{Edit, Text};
+use super::ttl::Lifetimes;
+use super::window::ends_at;
+use super::write::Unsent;
+use crate::id::{NodeName, RunId};
+use crate::replication::acks::Acks;
+use crate::replication::peers::{Copies, Peers};
+use crate::replication::version_vector::{Dot, Writer};
+use crate::rng::Rng;
+use crate::time::{Duration, Instant, Now};
+
+/// What a collection is. The C interface has the same numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u32)]
+#[non_exhaustive]
+pub enum Kind {
+    Map = 1,
+    Set = 2,
+    Counter = 3,
+    Text = 6,
+}
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub id: CollectionId,
+    pub kind: Kind,
+    /// This opening of the collection.
+    pub writer: Writer,
+    pub name: NodeName,
+    /// Counters: how long an addition counts; zero: for ever. See `window`.
+    pub window: Duration,
+    /// The memory that the entries may take before writes are refused.
+    pub bytes_max: usize,
+    /// The same for the values of this opening; 0: only `bytes_max` counts.
+    pub own_bytes_max: usize,
+    /// How long broadcasts may be on their way before this replica asks for what it misses.
+    pub patience: Duration,
+    /// How soon after a change replicas compare, and how often without one.
+    pub compare_soon: Duration,
+    pub compare_every: Duration,
+    /// How many bytes of entries a page has, about.
+    pub page: usize,
+    /// How many entries replicas compare at once, at least.
+    pub range: usize,
+}
+
+/// Another member that has the collection open, or that was considered dead with it open.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaPeer {
+    pub name: NodeName,
+    pub run: RunId,
+    pub writer: Writer,
+    pub is_live: bool,
+}
+
+/// A message to another replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outgoing {
+    pub to: RunId,
+    pub bytes: Vec<u8>,
+    /// It is repeated anyway, so a datagram will do.
+    pub may_be_lost: bool,
+}
+
+/// What a call concluded.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    pub outgoing: Vec<Outgoing>,
+    /// Keys whose value may have changed, each at least once. Own writes are not among them.
+    pub changed: Vec<Blob>,
+    /// How a text has changed, in this order. Own edits are not among them.
+    pub edits: Vec<Edit>,
+    /// Waits that have ended: enough replicas have the write.
+    pub confirmed: Vec<u64>,
+    /// What replicas have taken over from each other.
+    pub exchanged: Vec<Ended>,
+}
+
+/// What happened so often.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub deltas_in: u64,
+    pub deltas_known: u64,
+    pub deltas_waited: u64,
+    pub deltas_dropped: u64,
+    pub malformed: u64,
+    pub unknown: u64,
+    pub compared: u64,
+    pub pages: u64,
+    pub pages_late: u64,
+    pub diverged: u64,
+    /// Changes of entries that came by comparing.
+    pub taken_over: u64,
+}
+
+/// What is read: one value, or a counter's sum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    pub key: Blob,
+    pub value: Value,
+    /// Of this value. A later write has a higher stamp.
+    pub stamp: Stamp,
+    pub writer: Writer,
+}
+
+#[derive(Debug)]
+pub struct Replica {
+    pub(super) settings: Settings,
+    pub(super) rng: Rng,
+    pub(super) entries: Entries,
+    /// Empty for other kinds.
+    pub(super) text: Text,
+    pub(super) known: Knowledge,
+    pub(super) orphans: Orphans,
+    pub(super) clock: HybridClock,
+    /// The next own write.
+    pub(super) next: u64,
+    /// Own writes before this one are in a delta, which may have left. Those from it on may still change.
+    pub(super) sealed: u64,
+    /// Own writes from this one on were not sent yet.
+    pub(super) first_unsent: u64,
+    pub(super) unsent: VecDeque<Unsent>,
+    /// When writes that left nothing are looked for among them.
+    pub(super) tidy_at: usize,
+    /// Deltas by the dot that they wait for.
+    pub(super) waiting: BTreeMap<(Dot, u64), Waiting>,
+    pub(super) waiting_bytes: usize,
+    /// When values expire, or are looked at again because their writer should have deleted them.
+    pub(super) lifetimes: Lifetimes,
+    pub(super) names: BTreeMap<Writer, NodeName>,
+    pub(super) peers: Peers,
+    pub(super) repair: Repair,
+    pub(super) counts: Counts,
+    pub(super) attachment: Vec<u8>,
+}
+
+impl Replica {
+    pub fn new(settings: Settings, seed: u64) -> Replica {
+        let names = BTreeMap::from([(settings.writer, settings.name.clone())]);
+        Replica {
+            rng: Rng::new(seed),
+            entries: Entries::of(settings.writer),
+            text: Text::default(),
+            known: Knowledge::default(),
+            orphans: Orphans::default(),
+            clock: HybridClock::default(),
+            next: 1,
+            sealed: 1,
+            first_unsent: 1,
+            unsent: VecDeque::new(),
+            tidy_at: 1024,
+            waiting: BTreeMap::new(),
+            waiting_bytes: 0,
+            lifetimes: BTreeMap::new(),
+            names,
+            peers: Peers::new(settings.id, settings.writer, settings.patience),
+            repair: Repair::default(),
+            counts: Counts::default(),
+            attachment: Vec::new(),
+            settings,
+        }
+    }
+
+    // --- reading ---
+
+    pub fn get(&self, now: Instant, key: &[u8]) -> Option<Item> {
+        self.item(now, self.entries.get(key)?)
+    }
+
+    /// All that begins with a prefix, in the order of the keys.
+    pub fn list<'a>(&'a self, now: Instant, prefix: &'a [u8]) -> impl Iterator<Item = Item> + 'a {
+        self.entries.with_prefix(prefix).filter_map(move |entry| self.item(now, entry))
+    }
+
+    /// All values that were written to a key at the same time and replaced by none, the newest first.
+    pub fn siblings(&self, now: Instant, key: &[u8]) -> Vec<Item> {
+        let Some(entry) = self.entries.get(key) else { return Vec::new() };
+        let live = entry.siblings().filter(|sibling| sibling.until > now);
+        let mut items: Vec<Item> = live.map(|sibling| item(entry, sibling, sibling.value.clone())).collect();
+        items.sort_by_key(|item| core::cmp::Reverse((item.stamp, item.writer)));
+        items
+    }
+
+    fn item(&self, now: Instant, entry: &Entry) -> Option<Item> {
+        let newest = entry.newest(now)?;
+        let value = match self.settings.kind {
+            Kind::Counter if self.settings.window.is_zero() => Value::Number(entry.number()),
+            Kind::Counter => Value::Number(entry.number_at(now)),
+            Kind::Map | Kind::Set | Kind::Text => newest.value.clone(),
+        };
+        Some(item(entry, newest, value))
+    }
+
+    /// How many keys there are, those included that have just expired.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The memory that the entries take, about.
+    pub fn bytes(&self) -> usize {
+        self.entries.bytes()
+    }
+
+    /// All that is there, with what was written at the same time.
+    pub fn entries(&self) -> &Entries {
+        &self.entries
+    }
+
+    /// Which writes are known here.
+    pub fn known(&self) -> &Knowledge {
+        &self.known
+    }
+
+    /// The name of the member behind this writer number.
+    pub fn name(&self, writer: Writer) -> Option<&NodeName> {
+        self.names.get(&writer)
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub fn writer(&self) -> Writer {
+        self.settings.writer
+    }
+
+    pub fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    /// An opaque record that is saved and loaded with the entries, and never replicated. Empty if there is none.
+    pub fn attachment(&self) -> &[u8] {
+        &self.attachment
+    }
+
+    /// Replaces the attachment. It may have up to 4 MiB.
+    pub fn set_attachment(&mut self, attachment: Vec<u8>) {
+        self.attachment = attachment;
+    }
+
+    // --- what comes ---
+
+    /// A message from another replica, by broadcast or directly. Send what is unsent before: others learn of a write by its delta
+    /// first, so a replica with unsent writes answers no comparison.
+    pub fn receive(&mut self, now: Now, from: (RunId, &NodeName), bytes: &[u8], out: &mut Outcome) {
+        let (run, name) = from;
+        self.write_text();
+        self.peers.acks.replicas.on_message();
+        match Message::read(bytes) {
+            Err(_) => self.counts.malformed += 1,
+            Ok(None) => self.counts.unknown += 1,
+            Ok(Some(Message::Delta(delta))) => self.on_delta(now, name, bytes, &delta, out),
+            Ok(Some(Message::Compare(compare))) => self.on_compare(now, run, &compare, out),
+            Ok(Some(Message::Pull(pull))) => self.on_pull(now, run, &pull, out),
+            Ok(Some(Message::Page(page))) => self.on_page(now, run, &page, out),
+            Ok(Some(message @ (Message::Ask(..) | Message::Have(..) | Message::Listed(_)))) => {
+                match self.peers.acks.receive(now, run, &message, self.known.common(), &mut out.outgoing) {
+                    Ok(heard) => self.follow_acks(now, Some(run), heard, out),
+                    Err(_) => self.counts.malformed += 1,
+                }
+            }
+        }
+        self.save_replica_set();
+        if self.settings.kind == Kind::Text {
+            self.edit_text(out);
+        }
+    }
+
+    // --- time and members ---
+
+    /// The other members that have the collection open, in the order of their names. The first call says that the members are
+    /// known: only then can this replica tell whether it is alone.
+    pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
+        let had_live = self.peers.live().next().is_some();
+        out.confirmed.extend(self.peers.set_peers(now, peers));
+        self.save_replica_set();
+        if !had_live || self.peers.live().next().is_none() {
+            self.meet_others(now, out);
+        }
+    }
+
+    /// Waits until that many others have the own writes up to `seq`. Its number is in [`Outcome::confirmed`] then. `None`: they
+    /// have them already.
+    pub fn wait(&mut self, now: Now, seq: u64, copies: Copies, out: &mut Outcome) -> Option<u64> {
+        self.peers.acks.wait(now, seq, copies, &mut out.outgoing)
+    }
+
+    pub fn stop_waiting(&mut self, id: u64) {
+        self.peers.acks.stop_waiting(id);
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        let expires = self.lifetimes.first_key_value().map(|(&(at, _), _)| at);
+        [expires, self.repair.deadline(), self.peers.deadline()].into_iter().flatten().min()
+    }
+
+    pub fn tick(&mut self, now: Now, out: &mut Outcome) {
+        self.expire(now, out);
+        self.repair_tick(now, out);
+        self.exchange_tick(now, out);
+        let heard = self.peers.acks.tick(now, &mut out.outgoing);
+        self.follow_acks(now, None, heard, out);
+        self.save_replica_set();
+    }
+
+    // --- the replica set ---
+
+    pub fn acks(&self) -> &Acks {
+        &self.peers.acks
+    }
+
+    pub fn acks_mut(&mut self) -> &mut Acks {
+        &mut self.peers.acks
+    }
+
+    /// Call it after loading, to restore the stored replica set. False: that record is unreadable.
+    pub fn resume_replica_set(&mut self) -> bool {
+        let (stored, has_data) = (self.attachment().to_vec(), !self.known.common().is_empty());
+        self.peers.acks.inherit(self.known.common());
+        self.peers.acks.replicas.resume(&stored, has_data, &self.settings.name).is_ok()
+    }
+
+    /// See [`Acks::on_set_stored`].
+    pub fn on_set_stored(&mut self, growth: u64, out: &mut Outcome) {
+        out.confirmed.extend(self.peers.acks.on_set_stored(growth, self.known.common(), &mut out.outgoing));
+    }
+
+    /// The names under which earlier openings and other members have written, as far as they are known.
+    pub fn writer_names(&self) -> impl Iterator<Item = &NodeName> {
+        self.names.iter().filter(|(writer, _)| **writer != self.settings.writer).map(|(_, name)| name)
+    }
+
+    /// See [`Acks::forget`]. Returns whether the member was in the replica set.
+    pub fn forget(&mut self, now: Now, name: &NodeName, out: &mut Outcome) -> bool {
+        let confirmed = self.peers.acks.forget(now, name, &mut out.outgoing);
+        self.save_replica_set();
+        confirmed.map(|confirmed| out.confirmed.extend(confirmed)).is_some()
+    }
+
+    /// See [`Acks::hand_over`].
+    pub fn hand_over(&mut self, now: Now, until: Instant) {
+        let own = self.last_write();
+        self.peers.acks.hand_over(now, until, own, self.known.common());
+    }
+
+    fn save_replica_set(&mut self) {
+        if let Some(record) = self.peers.acks.replicas.take_unsaved() {
+            self.set_attachment(record);
+        }
+    }
+}
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Map => "map",
+            Kind::Set => "set",
+            Kind::Counter => "counter",
+            Kind::Text => "text",
+        }
+    }
+
+    /// Whether a collection of this kind has such values.
+    pub(super) fn takes(self, stored: &Stored<'_>) -> bool {
+        match self {
+            Kind::Map => matches!(stored.value, Raw::Bytes(_)),
+            Kind::Set | Kind::Counter => matches!(stored.value, Raw::Number(_)),
+            Kind::Text => matches!(stored.value, Raw::Bytes(_)) && stored.left.is_none(),
+        }
+    }
+}
+
+fn item(entry: &Entry, sibling: &Sibling, value: Value) -> Item {
+    Item { key: entry.key.clone(), value, stamp: sibling.stamp, writer: sibling.dot.writer }
+}
+
+/// A value as it travels.
+pub(super) fn stored(sibling: &Sibling, now: Instant) -> Stored<'_> {
+    let left = (sibling.until < FOREVER).then(|| sibling.until.since(now));
+    let value = match &sibling.value {
+        Value::Bytes(bytes) => Raw::Bytes(bytes),
+        Value::Number(number) => Raw::Number(*number),
+    };
+    Stored { stamp: sibling.stamp, left, value }
+}
+
+/// A value that another replica sent. `window` is that of the collection.
+pub(super) fn sibling(dot: Dot, stored: &Stored<'_>, window: Duration, now: Instant) -> Sibling {
+    let value = match stored.value {
+        Raw::Bytes(bytes) => Value::Bytes(Blob::new(bytes)),
+        Raw::Number(number) => Value::Number(number),
+    };
+    Sibling { dot, stamp: stored.stamp, until: ends_at(stored.left, window, now), value }
+}

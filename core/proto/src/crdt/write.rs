@@ -1,0 +1,277 @@
+//! Own writes, and the deltas in which they leave.
+//!
+//! Until a write is in a delta nobody else can have seen it. So a key that is written again keeps its dot until then, and many
+//! quick writes to one key are one write to the others.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::blob::Blob;
+use super::entries::{Entries, Entry, FOREVER, Replaced, Sibling, Value};
+use super::messages::DeltaWriter;
+use super::quota::Growth;
+use super::replica::{Kind, Outgoing, Replica, Settings, stored};
+use super::ttl::forget_lifetime;
+use crate::error::{Code, Error, Result};
+use crate::replication::version_vector::Dot;
+use crate::time::{Duration, Instant, Now};
+
+/// Writes share a delta up to this size. A single write may be larger. What follows on the same links waits for each delta.
+const DELTA_GOAL: usize = 32 << 10;
+
+/// How many values one write names at most. Further ones are named by writes after it.
+const REPLACED_MAX: usize = 1024;
+
+/// What a delta takes besides keys and values: for one write, and for each value that it replaces.
+const AROUND_WRITE: usize = 64;
+
+const AROUND_REPLACED: usize = 18;
+
+/// One write that was not sent yet.
+#[derive(Debug)]
+pub(super) struct Unsent {
+    pub seq: u64,
+    pub key: Blob,
+    pub replaced: Vec<Dot>,
+}
+
+impl Replica {
+    /// Writes a value, and replaces all that are seen here. It expires after `life`. Returns the write's number, for
+    /// [`Replica::wait`]. `E_TOO_BIG`, `E_LIMIT`, `E_UNSUPPORTED`: nothing changed.
+    pub fn put(&mut self, now: Now, key: &[u8], value: &[u8], life: Option<Duration>) -> Result<u64> {
+        self.must_be(Kind::Map, "a value")?;
+        self.must_fit(key, value.len(), Growth::default())?;
+        Ok(self.put_value(now, key, life, || Value::Bytes(Blob::new(value))))
+    }
+
+    /// Adds an element to a set.
+    pub fn insert(&mut self, now: Now, element: &[u8], life: Option<Duration>) -> Result<u64> {
+        self.must_be(Kind::Set, "an element")?;
+        self.must_fit(element, 0, Growth::default())?;
+        Ok(self.put_value(now, element, life, || Value::Number(0)))
+    }
+
+    pub(super) fn put_value(
+        &mut self,
+        now: Now,
+        key: &[u8],
+        life: Option<Duration>,
+        value: impl FnOnce() -> Value,
+    ) -> u64 {
+        let until = life.map_or(FOREVER, |life| now.mono + life);
+        let private = self.private(key, |entry| entry.siblings().count() == 1);
+        if let Some((dot, stamp, before)) = private.map(|first| (first.dot, first.stamp, first.until)) {
+            let stamp = self.clock.stamp(now.wall, stamp);
+            self.lifetimes.remove(&(before, dot));
+            self.entries.change_first(key, |first| {
+                (first.stamp, first.until, first.value) = (stamp, until, value());
+            });
+            self.expires(until, dot, key);
+            return dot.seq;
+        }
+        let seq = self.write(now, key, Replaced::All, Some((until, value())));
+        self.expires(until, Dot { writer: self.settings.writer, seq }, key);
+        seq
+    }
+
+    /// Deletes what is seen here, and nothing that another member writes at the same time. `None`: there was nothing.
+    pub fn delete(&mut self, now: Now, key: &[u8]) -> Result<Option<u64>> {
+        self.must_delete()?;
+        let is_there = self.get(now.mono, key).is_some();
+        let seq = self.remove(now, key);
+        Ok(is_there.then_some(seq))
+    }
+
+    pub(super) fn remove(&mut self, now: Now, key: &[u8]) -> u64 {
+        self.write(now, key, Replaced::All, None)
+    }
+
+    /// Adds to a counter. `E_LIMIT` if this member's part would leave the range of 64 bits: nothing changed.
+    pub fn add(&mut self, now: Now, key: &[u8], number: i64) -> Result<u64> {
+        self.must_be(Kind::Counter, "a number")?;
+        let (own, before) = self.own_part(now.mono, key);
+        if own.is_none() {
+            self.must_fit(key, 0, Growth::default())?;
+        }
+        Ok(self.set_own_part(now, key, own, plus(before, number)?))
+    }
+
+    /// What this writer has added to a key of a counter, and the dot of that. With a window: in the present slice.
+    pub(super) fn own_part(&self, now: Instant, key: &[u8]) -> (Option<Dot>, i64) {
+        let (writer, until) = (self.settings.writer, self.counts_until(now));
+        let is_own = |first: &&Sibling| first.dot.writer == writer && first.until == until;
+        let own = self.entries.get(key).map(Entry::first).filter(is_own);
+        own.map_or((None, 0), |own| (Some(own.dot), if let Value::Number(number) = own.value { number } else { 0 }))
+    }
+
+    pub(super) fn set_own_part(&mut self, now: Now, key: &[u8], own: Option<Dot>, sum: i64) -> u64 {
+        if let Some(dot) = own.filter(|dot| dot.seq >= self.sealed) {
+            self.entries.change_first(key, |own| own.value = Value::Number(sum));
+            return dot.seq;
+        }
+        let over = if own.is_none() { self.own_parts_over(now.mono, key) } else { Vec::new() };
+        let replaced = Replaced::These(if over.is_empty() { own.as_slice() } else { &over });
+        let until = self.counts_until(now.mono);
+        let seq = self.write(now, key, replaced, Some((until, Value::Number(sum))));
+        self.expires(until, Dot { writer: self.settings.writer, seq }, key);
+        seq
+    }
+
+    /// The number of this replica's last write; 0: it has written nothing.
+    pub fn last_write(&self) -> u64 {
+        self.next - 1
+    }
+
+    pub(super) fn must_be(&self, kind: Kind, what: &str) -> Result<()> {
+        if self.settings.kind == kind {
+            return Ok(());
+        }
+        let text = format!("{what} cannot be written to a {}; nothing changed", self.settings.kind.name());
+        Err(Error::new(Code::Unsupported, text))
+    }
+
+    pub(super) fn must_delete(&self) -> Result<()> {
+        match self.settings.kind {
+            Kind::Counter => {}
+            Kind::Text => return self.must_be(Kind::Map, "a deletion"),
+            _ => return Ok(()),
+        }
+        let text =
+            "a counter's key cannot be deleted, because additions would be lost; add the negative; nothing changed";
+        Err(Error::new(Code::Unsupported, text))
+    }
+
+    /// The value that this replica wrote last at a key, if nobody else can have seen it. It may change and keep its dot.
+    pub(super) fn private(&self, key: &[u8], is_fit: impl Fn(&Entry) -> bool) -> Option<&Sibling> {
+        let entry = self.entries.get(key)?;
+        let first = entry.first();
+        (first.dot.writer == self.settings.writer && first.dot.seq >= self.sealed && is_fit(entry)).then_some(first)
+    }
+
+    pub(super) fn write(
+        &mut self,
+        now: Now,
+        key: &[u8],
+        replaced: Replaced<'_>,
+        value: Option<(Instant, Value)>,
+    ) -> u64 {
+        let (writer, seq, sealed) = (self.settings.writer, self.next, self.sealed);
+        let (mut known, clock, is_value) = (Vec::new(), &mut self.clock, value.is_some());
+        let on_gone = |gone: &Sibling| {
+            forget_lifetime(&mut self.lifetimes, gone);
+            if gone.dot.writer != writer || gone.dot.seq < sealed {
+                known.push(gone.dot);
+            }
+        };
+        let key = self.entries.replace(key, true, replaced, on_gone, |highest| {
+            let (until, value) = value?;
+            Some(Sibling { dot: Dot { writer, seq }, stamp: clock.stamp(now.wall, highest), until, value })
+        });
+        if let Some(key) = key.as_ref().filter(|_| self.orphans.are_expected()) {
+            self.bury(key, &known);
+        }
+        // What a write would have replaced that was not sent yet, this one replaces. Otherwise others might get the first one
+        // without a value, and never the second.
+        let unsent = known.iter().filter(|dot| dot.writer == writer && dot.seq >= self.first_unsent);
+        let unsent = unsent.filter_map(|dot| self.unsent.binary_search_by_key(&dot.seq, |unsent| unsent.seq).ok());
+        for at in unsent.collect::<Vec<_>>() {
+            known.append(&mut self.unsent[at].replaced);
+        }
+        // If no other member has seen a value, its deletion need not be sent.
+        if let Some(key) = key.filter(|_| is_value || !known.is_empty()) {
+            let mut rest = known.split_off(known.len().min(REPLACED_MAX));
+            self.note_unsent(key.clone(), known);
+            while !rest.is_empty() {
+                let next = rest.split_off(rest.len().min(REPLACED_MAX));
+                self.note_unsent(key.clone(), rest);
+                rest = next;
+            }
+        }
+        if self.next > seq { seq } else { seq - 1 }
+    }
+
+    pub(super) fn note_unsent(&mut self, key: Blob, replaced: Vec<Dot>) {
+        self.unsent.push_back(Unsent { seq: self.next, key, replaced });
+        self.next += 1;
+        if self.unsent.len() >= self.tidy_at {
+            // While nothing can be sent, keys that are written again and again must not fill the memory.
+            let (entries, writer) = (&self.entries, self.settings.writer);
+            self.unsent.retain(|u| !u.replaced.is_empty() || has(entries, &u.key, Dot { writer, seq: u.seq }));
+            self.tidy_at = 1024.max(2 * self.unsent.len());
+        }
+    }
+
+    pub fn has_unsent(&self) -> bool {
+        self.first_unsent < self.next
+    }
+
+    /// The next delta to broadcast, and the number of its last write. [`Replica::sent`] says that it has left; otherwise the next
+    /// call returns its writes again.
+    pub fn next_delta(&mut self, now: Instant) -> Option<(Vec<u8>, u64)> {
+        if !self.has_unsent() {
+            return None;
+        }
+        self.seal();
+        let Settings { id, writer, .. } = self.settings;
+        let mut delta = DeltaWriter::new(id, writer, self.first_unsent);
+        let mut last = self.next - 1;
+        for Unsent { seq, key, replaced } in &self.unsent {
+            let dot = Dot { writer, seq: *seq };
+            let value = self.entries.get(key).and_then(|entry| entry.siblings().find(|s| s.dot == dot));
+            if value.is_none() && replaced.is_empty() {
+                continue;
+            }
+            let stored = value.map(|value| stored(value, now));
+            let len = value.map_or(0, |value| value.value.size());
+            let len = delta.bytes() + key.len() + len + AROUND_WRITE + AROUND_REPLACED * replaced.len();
+            if len > DELTA_GOAL && !delta.is_empty() {
+                last = seq - 1;
+                break;
+            }
+            delta.write(*seq, key, replaced.iter().copied(), stored);
+        }
+        Some((delta.finish(last), last))
+    }
+
+    /// Gives all own writes their final values, before they leave in a delta or go to disk.
+    #[inline]
+    pub(super) fn seal(&mut self) {
+        self.write_text();
+        if self.sealed < self.next {
+            self.sealed = self.next;
+            self.learn(Dot { writer: self.settings.writer, seq: self.next - 1 });
+        }
+    }
+
+    /// What has to leave with the delta whose last write this is.
+    pub fn with_delta(&mut self, now: Now, last: u64) -> Vec<Outgoing> {
+        let mut outgoing = Vec::new();
+        self.peers.acks.ask_ahead(now, last, &mut outgoing);
+        outgoing
+    }
+
+    /// Returns how many writes have left.
+    pub fn sent(&mut self, last: u64) -> u64 {
+        let count = (last + 1).saturating_sub(self.first_unsent);
+        self.first_unsent += count;
+        self.peers.acks.sent(last);
+        while self.unsent.front().is_some_and(|unsent| unsent.seq <= last) {
+            self.unsent.pop_front();
+        }
+        if self.unsent.is_empty() {
+            self.unsent.shrink_to(1024);
+            self.tidy_at = 1024;
+        }
+        count
+    }
+}
+
+/// A sum of a counter, within 64 bits.
+pub(super) fn plus(before: i64, number: i64) -> Result<i64> {
+    let text = || format!("{before} + {number} exceeds 64 bits; nothing changed");
+    before.checked_add(number).ok_or_else(|| Error::new(Code::Limit, text()))
+}
+
+fn has(entries: &Entries, key: &[u8], dot: Dot) -> bool {
+    entries.get(key).is_some_and(|entry| entry.siblings().any(|sibling| sibling.dot == dot))
+}

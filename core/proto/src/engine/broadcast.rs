@@ -1,0 +1,542 @@
+//! Broadcasts: the overlay, and the tree along its links.
+
+use alloc::collections::BTreeSet;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use super::frames::Sender;
+use super::mutants::Mutant;
+use super::{Counters, Engine, Life, cx};
+use crate::broadcast::flow::limit;
+use crate::broadcast::large;
+use crate::broadcast::{Counts, LINKS_MAX, Lost};
+use crate::config::Broadcast;
+use crate::cx::Cx;
+use crate::error::{Code, Error, Result};
+use crate::id::{NodeName, Peer, RunId};
+use crate::membership::hyparview::{Change, NEIGHBOURS_MAX};
+use crate::message::{Body, DATA_TOPIC, Delivery, Listener, Manner, ToAll, ValidationResult, Verdict};
+use crate::outbox::{Destination, Outbox, Via};
+use crate::time::{Instant, Now};
+use crate::view::{Event, EventKind};
+use crate::wire::frame::{Frame, Record};
+use crate::wire::query_terms::{Except, TERMS_MAX, Terms, Texts};
+
+/// A broadcast that the applications of some members do not get. `E_INVALID`: a name cannot be one. `E_TOO_BIG`: the names
+/// have more than 16 KiB.
+pub fn except(body: &Body, names: &[&str]) -> Result<Body> {
+    let (mut texts, mut terms) = (Vec::new(), body.terms().to_vec());
+    for name in names {
+        Texts::push(&mut texts, &NodeName::new(name)?);
+    }
+    if !names.is_empty() {
+        Except(Texts(&texts)).write(&mut terms);
+    }
+    // There is room for a request for receipts as well.
+    if terms.len() > TERMS_MAX - 64 {
+        let text = alloc::format!("{} excluded members: expected names of at most 16 KiB together", names.len());
+        return Err(Error::new(Code::TooBig, text));
+    }
+    Ok(Body::asking(body.topic(), &terms, body.data()))
+}
+
+const _: () = assert!(NEIGHBOURS_MAX == LINKS_MAX, "every neighbour has a place in the tree");
+
+/// How many members a waking member wakes for certain.
+const WOKEN: usize = 2;
+
+impl Engine {
+    /// Sends a broadcast to all members. Returns its sequence number.
+    ///
+    /// `E_STATE` unless the node is a member; `E_TOO_BIG` beyond `max_broadcast`; `E_BUSY` while too much is on its
+    /// way. That is more than a quarter of `link_queue`, or half of `broadcast_window`, that a neighbour has yet to
+    /// confirm, or (`broadcast = rumor`) that was sent to no member yet. For a broadcast that travels in parts it is also
+    /// an earlier one whose parts are not all sent.
+    /// [`Completion::Writable`](crate::outbox::Completion) for this node itself reports when that is over. After an
+    /// error nothing was sent.
+    pub fn broadcast(&mut self, now: Now, body: Body, how: ToAll, out: &mut Outbox) -> Result<u64> {
+        // Writes that were accepted before a leave began are still sent.
+        self.must_be_member().or_else(|e| if body.is_under(DATA_TOPIC) { self.must_be_there() } else { Err(e) })?;
+        self.check_broadcast_size(&body)?;
+        self.must_have_sent_parts(large::is_large(&body))?;
+        self.must_not_be_busy(now, limit(&self.config), body.topic())?;
+        let seq = self.send_to_all(now, body, how, out);
+        self.finish(now, out);
+        Ok(seq)
+    }
+
+    /// Sends several broadcasts, or none of them if there is an error. Returns their sequence numbers.
+    ///
+    /// The errors are those of [`Engine::broadcast`]; `E_TOO_BIG` also if the broadcasts are so long together that they
+    /// could never be sent at once.
+    pub fn broadcast_many(&mut self, now: Now, bodies: Vec<Body>, how: ToAll, out: &mut Outbox) -> Result<Vec<u64>> {
+        self.must_be_member()?;
+        bodies.iter().try_for_each(|body| self.check_broadcast_size(body))?;
+        let Some((last, others)) = bodies.split_last() else { return Ok(Vec::new()) };
+        // The last one must still find room when the others are on their way.
+        let at_once = others.iter().filter(|body| !large::is_large(body));
+        let (before, most) = (at_once.map(Body::len).sum::<usize>(), limit(&self.config));
+        if before >= most {
+            let text = alloc::format!(
+                "{} broadcasts, of which all but the last have {before} bytes: expected less than {most}, a quarter of \
+                 link_queue or half of broadcast_window; nothing was sent",
+                bodies.len()
+            );
+            return Err(Error::new(Code::TooBig, text));
+        }
+        self.must_have_sent_parts(bodies.iter().any(large::is_large))?;
+        self.must_not_be_busy(now, most - before, last.topic())?;
+        let numbers = bodies.into_iter().map(|body| self.send_to_all(now, body, how, out)).collect();
+        self.finish(now, out);
+        Ok(numbers)
+    }
+
+    fn check_broadcast_size(&self, body: &Body) -> Result<()> {
+        // Of what the body carries besides, only the terms of a query count as the application's bytes.
+        let is_plain = !body.terms().is_empty() && Terms::read(body.terms()).is_err();
+        let len = body.len() - if is_plain { body.terms().len() } else { 0 };
+        // Replicas have a limit of their own, the same everywhere.
+        if len > self.config.max_broadcast && !body.is_under(DATA_TOPIC) {
+            let text = alloc::format!(
+                "topic and data of {len} bytes: expected at most max_broadcast = {}; nothing was sent",
+                self.config.max_broadcast
+            );
+            return Err(Error::new(Code::TooBig, text));
+        }
+        let most = large::most(&self.config);
+        if len > most && large::is_large(body) {
+            let text = alloc::format!(
+                "topic and data of {len} bytes: expected at most {most}, half of broadcast_window; nothing was sent"
+            );
+            return Err(Error::new(Code::TooBig, text));
+        }
+        Ok(())
+    }
+
+    /// One large broadcast leaves after the other, and this node keeps only the next one.
+    fn must_have_sent_parts(&mut self, is_large: bool) -> Result<()> {
+        if !is_large || !self.tree.has_parts_to_send() {
+            return Ok(());
+        }
+        self.counters.broadcasts_busy += 1;
+        self.large_waits = true;
+        Err(Error::new(Code::Busy, "parts of an earlier large broadcast have yet to be sent; nothing was sent"))
+    }
+
+    /// Sends the next parts of large broadcasts.
+    pub(super) fn send_parts(&mut self, now: Now, out: &mut Outbox) {
+        if self.tree.has_parts_to_send() && matches!(self.life, Life::Member) {
+            self.tree.send_parts(cx!(self, now, out), &self.members);
+        }
+    }
+
+    /// `most`: how many bytes may be on their way.
+    fn must_not_be_busy(&mut self, now: Now, most: usize, topic: &str) -> Result<()> {
+        if !self.is_busy(now, most) {
+            return Ok(());
+        }
+        self.counters.broadcasts_busy += 1;
+        match topic {
+            DATA_TOPIC => self.collections_wait = true,
+            _ => self.broadcaster_waits = true,
+        }
+        Err(Error::new(Code::Busy, "the queues to the neighbours are full of earlier broadcasts; nothing was sent"))
+    }
+
+    fn send_to_all(&mut self, now: Now, body: Body, how: ToAll, out: &mut Outbox) -> u64 {
+        if self.config.broadcast == Broadcast::Tree && !self.takes_ring(now, &body, out) {
+            self.tree.ring.end();
+            self.wake_overlay(now, false, out);
+        }
+        self.counters.broadcasts += 1;
+        let delivery = self.tree.broadcast(cx!(self, now, out), &self.members, body, how.ordered);
+        let Manner::Broadcast { seq } = delivery.manner else { unreachable!("a broadcast is one") };
+        if how.loopback && !Except::has(delivery.body.terms(), &self.members.local().name) {
+            self.tree.hear_ourselves(delivery);
+        }
+        seq
+    }
+
+    /// Whether a broadcast of this node travels by the ring. That needs a table on which all members most likely agree.
+    fn takes_ring(&mut self, now: Now, body: &Body, out: &mut Outbox) -> bool {
+        if self.overlay.is_awake() && !self.tree.ring.is_used(now.mono) {
+            return false;
+        }
+        let is_calm = now.mono.since(self.newcomer) >= self.config.gossip_interval && self.suspicions.is_empty();
+        let takes = is_calm && self.members.live_len() > 1 && self.tree.take_ring(now.mono, &self.config, body);
+        if takes && !self.overlay.is_awake() {
+            self.tree.ring.begin(cx!(self, now, out));
+        }
+        takes
+    }
+
+    /// The broadcasts under a topic that this node keeps, also its own; with `"*"` those of all topics.
+    /// They count as delivered, so the application has to read them.
+    pub fn kept(&mut self, now: Now, topic: &str) -> Vec<Delivery> {
+        self.tree.kept(now, &self.members, topic)
+    }
+
+    /// A new listener wants the broadcasts under a topic that the cluster still keeps. They come as messages for this
+    /// listener only. Their [end](Delivery::is_end_of_history) follows: broadcasts before it are not for the listener,
+    /// and all later ones are.
+    pub fn add_late_listener(&mut self, now: Now, listener: Listener, topic: &str, out: &mut Outbox) {
+        self.tree.add_late_listener(now, listener, topic);
+        self.history_tick(now, out);
+        self.finish(now, out);
+    }
+
+    /// The name of a listed member.
+    pub fn name_of(&self, run: RunId) -> Option<NodeName> {
+        Some(self.members.get(self.members.find(run)?)?.name.clone())
+    }
+
+    pub(super) fn on_kept(&mut self, now: Now, from: Destination, body: &[u8], out: &mut Outbox) {
+        if !matches!(self.life, Life::Member) || !self.tree.on_kept(cx!(self, now, out), from, body) {
+            self.counters.unexpected += 1;
+        }
+        self.history_tick(now, out);
+    }
+
+    /// Gives late listeners their history, if it is complete.
+    fn history_tick(&mut self, now: Now, out: &mut Outbox) {
+        if !matches!(self.life, Life::Member) || self.tree.history_deadline().is_none_or(|at| at > now.mono) {
+            return;
+        }
+        while self.tree.on_history_deadline(cx!(self, now, out), &self.members, self.settled) {
+            self.deliver_broadcasts(now, out);
+            let Some(mut history) = self.tree.history(now, &self.members) else { return };
+            out.messages.append(&mut history);
+        }
+    }
+
+    /// From now on the application validates broadcasts of others under these topics. Such a broadcast goes nowhere
+    /// before [`Engine::validated`]; [`Outbox::questions`] has the ones to validate. The topics replace the earlier
+    /// ones, and waiting broadcasts under other topics are accepted.
+    pub fn validate(&mut self, now: Now, topics: BTreeSet<String>, out: &mut Outbox) {
+        self.tree.validate_topics(cx!(self, now, out), topics);
+        self.finish(now, out);
+    }
+
+    /// The application's verdict on a broadcast. A second or unexpected verdict is ignored.
+    pub fn validated(&mut self, now: Now, origin: RunId, seq: u64, verdict: Verdict, out: &mut Outbox) {
+        let result = if verdict == Verdict::Accept { ValidationResult::PassOn } else { ValidationResult::Reject };
+        self.end_validation(now, origin, seq, result, out);
+    }
+
+    /// The same, with a third possibility: the broadcast is for this application only.
+    pub fn end_validation(&mut self, now: Now, origin: RunId, seq: u64, result: ValidationResult, out: &mut Outbox) {
+        if let Some(rejected) = self.tree.on_verdict(cx!(self, now, out), origin, seq, result) {
+            self.confirm(now, &rejected, Some(Code::Refused), out);
+        }
+        self.finish(now, out);
+    }
+
+    fn is_busy(&mut self, now: Now, most: usize) -> bool {
+        self.members.live_len() > 1 && self.tree.is_busy(now.mono, &self.config, &self.members, most)
+    }
+
+    /// This node's neighbours in the overlay.
+    pub fn neighbours(&self) -> &[RunId] {
+        self.overlay.neighbours()
+    }
+
+    /// Nodes that this node remembers as possible neighbours.
+    pub fn remembered(&self) -> impl Iterator<Item = RunId> + '_ {
+        self.overlay.remembered()
+    }
+
+    /// Whether [`Input::Severed`](super::Input) of that run would change anything.
+    pub fn minds_link(&self, run: RunId) -> bool {
+        self.overlay.is_neighbour(run) || self.lanes.waiting(run) > 0
+    }
+
+    /// Where those nodes are.
+    pub fn passive_view(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.overlay.passive_view().map(|node| node.addr)
+    }
+
+    /// How many hops a kept broadcast has come.
+    pub fn hops(&self, origin: RunId, seq: u64) -> Option<u32> {
+        self.tree.hops(origin, seq)
+    }
+
+    /// A frame of the overlay or of a tree, from a live member at its listed address.
+    pub(super) fn on_broadcast_frame(
+        &mut self,
+        now: Now,
+        by: &Sender,
+        home: Destination,
+        frame: Frame<'_>,
+        out: &mut Outbox,
+    ) {
+        self.on_sign_of_link(by);
+        if !matches!(self.life, Life::Member) {
+            return;
+        }
+        if self.config.broadcast == Broadcast::Tree || frame.is_of_overlay() {
+            self.wake_overlay_for(now, &frame, out);
+        }
+        let (from, stream) = (by.run, Destination { via: Via::Stream, ..home });
+        let (cx, members) = (cx!(self, now, out), &self.members);
+        let change = match frame {
+            Frame::OverlayJoin => self.overlay.on_join(cx, members, from),
+            Frame::ForwardJoin { ttl, node } => self.overlay.on_forward_join(cx, members, from, ttl, node),
+            Frame::Neighbor { urgent, record } => return self.on_neighbor(now, by, urgent, record, out),
+            Frame::NeighborReply { accepted, record } => {
+                return self.on_neighbor_reply(now, by, accepted, record, out);
+            }
+            Frame::Disconnect { instead } => self.overlay.on_disconnect(cx, members, from, instead),
+            Frame::Shuffle { ttl, node, contacts } => {
+                self.overlay.on_shuffle(cx, members, from, ttl, node, contacts);
+                return;
+            }
+            Frame::ShuffleReply { contacts } => {
+                self.overlay.on_shuffle_reply(cx, members, contacts);
+                return;
+            }
+            frame => return self.on_tree_frame(now, from, stream, frame, out),
+        };
+        self.relink(now, change, None, out);
+    }
+
+    /// Every frame of the overlay or of a tree wakes the overlay, unless broadcasts travel by the ring.
+    fn wake_overlay_for(&mut self, now: Now, frame: &Frame<'_>, out: &mut Outbox) {
+        match frame {
+            Frame::Gossip(gossip) if self.tree.stays_on_ring(&self.config, gossip) => {
+                if !self.overlay.is_awake() {
+                    self.tree.ring.begin(cx!(self, now, out));
+                }
+                return;
+            }
+            Frame::Gossip(_) | Frame::OverlayJoin => self.tree.ring.end(),
+            _ if self.tree.ring.is_used(now.mono) => return,
+            _ => {}
+        }
+        self.wake_overlay(now, true, out);
+    }
+
+    /// Wakes the overlay. Random links soon wake nearly all members. For the others, each member that wakes also wakes
+    /// the next ones on the ring.
+    fn wake_overlay(&mut self, now: Now, called: bool, out: &mut Outbox) {
+        if !self.overlay.wake(cx!(self, now, out), &self.members, called) {
+            return;
+        }
+        self.tree.stir(cx!(self, now, out));
+        for steps in 1..=WOKEN.min(self.members.live_len() - 1) {
+            let next = self.members.ahead(steps).and_then(|place| self.members.standing_at(place));
+            if let Some(to) = next.map(|(_, e)| e.to()) {
+                self.tree.tell(cx!(self, now, out), to, true, false);
+            }
+        }
+    }
+
+    fn on_tree_frame(&mut self, now: Now, from: RunId, to: Destination, frame: Frame<'_>, out: &mut Outbox) {
+        let careless = self.is(Mutant::Careless);
+        let (cx, members) = (cx!(self, now, out), &self.members);
+        match frame {
+            Frame::Gossip(gossip) => {
+                if !gossip.way.repair && !gossip.way.lot {
+                    self.overlay.on_neighbour_frame(cx, members, from);
+                }
+                if gossip.way.repair && careless {
+                    return;
+                }
+                // The origin is usually listed before its first broadcast arrives. If not, its record is requested.
+                if !self.tree.on_gossip(cx, members, to, &gossip) {
+                    let runs = self.entry_frames.runs(core::iter::once(gossip.origin));
+                    cx.out.send(to, &Frame::Want { runs });
+                }
+            }
+            Frame::Ihave(ihave) => self.tree.on_ihave(cx, members, from, ihave),
+            Frame::Graft(graft) => self.tree.on_graft(cx, members, to, graft),
+            Frame::Prune { origin, own } => self.tree.on_prune(cx, from, origin, own),
+            Frame::Idontwant { origin, seq } => self.tree.on_idontwant(cx, members, from, origin, seq),
+            Frame::Vector { ask, neighbour, marks } => {
+                if neighbour {
+                    self.overlay.on_neighbour_frame(cx, members, from);
+                } else {
+                    self.overlay.on_sign(from);
+                }
+                self.tree.on_vector(cx, members, to, ask, marks);
+            }
+            Frame::Gone { origin, upto, before, age } => {
+                self.tree.on_gone(cx, from, origin, upto, before.then_some(age))
+            }
+            _ => self.counters.unexpected += 1,
+        }
+    }
+
+    /// Applies a change of neighbours to the tree, because every link of the overlay is one of the tree. `met`: the new
+    /// neighbour's record, if it has sent one.
+    pub(super) fn relink(&mut self, now: Now, change: Change, met: Option<(&Sender, Record<'_>)>, out: &mut Outbox) {
+        if let Some(run) = change.down {
+            self.counters.neighbours_lost += 1;
+            self.tree.on_down(cx!(self, now, out), run);
+            self.on_neighbour_change(run);
+            self.on_neighbour_lost(now, run, out);
+        }
+        if let Some(run) = change.up {
+            if let Some((by, record)) = met {
+                self.list_neighbour(now, by, record, out);
+            }
+            self.on_neighbour_change(run);
+            self.tree.on_up(cx!(self, now, out), &self.members, run);
+        }
+    }
+
+    /// A member is newly listed, or alive again.
+    pub(super) fn on_member_up(&mut self, now: Now, peer: Peer, by_us: bool, out: &mut Outbox) {
+        let Some(run) = self.members.get(peer).map(|e| e.run) else { return };
+        self.offer_as_neighbour(now, run, by_us, out);
+        self.tree.on_record(cx!(self, now, out), &self.members, run);
+        self.tree.on_newcomer(cx!(self, now, out));
+    }
+
+    /// A run is dead, has left, or was replaced.
+    pub(super) fn on_member_down(&mut self, now: Now, run: RunId, out: &mut Outbox) {
+        let change = self.overlay.on_gone(cx!(self, now, out), run);
+        self.relink(now, change, None, out);
+    }
+
+    pub(super) fn on_link_severed(&mut self, now: Now, run: RunId, out: &mut Outbox) {
+        if self.overlay.on_severed(cx!(self, now, out), run) {
+            self.tree.on_severed(cx!(self, now, out), run);
+        }
+    }
+
+    pub(super) fn on_stream_unreachable(&mut self, now: Now, addr: core::net::SocketAddr, out: &mut Outbox) {
+        self.note_refusing_replica(now, addr);
+        self.on_connection_refused(now, addr, out);
+        let change = self.overlay.on_unreachable(cx!(self, now, out), &self.members, addr);
+        self.relink(now, change, None, out);
+    }
+
+    pub(super) fn broadcast_tick(&mut self, now: Now, out: &mut Outbox) {
+        self.history_tick(now, out);
+        if self.tree.ring.wakes(now.mono) {
+            self.wake_overlay(now, true, out);
+        }
+        while let Some(run) = self.overlay.on_deadline(cx!(self, now, out), &self.members) {
+            self.relink(now, Change { up: None, down: Some(run) }, None, out);
+        }
+        while let Some(run) = self.overlay.asks_again(cx!(self, now, out)) {
+            self.tree.on_severed(cx!(self, now, out), run);
+        }
+        while let Some(lost) = self.tree.on_deadline(cx!(self, now, out), &self.members) {
+            self.report_gap(lost, out);
+        }
+        if self.tree.compares(cx!(self, now, out), &self.members) {
+            // A neighbour, or any member: parts of an overlay without a link between them have members in common.
+            let one = self.rng.index(2 * self.overlay.neighbours().len());
+            let neighbour = self.overlay.neighbours().get(one).and_then(|&run| self.home(run, Via::Stream));
+            let by_lot = neighbour.is_none();
+            let to = neighbour.or_else(|| self.draw_one());
+            to.into_iter().for_each(|to| self.tree.tell(cx!(self, now, out), to, true, !by_lot));
+        }
+    }
+
+    pub(super) fn report_gap(&mut self, lost: Lost, out: &mut Outbox) {
+        let mut event = Event::new(EventKind::Gap, self.version);
+        event.member = self.members.find(lost.origin).and_then(|peer| self.snapshot(peer));
+        (event.id, event.count) = (lost.first, lost.count);
+        // An unlisted origin is known only by the name in its broadcasts, and perhaps none has arrived.
+        let of =
+            self.tree.name(lost.origin).map_or_else(|| alloc::format!("{:?}", lost.origin), |name| name.to_string());
+        out.events.push(event.text(alloc::format!("{of} {} to {}", lost.first, lost.last)));
+    }
+
+    pub(super) fn broadcast_deadline(&self) -> Option<Instant> {
+        let (overlay, tree) = (self.overlay.deadline(), self.tree.deadline(self.config.broadcast_keep));
+        overlay.into_iter().chain(tree).min()
+    }
+
+    /// Delivers broadcasts as far as the application has room. If a broadcast of this node was refused, it may be tried
+    /// again once there is some room.
+    #[inline]
+    pub(super) fn deliver_broadcasts(&mut self, now: Now, out: &mut Outbox) {
+        if self.tree.has_deliveries() {
+            self.deliver_waiting(now, out);
+        }
+        if self.broadcaster_waits || self.collections_wait || self.large_waits {
+            self.report_room(now, out);
+        }
+    }
+
+    /// Tells those that wait for room for a broadcast, if there is some.
+    fn report_room(&mut self, now: Now, out: &mut Outbox) {
+        if (self.broadcaster_waits || self.collections_wait) && !self.is_busy(now, limit(&self.config) / 2) {
+            out.wake |= core::mem::take(&mut self.collections_wait);
+            if core::mem::take(&mut self.broadcaster_waits) {
+                self.report_writable(self.members.local().run, out);
+            }
+        }
+        if self.large_waits && !self.tree.has_parts_to_send() {
+            self.large_waits = false;
+            self.report_writable(self.members.local().run, out);
+        }
+    }
+
+    fn deliver_waiting(&mut self, now: Now, out: &mut Outbox) {
+        while let Some(lost) = self.tree.given_up() {
+            self.report_gap(lost, out);
+        }
+        if self.tree.waiting_bytes() > self.config.broadcast_window {
+            for lost in self.tree.overrun(self.config.broadcast_window) {
+                self.report_gap(lost, out);
+            }
+        }
+        let (parrot, first) = (self.is(Mutant::Parrot), out.messages.len());
+        while let Some(delivery) = self.tree.next_delivery(self.config.inbox_bytes) {
+            let again = parrot && matches!(delivery.manner, Manner::Broadcast { seq } if seq % 4 == 1);
+            out.messages.extend(again.then(|| delivery.clone()));
+            self.confirm(now, &delivery, None, out);
+            out.messages.push(delivery);
+        }
+        if out.messages[first..].iter().any(|delivery| matches!(delivery.manner, Manner::Query(_))) {
+            let heard = out.messages.split_off(first);
+            heard.into_iter().for_each(|delivery| self.on_query(now, delivery, out));
+        }
+        out.data.append(self.tree.data());
+        out.questions.append(self.tree.questions());
+    }
+
+    /// Adds what the overlay and the trees count.
+    pub(super) fn with_broadcasts(&self, counters: Counters) -> Counters {
+        let Counts { delivered, copies, pushed, repaired, answered, .. } = self.tree.counts;
+        let Counts { grafts, prunes, shortcuts, gone, lost, .. } = self.tree.counts;
+        let Counts { before, stale, unlisted, refused, vectors, forgotten, held, overrun, .. } = self.tree.counts;
+        let Counts { validated, late, rejected, rounds, slow, .. } = self.tree.counts;
+        Counters {
+            neighbours: self.overlay.neighbours().len() as u64,
+            neighbours_slow: slow,
+            broadcasts_in: delivered,
+            broadcast_copies: copies,
+            broadcast_pushes: pushed,
+            broadcasts_repaired: repaired,
+            broadcast_answers: answered,
+            broadcasts_lost: lost,
+            broadcasts_before: before,
+            broadcasts_stale: stale,
+            broadcasts_unlisted: unlisted,
+            broadcasts_refused: refused,
+            broadcast_window_bytes: self.tree.window_bytes() as u64,
+            grafts,
+            prunes,
+            shortcuts,
+            gone,
+            vectors,
+            broadcasts_held: held,
+            validations: validated,
+            validations_late: late,
+            validations_rejected: rejected,
+            broadcast_origins: self.tree.load().0 as u64,
+            origins_forgotten: forgotten,
+            broadcasts_waiting: self.tree.waiting_bytes() as u64,
+            broadcasts_overrun: overrun,
+            broadcasts_missing: self.tree.missing(),
+            rumor_rounds: rounds,
+            ..counters
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! What collections need of the engine: who has them open, a way for their messages, and a wake-up.
+//!
+//! The engine does not look into collections. Their messages have a topic of their own. They never wait for the application
+//! and never take its room, and [`Outbox::data`] has those that arrive. Which collections a member has open is part of its
+//! metadata, under a key that applications do not see: so all members know it, and it goes when the member is forgotten.
+
+mod census;
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::{Engine, Life, cx};
+use crate::config::Membership;
+use crate::crdt::messages::CollectionId;
+use crate::crdt::replica::{Outgoing, ReplicaPeer};
+use crate::cx::Cx;
+use crate::error::{Code, Error, Result};
+use crate::membership::rumor::Aspect;
+use crate::message::{Body, DATA_TOPIC, ToAll};
+use crate::messaging::lanes::LaneItem;
+use crate::outbox::{Outbox, Via};
+use crate::replication::version_vector::Writer;
+use crate::time::{Instant, Now};
+use crate::wire::frame::{Frame, ItemKind};
+
+/// A replica may have to send a page with a value of the largest size.
+const MESSAGE_LEAST: usize = 1 << 20;
+
+/// What this node has open.
+#[derive(Debug, Default)]
+pub(super) struct Open {
+    collections: Vec<(CollectionId, Writer)>,
+    logs: Vec<(CollectionId, Writer)>,
+    census: census::CensusState,
+}
+
+impl Engine {
+    /// Tells all members which collections this node has open now, each with the number under which it writes.
+    ///
+    /// `E_UNSUPPORTED` with `membership = partial`, because replicas have to know each other; `E_LIMIT` for too many
+    /// collections; `E_INVALID` if `max_message` is below 1 MiB; `E_STATE` if the node has left. Nothing changed then.
+    pub fn open_collections(&mut self, now: Now, open: &[(CollectionId, Writer)], out: &mut Outbox) -> Result<()> {
+        let all = [open, &self.open.logs].concat();
+        self.say_open(now, &all, out)?;
+        self.open.collections = open.into();
+        Ok(())
+    }
+
+    /// The same for event logs.
+    pub fn open_logs(&mut self, now: Now, open: &[(CollectionId, Writer)], out: &mut Outbox) -> Result<()> {
+        let all = [&self.open.collections, open].concat();
+        self.say_open(now, &all, out)?;
+        self.open.logs = open.into();
+        Ok(())
+    }
+
+    fn say_open(&mut self, now: Now, open: &[(CollectionId, Writer)], out: &mut Outbox) -> Result<()> {
+        if self.config.membership == Membership::Partial {
+            let text = "collections need a list of all members: set membership = full; nothing changed";
+            return Err(Error::new(Code::Unsupported, text));
+        }
+        if self.config.max_message < MESSAGE_LEAST {
+            let text = format!("collections need max_message = 1MiB or more, and it is {}", self.config.max_message);
+            return Err(Error::new(Code::Invalid, text));
+        }
+        if matches!(self.life, Life::Leaving { .. } | Life::Silent) {
+            return Err(Error::new(Code::State, "the node has left; nothing changed"));
+        }
+        let me = self.members.me();
+        let changed = self.change(me, |entry| entry.metadata.set_collections(now.mono, open));
+        if changed.expect("a node is always in its own table")? {
+            self.spread(now, me, Aspect::Metadata);
+            if !matches!(self.life, Life::New) {
+                self.finish(now, out);
+            }
+        }
+        Ok(())
+    }
+
+    /// The other members that have a collection open, dead ones included, in the order of their names.
+    pub fn replicas(&self, id: CollectionId) -> Vec<ReplicaPeer> {
+        let me = self.members.local().run;
+        let others = self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.run != me && !entry.has_left());
+        let open = others.filter_map(|entry| {
+            let (_, writer) = entry.metadata.collections().find(|(open, _)| *open == id)?;
+            Some(ReplicaPeer { name: entry.name.clone(), run: entry.run, writer, is_live: entry.is_live() })
+        });
+        let mut peers: Vec<ReplicaPeer> = open.collect();
+        peers.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        peers
+    }
+
+    /// Broadcasts writes to all replicas. `E_BUSY` as in `broadcast`: nothing was sent.
+    pub fn broadcast_writes(&mut self, now: Now, delta: &[u8], out: &mut Outbox) -> Result<()> {
+        self.broadcast(now, Body::read(DATA_TOPIC, delta), ToAll::default(), out).map(drop)
+    }
+
+    /// Sends what a replica has to say to others. What cannot be sent now is dropped: the replica repeats it.
+    pub fn send_data(&mut self, now: Now, letters: &[Outgoing], out: &mut Outbox) {
+        if letters.is_empty() || self.must_be_there().is_err() {
+            return;
+        }
+        for Outgoing { to, bytes, may_be_lost } in letters {
+            let Some(home) = self.home(*to, Via::Datagram) else { continue };
+            if *may_be_lost {
+                out.send(home, &Frame::Message { topic: DATA_TOPIC, data: bytes });
+                continue;
+            }
+            let letter = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, bytes) };
+            let room = self.room();
+            let _ = self.lanes.push(cx!(self, now, out), home, letter, room);
+        }
+        self.finish(now, out);
+    }
+
+    /// Sets [`Outbox::wake`] at that time. A later call replaces the time.
+    pub fn wake_at(&mut self, at: Option<Instant>) {
+        self.wake_at = at;
+    }
+
+    pub(super) fn wake_if_due(&mut self, now: Now, out: &mut Outbox) {
+        if self.wake_at.is_some_and(|at| at <= now.mono) {
+            self.wake_at = None;
+            out.wake = true;
+        }
+    }
+}

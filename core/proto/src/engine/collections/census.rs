@@ -1,0 +1,195 @@
+//! What the engine contributes to replica sets: the [`Census`], answers to newcomers, and a hold on `leave`.
+//!
+//! Any member answers LIST, whether or not it has the collection open, because only the member table remembers dead replicas.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use crate::crdt::messages;
+use crate::engine::Engine;
+use crate::id::RunId;
+use crate::membership::table::Entry;
+use crate::message::{Body, DATA_TOPIC, Delivery};
+use crate::messaging::lanes::LaneItem;
+use crate::outbox::{Outbox, Via};
+use crate::replication::ack_messages::{self, Inquiry, StoreKey, Testimony};
+use crate::replication::census::{Census, Listed, Seeds, Standing, Witness};
+use crate::replication::replica_set::{Record, SEATS_MAX};
+use crate::rng::mix;
+use crate::time::{Duration, Instant, Now};
+use crate::wire::frame::{ItemKind, LISTS_REPLICAS, Traits};
+
+/// How many seeds a newcomer asks, and how many of the oldest members, whose tables go back the furthest. Chosen.
+const WITNESSES: usize = 3;
+
+/// The longest pause between calls to seeds and lost members while writes wait for a replica. Chosen.
+const SEEK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct CensusState {
+    /// The stored collections and logs whose replicas the member table may not list.
+    stores: BTreeSet<StoreKey>,
+    /// When the address of a replica last refused a connection.
+    refusals: BTreeMap<RunId, Instant>,
+    refusals_seen: u64,
+    hold: Hold,
+}
+
+/// Whether a leave waits for the replicas to hand over their data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Hold {
+    #[default]
+    Released,
+    Held,
+    /// Released, and writes of this node are lost.
+    Failed,
+}
+
+impl Engine {
+    /// Tells other members that this node answers LIST. Call it before the start. A driver that does not saves memory in each
+    /// member table, and newcomers treat the node like one of an earlier release.
+    pub fn offer_replica_lists(&mut self) {
+        self.change(self.members.me(), |entry| {
+            let Traits { protocol_min, flags, max_message, .. } = entry.metadata.traits();
+            let flags = flags | LISTS_REPLICAS;
+            entry.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof: &[] });
+        });
+    }
+
+    /// Says whether this node has a stored copy whose replica set may have members that the member table does not list. While
+    /// that copy is not open, newcomers are told that a set exists.
+    pub fn set_stored(&mut self, key: StoreKey, is_stored: bool) {
+        if is_stored {
+            self.open.census.stores.insert(key);
+        } else {
+            self.open.census.stores.remove(&key);
+        }
+    }
+
+    /// Changes whenever [`Engine::replicas`] or [`Engine::census`] may have changed. `None` while the member table is too
+    /// incomplete for a replica to tell whether it is alone. A node that leaves cannot wait for its view to settle.
+    pub fn replicas_version(&self) -> Option<u64> {
+        (self.settled().is_some() || self.is_closing()).then(|| {
+            let changes = self.members.replicas_version() + self.counters.forgets + self.open.census.refusals_seen;
+            let forget_dead = self.config.forget_dead.as_secs();
+            mix(changes ^ mix(self.contacts.seeds_fingerprint() ^ forget_dead)) >> 1
+        })
+    }
+
+    pub fn census(&self, now: Now) -> Arc<Census> {
+        let me = self.members.local();
+        let others = || self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.run != me.run);
+        let mut members: Vec<Listed> = others().map(|entry| self.listed(entry)).collect();
+        members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        let mut live: Vec<&Entry> = others().filter(|entry| entry.is_live()).collect();
+        live.sort_unstable_by_key(|entry| (entry.epoch, entry.run));
+        let (oldest, younger) = live.split_at(live.len().min(WITNESSES));
+        let seeds = younger.iter().filter(|entry| self.contacts.is_seed(entry.addr())).take(WITNESSES);
+        let witness = |entry: &&Entry| Witness {
+            run: entry.run,
+            can_answer: entry.metadata.traits().flags & LISTS_REPLICAS != 0,
+        };
+        Arc::new(Census {
+            me: self.listed(me),
+            members,
+            forgotten: self.forgotten.runs(now.mono).collect(),
+            seeds: self.seeds_reached(),
+            witnesses: oldest.iter().chain(seeds).map(witness).collect(),
+            forget_dead: self.config.forget_dead,
+        })
+    }
+
+    fn listed(&self, entry: &Entry) -> Listed {
+        let &Entry { run, epoch, status: state, .. } = entry;
+        let refused_at = self.open.census.refusals.get(&run).copied();
+        let (version, lists_replicas) = (entry.metadata.have(), entry.metadata.traits().flags & LISTS_REPLICAS != 0);
+        Listed { name: entry.name.clone(), run, epoch, state, version, refused_at, lists_replicas }
+    }
+
+    fn seeds_reached(&self) -> Seeds {
+        let seeds = self.contacts.count_seeds(&self.members);
+        let own = usize::from(seeds.has_own);
+        let has_majority = (seeds.reached + own) * 2 > seeds.others + own;
+        let standing = if seeds.others == 0 || has_majority && seeds.reached + own > 1 {
+            Standing::Rooted
+        } else if has_majority {
+            Standing::Anchored
+        } else if seeds.reached > 0 || self.contacts.has_table() {
+            Standing::Joined
+        } else {
+            Standing::Unjoined
+        };
+        Seeds { standing, has_silent: seeds.has_silent, is_calling: self.contacts.is_calling() }
+    }
+
+    /// Passes a message on to the replicas, unless it is a question for the member table.
+    pub(in crate::engine) fn on_data(&mut self, now: Now, delivery: Delivery, out: &mut Outbox) {
+        let Some((id, rest)) = messages::asks_for_list(delivery.body.data()) else { return out.data.push(delivery) };
+        let Some(to) = self.home(delivery.run, Via::Datagram).filter(|_| self.must_be_there().is_ok()) else { return };
+        let replicas = self.members.iter().filter(|(_, entry)| !entry.has_left()).filter_map(|(_, entry)| {
+            let (_, writer) = entry.metadata.collections().find(|(open, _)| *open == id)?;
+            Some(Record::new(&self.listed(entry), writer))
+        });
+        let is_open = self.open.collections.iter().chain(&self.open.logs).any(|(open, _)| *open == id);
+        let is_stored =
+            matches!(ack_messages::read(rest), Ok(Some(Inquiry { store })) if self.open.census.stores.contains(&store));
+        let testimony = Testimony {
+            standing: self.seeds_reached().standing,
+            has_closed_store: is_stored && !is_open,
+            set: replicas.take(SEATS_MAX).collect(),
+        };
+        let bytes = ack_messages::append(messages::listed(id), &testimony);
+        let letter = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, &bytes) };
+        self.send_if_room(now, to, letter, out);
+    }
+
+    /// Nobody accepts connections at that address, so a hand-over does not wait for a replica there. It stays in the replica set.
+    pub(in crate::engine) fn note_refusing_replica(&mut self, now: Now, addr: SocketAddr) {
+        let is_there = |entry: &Entry| !entry.has_left() && entry.is_at(addr) && entry.metadata.is_replica();
+        for (_, entry) in self.members.iter().filter(|(_, entry)| is_there(entry)) {
+            self.open.census.refusals.retain(|&run, _| self.members.find(run).is_some());
+            self.open.census.refusals.insert(entry.run, now.mono);
+            self.open.census.refusals_seen += 1;
+        }
+    }
+
+    // --- leaving ---
+
+    /// Makes the next [`Engine::leave`] wait for [`Engine::end_hand_over`], within its timeout.
+    pub fn await_hand_over(&mut self) {
+        self.open.census.hold = Hold::Held;
+    }
+
+    /// Call it repeatedly while a hand-over waits for a replica, so that a long backoff does not outlast the hand-over.
+    pub fn seek_replicas(&mut self, now: Now) {
+        self.contacts.call_again_by(now.mono + SEEK_EVERY);
+    }
+
+    pub fn has_anything_open(&self) -> bool {
+        !self.open.collections.is_empty() || !self.open.logs.is_empty()
+    }
+
+    /// When a leave stops waiting for the replicas, or `now` if it has stopped. `None` unless their verdicts are outstanding.
+    pub fn hand_over_deadline(&self, now: Instant) -> Option<Instant> {
+        self.is_handing_over().then(|| self.closing_deadline().unwrap_or(now))
+    }
+
+    /// Resumes the leave. `has_lost_writes`: it ends with `E_TIMEOUT`.
+    pub fn end_hand_over(&mut self, now: Now, has_lost_writes: bool, out: &mut Outbox) {
+        self.open.census.hold = if has_lost_writes { Hold::Failed } else { Hold::Released };
+        if self.is_closing() {
+            self.finish(now, out);
+        }
+    }
+
+    pub(in crate::engine) fn is_handing_over(&self) -> bool {
+        self.open.census.hold == Hold::Held
+    }
+
+    /// Also true if the leave timed out before the replicas reported.
+    pub fn has_lost_writes(&self) -> bool {
+        self.open.census.hold != Hold::Released
+    }
+}

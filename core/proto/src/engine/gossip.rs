@@ -1,0 +1,152 @@
+//! How news leaves: in packets of its own, and in the rest of others. [`rumor`](crate::membership::rumor) decides what leaves
+//! when, and how often.
+
+use alloc::vec::Vec;
+
+use super::{Engine, forget};
+use crate::id::Peer;
+use crate::membership::rumor::{AddResult, Aspect};
+use crate::membership::table::DRAW_MAX;
+use crate::outbox::{Destination, Outbox, Via};
+use crate::time::Now;
+use crate::view::MemberState;
+use crate::wire::frame::Frame;
+
+/// How many members that died recently still receive news. If there are more, the latest do.
+pub(super) const RECENT_DEATHS_MAX: usize = 64;
+
+impl Engine {
+    /// Sends one datagram of news to each of `gossip_fanout` members.
+    // Apart, because each turn ends with a look whether it is time for this, and should have no room for the array.
+    #[inline(never)]
+    pub(super) fn gossip(&mut self, now: Now, out: &mut Outbox) {
+        let first = out.len();
+        // One more for a member that died.
+        let mut to = [None; DRAW_MAX + 1];
+        let mut n = 0;
+        self.choose_partners(self.config.gossip_fanout, |partner| {
+            to[n] = Some(partner);
+            n += 1;
+        });
+        to[n] = self.draw_dead_member(now);
+        for to in to.into_iter().flatten() {
+            if !self.rumors.may_spend(now.mono, &self.config, self.config.max_datagram) {
+                self.counters.gossip_over_budget += 1;
+                break;
+            }
+            let Some(i) = out.add(to) else { break };
+            self.add_news(now, i, out);
+            if out.is_blank(i) {
+                out.remove_last();
+                continue;
+            }
+        }
+        self.report_round(first, out);
+    }
+
+    /// Sends each joiner of a [`crowd`](crate::membership::join_burst) the records of those that came after it.
+    pub(super) fn introduce_crowd(&mut self, now: Now, out: &mut Outbox) {
+        let joiners = self.crowd.on_deadline(now.mono).filter(|_| !self.is_paused() && !self.imitates_memberlist());
+        let Some(joiners) = joiners else { return };
+        let mut bytes = Vec::new();
+        for (at, &joiner) in joiners.iter().enumerate() {
+            let Some(to) = self.home(joiner, Via::Datagram).filter(|_| !out.is_half_full()) else { continue };
+            let later = joiners[at + 1..].iter().filter_map(|&run| self.members.get(self.members.find(run)?));
+            for entry in later.filter(|entry| entry.is_live()) {
+                let record = Frame::Record(self.entry_frames.record(now.mono, &self.config, entry));
+                bytes.clear();
+                record.write(&mut bytes);
+                if !self.rumors.may_spend(now.mono, &self.config, bytes.len()) {
+                    self.counters.gossip_over_budget += 1;
+                    return;
+                }
+                out.send(to, &record);
+            }
+        }
+    }
+
+    /// Chooses members for gossip, as `gossip_order` says.
+    pub(super) fn choose_partners(&mut self, k: usize, mut each: impl FnMut(Destination)) {
+        let Engine { gossip_partners, rng, members, probe, config, .. } = self;
+        let score = |run| probe.reliability.score(run);
+        gossip_partners.choose(rng, config.gossip_order, members, k, score, |entry| each(entry.to()));
+    }
+
+    pub(super) fn remember_death(&mut self, now: Now, peer: Peer) {
+        if self.recent_deaths.len() == RECENT_DEATHS_MAX {
+            self.recent_deaths.pop_front();
+        }
+        self.recent_deaths.push_back((now.mono, peer));
+    }
+
+    /// A random one of the members that died recently. If it is alive, it learns that it is considered dead, and
+    /// refutes.
+    fn draw_dead_member(&mut self, now: Now) -> Option<Destination> {
+        let term = self.config.gossip_to_dead;
+        while self.recent_deaths.front().is_some_and(|&(since, _)| now.mono.since(since) >= term) {
+            self.recent_deaths.pop_front();
+        }
+        let (_, peer) = *self.recent_deaths.get(self.rng.index(self.recent_deaths.len()))?;
+        self.members.get(peer).filter(|e| e.status == MemberState::Dead).map(|e| e.to())
+    }
+
+    /// Fills the rest of a packet with news. First comes what the receiver is accused of, so that it can refute at once
+    /// (Lifeguard §IV-C, the buddy system), and then the rumors that were sent least often.
+    pub(super) fn add_news(&mut self, now: Now, i: usize, out: &mut Outbox) {
+        // In a quiet cluster this saves looking the receiver up.
+        if self.rumors.is_empty() && self.suspicions.is_empty() && self.members.gone().next().is_none() {
+            return;
+        }
+        let to = out.destination(i);
+        let Some(peer) = to.run.and_then(|run| self.members.find(run)) else { return };
+        let Engine { members, suspicions, stalls, entry_frames, config, rumors, forgotten, .. } = self;
+        // News is for members, at their listed address. Otherwise the answer to a replayed HELLO could carry it
+        // elsewhere.
+        if members.get(peer).is_none_or(|e| !e.is_at(to.addr)) {
+            return;
+        }
+        if let Some(entry) = members.get(peer).filter(|e| is_accused(e.status) && config.buddy) {
+            out.try_append(i, &entry_frames.status(now.mono, entry, suspicions.accusers(peer)));
+        }
+        if rumors.is_empty() || to.via == Via::Stream {
+            return;
+        }
+        let live = members.live_len();
+        rumors.fill(config, live, |rumor| {
+            if rumor.aspect == Aspect::Forgotten {
+                return match forgotten.get(now.mono, rumor.about.slot) {
+                    Some(mark) if out.try_append(i, &forget::forget_frame(now, mark)) => AddResult::Added,
+                    Some(_) => AddResult::NoRoom,
+                    None => AddResult::Outdated,
+                };
+            }
+            let Some(entry) = members.get(rumor.about) else { return AddResult::Outdated };
+            if rumor.about == peer && (config.buddy || !is_accused(entry.status)) {
+                // If no third member is live, nobody is left to tell.
+                return if live == 2 { AddResult::Outdated } else { AddResult::NotForReceiver };
+            }
+            let fits = match rumor.aspect {
+                Aspect::Record if entry.is_live() => {
+                    out.try_append(i, &Frame::Record(entry_frames.record(now.mono, config, entry)))
+                }
+                Aspect::Record | Aspect::Status => {
+                    out.try_append(i, &entry_frames.status(now.mono, entry, suspicions.accusers(rumor.about)))
+                }
+                Aspect::Metadata if entry.is_live() => out.try_append(i, &entry_frames.metadata_news(config, entry)),
+                Aspect::Stall if entry.is_live() => match stalls.left(now.mono, rumor.about) {
+                    Some(left) => out.try_append(i, &Frame::Stalled { run: entry.run, left: left.as_secs() }),
+                    None => return AddResult::Outdated,
+                },
+                Aspect::Metadata | Aspect::Stall | Aspect::Forgotten => return AddResult::Outdated,
+            };
+            match fits {
+                true => AddResult::Added,
+                false => AddResult::NoRoom,
+            }
+        });
+    }
+}
+
+fn is_accused(status: MemberState) -> bool {
+    matches!(status, MemberState::Suspect | MemberState::Dead)
+}

@@ -1,0 +1,102 @@
+//! How full every table, queue and list is that has a bound.
+//!
+//! This file only reports. Each bound is enforced where the memory is used: what bounds the memory for broadcasts, for
+//! example, is `protocol/plumtree/broadcast_window.rs`. docs/reference/limits.md lists all bounds, and what happens when one is
+//! reached.
+
+use super::Engine;
+use super::direct::receipts::AWAITED_MAX;
+use super::frames::PULLS_MAX;
+use super::gossip::RECENT_DEATHS_MAX;
+use super::leave::UNANSWERED_MAX;
+use super::membership::{ACQUAINTANCES_MAX, table_max};
+use super::suspicion_history::REMEMBERED_MAX;
+use crate::broadcast::large::{INCOMPLETE_MAX, incomplete_bytes_max};
+use crate::broadcast::{HOT_MAX, WAITING_MAX};
+use crate::membership::admission::JOINERS_MAX;
+use crate::membership::forgotten::MARKS_MAX;
+use crate::membership::hyparview::{ASKED_MAX, NEIGHBOURS_MAX};
+use crate::membership::join::CALLS_MAX;
+use crate::membership::join_burst::CROWD_MAX;
+use crate::membership::name_conflict::CONFLICTS_MAX;
+use crate::membership::probe::{FLIGHTS_MAX, RELAYS_MAX};
+use crate::membership::reprobe::DOUBTS_MAX;
+use crate::membership::rumor::{Aspect, RUMORS_MAX};
+use crate::message::WEIGHT;
+use crate::messaging::flow_control::TOPICS_MAX;
+use crate::messaging::query::receipt::RECEIPTS_MAX;
+
+/// How full one table, queue or list of an engine is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Load {
+    pub name: &'static str,
+    pub len: usize,
+    /// `len` never exceeds this, whatever peers send.
+    pub max: usize,
+}
+
+impl Engine {
+    /// Everything that grows with what peers send.
+    pub fn loads(&self) -> [Load; 45] {
+        let [log, sessions, clients, requests] = self.agreement_loads();
+        let (listed, live) = (self.members.listed(), self.members.live_len());
+        let (flights, relays, robin) = self.probe.load();
+        let (calls, remembered) = self.contacts.load();
+        let (dissenters, dissenters_max) = self.antientropy.load();
+        let (neighbours, passive, questions) = self.overlay.load();
+        let (origins, waiting, hot) = self.tree.load();
+        // The latest broadcast is kept even if it is larger than the window.
+        let window = self.config.broadcast_window + self.config.max_broadcast + 1024;
+        let validating = self.config.validation_bytes + WEIGHT;
+        let (incomplete, incomplete_bytes, ignored) = self.tree.incomplete();
+        [
+            ("members", listed, table_max(&self.config)),
+            ("acquaintances", self.neighbourhood.acquaintances(), ACQUAINTANCES_MAX),
+            ("suspicions", self.suspicions.len(), live),
+            ("remembered suspicions", self.suspicion_history.len(), REMEMBERED_MAX),
+            ("doubts", self.reprobes.len(), DOUBTS_MAX),
+            ("stalls", self.stalls.len(), listed),
+            ("rumors", self.rumors.len(), RUMORS_MAX.min(Aspect::ALL.len() * listed + self.forgotten.len())),
+            ("members removed from the list", self.forgotten.len(), MARKS_MAX),
+            ("probes", flights, FLIGHTS_MAX),
+            ("relays", relays, RELAYS_MAX),
+            ("members to probe", robin, self.config.max_members),
+            ("members with another table", dissenters, dissenters_max),
+            ("name conflicts", self.name_conflicts.len(), CONFLICTS_MAX),
+            ("joiners that wait for a verdict", self.admission.len(), JOINERS_MAX),
+            ("joiners of a crowd", self.crowd.load(), CROWD_MAX + 1),
+            ("pulls of metadata", self.pulls.len(), PULLS_MAX),
+            ("calls", calls, CALLS_MAX),
+            ("remembered addresses", remembered, self.config.max_remembered),
+            ("lanes", self.lanes.len(), listed),
+            ("requests", self.requests.len(), self.config.max_requests),
+            ("queries", self.queries.len(), self.config.max_queries),
+            ("receipts to send", self.queries.receipts.len(), RECEIPTS_MAX),
+            ("requests to answer", self.unanswered(), UNANSWERED_MAX),
+            ("byte streams", self.streams.len(), self.config.max_streams),
+            ("bytes of ended streams", self.streams.unread(), self.config.max_streams * self.config.stream_window),
+            ("topics counted separately", self.unread.topics(), TOPICS_MAX),
+            ("awaited receipts", self.receipts.len(), AWAITED_MAX),
+            ("recent deaths", self.recent_deaths.len(), RECENT_DEATHS_MAX),
+            ("neighbours", neighbours, self.config.active_view),
+            ("passive view", passive, self.config.passive_view),
+            ("questions to neighbours", questions, ASKED_MAX + NEIGHBOURS_MAX),
+            // Those of other members, and this node.
+            ("origins", origins, self.config.max_origins + 1),
+            ("broadcasts without a record", waiting, WAITING_MAX),
+            ("broadcasts still told", hot, HOT_MAX),
+            ("bytes of broadcasts", self.tree.window_bytes(), window),
+            ("bytes of broadcasts from before the start", self.tree.earlier_bytes(), self.config.broadcast_window),
+            ("bytes of broadcasts that wait for their turn", self.tree.held_bytes(), window + validating),
+            ("bytes of broadcasts that wait for a verdict", self.tree.validating_bytes(), validating),
+            ("incomplete broadcasts", incomplete, INCOMPLETE_MAX),
+            ("bytes of incomplete broadcasts", incomplete_bytes, incomplete_bytes_max(&self.config)),
+            ("ignored broadcasts", ignored, INCOMPLETE_MAX),
+            log,
+            sessions,
+            clients,
+            requests,
+        ]
+        .map(|(name, len, max)| Load { name, len, max })
+    }
+}

@@ -1,0 +1,142 @@
+//! What is done when time passes.
+
+use super::application_view::Warning;
+use super::mutants::Mutant;
+use super::{Engine, Life, cx};
+use crate::cx::Cx;
+use crate::membership::anti_entropy::Due;
+use crate::membership::join::CallFrame;
+use crate::membership::reprobe::Due as Reprobed;
+use crate::membership::suspicion::ExpiredSuspicion;
+use crate::outbox::{Destination, Outbox};
+use crate::time::{Instant, Now};
+use crate::view::{Event, EventKind};
+use crate::wire::frame::Frame;
+use crate::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
+
+impl Engine {
+    pub(super) fn tick(&mut self, now: Now, out: &mut Outbox) {
+        let me = self.members.local().run;
+        self.tree.note_tick(cx!(self, now, out), me);
+        if matches!(self.life, Life::Leaving { .. }) {
+            return self.farewell(now, out);
+        }
+        self.report_own_stall(now);
+        while let Some(peer) = self.probe.on_deadline(cx!(self, now, out), &self.members) {
+            self.on_silence(now, peer, out);
+        }
+        if self.probe.is_failing(now.mono, &self.config) {
+            self.damping.on_failing(now.mono, &self.config);
+        }
+        while let Some(peer) = self.heartbeats.on_deadline(cx!(self, now, out), &self.members) {
+            self.counters.silent += 1;
+            self.members.get(peer).into_iter().for_each(|entry| self.probe.reliability.on_silence(entry.run));
+            self.suspect(now, peer, out);
+            self.ping_suspect(now, peer, out);
+        }
+        if !self.is_paused() {
+            self.watch_over_others(now, out);
+        }
+        self.broadcast_tick(now, out);
+        self.membership_tick(now, out);
+        self.introduce_crowd(now, out);
+        self.relay_tick(now, out);
+        self.contact_tick(now, out);
+        self.direct_tick(now, out);
+        self.query_tick(now, out);
+        self.stream_tick(now, out);
+        self.agreement_tick(now, out);
+        self.wake_if_due(now, out);
+        self.expire_metadata(now);
+        self.forget_the_gone(now, out);
+        self.settle(now, out);
+    }
+
+    /// Doubts, suspicions, and comparisons of member tables.
+    fn watch_over_others(&mut self, now: Now, out: &mut Outbox) {
+        while let Some(due) = self.reprobes.on_deadline(now.mono) {
+            match due {
+                Reprobed::Ping(peer) => self.send_ping(now, peer, out),
+                Reprobed::Suspect(peer) => {
+                    self.suspect(now, peer, out);
+                    self.reprobes.end(peer);
+                }
+            }
+        }
+        let pace = self.pace();
+        let clock = self.suspicion_clock.tick(now.mono, pace);
+        while let Some(ExpiredSuspicion { peer, declared }) = self.suspicions.on_deadline(clock) {
+            match self.watches() && !declared && self.heartbeats.is_in_time(now.mono, peer) {
+                // The member is alive, and does not know that it is suspected.
+                true => self.restart_suspicion(now, peer, out),
+                false => self.declare_dead(now, peer, out),
+            }
+        }
+        match self.antientropy.on_deadline(cx!(self, now, out), &self.members) {
+            Some(Due::Compare) => self.compare(now, out),
+            Some(Due::Exchange) => {
+                let mut with = None;
+                self.choose_partners(1, |partner| with = Some(partner));
+                with.into_iter().for_each(|with| self.exchange(now, with, out));
+            }
+            None => {}
+        }
+    }
+
+    /// News has died down. A ping to a random member shows whether its table agrees with ours.
+    fn compare(&mut self, now: Now, out: &mut Outbox) {
+        if self.is(Mutant::Incurious) {
+            return;
+        }
+        if let Some(to) = self.draw_one() {
+            self.probe.send_ping(cx!(self, now, out), &self.members, to);
+        }
+    }
+
+    pub(super) fn draw_one(&mut self) -> Option<Destination> {
+        let mut drawn = None;
+        self.members.draw(&mut self.rng, 1, |_| false, |_, e| drawn = Some(e.to()));
+        drawn
+    }
+
+    /// Sends what is due in the calls to contacts.
+    pub(super) fn contact_tick(&mut self, now: Now, out: &mut Outbox) {
+        let doubts = self.is_out_of_touch(now);
+        self.contacts.set_doubts(now.mono, &self.config, doubts);
+        while let Some(frame) = self.contacts.on_deadline(cx!(self, now, out), &self.members) {
+            let seeks = self.seeks(now);
+            let me = self.members.local();
+            match frame {
+                CallFrame::Hello { addr, via } => {
+                    let app = (self.config.app_version, self.config.app_version_min);
+                    let hello =
+                        Frame::Hello { protocol: (PROTOCOL_MIN, PROTOCOL_MAX), app, name: &me.name, epoch: me.epoch };
+                    out.send(Destination { addr, run: None, via }, &hello);
+                }
+                CallFrame::Join { addr, run, cookie, via } => {
+                    let record = self.entry_frames.record(now.mono, &self.config, me);
+                    out.send(Destination { addr, run: Some(run), via }, &Frame::Join { cookie, record, seeks });
+                }
+                CallFrame::TablePull { addr, run, cursor, via } => {
+                    out.send(Destination { addr, run: Some(run), via }, &Frame::TablePull { cursor });
+                }
+            }
+        }
+        if let Some(text) = self.contacts.seed_warning(now.mono, &self.members, &self.config.seeds) {
+            self.warn(now, Warning::Alone, || text, out);
+        }
+    }
+
+    /// When the event SETTLED is due, if nothing new happens.
+    pub(super) fn settling(&self) -> Option<Instant> {
+        let waits = !self.settled && self.contacts.is_first_round_over();
+        waits.then(|| self.newcomer + self.config.gossip_interval * 3)
+    }
+
+    fn settle(&mut self, now: Now, out: &mut Outbox) {
+        if self.settling().is_some_and(|at| at <= now.mono) {
+            self.settled = true;
+            out.events.push(Event::new(EventKind::Settled, self.version));
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Tells records that the disk has lost from records that compaction has removed. Both leave the same hole in a store.
+//!
+//! The checkpoint of a compacted log says how many records remain, and it is written before any of them is removed. If an opening
+//! finds fewer, some are lost. Nobody can tell which, so every hole up to that point is in doubt: readers get a gap, and members that
+//! catch up try other members first.
+
+use serde::{Deserialize, Serialize};
+
+use super::index::Index;
+use super::positions::Positions;
+use super::record::Record;
+use super::recovery::Mark;
+use super::store::{Found, Store, Stored};
+use crate::replication::version_vector::{Dot, VersionVector};
+
+/// Stored after the [`Mark`] in the value `checkpoint`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Census {
+    /// `None`: the log is not compacted, so its positions reveal every loss.
+    count: Option<Count>,
+    /// The end of the log when a loss was last found.
+    pub loss: Option<Mark>,
+    /// The catch-up that filled the empty store brought the records before it.
+    pub joined_at: u64,
+}
+
+/// The number of records from a position up to the checkpoint.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Count {
+    from: u64,
+    records: u64,
+    /// How many events retention had cut off. The count is void if it has cut off more without a checkpoint.
+    cut_off: u64,
+}
+
+impl Census {
+    pub fn new(index: &Index, positions: &Positions, loss: Option<Mark>, joined_at: u64) -> Census {
+        let count = |from| Count { from, records: index.size().0, cut_off: cut_off(index) };
+        Census { count: index.first().filter(|_| positions.is_compacted).map(count), loss, joined_at }
+    }
+
+    /// Stands in if a store that ends at `end` has none.
+    pub fn absent(end: u64) -> Census {
+        Census { count: None, loss: None, joined_at: end }
+    }
+
+    /// How many of the records before `checkpoint` the store no longer has.
+    pub fn shortfall(&self, store: &dyn Store, index: &Index, checkpoint: u64) -> Stored<u64> {
+        let Some(count) = self.count.filter(|count| cut_off(index) <= count.cut_off) else { return Ok(0) };
+        let mut found = 0;
+        store.read(count.from, &mut |position, _| {
+            found += u64::from(position < checkpoint);
+            position < checkpoint
+        })?;
+        Ok(count.records.saturating_sub(found))
+    }
+}
+
+fn cut_off(index: &Index) -> u64 {
+    index.floor().iter().map(|dot| dot.seq).fold(0, u64::saturating_add)
+}
+
+/// Whether a store without a checkpoint has lost its first records. Compaction keeps the event on which another one builds, so the
+/// first event can lack it only through retention or damage. `until`: where the committed records end.
+pub(super) fn lacks_head(store: &dyn Store, floor: &VersionVector, until: u64) -> Stored<bool> {
+    let mut lacks = false;
+    store.read(0, &mut |position, found| {
+        if position < until
+            && let Found::Record(bytes) = found
+            && let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(bytes)
+        {
+            lacks = event.back > 0 && !floor.covers(Dot { seq: event.dot.seq - event.back, ..event.dot });
+        }
+        false
+    })?;
+    Ok(lacks)
+}

@@ -1,0 +1,401 @@
+//! Where which events are, without reading them.
+//!
+//! A log is described in spans of some thousand records. Each span says how far each writer had come at its end. So a member finds
+//! the first event that another one lacks, and a log of millions of events opens by reading its last ones only: the store
+//! keeps the description of all before.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::record::{Record, read_vector, vector_bytes};
+use super::recovery::Mark;
+use super::replica::Settings;
+use super::retention::Keep;
+use super::store::{Found, Store, Stored};
+use crate::crdt::messages::{list, read_dot, write_dot};
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::time::Wall;
+use crate::wire::cursor::{Read, Reader, Writer as Bytes};
+
+/// A span ends with that many bytes, if not before.
+const SPAN_BYTES: u64 = 512 << 10;
+
+/// The store gets the description again after this many spans, or after this part of them if that is more. So it writes little,
+/// and opening reads little.
+const UNTOLD_MAX: usize = 8;
+const UNTOLD_PART: usize = 64;
+
+/// The name under which a store keeps it.
+const INDEX: &str = "index";
+
+#[derive(Debug, Default)]
+pub struct Index {
+    spans: VecDeque<Span>,
+    /// What came since.
+    open: Span,
+    writers: BTreeMap<Writer, u64>,
+    /// How many spans the store was not told of.
+    untold: usize,
+    /// Events up to these are not kept any more.
+    floor: VersionVector,
+}
+
+/// A stretch of records.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Span {
+    first: u64,
+    /// The position after its last record.
+    end: u64,
+    count: u64,
+    bytes: u64,
+    /// When its latest event was created.
+    created: u64,
+    /// The last event of each writer in it.
+    dots: Vec<Dot>,
+}
+
+impl Span {
+    fn write(&self, w: &mut Bytes<'_>) {
+        w.prefixed(|w| {
+            [self.first, self.end, self.count, self.bytes, self.created].iter().for_each(|&number| w.varint(number));
+            w.varint(self.dots.len() as u64);
+            self.dots.iter().for_each(|&dot| write_dot(w, dot));
+        });
+    }
+
+    fn read(r: &mut Reader<'_>) -> Read<Span> {
+        r.part(|r| {
+            let [first, end, count, bytes, created] = [r.varint()?, r.varint()?, r.varint()?, r.varint()?, r.varint()?];
+            Ok(Span { first, end, count, bytes, created, dots: list(r, read_dot)? })
+        })
+    }
+}
+
+impl Index {
+    /// The description that a store has kept. [`Index::complete`] adds the records after it.
+    pub fn load(store: &dyn Store) -> Stored<Index> {
+        let told = store.get(INDEX)?.and_then(|bytes| Index::read(&bytes).ok()).unwrap_or_default();
+        // A description of more than there is belongs to another state of the store, and has to be replaced soon.
+        let is_stale = told.end().is_some_and(|end| end > store.range().end);
+        Ok(if is_stale { Index { untold: usize::MAX / 2, ..Index::default() } } else { told })
+    }
+
+    /// Reads the further records before `until`. Returns how far each writer has come.
+    pub(super) fn complete(
+        &mut self,
+        store: &dyn Store,
+        until: u64,
+        checkpoint: &Mark,
+        settings: &Settings,
+    ) -> Stored<VersionVector> {
+        let (index, range, span) = (self, store.range(), settings.span);
+        let from = index.end().unwrap_or(range.start);
+        let mut known = index.floor.clone();
+        index.spans.iter().flat_map(|span| &span.dots).for_each(|&dot| known.raise(dot));
+        // Later events tell which event a damaged record had, so they have to be in the same span.
+        let mut is_damaged = false;
+        // A store may keep some of the records that retention has cut off. They stay cut off.
+        let mut is_cut_off = index.spans.is_empty() && !index.floor.is_empty();
+        store.read(from, &mut |position, found| {
+            if position >= until {
+                return false;
+            }
+            let (bytes, record) = match found {
+                Found::Record(bytes) => (bytes.len(), Record::read(bytes).unwrap_or(Record::Unknown)),
+                Found::Damaged => {
+                    is_damaged = true;
+                    (0, Record::Unknown)
+                }
+            };
+            is_cut_off = is_cut_off && index.is_below_floor(&record);
+            match record {
+                _ if is_cut_off => {}
+                Record::Event(event) | Record::Withheld(event) => {
+                    // What its writer had came before, also if it is damaged now. The checkpoint knows better: of the events that another
+                    // member has compacted away, some may not have been counted here yet.
+                    let is_named = position < checkpoint.position && checkpoint.position <= range.end;
+                    let is_inferred = checkpoint.position == 0 || is_damaged && !is_named;
+                    let before = Dot { seq: event.dot.seq - 1, ..event.dot };
+                    for dot in event.seen.into_iter().chain([before]) {
+                        if is_inferred && !known.covers(dot) {
+                            known.raise(dot);
+                            index.has(dot);
+                        }
+                    }
+                    known.raise(event.dot);
+                    index.add(position, Some(event.dot), event.created, bytes);
+                }
+                Record::Gap(gap) | Record::Removed(gap) => {
+                    gap.iter().for_each(|&(first, last)| known.raise(Dot { seq: last, ..first }));
+                    index.cover(&gap);
+                    index.add(position, None, 0, bytes);
+                }
+                Record::Skipped(_) | Record::Unknown => index.add(position, None, 0, bytes),
+            }
+            if !is_damaged {
+                index.close_if_full(span);
+            }
+            true
+        })?;
+        // A writer's last records may be damaged or compacted away, and then no later event names them.
+        if (is_damaged || settings.keep.removes_single()) && checkpoint.position <= range.end {
+            for dot in checkpoint.dots() {
+                if !known.covers(dot) {
+                    known.raise(dot);
+                    index.has(dot);
+                }
+            }
+        }
+        Ok(known)
+    }
+
+    fn is_below_floor(&self, record: &Record<'_>) -> bool {
+        match record {
+            Record::Event(event) | Record::Withheld(event) => self.floor.covers(event.dot),
+            Record::Gap(events) | Record::Removed(events) => {
+                events.iter().all(|&(first, last)| self.floor.covers(Dot { seq: last, ..first }))
+            }
+            Record::Skipped(_) => true,
+            Record::Unknown => false,
+        }
+    }
+
+    /// The position after the last closed span.
+    pub fn end(&self) -> Option<u64> {
+        self.spans.back().map(|last| last.end)
+    }
+
+    /// The positions of each span, and whether all of them have a record.
+    pub fn extents(&self) -> impl Iterator<Item = (Range<u64>, bool)> {
+        let spans = self.spans.iter().chain([&self.open]).filter(|span| span.first < span.end);
+        spans.map(|span| (span.first..span.end, span.count == span.end - span.first))
+    }
+
+    /// The last event of each writer in the spans that the store was not told of, and at least in the last two.
+    pub fn recent(&self) -> VersionVector {
+        let mut recent = VersionVector::default();
+        let spans = self.spans.iter().rev().take(self.untold.max(1));
+        spans.flat_map(|span| &span.dots).for_each(|&dot| recent.raise(dot));
+        self.writers.iter().for_each(|(&writer, &seq)| recent.raise(Dot { writer, seq }));
+        recent
+    }
+
+    fn read(bytes: &[u8]) -> Read<Index> {
+        let r = &mut Reader::new(bytes);
+        let (floor, spans) = (r.part(|r| read_vector(r))?, list(r, Span::read)?.into());
+        Ok(Index { spans, floor, ..Index::default() })
+    }
+
+    /// What the store keeps.
+    fn bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut w = Bytes(&mut bytes);
+        w.bytes(&vector_bytes(&self.floor));
+        w.varint(self.spans.len() as u64);
+        self.spans.iter().for_each(|span| span.write(&mut w));
+        bytes
+    }
+
+    /// The same, if it is time to tell the store.
+    pub fn untold(&mut self) -> Option<Vec<u8>> {
+        let is_time = self.untold >= UNTOLD_MAX.max(self.spans.len() / UNTOLD_PART);
+        is_time.then(|| {
+            self.untold = 0;
+            self.bytes()
+        })
+    }
+
+    pub fn floor(&self) -> &VersionVector {
+        &self.floor
+    }
+
+    /// How many records there are, and their bytes.
+    pub fn size(&self) -> (u64, u64) {
+        let all = self.spans.iter().chain([&self.open]);
+        all.fold((0, 0), |(count, bytes), span| (count + span.count, bytes + span.bytes))
+    }
+
+    /// Forgets how many records there are. [`Index::count`] follows for each of them.
+    pub fn count_anew(&mut self) {
+        self.spans.iter_mut().chain([&mut self.open]).for_each(|span| (span.count, span.bytes) = (0, 0));
+    }
+
+    pub fn count(&mut self, position: u64, bytes: u64) {
+        if let Some(span) = self.span_of(position) {
+            (span.count, span.bytes) = (span.count + 1, span.bytes + bytes);
+        }
+    }
+
+    /// A single record is gone, so there is room for others.
+    pub fn remove(&mut self, position: u64, bytes: u64) {
+        let Some(span) = self.span_of(position) else { return };
+        (span.count, span.bytes) = (span.count.saturating_sub(1), span.bytes.saturating_sub(bytes));
+        if span.count == 0 {
+            self.join_empty(position);
+        }
+    }
+
+    /// An empty span becomes a part of the one before it, or of the next one. So there are never more spans than records.
+    fn join_empty(&mut self, position: u64) {
+        let at = self.spans.partition_point(|span| span.end <= position);
+        if at == self.spans.len() || self.spans.len() == 1 {
+            return;
+        }
+        let gone = self.spans.remove(at).expect("it is one of them");
+        let other = &mut self.spans[at.saturating_sub(1)];
+        (other.first, other.end) = (other.first.min(gone.first), other.end.max(gone.end));
+        for dot in gone.dots {
+            match other.dots.iter_mut().find(|known| known.writer == dot.writer) {
+                Some(known) => known.seq = known.seq.max(dot.seq),
+                None => other.dots.push(dot),
+            }
+        }
+    }
+
+    fn span_of(&mut self, position: u64) -> Option<&mut Span> {
+        let at = self.spans.partition_point(|span| span.end <= position);
+        let span = self.spans.get_mut(at).unwrap_or(&mut self.open);
+        (span.first..span.end).contains(&position).then_some(span)
+    }
+
+    /// A record that is on disk now. `span`: how many records are described at once.
+    pub fn note(&mut self, position: u64, dot: Option<Dot>, created: u64, bytes: usize, span: u64) {
+        self.add(position, dot, created, bytes);
+        self.close_if_full(span);
+    }
+
+    fn add(&mut self, position: u64, dot: Option<Dot>, created: u64, bytes: usize) {
+        if self.open.end == 0 {
+            self.open.first = position;
+        }
+        self.open.end = position + 1;
+        self.open.count += 1;
+        self.open.bytes += bytes as u64;
+        self.open.created = self.open.created.max(created);
+        dot.into_iter().for_each(|dot| self.has(dot));
+    }
+
+    fn close_if_full(&mut self, span: u64) {
+        if self.open.count >= span || self.open.bytes >= SPAN_BYTES {
+            let open = core::mem::take(&mut self.open);
+            let dots =
+                core::mem::take(&mut self.writers).into_iter().map(|(writer, seq)| Dot { writer, seq }).collect();
+            self.spans.push_back(Span { dots, ..open });
+            self.untold += 1;
+        }
+    }
+
+    /// The next record is a note that stands for these events.
+    pub fn cover(&mut self, events: &[(Dot, u64)]) {
+        events.iter().for_each(|&(first, last)| self.has(Dot { seq: last, ..first }));
+    }
+
+    /// The open span has that event.
+    fn has(&mut self, dot: Dot) {
+        let seq = self.writers.entry(dot.writer).or_default();
+        *seq = dot.seq.max(*seq);
+    }
+
+    /// From where on there is an event that `known` does not cover. `from`: those before it are known.
+    pub fn first_unknown(&self, known: &VersionVector, from: u64) -> Option<u64> {
+        let mut spans = self.spans.iter().skip(self.spans.partition_point(|span| span.end <= from));
+        let first = spans.find(|span| span.dots.iter().any(|&dot| !known.covers(dot))).map(|span| span.first);
+        let is_in_open = || self.writers.iter().any(|(&writer, &seq)| !known.covers(Dot { writer, seq }));
+        first.or_else(|| is_in_open().then_some(self.open.first)).map(|first| first.max(from))
+    }
+
+    /// If a span begins at this position, the end of the one before it, or 0. Lost records can lie between the two.
+    pub fn end_before(&self, position: u64) -> u64 {
+        let at = self.spans.partition_point(|span| span.end <= position);
+        if self.spans.get(at).unwrap_or(&self.open).first != position {
+            return position;
+        }
+        at.checked_sub(1).map_or(0, |before| self.spans[before].end)
+    }
+
+    /// Between which positions an event is.
+    pub fn find(&self, dot: Dot) -> Option<Range<u64>> {
+        if self.floor.covers(dot) {
+            return None;
+        }
+        let has = |span: &&Span| span.dots.iter().any(|last| last.writer == dot.writer && last.seq >= dot.seq);
+        let is_open = self.writers.get(&dot.writer).is_some_and(|&seq| seq >= dot.seq);
+        let span = self.spans.iter().find(has).or(Some(&self.open).filter(|_| is_open))?;
+        Some(span.first..span.end)
+    }
+
+    /// The span of a position: where it is, what came before it, and the last events in it.
+    pub fn around(&self, position: u64) -> Option<(Range<u64>, VersionVector, Vec<Dot>)> {
+        let mut before = self.floor.clone();
+        for span in &self.spans {
+            if position < span.end {
+                return (position >= span.first).then(|| (span.first..span.end, before, span.dots.clone()));
+            }
+            span.dots.iter().for_each(|&dot| before.raise(dot));
+        }
+        let dots = self.writers.iter().map(|(&writer, &seq)| Dot { writer, seq }).collect();
+        let open = self.open.first..self.open.end;
+        open.contains(&position).then_some((open, before, dots))
+    }
+
+    /// Which records may go, so that the rest keeps the limits: those before a position. They are whole spans.
+    pub fn too_many(&self, keep: &Keep, now: Wall) -> Option<u64> {
+        let (mut count, mut bytes) = self.size();
+        let mut cut = None;
+        for span in &self.spans {
+            if keep.has_room(count, bytes, now.0.saturating_sub(span.created)) {
+                break;
+            }
+            (count, bytes, cut) = (count - span.count, bytes - span.bytes, Some(span.end));
+        }
+        cut
+    }
+
+    /// Takes out what lies before a position. Returns what the store has to keep before it forgets the records.
+    pub fn cut(&mut self, before: u64) -> Vec<u8> {
+        while self.spans.front().is_some_and(|span| span.end <= before) {
+            let span = self.spans.pop_front().expect("it was looked at");
+            span.dots.into_iter().for_each(|dot| self.floor.raise(dot));
+        }
+        self.untold = 0;
+        self.bytes()
+    }
+
+    /// An empty log starts where others have their first events. Returns what the store has to keep.
+    pub fn start_at(&mut self, floor: &VersionVector) -> Vec<u8> {
+        self.floor.join(floor);
+        self.bytes()
+    }
+
+    /// The position of the first record that is kept.
+    pub fn first(&self) -> Option<u64> {
+        let first = self.spans.front().map(|span| span.first);
+        first.or_else(|| (self.open.end > 0).then_some(self.open.first))
+    }
+}
+
+/// Keeps the description of a log.
+pub fn keep(store: &dyn Store, index: &[u8]) -> Stored<()> {
+    store.set(INDEX, index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_description_is_read_as_it_was_written() {
+        let dot = |writer, seq| Dot { writer: Writer::new(writer).unwrap(), seq };
+        let mut index = Index::default();
+        (0..100).for_each(|n| index.note(1000 + n, Some(dot(n % 3 + 1, n)), n, 100, 10));
+        index.cut(1010);
+        let again = Index::read(&index.bytes()).unwrap();
+        assert_eq!((again.spans, again.floor), (index.spans.clone(), index.floor.clone()));
+        assert_eq!((index.first(), index.size()), (Some(1010), (90, 9000)));
+        assert_eq!(index.find(dot(2, 40)), Some(1040..1050));
+        assert_eq!(index.find(dot(2, 1)), None);
+        assert_eq!(index.first_unknown(&index.floor, 0), Some(1010));
+        assert_eq!(index.first_unknown(&index.floor, 1055), Some(1055));
+    }
+}

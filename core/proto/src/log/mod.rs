@@ -1,0 +1,43 @@
+//! The event log: events that all members keep, in causal order.
+//!
+//! | file | |
+//! |---|---|
+//! | [`replica`] | one member's part: adding events, and taking in those of others |
+//! | [`batch`] | records that are committed together |
+//! | [`recovery`] | rolling back what a crash left uncommitted |
+//! | [`reader`] | what an application gets next: an event or a gap |
+//! | [`positions`] | which positions a copy has used, to count what a reader missed |
+//! | [`census`] | telling lost records from compacted ones |
+//! | [`fetch`] | finding out which events are missing, and fetching them |
+//! | [`scrub`] | fetching damaged records again |
+//! | [`causality`] | which of two events came first |
+//! | [`total_order`] | one order of all events, the same at all members |
+//! | [`access`] | which members may read and write which topics |
+//! | [`retention`] | which events are kept |
+//! | [`pages`] | work that reads the store, which is done without the log's lock |
+//! | [`messages`] | what members send each other |
+//! | [`record`] | what stands at each position of a log |
+//! | [`index`] | where which events are |
+//! | [`store`] | what a store of records promises |
+//! | [`files`] | what a store on disk needs from a disk |
+//! | [`mutants`] | faults that tests plant, to show that they notice them |
+
+pub mod access;
+pub mod batch;
+pub mod causality;
+pub mod census;
+pub mod fetch;
+pub mod files;
+pub mod index;
+pub mod messages;
+pub mod mutants;
+pub mod pages;
+pub mod positions;
+pub mod reader;
+pub mod record;
+pub mod recovery;
+pub mod replica;
+pub mod retention;
+pub mod scrub;
+pub mod store;
+pub mod total_order;

@@ -1,0 +1,255 @@
+//! Work that reads or writes the store, and so is done without the log's lock.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::access::Recipient;
+use super::index::keep;
+use super::messages::{self, Fetch, Page};
+use super::positions::{POSITIONS, Positions};
+use super::record::{Record, write_gap};
+use super::recovery::CHECKPOINT;
+use super::scrub::{Damage, Examined, mend};
+use super::store::{Found as Place, Store, Stored};
+use crate::crdt::messages::CollectionId;
+use crate::crdt::replica::Outgoing;
+use crate::id::{NodeName, RunId};
+use crate::replication::version_vector::{Dot, VersionVector};
+use crate::wire::cursor::Writer as Bytes;
+
+/// A page of a compacted log passes at most this many current events, because each is checked against the store.
+pub(super) const EXPECTED_MAX: usize = 4096;
+
+#[derive(Debug)]
+pub enum Job {
+    Page(Box<Wanted>),
+    Find(Sought),
+    /// A record is damaged.
+    Examine(Examined),
+    /// Records that may be those which are damaged at these positions.
+    Mend(Vec<Vec<u8>>, Vec<u64>),
+    /// The description of the log, for the next opening.
+    KeepIndex(Vec<u8>),
+    /// How far the log is committed, after the list of its positions if that has changed.
+    Checkpoint {
+        positions: Option<Vec<u8>>,
+        checkpoint: Vec<u8>,
+        /// Events that are not kept any longer. They go only after the checkpoint, or an opening would take them for lost.
+        surplus: Vec<u64>,
+    },
+    Cut {
+        before: u64,
+        index: Vec<u8>,
+    },
+}
+
+/// A member wants the events that it lacks.
+#[derive(Debug)]
+pub struct Wanted {
+    pub to: (RunId, NodeName),
+    pub fetch: Fetch,
+    /// The first of them is not before this place; `None`: there are none.
+    pub place: Option<u64>,
+    /// There is no record from here to `place`.
+    pub passed: u64,
+    /// Records from here on are not committed.
+    pub end: u64,
+    pub positions: Positions,
+    /// In a compacted log, the next positions that must have a record.
+    pub expected: Vec<u64>,
+    /// See [`Page::doubted`].
+    pub doubted: VersionVector,
+    pub floor: VersionVector,
+    pub known: VersionVector,
+    /// This member is not complete yet.
+    pub is_newcomer: bool,
+    /// Damaged records that nobody has.
+    pub lost: BTreeMap<u64, Vec<(Dot, u64)>>,
+    /// If not all members may read everything.
+    pub recipient: Option<Recipient>,
+}
+
+/// A member wants single events, each with the positions between which it is.
+#[derive(Debug)]
+pub struct Sought {
+    pub to: RunId,
+    pub number: u64,
+    pub places: Vec<(Dot, Range<u64>)>,
+    pub recipient: Option<Recipient>,
+}
+
+/// A page for a member.
+#[derive(Clone, Copy, Debug)]
+pub struct Served {
+    pub to: RunId,
+    /// How many events it has.
+    pub count: u64,
+    pub is_last: bool,
+}
+
+/// What came of a job.
+#[derive(Debug, Default)]
+pub struct Done {
+    pub letter: Option<Outgoing>,
+    pub served: Option<Served>,
+    /// The same member wants the page that follows.
+    pub next: Option<((RunId, NodeName), Fetch)>,
+    /// The position of a record that cannot be read.
+    pub damaged: Option<u64>,
+    /// Those of [`Wanted::expected`] that had no record.
+    pub absent: Vec<u64>,
+    pub examined: Option<Damage>,
+    pub mended: Option<Vec<u64>>,
+    pub is_checkpointed: bool,
+}
+
+impl Job {
+    /// `page`: how many bytes of events a message has, about. [`Log::done`](super::replica::Log::done) takes the result.
+    pub fn run(self, id: CollectionId, page: usize, store: &dyn Store) -> Stored<Done> {
+        let mut done = Done::default();
+        match self {
+            Job::Page(wanted) => wanted.page(id, page, store, &mut done)?,
+            Job::Find(sought) => done.letter = Some(sought.find(id, store)?),
+            Job::Examine(examined) => done.examined = Some(examined.run(store)?),
+            Job::Mend(records, positions) => done.mended = Some(mend(store, &records, &positions)?),
+            Job::KeepIndex(index) => keep(store, &index)?,
+            Job::Checkpoint { positions, checkpoint, surplus } => {
+                positions.iter().try_for_each(|positions| store.set(POSITIONS, positions))?;
+                store.set(CHECKPOINT, &checkpoint)?;
+                done.is_checkpointed = true;
+                if !surplus.is_empty() {
+                    store.remove(&surplus)?;
+                }
+            }
+            Job::Cut { before, index } => {
+                // In this order, a crash in between leaves records that are cut again.
+                keep(store, &index)?;
+                store.cut(before)?;
+            }
+        }
+        Ok(done)
+    }
+}
+
+impl Wanted {
+    /// A damaged record ends the page. Nothing is sent if the page would begin with that one: the other member asks again, and the
+    /// record may be repaired by then. Nor is a page sent from which an expected record is absent: the log has to judge that first.
+    fn page(self, id: CollectionId, bytes_max: usize, store: &dyn Store, done: &mut Done) -> Stored<()> {
+        let (mut records, mut count, mut next, mut damaged) = (Vec::new(), 0, 0, None);
+        let mut has_lost = false;
+        if let Some(place) = self.place {
+            let (mut passed, mut expected) = (self.passed, self.expected.iter().copied().peekable());
+            let limit = self.expected.get(EXPECTED_MAX - 1).copied().unwrap_or(u64::MAX);
+            let mut is_lost_before = |position: u64| {
+                done.absent.extend(core::iter::from_fn(|| expected.next_if(|&at| at < position)));
+                expected.next_if_eq(&position);
+                let hole = core::mem::replace(&mut passed, position.saturating_add(1))..position;
+                !hole.is_empty() && !self.positions.is_compacted && self.positions.missed(hole) > 0
+            };
+            store.read(place, &mut |position, found| {
+                if position >= self.end {
+                    return false;
+                }
+                has_lost |= is_lost_before(position);
+                if position > limit {
+                    next = limit + 1;
+                    return false;
+                }
+                let record = match (found, self.lost.get(&position)) {
+                    (Place::Record(record), _) => record,
+                    (Place::Damaged, Some(gap)) => {
+                        has_lost = true;
+                        if !gap.is_empty() {
+                            let mut record = Vec::new();
+                            write_gap(&mut Bytes(&mut record), gap);
+                            messages::add(&mut records, &record);
+                        }
+                        return true;
+                    }
+                    (Place::Damaged, None) => {
+                        (next, damaged) = (position, Some(position));
+                        return false;
+                    }
+                };
+                if records.len() + record.len() > bytes_max && !records.is_empty() {
+                    next = position;
+                    return false;
+                }
+                let seen = self.recipient.as_ref().map(|recipient| recipient.see(record));
+                let record = seen.as_deref().unwrap_or(record);
+                let dot = Record::dot(record);
+                let is_wanted = match dot {
+                    Some(dot) => !self.fetch.known.covers(dot),
+                    None => matches!(Record::read(record), Ok(Record::Gap(_) | Record::Removed(_))),
+                };
+                if is_wanted {
+                    count += u64::from(Record::has_data(record));
+                    messages::add(&mut records, record);
+                }
+                true
+            })?;
+            has_lost |= next == 0 && is_lost_before(self.end);
+        }
+        done.damaged = damaged;
+        if damaged.is_some() && records.is_empty() || !done.absent.is_empty() {
+            return Ok(());
+        }
+        let is_dense = self.positions.is_dense;
+        let doubted = if has_lost && !is_dense { self.known.clone() } else { self.doubted };
+        let known = if next == 0 { self.known } else { VersionVector::default() };
+        let rules = self.recipient.as_ref().map_or(0, |recipient| recipient.access.fingerprint());
+        let (to, number, start) = (self.to.0, self.fetch.number, self.fetch.place);
+        let goes_on = next != 0 && self.fetch.pages > 1;
+        let page = Page {
+            number,
+            start,
+            place: next,
+            goes_on,
+            floor: self.floor,
+            known,
+            records: &records,
+            rules,
+            is_of_newcomer: self.is_newcomer,
+            is_dense,
+            doubted,
+        };
+        let bytes = messages::page(id, &page);
+        done.letter = Some(Outgoing { to, bytes, may_be_lost: false });
+        done.served = Some(Served { to, count, is_last: next == 0 });
+        if goes_on {
+            let fetch =
+                Fetch { number: number.wrapping_add(1), place: next, pages: self.fetch.pages - 1, ..self.fetch };
+            done.next = Some((self.to, fetch));
+        }
+        Ok(())
+    }
+}
+
+impl Sought {
+    fn find(self, id: CollectionId, store: &dyn Store) -> Stored<Outgoing> {
+        let mut bytes = messages::found(id, self.number);
+        for (dot, place) in self.places {
+            if let Some(record) = find(store, dot, place)? {
+                let seen = self.recipient.as_ref().map(|recipient| recipient.see(&record));
+                messages::add(&mut bytes, seen.as_deref().unwrap_or(&record));
+            }
+        }
+        Ok(Outgoing { to: self.to, bytes, may_be_lost: false })
+    }
+}
+
+/// The record of an event that is between two positions.
+pub fn find(store: &dyn Store, dot: Dot, place: Range<u64>) -> Stored<Option<Vec<u8>>> {
+    let mut record = None;
+    store.read(place.start, &mut |position, found| {
+        if let Place::Record(bytes) = found
+            && Record::dot(bytes) == Some(dot)
+        {
+            record = Some(bytes.to_vec());
+        }
+        record.is_none() && position + 1 < place.end
+    })?;
+    Ok(record)
+}

@@ -1,0 +1,470 @@
+//! Goes through a log, and decides what the application gets next: every event, or a gap with a count.
+//!
+//! | the reader finds | it |
+//! |---|---|
+//! | a damaged record | waits while the record is fetched again, and reports a gap if no member has it |
+//! | no record at positions that had one | reports a gap. [`Positions`] knows the count |
+//! | a note about events that this member never got | reports a gap |
+//! | a compacted log that has lost records | reports a gap of unknown size first, unless it resumes and so can count the holes |
+//! | the end, while a failed store drops the events of other members | fails |
+//! | the end, once the log is complete | reports [`LogNews::Ready`], once |
+//!
+//! A reader without a position begins with what is kept at that moment, so events that retention removed earlier are no gap for it.
+//! The topics of missing events are unknown: a gap counts the events of all topics, whatever the reader's filter.
+//!
+//! A reader uses the store without the log's lock. All that it needs of the log is in an [`Extent`].
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::mutants::{Mutant, Rules};
+use super::positions::Positions;
+use super::record::{Event, Record};
+use super::replica::Log;
+use super::store::{Found, Store, StoreError, Stored};
+use super::total_order::{CUT_TOPIC, Cut, Known, Sorter};
+use crate::crdt::blob::Blob;
+use crate::id::NodeName;
+use crate::replication::version_vector::{Dot, Writer};
+
+/// How many events a reader takes from the store at once, and how many bytes.
+const READ_EVENTS: usize = 512;
+const READ_BYTES: usize = 256 << 10;
+
+/// No log has this many events. A higher number is a position from a time without total order.
+const NUMBER_MAX: u64 = 1 << 48;
+
+/// One event of a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogEvent {
+    pub topic: Blob,
+    pub data: Blob,
+    /// The member that wrote it.
+    pub member: NodeName,
+    pub is_own: bool,
+    /// When it was written, in milliseconds since 1970, by the clock of that member.
+    pub created: u64,
+    /// Names the event: the same at all members, and never used twice.
+    pub dot: Dot,
+}
+
+impl LogEvent {
+    #[doc(hidden)]
+    pub fn new(event: &super::record::Event<'_>, member: NodeName, is_own: bool) -> LogEvent {
+        let (topic, data) = (Blob::new(event.topic.as_bytes()), Blob::new(event.payload));
+        LogEvent { topic, data, member, is_own, created: event.created, dot: event.dot }
+    }
+}
+
+/// What a reader gets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LogNews {
+    Event(LogEvent),
+    /// The reader has got all events that the members kept when it began, or a gap for them.
+    Ready,
+    /// Events are missing here, because retention has removed them or no member has an intact copy. The count covers all topics.
+    /// `None`: the reader's position is not one of this copy, or too old to count from, or the disk has lost an unknown number
+    /// of events. The reader continues with the first event that is kept.
+    Gap(Option<u64>),
+}
+
+/// The committed part of a log at one moment.
+#[derive(Clone, Debug)]
+pub struct Extent {
+    positions: Positions,
+    is_complete: bool,
+    /// The first catch-up brought the records before it.
+    caught_up_at: u64,
+    /// See [`Log::joined_at`].
+    joined_at: u64,
+    /// The log has all events from the first on.
+    is_whole: bool,
+    /// A hole before this position may be a loss rather than compaction.
+    doubted_until: u64,
+    /// See [`Log::obstacle`].
+    obstacle: Option<String>,
+}
+
+impl Log {
+    pub fn extent(&self) -> Extent {
+        Extent {
+            positions: self.positions.clone(),
+            is_complete: self.is_complete(),
+            caught_up_at: self.caught_up_at,
+            joined_at: self.joined_at(),
+            is_whole: self.floor().is_empty(),
+            doubted_until: self.loss.as_ref().map_or(0, |loss| loss.position),
+            obstacle: self.obstacle().map(String::from),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Reader {
+    me: Writer,
+    prefix: String,
+    /// All before this position is in `queue`, or was handed out.
+    next: u64,
+    /// Each with the place after it: a position, or with total order a number.
+    queue: VecDeque<(LogNews, u64)>,
+    /// The place after all that was handed out.
+    place: u64,
+    is_ready: bool,
+    is_stalled: bool,
+    has_lost: bool,
+    backlog: Option<Backlog>,
+    /// Compaction removes an event only in favour of a later one of its topic.
+    is_by_topic: bool,
+    /// How many of those were passed. They matter only if a wanted event follows, so they are reported just before it.
+    superseded: u64,
+    /// How many events were missed for other reasons since [`Reader::take_missed`].
+    missed: u64,
+    order: Option<Order>,
+    /// Of the last event. Most events share them with the one before.
+    topic: Blob,
+    member: Option<NodeName>,
+    rules: Rules,
+}
+
+/// What the log had when a reader without a position began.
+#[derive(Debug)]
+struct Backlog {
+    end: u64,
+    /// If single events are being removed, the positions that still had an event.
+    kept: Option<Vec<u64>>,
+}
+
+/// With total order a reader always begins at the start of the log, and leaves out the events up to its number.
+#[derive(Debug)]
+struct Order {
+    sorter: Sorter<LogEvent>,
+    /// The events up to this number have been queued.
+    number: u64,
+    is_resumed: bool,
+    /// The gaps that were reported since it resumed. The numbers will count those events again.
+    reported: u64,
+    /// Vacant numbers count the compacted events. Positions cannot tell which of them came after a saved place.
+    counts_numbers: bool,
+    has_begun: bool,
+}
+
+impl Reader {
+    /// Reads the events whose topic begins with `prefix`, from a place on; `None`: from the first that is kept.
+    pub fn new(log: &Log, prefix: &str, from: Option<u64>, is_ordered: bool) -> Reader {
+        let (positions, keep) = (&log.positions, &log.settings.keep);
+        let is_ours = |&place: &u64| if is_ordered { place < NUMBER_MAX } else { positions.contains(place) };
+        let resumed = from.filter(is_ours);
+        let next = resumed.filter(|_| !is_ordered).unwrap_or(positions.start());
+        let order = is_ordered.then(|| Order {
+            sorter: Sorter::new(true),
+            number: resumed.unwrap_or(0),
+            is_resumed: resumed.is_some(),
+            reported: 0,
+            counts_numbers: resumed.is_some(),
+            has_begun: false,
+        });
+        let backlog = (resumed.is_none() || is_ordered)
+            .then(|| Backlog { end: positions.end(), kept: keep.removes_single().then(|| log.last_ones.kept()) });
+        let mut reader = Reader {
+            me: log.writer(),
+            prefix: prefix.into(),
+            next,
+            queue: VecDeque::new(),
+            place: order.as_ref().map_or(next, |order| order.number),
+            is_ready: false,
+            is_stalled: false,
+            has_lost: resumed.is_none() && log.loss.is_some(),
+            backlog,
+            is_by_topic: keep.of_topic < u64::MAX && keep.of_member == u64::MAX,
+            superseded: 0,
+            missed: 0,
+            order,
+            topic: Blob::new(b""),
+            member: None,
+            rules: log.rules,
+        };
+        if from != resumed || reader.has_lost {
+            reader.missed = reader.has_lost.into();
+            reader.queue.push_back((LogNews::Gap(None), reader.place));
+        } else if next < positions.start() {
+            reader.pass_hole(positions.start(), &log.extent());
+        }
+        reader
+    }
+
+    /// What comes next, with the place after it. `None`: [`Reader::fill`] has to look for more.
+    pub fn pop(&mut self) -> Option<(LogNews, u64)> {
+        let next = self.queue.pop_front();
+        self.place = next.as_ref().map_or_else(|| self.queued_place(), |&(_, place)| place);
+        next
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// The place after all that was handed out.
+    pub fn place(&self) -> u64 {
+        self.place
+    }
+
+    /// Whether it has handed out all that it can, and waits for a repair.
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled && self.queue.is_empty()
+    }
+
+    /// Whether it began with a gap of unknown size because the disk has lost records.
+    pub fn has_lost(&self) -> bool {
+        self.has_lost
+    }
+
+    /// How many events it has found missing since the last call, not counting those that gave way to later ones of their topic.
+    pub fn take_missed(&mut self) -> u64 {
+        core::mem::take(&mut self.missed)
+    }
+
+    /// Reads on until there is news or nothing more. Returns the position of a damaged record at which it has stopped. The caller
+    /// reports that to [`Log::is_lost`]. If it is lost, [`Reader::pass_lost`] follows; otherwise the log wakes its readers later.
+    pub fn fill(&mut self, extent: &Extent, store: &dyn Store) -> Stored<Option<u64>> {
+        let end = extent.positions.end();
+        let mut damaged = None;
+        self.is_stalled = false;
+        while self.next < end && !self.is_stalled {
+            let (mut bytes, mut is_full) = (0, false);
+            store.read(self.next, &mut |position, found| {
+                is_full = position < end && (self.queue.len() >= READ_EVENTS || bytes >= READ_BYTES);
+                if is_full || position >= end || position > self.next && !self.pass_hole(position, extent) {
+                    return false;
+                }
+                match found {
+                    Found::Record(record) => {
+                        bytes += record.len();
+                        self.take(position, record, extent);
+                    }
+                    // After wide damage a store guesses which positions it had.
+                    Found::Damaged if extent.positions.missed(position..position + 1) == 0 => self.next = position + 1,
+                    Found::Damaged => (damaged, self.is_stalled) = (Some(position), true),
+                }
+                !self.is_stalled
+            })?;
+            if !is_full && !self.is_stalled && self.next < end {
+                self.pass_hole(end, extent);
+            }
+            if !self.queue.is_empty() {
+                break;
+            }
+        }
+        let is_at_end = !self.is_stalled || self.rules.lack(Mutant::EndsAtDamage);
+        if let Some(failure) = extent.obstacle.as_ref().filter(|_| self.queue.is_empty() && is_at_end) {
+            return Err(StoreError(format!(
+                "{failure}; later events of other members cannot be stored or read until the log is opened again"
+            )));
+        }
+        if self.queue.is_empty() && is_at_end && extent.is_complete && !self.is_ready {
+            self.is_ready = true;
+            self.queue.push_back((LogNews::Ready, self.queued_place()));
+        }
+        Ok(damaged)
+    }
+
+    /// No member has the damaged record at which [`Reader::fill`] has stopped.
+    pub fn pass_lost(&mut self, extent: &Extent) {
+        let count = extent.positions.missed(self.next..self.next + 1);
+        (self.next, self.is_stalled) = (self.next + 1, false);
+        self.lose(count);
+    }
+
+    /// The store has no records up to `end`. Returns false if the reader has to wait for them.
+    fn pass_hole(&mut self, end: u64, extent: &Extent) -> bool {
+        let (positions, hole) = (&extent.positions, self.next..end);
+        if !extent.is_complete && positions.awaits(&hole) && end > positions.start() {
+            self.is_stalled = true;
+            return false;
+        }
+        if self.rules.lack(Mutant::SkipsHoles) {
+            self.next = end;
+            return true;
+        }
+        // Compaction explains only the part that retention has not cut off.
+        let split = if positions.is_compacted { positions.start().clamp(hole.start, end) } else { end };
+        let has_snapshot = self.backlog.as_ref().is_some_and(|backlog| backlog.kept.is_some());
+        let cut =
+            if has_snapshot { self.count(hole.start..split, positions) } else { positions.missed(hole.start..split) };
+        let in_tails = positions.missed_in_tails(split..end);
+        let compacted = self.count(split..end, positions).max(in_tails);
+        self.next = end;
+        if positions.has_forgotten(hole.start) {
+            self.order.iter_mut().for_each(|order| order.sorter.skip());
+            self.queue.push_back((LogNews::Gap(None), self.queued_place()));
+        } else {
+            self.lose(cut);
+        }
+        if !self.counts_numbers() {
+            self.pass_compacted(compacted, in_tails > 0 || split < extent.doubted_until);
+        }
+        true
+    }
+
+    /// How many events of a hole in a compacted log were not yet gone when this reader began.
+    fn count(&self, hole: Range<u64>, positions: &Positions) -> u64 {
+        let Some(Backlog { end, kept }) = &self.backlog else { return positions.missed(hole) };
+        let kept = kept.as_deref().unwrap_or_default();
+        let before = |position: u64| kept.partition_point(|&kept| kept < position) as u64;
+        (before(hole.end) - before(hole.start)).saturating_add(positions.missed(hole.start.max(*end)..hole.end))
+    }
+
+    fn take(&mut self, position: u64, record: &[u8], extent: &Extent) {
+        self.next = position + 1;
+        if let Some(order) = &mut self.order
+            && !core::mem::replace(&mut order.has_begun, true)
+            && !extent.is_whole
+        {
+            order.sorter.skip();
+        }
+        match Record::read(record) {
+            Ok(Record::Event(event)) if event.topic == CUT_TOPIC => self.take_cut(event, extent),
+            Ok(Record::Event(event)) if is_wanted(event.topic, &self.prefix) => {
+                let Some(made) = self.make(&event) else { return self.lose(1) };
+                match &mut self.order {
+                    Some(order) => order.sorter.take(known(event), Some(made)),
+                    None => self.push_event(made, position, self.next),
+                }
+            }
+            // It has its place in the total order.
+            Ok(Record::Event(event) | Record::Withheld(event)) => {
+                if let Some(order) = &mut self.order {
+                    order.sorter.take(known(event), None);
+                }
+            }
+            Ok(gap @ Record::Gap(_)) => self.lose(gap.events()),
+            Ok(note @ (Record::Removed(_) | Record::Skipped(_))) => {
+                let is_new = |backlog: &Backlog| match backlog.kept {
+                    Some(_) => position >= backlog.end.max(extent.caught_up_at),
+                    // This member does not compact, so it would have kept what it missed.
+                    None => position >= extent.joined_at,
+                };
+                if self.backlog.as_ref().is_none_or(is_new) && !self.counts_numbers() {
+                    self.pass_compacted(note.events(), false);
+                }
+            }
+            Ok(Record::Unknown) => {}
+            Err(_) => self.lose(1),
+        }
+    }
+
+    /// Takes one of the log's own events that establish the total order.
+    fn take_cut(&mut self, event: Event<'_>, extent: &Extent) {
+        let Some(order) = &mut self.order else { return };
+        let cut = Cut::read(event.payload).ok();
+        // Within a cut, an event that is still there may have moved to a number that the reader has passed.
+        let is_within = cut.as_ref().is_some_and(|cut| cut.before < order.number);
+        let may_be_lost = is_within || self.next <= extent.doubted_until;
+        let sorted = cut.map(|cut| order.sorter.cut(cut)).unwrap_or_default();
+        let mut vacant = core::mem::take(&mut order.sorter.vacant);
+        let is_counted = order.counts_numbers && !self.rules.lack(Mutant::SkipsNumbers);
+        vacant.retain(|numbers| is_counted && numbers.end - 1 > order.number);
+        order.sorter.take(known(event), None);
+        let (after, is_resumed) = (order.number, order.is_resumed);
+        if let Some(left_out) = order.sorter.left_out.take().filter(|left_out| left_out.last > after) {
+            // Only the numbers tell how much retention has removed since a saved place. They count the log's own events too.
+            let count =
+                if is_resumed { (left_out.last - after).saturating_sub(order.reported) } else { left_out.events };
+            (order.number, order.is_resumed) = (left_out.last, false);
+            self.missed = self.missed.saturating_add(count);
+            self.push_gap(count, left_out.last);
+        }
+        let mut vacant = vacant.into_iter().map(|numbers| numbers.start.max(after + 1)..numbers.end).peekable();
+        for (number, event) in sorted.into_iter().filter(|(number, _)| *number > after) {
+            while let Some(numbers) = vacant.next_if(|numbers| numbers.start < number) {
+                self.pass_vacant(numbers, may_be_lost);
+            }
+            self.push_event(event, self.queued_place(), number);
+            self.order.iter_mut().for_each(|order| (order.number, order.is_resumed) = (number, false));
+        }
+        vacant.for_each(|numbers| self.pass_vacant(numbers, may_be_lost));
+    }
+
+    fn counts_numbers(&self) -> bool {
+        self.order.as_ref().is_some_and(|order| order.counts_numbers)
+    }
+
+    fn pass_vacant(&mut self, numbers: Range<u64>, may_be_lost: bool) {
+        self.order.iter_mut().for_each(|order| order.number = numbers.end - 1);
+        self.pass_compacted(numbers.end - numbers.start, may_be_lost);
+    }
+
+    fn make(&mut self, event: &Event<'_>) -> Option<LogEvent> {
+        if *self.topic != *event.topic.as_bytes() {
+            self.topic = Blob::new(event.topic.as_bytes());
+        }
+        if self.member.as_ref().is_none_or(|name| **name != *event.author) {
+            self.member = NodeName::new(event.author).ok();
+        }
+        Some(LogEvent {
+            topic: self.topic.clone(),
+            data: Blob::new(event.payload),
+            member: self.member.clone()?,
+            is_own: event.dot.writer == self.me,
+            created: event.created,
+            dot: event.dot,
+        })
+    }
+
+    /// `before` and `after`: the places on either side of it.
+    fn push_event(&mut self, event: LogEvent, before: u64, after: u64) {
+        let superseded = core::mem::take(&mut self.superseded);
+        self.push_gap(superseded, before);
+        self.queue.push_back((LogNews::Event(event), after));
+    }
+
+    /// Events are gone, so the total order around them is unknown.
+    fn lose(&mut self, count: u64) {
+        if count > 0 {
+            if let Some(order) = &mut self.order {
+                order.sorter.skip();
+                order.reported = order.reported.saturating_add(count);
+            }
+            self.missed = self.missed.saturating_add(count);
+            let superseded = core::mem::take(&mut self.superseded);
+            self.push_gap(count.saturating_add(superseded), self.queued_place());
+        }
+    }
+
+    /// `may_be_lost`: no later event need replace them, so the gap cannot wait for one.
+    fn pass_compacted(&mut self, count: u64, may_be_lost: bool) {
+        if self.is_by_topic && !may_be_lost {
+            self.superseded = self.superseded.saturating_add(count);
+        } else {
+            self.missed = self.missed.saturating_add(count);
+            self.push_gap(count, self.queued_place());
+        }
+    }
+
+    fn push_gap(&mut self, count: u64, place: u64) {
+        match self.queue.back_mut() {
+            _ if count == 0 => {}
+            Some((LogNews::Gap(Some(earlier)), after)) => (*earlier, *after) = (earlier.saturating_add(count), place),
+            _ => self.queue.push_back((LogNews::Gap(Some(count)), place)),
+        }
+    }
+
+    /// The place after all that is queued.
+    fn queued_place(&self) -> u64 {
+        self.order.as_ref().map_or(self.next, |order| order.number)
+    }
+}
+
+fn known(event: Event<'_>) -> Known {
+    Known { dot: event.dot, created: event.created, seen: event.seen }
+}
+
+/// An empty prefix is not compared: `memcmp` then gets the address of no text, and reads there with a mask. On processors with AVX-512 that
+/// takes longer than all else that a reader does with an event.
+fn is_wanted(topic: &str, prefix: &str) -> bool {
+    prefix.is_empty() || topic.starts_with(prefix)
+}

@@ -1,0 +1,734 @@
+//! Joining a cluster, and healing partitions: calls to seeds, to the contacts of a join, and to members that were lost.
+//!
+//! A call to an address whose run is unknown is a handshake of two round trips. For the first one the called node
+//! stores nothing, and its cookie proves that this node receives packets at its address. The second one makes this node
+//! a member:
+//!
+//! ```text
+//!   Hello ── HELLO ──► ◄── COOKIE ── Knock ── JOIN ──► ◄── WELCOME ── Pull ── TABLE_PULL ──► ◄── RECORD … TABLE_NEXT
+//!     └──────────────────── REFUSED, or nothing until the call gives up ────────────────┘
+//! ```
+//!
+//! Seeds are called in parallel at the start. While this node is alone it calls them again for ever, less and less
+//! often, and resolves their names each time. A healthy node also calls one address now and then: a seed that is no
+//! live member, a dead member, or the address of a forgotten member. So every partition heals, even if each side has
+//! forgotten the other (memberlist's issue 222 shows what happens otherwise). A node that no member has answered for
+//! longer than a death takes also calls members that it lists as live, because other nodes may have their addresses by
+//! now.
+//!
+//! A join ends when the member table of the contact is applied. A node that has seeds and stays alone reports what it
+//! knows of each ([`Contacts::seed_warning`]), because a packet with a wrong key or label gets no answer.
+
+pub mod advertised_address;
+pub mod seed_count;
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use crate::config::{Config, SEED_FUNCTION};
+use crate::cx::Cx;
+use crate::error::Code;
+use crate::id::RunId;
+use crate::link::is_stand_in;
+use crate::membership::table::Members;
+use crate::outbox::{Completion, Destination, Outbox, Via};
+use crate::rng::Rng;
+use crate::time::{Duration, Instant, earliest, nanos};
+use crate::view::{Event, EventKind, MemberState};
+use crate::wire::frame::COOKIE_LEN;
+
+/// How many calls run at once. In a join of more addresses, the further ones count as not answering.
+pub const CALLS_MAX: usize = 1024;
+
+/// How many times the pause between calls to a healthy cluster doubles. Then a thousand members with one seed call it
+/// twice a second (`heal_interval` of 30 s). The number is not derived.
+const CALM_MAX: u32 = 4;
+
+/// The pause after the first warning about seeds. Each further pause is four times as long, up to the longest. Chosen
+/// by feel: the log of the last hour has one, and a day has about thirty.
+const COMPLAIN_AGAIN: Duration = Duration::from_secs(60);
+const COMPLAIN_RARELY: Duration = Duration::from_secs(60 * 60);
+
+/// How many seeds a warning names.
+const NAMED_MAX: usize = 4;
+
+#[derive(Debug)]
+pub struct Contacts {
+    calls: Vec<Call>,
+    joins: Vec<Join>,
+    seeds: Vec<Seed>,
+    /// Seeds without an address, and why: the driver's words for a warning.
+    causes: Vec<(String, String)>,
+    /// Seeds that a new configuration added while this node runs, and when. The next tick calls them.
+    added: Option<(Instant, Vec<usize>)>,
+    /// Addresses of members that died and were forgotten, the oldest first.
+    remembered: VecDeque<SocketAddr>,
+    retry: Option<Instant>,
+    backoff: Duration,
+    heal: Instant,
+    /// How many calls in a row found no other part of the cluster. The pauses between them double.
+    calm: u32,
+    heal_turn: u32,
+    /// Members that this node lists as live may be gone.
+    doubts: bool,
+    /// How soon to call after a loss of neighbours.
+    hurry: Duration,
+    hurried: Option<Instant>,
+    /// Only joins of the application call other nodes.
+    rests: bool,
+    next_join: u64,
+    applied: bool,
+    /// When to report that no seed accepts this node, and how long to wait after that.
+    complain: Option<Instant>,
+    complain_again: Duration,
+}
+
+#[derive(Debug)]
+struct Call {
+    addr: SocketAddr,
+    stage: Stage,
+    tries: u32,
+    again: Instant,
+    until: Instant,
+    /// The joins that wait for this call, and for which of their names.
+    joins: Vec<(u64, usize)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    Hello,
+    Knock {
+        run: RunId,
+        cookie: [u8; COOKIE_LEN],
+    },
+    /// `live`: how many members the other node lists. `again`: the first pull brought fewer, so this one goes by
+    /// stream.
+    Pull {
+        run: RunId,
+        cursor: u32,
+        live: usize,
+        again: bool,
+    },
+}
+
+/// An application's join, and which of its names have answered.
+#[derive(Debug)]
+struct Join {
+    id: u64,
+    names: Vec<JoinContact>,
+    until: Instant,
+    refused: Option<String>,
+}
+
+/// A contact of a join, which may have several addresses.
+#[derive(Clone, Copy, Debug, Default)]
+struct JoinContact {
+    /// How many calls are still open, and one more while further addresses may follow.
+    open: usize,
+    /// A node at one of the addresses has accepted this node.
+    answered: bool,
+    /// The member table of that node is applied.
+    is_listed: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Seed {
+    failed: bool,
+    /// The name is being resolved, for a call to its addresses. If that takes longer than this, the seed counts as
+    /// failed. A later answer is used all the same.
+    resolving: Option<Instant>,
+    /// The first of its addresses that was called.
+    addr: Option<SocketAddr>,
+    silence: Silence,
+    reach: seed_count::Reach,
+}
+
+/// What is known of a seed that has not accepted this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Silence {
+    /// It was not called, or has accepted or refused this node.
+    #[default]
+    None,
+    Unresolved,
+    /// The system reports that no process listens there.
+    Closed,
+    /// No answer at all.
+    Silent,
+    /// It has answered, and neither accepted nor refused this node.
+    Undecided,
+}
+
+/// A frame to send in a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallFrame {
+    Hello { addr: SocketAddr, via: Via },
+    Join { addr: SocketAddr, run: RunId, cookie: [u8; COOKIE_LEN], via: Via },
+    TablePull { addr: SocketAddr, run: RunId, cursor: u32, via: Via },
+}
+
+impl Seed {
+    fn resolve(&mut self, cx: &mut Cx<'_>, number: usize) {
+        self.resolving.get_or_insert(cx.now.mono + cx.config.join_timeout);
+        cx.out.resolve.push(number);
+    }
+}
+
+impl Contacts {
+    pub fn new(now: Instant, seeds: usize, heal: Duration, backoff: Duration) -> Contacts {
+        Contacts {
+            calls: Vec::new(),
+            joins: Vec::new(),
+            seeds: alloc::vec![Seed::default(); seeds],
+            causes: Vec::new(),
+            added: None,
+            remembered: VecDeque::new(),
+            retry: None,
+            backoff,
+            heal: now + heal,
+            calm: 0,
+            heal_turn: 0,
+            doubts: false,
+            hurry: backoff,
+            hurried: None,
+            rests: false,
+            next_join: 1,
+            applied: false,
+            complain: None,
+            complain_again: COMPLAIN_AGAIN,
+        }
+    }
+
+    /// Asks for the addresses of all seeds. Called at the start, and again while this node is alone.
+    pub fn call_seeds(&mut self, cx: &mut Cx<'_>) {
+        self.added = None;
+        for (i, seed) in self.seeds.iter_mut().enumerate() {
+            seed.resolve(cx, i);
+        }
+        if self.complain.is_none() {
+            self.complain = Some(cx.now.mono + cx.config.join_timeout);
+        }
+        let jitter = cx.rng.below(nanos(self.backoff) / 4 + 1);
+        self.retry = Some(cx.now.mono + self.backoff + Duration::from_nanos(jitter));
+        self.backoff = (self.backoff * 2).min(cx.config.seed_retry_max);
+    }
+
+    /// The configuration has other seeds now. Seeds that it had before keep their state, and the next tick calls the
+    /// new ones. It also calls a seed whose name is being resolved, because the answer may arrive for its old number.
+    pub fn change_seeds(&mut self, now: Instant, old: &[String], new: &[String]) {
+        let state = |name: &String| old.iter().position(|o| o == name).map(|i| self.seeds[i]);
+        let known: Vec<Option<Seed>> =
+            new.iter().map(|name| state(name).filter(|seed| seed.resolving.is_none())).collect();
+        let added: Vec<usize> = (0..new.len()).filter(|&i| known[i].is_none()).collect();
+        self.seeds = known.into_iter().map(Option::unwrap_or_default).collect();
+        self.causes.retain(|(seed, _)| new.contains(seed));
+        self.added = (!added.is_empty()).then_some((now, added));
+    }
+
+    /// Why a seed has no address. The warning about a node that is alone quotes it.
+    pub fn explain(&mut self, seed: &str, cause: String) {
+        match self.causes.iter_mut().find(|(name, _)| name == seed) {
+            Some(known) => known.1 = cause,
+            None => self.causes.push((seed.into(), cause)),
+        }
+    }
+
+    /// The addresses of a seed. None: its name does not resolve. Further addresses may follow.
+    pub fn on_resolved(&mut self, cx: &mut Cx<'_>, members: &Members, seed: usize, addrs: &[SocketAddr]) {
+        let Some(entry) = self.seeds.get_mut(seed) else { return };
+        if entry.resolving.take().is_none() && addrs.is_empty() {
+            return;
+        }
+        entry.reach.on_resolved(cx.config, members, addrs);
+        let mut called = None;
+        for &addr in addrs {
+            // A node that nobody can connect to gets its relays by these calls.
+            let seeks_link = !cx.config.reachable && !members.local().is_at(addr);
+            if (seeks_link || !self.needs_no_call(members, addr)) && self.call(cx, addr, None) {
+                called = called.or(Some(addr));
+            }
+        }
+        let seed = &mut self.seeds[seed];
+        seed.failed |= called.is_none();
+        seed.addr = called;
+        match called {
+            // The result of the last call holds until this one ends.
+            Some(_) => {}
+            None if addrs.is_empty() => seed.silence = Silence::Unresolved,
+            None => seed.silence = Silence::None,
+        }
+    }
+
+    /// With `membership = partial` most calls to a seed are unnecessary. If the seed turns out to be on the same
+    /// island, this node waits longer before the next call. Otherwise it calls again soon.
+    pub fn on_roots_compared(&mut self, same: bool) {
+        self.calm = if same { (self.calm + 1).min(CALM_MAX) } else { 0 };
+    }
+
+    /// A neighbour was lost. If no other one takes its place, the next call has to be soon, unless that was tried just
+    /// now.
+    pub fn on_neighbour_lost(&mut self, now: Instant, config: &Config) {
+        self.calm = 0;
+        if self.hurried.is_none_or(|at| at + self.hurry * 4 < now) {
+            self.hurry = config.seed_retry_min;
+        }
+    }
+
+    /// `doubts`: no member has answered this node for so long that the listed ones may be gone.
+    pub fn set_doubts(&mut self, now: Instant, config: &Config, doubts: bool) {
+        if doubts && !self.doubts {
+            self.calm = 0;
+            self.heal = self.heal.min(now + config.heal_interval);
+        }
+        self.doubts = doubts;
+    }
+
+    /// While it rests, this node calls neither seeds nor lost members by itself.
+    pub fn let_rest(&mut self, rests: bool) {
+        self.rests = rests;
+    }
+
+    /// Whether no call is needed, because the address belongs to a member that is in touch with this node.
+    fn needs_no_call(&self, members: &Members, addr: SocketAddr) -> bool {
+        if self.doubts { members.local().is_at(addr) } else { members.is_at(addr) }
+    }
+
+    /// This node has too few neighbours, and no candidate is left: calls now, and then less and less often.
+    pub fn hurry(&mut self, now: Instant, config: &Config) {
+        if self.heal > now + self.hurry {
+            self.heal = now + self.hurry;
+            self.hurried = Some(self.heal);
+            self.hurry = (self.hurry * 2).min(config.heal_interval);
+        }
+    }
+
+    /// Whether the whole table of another member has arrived.
+    pub fn has_table(&self) -> bool {
+        self.applied
+    }
+
+    /// Whether the first view is as complete as possible: the table of a seed is applied, or every seed has failed
+    /// once.
+    pub fn is_first_round_over(&self) -> bool {
+        self.applied || (self.has_every_seed_failed() && self.calls.is_empty())
+    }
+
+    fn has_every_seed_failed(&self) -> bool {
+        self.seeds.iter().all(|s| s.failed)
+    }
+
+    /// Calls the addresses of each name in parallel. [`Completion::Joined`] ends the join.
+    pub fn join(&mut self, cx: &mut Cx<'_>, members: &Members, names: &[Vec<SocketAddr>]) -> u64 {
+        self.join_also(cx, members, names, 0)
+    }
+
+    /// Like [`Contacts::join`], with `sought` further names whose addresses [`Contacts::on_found`] brings later. They
+    /// have the numbers behind the known ones, which do not wait for them.
+    pub fn join_also(&mut self, cx: &mut Cx<'_>, members: &Members, names: &[Vec<SocketAddr>], sought: usize) -> u64 {
+        let id = self.next_join;
+        self.next_join += 1;
+        let until = cx.now.mono + cx.config.join_timeout;
+        let mut all = alloc::vec![JoinContact::default(); names.len()];
+        all.resize(names.len() + sought, JoinContact { open: 1, ..JoinContact::default() });
+        self.joins.push(Join { id, names: all, until, refused: None });
+        for (i, addrs) in names.iter().enumerate() {
+            self.call_name(cx, members, self.joins.len() - 1, i, addrs);
+        }
+        self.end_joins(cx);
+        id
+    }
+
+    fn call_name(&mut self, cx: &mut Cx<'_>, members: &Members, join: usize, name: usize, addrs: &[SocketAddr]) {
+        let id = self.joins[join].id;
+        for &addr in addrs {
+            if !members.local().is_at(addr) && self.call(cx, addr, Some((id, name))) {
+                self.joins[join].names[name].open += 1;
+            }
+        }
+    }
+
+    /// Addresses of the name with that number, for which a join waits. If the join is over, they are a new one.
+    pub fn on_found(
+        &mut self,
+        cx: &mut Cx<'_>,
+        members: &Members,
+        (join, name): (u64, usize),
+        addrs: &[SocketAddr],
+        is_last: bool,
+    ) {
+        let Some(at) = self.joins.iter().position(|j| j.id == join) else {
+            if !addrs.is_empty() {
+                self.join(cx, members, &[addrs.to_vec()]);
+            }
+            return;
+        };
+        if !addrs.is_empty() {
+            self.joins[at].until = cx.now.mono + cx.config.join_timeout;
+        }
+        self.call_name(cx, members, at, name, addrs);
+        self.joins[at].names[name].open -= usize::from(is_last);
+        self.end_joins(cx);
+    }
+
+    /// The result so far of a join that has not ended.
+    pub fn outcome(&self, join: u64) -> Option<Completion> {
+        self.joins.iter().find(|j| j.id == join).map(Join::outcome)
+    }
+
+    /// Calls an address, unless a call to it is under way. False: there is no room for a further call.
+    pub fn call(&mut self, cx: &mut Cx<'_>, addr: SocketAddr, join: Option<(u64, usize)>) -> bool {
+        if let Some(call) = self.calls.iter_mut().find(|c| c.addr == addr && !matches!(c.stage, Stage::Pull { .. })) {
+            call.joins.extend(join);
+            return true;
+        }
+        if self.calls.len() == CALLS_MAX {
+            return false;
+        }
+        let (again, until) = (cx.now.mono, cx.now.mono + cx.config.join_timeout);
+        let joins = join.into_iter().collect();
+        self.calls.push(Call { addr, stage: Stage::Hello, tries: 0, again, until, joins });
+        true
+    }
+
+    /// The called node does not know this one, and makes it prove its address.
+    pub fn on_cookie(&mut self, now: Instant, from: SocketAddr, run: RunId, cookie: [u8; COOKIE_LEN]) {
+        if let Some(call) = self.calls.iter_mut().find(|c| c.addr == from && matches!(c.stage, Stage::Hello)) {
+            call.stage = Stage::Knock { run, cookie };
+            (call.tries, call.again) = (0, now);
+        }
+    }
+
+    /// Whether an application waits for a join through that run, which this node has asked to accept it.
+    pub fn is_awaited(&self, run: RunId) -> bool {
+        self.calls.iter().any(|c| matches!(c.stage, Stage::Knock { run: r, .. } if r == run) && !c.joins.is_empty())
+    }
+
+    /// WELCOME. `pull`: its table is worth pulling, and lists that many members. Returns whether this node had called.
+    pub fn on_welcome(&mut self, cx: &mut Cx<'_>, run: RunId, pull: Option<usize>) -> bool {
+        let mine = |c: &Call| matches!(c.stage, Stage::Knock { run: r, .. } if r == run);
+        let Some(i) = self.calls.iter().position(mine) else { return false };
+        self.names_of(i, |name| name.answered = true);
+        let call = &mut self.calls[i];
+        let addr = call.addr;
+        if let Some(live) = pull {
+            let stage = Stage::Pull { run, cursor: 0, live, again: false };
+            (call.stage, call.tries, call.again) = (stage, 0, cx.now.mono);
+            call.until = cx.now.mono + cx.config.join_timeout;
+        } else {
+            self.end_pull(i);
+        }
+        self.remembered.retain(|&a| a != addr);
+        self.seeds.iter_mut().filter(|s| s.addr == Some(addr)).for_each(|s| s.silence = Silence::None);
+        self.seeds.iter_mut().for_each(|s| s.reach.on_welcome(s.addr == Some(addr)));
+        self.backoff = cx.config.seed_retry_min;
+        self.end_joins(cx);
+        true
+    }
+
+    /// A part of the table has arrived. 0: it was the last one.
+    pub fn on_table_next(&mut self, cx: &mut Cx<'_>, members: &Members, from: RunId, cursor: u32) {
+        let mine = |c: &Call| matches!(c.stage, Stage::Pull { run, cursor: c, .. } if run == from && (cursor == 0 || c < cursor));
+        let Some(i) = self.calls.iter().position(mine) else { return };
+        let Stage::Pull { live, again, .. } = self.calls[i].stage else { return };
+        // Some records were lost on their way.
+        let lacks_some = cursor == 0 && members.live_len() < live && !again;
+        if cursor == 0 && !lacks_some {
+            self.end_pull(i);
+        } else {
+            let until = cx.now.mono + cx.config.join_timeout;
+            for (id, _) in &self.calls[i].joins {
+                self.joins.iter_mut().filter(|j| j.id == *id).for_each(|j| j.until = until);
+            }
+            let call = &mut self.calls[i];
+            let stage = Stage::Pull { run: from, cursor, live, again: again || lacks_some };
+            (call.stage, call.tries, call.again, call.until) = (stage, 0, cx.now.mono, until);
+        }
+        self.end_joins(cx);
+    }
+
+    /// The table is applied, or it had nothing new.
+    fn end_pull(&mut self, i: usize) {
+        self.names_of(i, |name| {
+            name.open -= 1;
+            name.is_listed = true;
+        });
+        self.calls.swap_remove(i);
+        self.applied = true;
+    }
+
+    /// Changes the contacts of all joins that wait for a call.
+    fn names_of(&mut self, call: usize, mut change: impl FnMut(&mut JoinContact)) {
+        for &(id, name) in &self.calls[call].joins {
+            self.joins.iter_mut().filter(|j| j.id == id).for_each(|j| change(&mut j.names[name]));
+        }
+    }
+
+    /// Whether a member has accepted this node, and its table is on its way.
+    pub fn is_entering(&self) -> bool {
+        !self.applied && self.calls.iter().any(|c| matches!(c.stage, Stage::Pull { .. }))
+    }
+
+    /// REFUSED. Returns whether this node had called.
+    pub fn on_refused(&mut self, cx: &mut Cx<'_>, from: SocketAddr, run: RunId, text: &str) -> bool {
+        let mine = |c: &Call| match c.stage {
+            Stage::Hello => c.addr == from,
+            Stage::Knock { run: r, .. } => r == run,
+            Stage::Pull { .. } => false,
+        };
+        let Some(i) = self.calls.iter().position(mine) else { return false };
+        for &(id, _) in &self.calls[i].joins {
+            if let Some(join) = self.joins.iter_mut().find(|j| j.id == id) {
+                join.refused.get_or_insert_with(|| text.into());
+            }
+        }
+        self.end_call(i, Silence::None);
+        self.end_joins(cx);
+        true
+    }
+
+    /// The nodes that this node has asked to accept it. They may have done so, with the answer still on its way.
+    pub fn joining(&self) -> impl Iterator<Item = Destination> + '_ {
+        self.calls.iter().filter_map(|call| match call.stage {
+            Stage::Knock { run, .. } => Some(Destination { addr: call.addr, run: Some(run), via: Via::Datagram }),
+            _ => None,
+        })
+    }
+
+    /// This node leaves: all joins end.
+    pub fn abandon(&mut self, out: &mut Outbox) {
+        self.calls.clear();
+        out.completions.extend(self.joins.drain(..).map(|join| join.outcome()));
+    }
+
+    /// The system reports that no process listens there.
+    pub fn on_unreachable(&mut self, cx: &mut Cx<'_>, addr: SocketAddr, via: Via) {
+        // UDP alone may be blocked. A refused connection ends the call, or a report for both.
+        let dead = |c: &Call| c.addr == addr && matches!(c.stage, Stage::Hello) && (via == Via::Stream || c.tries < 2);
+        if via == Via::Stream {
+            if let Some(i) = self.calls.iter().position(dead) {
+                self.end_call(i, Silence::Closed);
+                self.end_joins(cx);
+            }
+        } else if let Some(call) = self.calls.iter_mut().find(|c| dead(c)) {
+            call.again = cx.now.mono;
+        }
+    }
+
+    /// A member was forgotten. Its address is remembered.
+    pub fn remember(&mut self, addr: SocketAddr, max: usize) {
+        if max == 0 || self.remembered.contains(&addr) {
+            return;
+        }
+        if self.remembered.len() >= max {
+            self.remembered.pop_front();
+        }
+        self.remembered.push_back(addr);
+    }
+
+    /// How many calls are under way, and how many addresses are remembered.
+    pub fn load(&self) -> (usize, usize) {
+        (self.calls.len(), self.remembered.len())
+    }
+
+    pub fn deadline(&self, members: &Members) -> Option<Instant> {
+        let calls = self.calls.iter().map(|c| c.again.min(c.until)).min();
+        let joins = self.joins.iter().map(|j| j.until).min();
+        if self.rests {
+            return earliest([calls, joins]);
+        }
+        let names = self.seeds.iter().filter(|seed| !seed.failed).filter_map(|seed| seed.resolving).min();
+        let added = self.added.as_ref().map(|(at, _)| *at);
+        let next = earliest([calls, joins, names, added, Some(self.heal)]);
+        if members.live_len() > 1 {
+            return next;
+        }
+        let retry = self.retry.filter(|_| !self.seeds.is_empty());
+        let complain = self.complain.filter(|_| self.has_every_seed_failed());
+        earliest([next, retry, complain])
+    }
+
+    /// To be called until it returns `None`.
+    pub fn on_deadline(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<CallFrame> {
+        let now = cx.now.mono;
+        while let Some(i) = self.calls.iter().position(|c| c.until <= now) {
+            let silence = match self.calls[i].stage {
+                Stage::Hello => Silence::Silent,
+                Stage::Knock { .. } => Silence::Undecided,
+                Stage::Pull { .. } => Silence::None,
+            };
+            self.end_call(i, silence);
+        }
+        self.end_joins(cx);
+        for seed in self.seeds.iter_mut().filter(|s| !s.failed && s.resolving.is_some_and(|until| until <= now)) {
+            (seed.failed, seed.silence) = (true, Silence::Unresolved);
+        }
+        if !self.rests {
+            self.call_by_time(cx, members);
+        }
+        let i = self.calls.iter().position(|c| c.again <= now)?;
+        let call = &mut self.calls[i];
+        call.tries += 1;
+        // First at the pace of probes, then at half of it: each stage must get through a network that loses a third.
+        call.again = now + cx.config.probe_timeout * call.tries.min(2);
+        // Every second try goes by stream, in case datagrams are dropped. If some were lost, the first one does.
+        let by_stream = call.tries.is_multiple_of(2) != matches!(call.stage, Stage::Pull { again: true, .. });
+        let via = if by_stream { Via::Stream } else { Via::Datagram };
+        let addr = call.addr;
+        Some(match call.stage {
+            Stage::Hello => CallFrame::Hello { addr, via },
+            Stage::Knock { run, cookie } => CallFrame::Join { addr, run, cookie, via },
+            Stage::Pull { run, cursor, .. } => CallFrame::TablePull { addr, run, cursor, via },
+        })
+    }
+
+    /// Calls seeds, and members that may be lost.
+    fn call_by_time(&mut self, cx: &mut Cx<'_>, members: &Members) {
+        let now = cx.now.mono;
+        if members.live_len() < 2 && !self.seeds.is_empty() && self.retry.is_some_and(|at| at <= now) {
+            self.call_seeds(cx);
+        }
+        for seed in self.added.take().map_or_else(Vec::new, |(_, seeds)| seeds) {
+            self.seeds[seed].resolve(cx, seed);
+        }
+        if self.heal <= now {
+            self.heal(cx, members);
+        }
+    }
+
+    /// The warning of a node that is alone: what it knows of its seeds. `names`: the seeds in the configuration. `None`
+    /// if it is too early, or too early to repeat it, or if no seed is silent.
+    pub fn seed_warning(&mut self, now: Instant, members: &Members, names: &[String]) -> Option<String> {
+        if self.rests {
+            return None;
+        }
+        if members.live_len() > 1 {
+            (self.complain, self.complain_again) = (None, COMPLAIN_AGAIN);
+            return None;
+        }
+        if self.complain.is_none_or(|at| now < at) || !self.has_every_seed_failed() {
+            return None;
+        }
+        self.complain = Some(now + self.complain_again);
+        self.complain_again = (self.complain_again * 4).min(COMPLAIN_RARELY);
+        let ours = members.local().addr();
+        let mute = |(seed, name): (&Seed, &String)| (seed.silence != Silence::None).then(|| (*seed, name.clone()));
+        let mute: Vec<(Seed, String)> = self.seeds.iter().zip(names).filter_map(mute).collect();
+        let (mut silent, mut said) = (Vec::new(), Vec::new());
+        for (seed, name) in mute.iter().take(NAMED_MAX) {
+            let is_other_family = seed.addr.is_some_and(|addr| addr.is_ipv4() != ours.is_ipv4() && !is_stand_in(addr));
+            match seed.silence {
+                // A refused connection may only mean that there is no route to that address family.
+                Silence::Silent | Silence::Closed if is_other_family => said.push(of_other_family(name, ours)),
+                Silence::Silent => silent.push(name.as_str()),
+                Silence::Closed => said.push(format!("no process listens at {name}")),
+                Silence::Unresolved => said.push(match self.causes.iter().find(|(seed, _)| seed == name) {
+                    Some((_, cause)) => cause.clone(),
+                    None if name == SEED_FUNCTION => format!("{name} has named no address"),
+                    None => format!("{name} does not resolve"),
+                }),
+                Silence::Undecided => said.push(format!("{name} has answered, but has not let this node in yet")),
+                Silence::None => {}
+            }
+        }
+        if !silent.is_empty() {
+            said.insert(0, unanswered(&silent.join(", ")));
+        }
+        if mute.len() > NAMED_MAX {
+            said.push(format!("and {} more seeds", mute.len() - NAMED_MAX));
+        }
+        (!said.is_empty()).then(|| format!("this node is alone: {}", said.join("; ")))
+    }
+
+    /// Calls one address. Three kinds take turns: a seed, a dead member (or a doubted one), and a forgotten one.
+    fn heal(&mut self, cx: &mut Cx<'_>, members: &Members) {
+        let interval = nanos(cx.config.heal_interval) << self.calm;
+        self.heal = cx.now.mono + Duration::from_nanos(interval - cx.rng.below(interval / 4 + 1));
+        for _ in 0..3 {
+            self.heal_turn = (self.heal_turn + 1) % 3;
+            let addr = match self.heal_turn {
+                0 if !self.seeds.is_empty() => {
+                    let i = cx.rng.index(self.seeds.len());
+                    self.seeds[i].resolve(cx, i);
+                    return;
+                }
+                1 => {
+                    let dead = members.gone().filter(|(_, e)| e.status == MemberState::Dead);
+                    let me = members.local().run;
+                    let live = self.doubts.then(|| members.live());
+                    let doubted = live.into_iter().flatten().filter(|(_, e)| e.run != me);
+                    pick(cx.rng, dead.chain(doubted).map(|(_, e)| e.addr()))
+                }
+                _ => pick(cx.rng, self.remembered.iter().copied()),
+            };
+            if let Some(addr) = addr.filter(|&a| !self.needs_no_call(members, a)) {
+                self.call(cx, addr, None);
+                return;
+            }
+        }
+    }
+
+    /// Ends a call that brought no table.
+    fn end_call(&mut self, i: usize, silence: Silence) {
+        self.names_of(i, |name| name.open -= 1);
+        let addr = self.calls.swap_remove(i).addr;
+        self.seeds.iter_mut().filter(|s| s.addr == Some(addr)).for_each(|s| s.silence = silence);
+        if self.calls.is_empty() {
+            self.seeds.iter_mut().filter(|s| s.resolving.is_none()).for_each(|s| s.failed = true);
+        }
+    }
+
+    fn end_joins(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
+        self.joins.retain(|join| {
+            let over = join.until <= now || join.names.iter().all(|name| name.is_listed || name.open == 0);
+            if over {
+                let completion = join.outcome();
+                if let Completion::Joined { id, answered, refused } = &completion {
+                    let mut event = Event::new(EventKind::Joined, 0);
+                    (event.id, event.count) = (*id, *answered as u64);
+                    if let (0, Some(text)) = (answered, refused) {
+                        event.status = Code::Refused as i32;
+                        event = event.text(text.as_str());
+                    }
+                    cx.out.events.push(event);
+                }
+                cx.out.completions.push(completion);
+            }
+            !over
+        });
+    }
+}
+
+impl Join {
+    /// The result so far. A node that was accepted is a member, even if the member table did not arrive in time: gossip
+    /// fills it.
+    fn outcome(&self) -> Completion {
+        let answered = self.names.iter().filter(|name| name.answered).count();
+        let refused = self.refused.clone().filter(|_| answered == 0);
+        Completion::Joined { id: self.id, answered, refused }
+    }
+}
+
+/// There may be no route from one address family to the other.
+pub fn of_other_family(at: &str, ours: SocketAddr) -> String {
+    let (theirs, own) = if ours.is_ipv4() { ("IPv6", "IPv4") } else { ("IPv4", "IPv6") };
+    format!("no answer from {at} (an {theirs} address; this node has the {own} address {ours})")
+}
+
+/// What a missing answer may mean. A packet with another key or label gets none.
+pub fn unanswered(at: &str) -> String {
+    format!("no answer from {at} (no member runs there, or its cluster label or keys differ)")
+}
+
+/// A random one of them.
+fn pick(rng: &mut Rng, addrs: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
+    let mut picked = None;
+    for (i, addr) in addrs.enumerate() {
+        if rng.index(i + 1) == 0 {
+            picked = Some(addr);
+        }
+    }
+    picked
+}

@@ -1,0 +1,108 @@
+//! Which of its seeds a node has reached. A replica needs that to tell an empty cluster from one that it is cut off from.
+
+use core::net::SocketAddr;
+
+use super::{Contacts, Seed, Silence};
+use crate::config::Config;
+use crate::membership::table::Members;
+use crate::time::Instant;
+
+/// What is known of a seed's addresses, over all its resolutions.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reach {
+    has_own: bool,
+    has_other: bool,
+    /// It has resolved to several addresses at once.
+    has_many: bool,
+    /// Another member has been found at one of them.
+    is_reached: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SeedCount {
+    /// A seed names only this node.
+    pub has_own: bool,
+    /// How many seeds do not, and how many of those have been reached.
+    pub others: usize,
+    pub reached: usize,
+    /// One of the rest neither answers nor refuses connections.
+    pub has_silent: bool,
+}
+
+impl Reach {
+    pub fn on_resolved(&mut self, config: &Config, members: &Members, addrs: &[SocketAddr]) {
+        self.has_many |= addrs.len() > 1;
+        for &addr in addrs {
+            if is_own(config, members, addr) {
+                self.has_own = true;
+            } else {
+                self.has_other = true;
+                self.is_reached = self.is_reached || members.is_at(addr);
+            }
+        }
+    }
+
+    /// A member has let this node in. A seed keeps only its first address, so one with several gets the benefit of the doubt.
+    pub fn on_welcome(&mut self, is_first_address: bool) {
+        self.is_reached |= is_first_address || self.has_many;
+    }
+
+    fn is_own(self) -> bool {
+        self.has_own && !self.has_other
+    }
+}
+
+impl Contacts {
+    pub fn count_seeds(&self, members: &Members) -> SeedCount {
+        let mut count = SeedCount::default();
+        for seed in &self.seeds {
+            if seed.reach.is_own() {
+                count.has_own = true;
+                continue;
+            }
+            // The seed may have called this node first.
+            let is_reached = seed.reach.is_reached || seed.addr.is_some_and(|addr| members.is_at(addr));
+            count.others += 1;
+            count.reached += usize::from(is_reached);
+            count.has_silent |= !is_reached && matches!(seed.silence, Silence::Silent | Silence::Undecided);
+        }
+        count
+    }
+
+    /// Calls silent seeds and lost members again at that time at the latest, however long the pauses have become.
+    pub fn call_again_by(&mut self, at: Instant) {
+        self.retry = self.retry.map(|retry| retry.min(at));
+        self.heal = self.heal.min(at);
+    }
+
+    pub fn is_seed(&self, addr: SocketAddr) -> bool {
+        self.seeds.iter().any(|seed| seed.addr == Some(addr))
+    }
+
+    /// Whether this node has no member table yet, and a first call to a seed or a join may still bring one.
+    pub fn is_calling(&self) -> bool {
+        let is_pending = |seed: &Seed| !seed.failed && !seed.reach.is_own();
+        !self.applied && (self.seeds.iter().any(is_pending) || !self.joins.is_empty() || self.is_entering())
+    }
+
+    /// Changes when the answers above do, unless the member table is the cause.
+    pub fn seeds_fingerprint(&self) -> u64 {
+        let start = 4 | u64::from(self.applied) << 1 | u64::from(self.is_calling());
+        self.seeds.iter().fold(start, |sum, Seed { reach, silence, .. }| {
+            let state = (*silence as u64) << 2 | u64::from(reach.is_own()) << 1 | u64::from(reach.is_reached);
+            sum.wrapping_mul(33).wrapping_add(state)
+        })
+    }
+}
+
+/// Whether a seed's address leads to this node. `localhost` with this node's port does, unless the node listens on one
+/// particular address of that family.
+fn is_own(config: &Config, members: &Members, addr: SocketAddr) -> bool {
+    let own = members.local().addr();
+    let bound = config.bind.parse::<SocketAddr>().ok();
+    let port = bound.map(|bound| bound.port()).filter(|&port| port != 0).unwrap_or(own.port());
+    let is_elsewhere = bound.is_some_and(|bound| !bound.ip().is_unspecified() && bound.is_ipv4() == addr.is_ipv4());
+    members.local().is_at(addr)
+        || bound == Some(addr)
+        || addr.ip().is_loopback() && addr.port() == port && !is_elsewhere
+}

@@ -1,0 +1,548 @@
+//! The metadata of one member: keys and values that only the member itself writes.
+//!
+//! Every change takes the next version. So one number says what a replica knows, and the entries with higher versions
+//! are what it lacks. (Scuttlebutt §3: only the newest value of a key is kept, so a delta has no gaps.) A deleted key
+//! leaves a tombstone. If there are too many, the oldest are dropped, and `floor` remembers up to which version. A
+//! replica below the floor gets all metadata at once, and replaces its own. So no deleted key can come back; chitchat's
+//! issues 110 and 161 show what happens otherwise.
+//!
+//! The metadata belongs to one run of the member. If two runs have the same name, `engine/news.rs` (`on_other_run`)
+//! decides which one counts: the one with the higher epoch.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::{Deref, DerefMut};
+
+use crate::config::check_meta_key;
+use crate::crdt::messages::CollectionId;
+use crate::error::{Code, Error, Result};
+use crate::id::Version;
+use crate::replication::version_vector::Writer;
+use crate::time::Instant;
+use crate::view::Meta;
+use crate::view::about::BothWays;
+use crate::wire::frame::{Entries, META_KEYS_MAX, StateEntry, Traits};
+use crate::wire::identity::Signature;
+
+/// How many bytes the keys and values of one member may take. More is refused from any peer, whatever our own
+/// `meta_max` says: if members differed in what they accept, their tables would never agree.
+pub const METADATA_MAX: usize = 64 << 10;
+
+/// Under this key a member says which collections it has open: the number of each, and under which it writes there. Applications
+/// do not see the key, and it does not count for their limits.
+pub const COLLECTIONS_KEY: &str = "bruit/collections";
+
+/// Under this key a member publishes its part in consensus: an [`Announcement`](crate::wire::announcement::Announcement).
+/// Applications do not see the key either.
+pub const VOTERS_KEY: &str = "bruit/voters";
+
+/// Under this key a member with an [identity](crate::wire::identity) signs all other keys. It is hidden too, and counts for no limit.
+const SIGNATURE_KEY: &str = "bruit/signature";
+
+const HIDDEN: [&str; 3] = [COLLECTIONS_KEY, VOTERS_KEY, SIGNATURE_KEY];
+
+/// How many collections a member can have open.
+pub const COLLECTIONS_MAX: usize = 1024;
+
+/// How many bytes a key takes besides its text and value.
+const KEY_WEIGHT: usize = 64;
+
+/// How many tombstones are kept. Beyond that the oldest are dropped, and replicas that are so far behind get all
+/// metadata.
+const TOMBSTONES_MAX: usize = 64;
+
+#[derive(Clone, Debug, Default)]
+pub struct Metadata {
+    slots: BTreeMap<Arc<str>, Slot>,
+    version: Version,
+    floor: Version,
+    /// The version before the last change. A rumor carries what changed since then.
+    base: Version,
+    /// The memory of all slots.
+    weight: usize,
+    /// There was no room for the metadata: only its version is known.
+    is_declined: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Slot {
+    version: Version,
+    value: Option<Arc<[u8]>>,
+    /// When this node learned of the value.
+    since: Instant,
+}
+
+/// The metadata and the [`Traits`] of one member, and the messages that it exchanges with this node by datagram. Most
+/// members have none of these, and then this takes no memory.
+#[derive(Debug, Default)]
+pub struct SparseMetadata(Option<Box<Content>>);
+
+#[derive(Debug, Default)]
+struct Content {
+    metadata: Metadata,
+    protocol_min: u32,
+    flags: u64,
+    max_message: u64,
+    extension: Vec<u8>,
+    proof: Vec<u8>,
+    farewell: Option<Box<Signature>>,
+    by_datagram: BothWays,
+}
+
+impl SparseMetadata {
+    pub fn by_datagram(&self) -> BothWays {
+        self.0.as_deref().map_or(BothWays::default(), |content| content.by_datagram)
+    }
+
+    pub fn count_by_datagram(&mut self) -> &mut BothWays {
+        &mut self.0.get_or_insert_default().by_datagram
+    }
+
+    pub fn traits(&self) -> Traits<'_> {
+        self.0.as_deref().map_or(Traits::default(), |f| Traits {
+            protocol_min: f.protocol_min,
+            flags: f.flags,
+            max_message: f.max_message,
+            extension: &f.extension,
+            proof: &f.proof,
+        })
+    }
+
+    pub fn set_traits(&mut self, traits: Traits<'_>) {
+        if traits != self.traits() {
+            let content = self.0.get_or_insert_default();
+            (content.protocol_min, content.flags) = (traits.protocol_min, traits.flags);
+            // Members of an earlier version leave the proof out.
+            if !traits.proof.is_empty() {
+                content.proof = traits.proof.into();
+            }
+            (content.max_message, content.extension) = (traits.max_message, traits.extension.into());
+        }
+    }
+
+    /// The signature with which the member has left. Empty if there is none.
+    pub fn farewell(&self) -> &[u8] {
+        self.0.as_deref().and_then(|content| content.farewell.as_deref()).map_or(&[], |signature| signature)
+    }
+
+    pub fn set_farewell(&mut self, signature: Signature) {
+        self.0.get_or_insert_default().farewell = Some(Box::new(signature));
+    }
+}
+
+impl Deref for SparseMetadata {
+    type Target = Metadata;
+
+    fn deref(&self) -> &Metadata {
+        static EMPTY: Metadata = Metadata {
+            slots: BTreeMap::new(),
+            version: Version(0),
+            floor: Version(0),
+            base: Version(0),
+            weight: 0,
+            is_declined: false,
+        };
+        self.0.as_deref().map_or(&EMPTY, |content| &content.metadata)
+    }
+}
+
+impl DerefMut for SparseMetadata {
+    fn deref_mut(&mut self) -> &mut Metadata {
+        &mut self.0.get_or_insert_default().metadata
+    }
+}
+
+/// The result of applying a delta.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ApplyResult {
+    /// The replica has the new version now.
+    Changed,
+    /// The replica had everything already.
+    Known,
+    /// The delta begins above the replica's version: something is missing, and has to be pulled.
+    Gap,
+    /// The metadata would exceed `METADATA_MAX` or `META_KEYS_MAX`.
+    TooBig,
+    /// The owner has an identity, and has not signed the result.
+    Forged,
+}
+
+impl Metadata {
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
+    pub fn base(&self) -> Version {
+        self.base
+    }
+
+    /// About how much memory the metadata takes.
+    pub fn weight(&self) -> usize {
+        self.weight
+    }
+
+    /// Whether only the version is known. Then there is nothing to send.
+    pub fn is_declined(&self) -> bool {
+        self.is_declined
+    }
+
+    /// The version up to which the content is known. A pull asks for what comes after it.
+    pub fn have(&self) -> Version {
+        if self.is_declined { Version(0) } else { self.version }
+    }
+
+    /// Keeps only the version, so that tables agree all the same. The next change brings everything again.
+    pub fn decline(&mut self) {
+        *self = Metadata { version: self.version, is_declined: true, ..Metadata::default() };
+    }
+
+    /// The owner's write: all changes at once, each with a new version. `None` deletes a key. `E_TOO_BIG` if all keys
+    /// and values together would exceed `max` bytes, `E_INVALID` for a bad key. Then nothing changed.
+    pub fn set(&mut self, now: Instant, changes: &[(&str, Option<&[u8]>)], max: usize) -> Result<bool> {
+        // If a key changes several times, the last change counts.
+        let changes: BTreeMap<&str, Option<&[u8]>> = changes.iter().copied().collect();
+        for key in changes.keys() {
+            check_meta_key(key)?;
+        }
+        let (size, keys) = self.size_with(changes.iter().map(|(&k, &v)| (k, v)));
+        let after =
+            |key: &'static str| changes.get(key).copied().unwrap_or_else(|| self.get(key).map(|value| &**value));
+        let hidden = |key: &'static str| after(key).map_or(0, |value| key.len() + value.len());
+        let size = size - hidden(COLLECTIONS_KEY) - hidden(VOTERS_KEY);
+        if size > max || keys > META_KEYS_MAX {
+            let text = alloc::format!(
+                "metadata would take {size} bytes in {keys} keys, the limits are {max} and {META_KEYS_MAX}; nothing changed"
+            );
+            return Err(Error::new(Code::TooBig, text));
+        }
+        let before = self.version;
+        for (key, value) in changes {
+            if self.get(key).map(|v| &**v) == value {
+                continue;
+            }
+            self.version.0 += 1;
+            let slot = Slot { version: self.version, value: value.map(Into::into), since: now };
+            self.slots.insert(key.into(), slot);
+        }
+        if self.version == before {
+            return Ok(false);
+        }
+        self.base = before;
+        self.bury();
+        Ok(true)
+    }
+
+    /// The owner has these collections open now. `E_LIMIT` for too many of them: nothing changed.
+    pub fn set_collections(&mut self, now: Instant, open: &[(CollectionId, Writer)]) -> Result<bool> {
+        let value: Vec<u8> =
+            open.iter().flat_map(|(id, writer)| [id.0, writer.get()]).flat_map(u64::to_le_bytes).collect();
+        if open.len() > COLLECTIONS_MAX || self.size() + value.len() > METADATA_MAX {
+            let text = alloc::format!(
+                "{} collections are open, and there is no room for another; nothing changed",
+                open.len() - 1
+            );
+            return Err(Error::new(Code::Limit, text));
+        }
+        self.set(now, &[(COLLECTIONS_KEY, (!open.is_empty()).then_some(&value[..]))], METADATA_MAX)
+    }
+
+    /// The collections that the member has open.
+    pub fn collections(&self) -> impl Iterator<Item = (CollectionId, Writer)> + '_ {
+        let open = self.get(COLLECTIONS_KEY).map_or(&[][..], |open| open);
+        let number = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
+        open.chunks_exact(16)
+            .filter_map(move |one| Some((CollectionId(number(&one[..8])), Writer::new(number(&one[8..]))?)))
+    }
+
+    pub fn is_replica(&self) -> bool {
+        !self.slots.is_empty() && self.get(COLLECTIONS_KEY).is_some()
+    }
+
+    /// The owner says who votes. False: it said so before, or there is no room.
+    pub fn set_voters(&mut self, now: Instant, roster: &[u8]) -> bool {
+        self.set(now, &[(VOTERS_KEY, Some(roster))], METADATA_MAX).unwrap_or(false)
+    }
+
+    /// The voters that this member knows.
+    pub fn voters(&self) -> Option<&[u8]> {
+        if self.slots.is_empty() { None } else { self.get(VOTERS_KEY).map(|roster| &**roster) }
+    }
+
+    /// Another member reports a later version than the owner ever had. The owner takes a higher one, and every replica
+    /// gets all metadata.
+    pub fn raise_version_above(&mut self, version: Version) {
+        self.base = self.version;
+        self.version = version.next();
+        self.floor = self.version;
+    }
+
+    /// The owner signs its metadata, if it has changed. The signature becomes a part of that change.
+    pub fn sign(&mut self, sign: impl FnOnce(&[u8]) -> Signature) {
+        let signed = self.slots.get(SIGNATURE_KEY).filter(|_| self.signature().len() == size_of::<Signature>());
+        if self.version == signed.map_or(Version(0), |slot| slot.version) {
+            return;
+        }
+        self.version.0 += 1;
+        let value = Some(sign(&self.signed_content()).into());
+        self.slots.insert(SIGNATURE_KEY.into(), Slot { version: self.version, value, since: Instant::ZERO });
+        self.bury();
+    }
+
+    /// Empty if there is none.
+    pub fn signature(&self) -> &[u8] {
+        self.get(SIGNATURE_KEY).map_or(&[], |signature| signature)
+    }
+
+    /// The bytes that the signature covers. Tombstones are not among them, because replicas keep different ones.
+    pub fn signed_content(&self) -> Vec<u8> {
+        let mut content = self.version.0.to_le_bytes().to_vec();
+        for (key, slot) in self.slots.iter().filter(|(key, slot)| slot.value.is_some() && ***key != *SIGNATURE_KEY) {
+            Entries::push(&mut content, &StateEntry { key, version: slot.version, value: slot.value.as_deref() });
+        }
+        content
+    }
+
+    /// A replica's write.
+    pub fn apply(
+        &mut self,
+        now: Instant,
+        base: Version,
+        to: Version,
+        reset: bool,
+        entries: Entries<'_>,
+    ) -> ApplyResult {
+        if to <= self.version {
+            return ApplyResult::Known;
+        }
+        if !reset && base > self.have() {
+            return ApplyResult::Gap;
+        }
+        let had = self.version;
+        let news = entries.iter::<StateEntry<'_>>().filter(|e| reset || e.version > had);
+        let news: BTreeMap<&str, StateEntry<'_>> = news.map(|e| (e.key, e)).collect();
+        let nothing = Metadata::default();
+        let start = if reset { &nothing } else { &*self };
+        let (size, keys) = start.size_with(news.values().map(|e| (e.key, e.value)));
+        if size > METADATA_MAX || keys > META_KEYS_MAX {
+            return ApplyResult::TooBig;
+        }
+        let mut before = BTreeMap::new();
+        if reset {
+            before = core::mem::take(&mut self.slots);
+            self.floor = to;
+        }
+        for entry in news.values() {
+            // A whole map also brings the keys that have not changed.
+            let same = before.get(entry.key).filter(|slot| slot.value.as_deref() == entry.value);
+            let since = same.map_or(now, |slot| slot.since);
+            let slot = Slot { version: entry.version, value: entry.value.map(Into::into), since };
+            self.slots.insert(entry.key.into(), slot);
+        }
+        self.base = had;
+        self.version = to;
+        self.is_declined = false;
+        self.bury();
+        ApplyResult::Changed
+    }
+
+    /// Writes into `buf` what a replica at version `have` lacks. True: the replica must replace what it has.
+    pub fn delta(&self, have: Version, buf: &mut Vec<u8>) -> bool {
+        buf.clear();
+        let reset = have < self.floor || have == Version(0);
+        for (key, slot) in &self.slots {
+            if if reset { slot.value.is_some() } else { slot.version > have } {
+                Entries::push(buf, &StateEntry { key, version: slot.version, value: slot.value.as_deref() });
+            }
+        }
+        reset
+    }
+
+    /// `key` alone asks whether the key exists. `key=value` also compares its value.
+    pub fn has(&self, tag: &str) -> bool {
+        match tag.split_once('=') {
+            None => self.get(tag).is_some(),
+            Some((key, value)) => self.get(key).is_some_and(|v| **v == *value.as_bytes()),
+        }
+    }
+
+    pub fn meta(&self) -> Meta {
+        let shown = self.slots.iter().filter(|(key, _)| !HIDDEN.contains(&&***key));
+        shown.filter_map(|(k, s)| Some((k.clone(), s.value.clone()?))).collect()
+    }
+
+    /// When this node learned of the value that a key has.
+    pub fn changed(&self, key: &str) -> Option<Instant> {
+        self.slots.get(key).filter(|slot| slot.value.is_some() && !HIDDEN.contains(&key)).map(|slot| slot.since)
+    }
+
+    /// How many bytes all keys and values have.
+    pub fn size(&self) -> usize {
+        self.sizes().sum()
+    }
+
+    fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.slots.iter().filter_map(|(key, slot)| counted_size(key, slot.value.as_deref()))
+    }
+
+    /// How many bytes and keys there would be after these changes.
+    fn size_with<'a>(&self, changes: impl Iterator<Item = (&'a str, Option<&'a [u8]>)>) -> (usize, usize) {
+        let (mut size, mut keys) = (self.size(), self.sizes().count());
+        for (key, value) in changes {
+            if let Some(old) = counted_size(key, self.get(key).map(|old| &**old)) {
+                size -= old;
+                keys -= 1;
+            }
+            if let Some(new) = counted_size(key, value) {
+                size += new;
+                keys += 1;
+            }
+        }
+        (size, keys)
+    }
+
+    fn get(&self, key: &str) -> Option<&Arc<[u8]>> {
+        self.slots.get(key)?.value.as_ref()
+    }
+
+    /// Called after each change.
+    fn bury(&mut self) {
+        self.drop_old_tombstones();
+        self.weight = self.size() + KEY_WEIGHT * self.slots.len();
+    }
+
+    fn drop_old_tombstones(&mut self) {
+        let mut dead: Vec<Version> = self.slots.values().filter(|s| s.value.is_none()).map(|s| s.version).collect();
+        if dead.len() <= TOMBSTONES_MAX {
+            return;
+        }
+        dead.sort_unstable();
+        let last = dead[dead.len() - TOMBSTONES_MAX - 1];
+        self.slots.retain(|_, s| s.value.is_some() || s.version > last);
+        self.floor = self.floor.max(last);
+    }
+}
+
+/// How many bytes a key counts for the limits. `None` for a tombstone and for the signature.
+fn counted_size(key: &str, value: Option<&[u8]>) -> Option<usize> {
+    let value = value.filter(|value| value.len() != size_of::<Signature>() || key != SIGNATURE_KEY)?;
+    Some(key.len() + value.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pull(owner: &Metadata, replica: &mut Metadata) -> ApplyResult {
+        let mut buf = Vec::new();
+        let reset = owner.delta(replica.version(), &mut buf);
+        replica.apply(Instant::ZERO, replica.version(), owner.version(), reset, Entries(&buf))
+    }
+
+    #[test]
+    fn a_delta_brings_a_replica_to_the_owners_version() {
+        let (mut owner, mut replica) = (Metadata::default(), Metadata::default());
+        owner.set(Instant::ZERO, &[("role", Some(b"db")), ("zone", Some(b"eu"))], 100).unwrap();
+        assert_eq!(pull(&owner, &mut replica), ApplyResult::Changed);
+
+        owner.set(Instant::ZERO, &[("role", Some(b"web")), ("zone", None)], 100).unwrap();
+        assert_eq!(pull(&owner, &mut replica), ApplyResult::Changed);
+
+        assert_eq!(replica.meta(), owner.meta());
+        assert_eq!(replica.meta().len(), 1);
+        assert_eq!(pull(&owner, &mut replica), ApplyResult::Known);
+    }
+
+    #[test]
+    fn a_delta_from_above_what_we_have_is_a_gap() {
+        let mut replica = Metadata::default();
+        assert_eq!(replica.apply(Instant::ZERO, Version(3), Version(4), false, Entries(&[])), ApplyResult::Gap);
+        assert_eq!(replica.version(), Version(0));
+    }
+
+    #[test]
+    fn a_deleted_key_never_comes_back_even_when_its_tombstone_is_gone() {
+        let (mut owner, mut replica) = (Metadata::default(), Metadata::default());
+        owner.set(Instant::ZERO, &[("ghost", Some(b"boo")), ("keep", Some(b"1"))], 10_000).unwrap();
+        pull(&owner, &mut replica);
+        owner.set(Instant::ZERO, &[("ghost", None)], 10_000).unwrap();
+        for i in 0..2 * TOMBSTONES_MAX {
+            let key = alloc::format!("k{i}");
+            owner.set(Instant::ZERO, &[(&key, Some(b"x"))], 10_000).unwrap();
+            owner.set(Instant::ZERO, &[(&key, None)], 10_000).unwrap();
+        }
+
+        pull(&owner, &mut replica);
+
+        assert!(owner.slots.len() <= TOMBSTONES_MAX + 1);
+        assert_eq!(replica.meta(), owner.meta());
+        assert!(!replica.meta().contains_key("ghost"));
+    }
+
+    #[test]
+    fn a_declined_state_is_known_by_its_version_and_comes_whole_with_the_next_change() {
+        let (mut owner, mut replica) = (Metadata::default(), Metadata::default());
+        owner.set(Instant::ZERO, &[("role", Some(b"db")), ("zone", Some(b"eu"))], 100).unwrap();
+        pull(&owner, &mut replica);
+        assert_eq!(replica.weight(), 12 + 2 * KEY_WEIGHT);
+        replica.decline();
+        assert_eq!((replica.version(), replica.have(), replica.weight()), (Version(2), Version(0), 0));
+
+        owner.set(Instant::ZERO, &[("role", Some(b"web"))], 100).unwrap();
+        assert_eq!(replica.apply(Instant::ZERO, owner.base(), owner.version(), false, Entries(&[])), ApplyResult::Gap);
+        let mut buf = Vec::new();
+        let reset = owner.delta(replica.have(), &mut buf);
+        assert_eq!(
+            replica.apply(Instant::ZERO, replica.have(), owner.version(), reset, Entries(&buf)),
+            ApplyResult::Changed
+        );
+        assert_eq!((replica.meta(), replica.is_declined()), (owner.meta(), false));
+    }
+
+    #[test]
+    fn an_owner_takes_a_higher_version_than_an_invented_one() {
+        let (mut owner, mut replica) = (Metadata::default(), Metadata::default());
+        owner.set(Instant::ZERO, &[("role", Some(b"db"))], 100).unwrap();
+        pull(&owner, &mut replica);
+        let mut made_up = Vec::new();
+        Entries::push(&mut made_up, &StateEntry { key: "role", version: Version(9), value: Some(b"none") });
+        assert_eq!(
+            replica.apply(Instant::ZERO, Version(1), Version(9), false, Entries(&made_up)),
+            ApplyResult::Changed
+        );
+
+        owner.raise_version_above(replica.version());
+        assert_eq!(pull(&owner, &mut replica), ApplyResult::Changed);
+        assert_eq!((replica.meta(), replica.version()), (owner.meta(), Version(10)));
+        owner.set(Instant::ZERO, &[("role", Some(b"web"))], 100).unwrap();
+        assert_eq!(pull(&owner, &mut replica), ApplyResult::Changed);
+        assert_eq!(replica.meta(), owner.meta());
+    }
+
+    #[test]
+    fn a_signature_is_a_part_of_the_change_and_fits_beside_the_largest_metadata() {
+        let (mut owner, mut replica) = (Metadata::default(), Metadata::default());
+        owner.sign(|_| panic!("there is nothing to sign"));
+        let keys: Vec<_> = (0..META_KEYS_MAX).map(|i| alloc::format!("{i:04}")).collect();
+        let all: Vec<_> = keys.iter().map(|key| (key.as_str(), Some(&[7; 60][..]))).collect();
+        owner.set(Instant::ZERO, &all, METADATA_MAX).unwrap();
+        owner.sign(|_| [1; 64]);
+        owner.sign(|_| panic!("nothing has changed"));
+        assert_eq!((owner.size(), owner.base()), (METADATA_MAX, Version(0)));
+
+        assert_eq!(pull(&owner, &mut replica), ApplyResult::Changed);
+        assert_eq!((replica.signature(), replica.signed_content()), (&[1; 64][..], owner.signed_content()));
+        assert_eq!(replica.meta().len(), META_KEYS_MAX);
+    }
+
+    #[test]
+    fn a_refused_write_changes_nothing() {
+        let mut owner = Metadata::default();
+        owner.set(Instant::ZERO, &[("a", Some(b"1"))], 10).unwrap();
+        assert_eq!(owner.set(Instant::ZERO, &[("a", None), ("b", Some(&[0; 20]))], 10).unwrap_err().code, Code::TooBig);
+        assert_eq!(owner.set(Instant::ZERO, &[("", Some(b"1"))], 10).unwrap_err().code, Code::Invalid);
+        assert_eq!((owner.version(), owner.size()), (Version(1), 2));
+        assert!(!owner.set(Instant::ZERO, &[("a", Some(b"1"))], 10).unwrap(), "the same value again is no change");
+    }
+}

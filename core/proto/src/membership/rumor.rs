@@ -1,0 +1,379 @@
+//! Gossip about members: news rides on other packets, and new information also leaves at once.
+//!
+//! A rumor is *about* a member. Its content is taken from the member table when it is sent, so it is never older than
+//! what this node knows. SWIM §4.1: each rumor is sent λ·log n times, and those that were sent least often go first.
+//! Departure: news does not wait for the next ping. New information goes to `gossip_fanout` members within
+//! `gossip_flush`, one datagram each, and then to as many each `gossip_interval`, until it was sent often enough.
+//! Receiving it again changes nothing. A byte budget bounds all of this.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use hashbrown::HashTable;
+
+use crate::config::Config;
+use crate::id::Peer;
+use crate::membership::gossip_schedule::{self, GossipSchedule};
+use crate::rng::mix;
+#[cfg(feature = "testing")]
+use crate::time::Duration;
+use crate::time::{Instant, nanos};
+
+/// How many rumors can wait at once. Beyond that, the oldest of those that were sent most often are dropped. They are
+/// about members, so anti-entropy finds what is lost here.
+pub const RUMORS_MAX: usize = 16_384;
+
+/// How many rumors that do not fit into the rest of a packet are passed over before the packet counts as full.
+const MISFITS: usize = 3;
+
+/// How many outdated rumors the queues may always hold before they are cleaned up.
+const SPARE: usize = 32;
+
+/// For how many rumors an empty queue keeps its memory.
+const KEPT: usize = 4;
+
+/// If this many members are new together, a cluster starts. Then the second round of a rumor leaves as early as its first. One
+/// round misses a member in twenty, and among so many rumors some would always wait for the next interval. Chosen.
+const CROWD: u32 = 16;
+
+/// What is new about a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Aspect {
+    /// The member itself, with everything that is known of it.
+    Record,
+    /// Its status.
+    Status,
+    /// Its metadata.
+    Metadata,
+    /// It was not scheduled for a while.
+    Stall,
+    /// An application removed it from the list. It has no entry any more: see [`Rumor::of_forgotten`].
+    Forgotten,
+}
+
+impl Aspect {
+    /// Everything that can be news of a listed member.
+    pub const ALL: [Aspect; 4] = [Aspect::Record, Aspect::Status, Aspect::Metadata, Aspect::Stall];
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rumor {
+    pub about: Peer,
+    pub aspect: Aspect,
+}
+
+impl Rumor {
+    /// A rumor about a member that was removed from the list. Instead of an entry it has a mark with that number.
+    pub fn of_forgotten(mark: u32) -> Rumor {
+        Rumor { about: Peer { slot: mark, generation: 0 }, aspect: Aspect::Forgotten }
+    }
+
+    /// It needs no key, because this node chooses the slots.
+    fn hash(self) -> u64 {
+        mix(u64::from(self.about.slot) << 32 | u64::from(self.about.generation) << 8 | self.aspect as u64)
+    }
+}
+
+/// The result of adding a rumor to a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddResult {
+    Added,
+    NoRoom,
+    /// The receiver does not need this rumor, because it is about itself.
+    NotForReceiver,
+    /// The rumor is outdated.
+    Outdated,
+}
+
+/// A rumor that is or was to be sent, and the number of its start. With a [`Rumor`] as a field it would have 16 bytes instead of 12.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Waiting {
+    slot: u32,
+    generation: u16,
+    aspect: Aspect,
+    start: u32,
+}
+
+impl Waiting {
+    fn rumor(&self) -> Rumor {
+        Rumor { about: Peer { slot: self.slot, generation: self.generation }, aspect: self.aspect }
+    }
+
+    fn is_in(&self, current: &HashTable<Waiting>) -> bool {
+        current.find(self.rumor().hash(), |other| other == self).is_some()
+    }
+}
+
+/// The rumors. If thousands of members die at once, each survivor spreads each death, so sending one costs a single
+/// look-up.
+#[derive(Debug, Default)]
+pub struct Rumors {
+    /// By how often they were sent. Within a queue the oldest goes first. A rumor that was stopped or started again
+    /// stays until its turn comes.
+    queues: Vec<VecDeque<Waiting>>,
+    /// How many rumors are in all queues.
+    queued: usize,
+    /// The latest start of each rumor. Earlier ones do not count.
+    current: HashTable<Waiting>,
+    next_start: u32,
+    /// How many members were new since there last was no rumor.
+    new_members: u32,
+    /// Rumors that the present packet has passed over.
+    aside: Vec<Waiting>,
+    gossip_schedule: GossipSchedule,
+    budget: Budget,
+}
+
+/// A token bucket of bytes that holds the tokens of one second.
+#[derive(Debug, Default)]
+struct Budget {
+    left: u64,
+    at: Instant,
+}
+
+impl Rumors {
+    /// Starts a rumor, or starts it again.
+    pub fn start(&mut self, now: Instant, config: &Config, rumor: Rumor) {
+        self.stop(rumor);
+        if self.current.len() >= RUMORS_MAX {
+            self.drop_one();
+        }
+        if self.queued > 2 * (self.current.len() + SPARE) {
+            self.sweep();
+        }
+        self.next_start = self.next_start.wrapping_add(1);
+        let Rumor { about: Peer { slot, generation }, aspect } = rumor;
+        let waiting = Waiting { slot, generation, aspect, start: self.next_start };
+        self.current.insert_unique(rumor.hash(), waiting, |other| other.rumor().hash());
+        self.queue(0, waiting);
+        self.gossip_schedule.on_news(now, config);
+    }
+
+    /// The rumor that was just started is about a new member.
+    pub fn on_new_member(&mut self, now: Instant, config: &Config) {
+        if !self.is_empty() {
+            self.new_members = self.new_members.saturating_add(1);
+            self.gossip_schedule.on_new_member(now, config);
+        }
+    }
+
+    /// The rumor is outdated, or another one says the same.
+    pub fn stop(&mut self, rumor: Rumor) {
+        let Ok(found) = self.current.find_entry(rumor.hash(), |other| other.rumor() == rumor) else { return };
+        found.remove();
+        if self.current.is_empty() {
+            // This also frees their memory, which is much after many joins or deaths.
+            self.queues.clear();
+            self.current = HashTable::new();
+            (self.queued, self.new_members) = (0, 0);
+        }
+    }
+
+    /// Puts it behind those that were sent as often.
+    fn queue(&mut self, sent: usize, waiting: Waiting) {
+        if self.queues.len() <= sent {
+            self.queues.resize_with(sent + 1, VecDeque::new);
+        }
+        self.queues[sent].push_back(waiting);
+        self.queued += 1;
+    }
+
+    /// Removes outdated rumors.
+    fn sweep(&mut self) {
+        let Rumors { queues, current, .. } = self;
+        queues.iter_mut().for_each(|queue| queue.retain(|waiting| waiting.is_in(current)));
+        self.queued = queues.iter().map(VecDeque::len).sum();
+    }
+
+    #[cfg(feature = "testing")]
+    pub fn by_the_clock(&mut self, phase: Duration) {
+        self.gossip_schedule.by_the_clock(phase);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.current.is_empty()
+    }
+
+    pub fn len(&self) -> usize {
+        self.current.len()
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.gossip_schedule.deadline()
+    }
+
+    /// Whether a round is due. Sets the time of the next one.
+    pub fn is_due(&mut self, now: Instant, config: &Config) -> bool {
+        if self.is_empty() {
+            // At that time, and not before, because a new rumor may start in between.
+            if self.deadline().is_some_and(|due| due <= now) {
+                self.gossip_schedule.stop();
+            }
+            return false;
+        }
+        let is_due = self.gossip_schedule.is_due(now, config);
+        let has_first_round = || self.queues.iter().take(config.gossip_fanout).any(|queue| !queue.is_empty());
+        if is_due && self.new_members >= CROWD && has_first_round() {
+            self.gossip_schedule.on_new_member(now, config);
+        }
+        is_due
+    }
+
+    /// Whether `bytes` more may be sent now.
+    pub fn may_spend(&mut self, now: Instant, config: &Config, bytes: usize) -> bool {
+        let rate = config.gossip_budget as u64;
+        let gained = u128::from(nanos(now.since(self.budget.at))) * u128::from(rate) / 1_000_000_000;
+        if gained > 0 {
+            self.budget = Budget { left: (self.budget.left + gained.min(u128::from(rate)) as u64).min(rate), at: now };
+        }
+        let enough = bytes as u64 <= self.budget.left;
+        if enough {
+            self.budget.left -= bytes as u64;
+        }
+        enough
+    }
+
+    /// Fills one packet: the rumors that were sent least often go first, each at most once. SWIM §4.1: each is sent
+    /// λ·log n times.
+    pub fn fill(&mut self, config: &Config, live: usize, mut add: impl FnMut(Rumor) -> AddResult) {
+        if self.is_empty() {
+            return;
+        }
+        let (limit, mut misfits) = (gossip_schedule::times(config.retransmit_mult, live), 0);
+        let mut aside = core::mem::take(&mut self.aside);
+        // Rumors that are added move behind these, and are not met again.
+        let mut next = self.queues.first().map_or(0, VecDeque::len);
+        for sent in 0..self.queues.len() {
+            let here = next;
+            next = self.queues.get(sent + 1).map_or(0, VecDeque::len);
+            for _ in 0..here {
+                let Some(waiting) = self.queues.get_mut(sent).and_then(VecDeque::pop_front) else { break };
+                self.queued -= 1;
+                if !waiting.is_in(&self.current) {
+                    continue;
+                }
+                let rumor = waiting.rumor();
+                match add(rumor) {
+                    AddResult::Outdated => self.stop(rumor),
+                    AddResult::NotForReceiver => aside.push(waiting),
+                    AddResult::NoRoom => {
+                        self.queue(sent, waiting);
+                        misfits += 1;
+                    }
+                    AddResult::Added if sent + 1 >= limit => self.stop(rumor),
+                    AddResult::Added => self.queue(sent + 1, waiting),
+                }
+                if misfits == MISFITS {
+                    break;
+                }
+            }
+            self.queued += aside.len();
+            aside.drain(..).rev().for_each(|waiting| self.queues[sent].push_front(waiting));
+            if let Some(queue) = self.queues.get_mut(sent).filter(|queue| queue.is_empty()) {
+                // Rumors that came together move from queue to queue together, so the next queue can use this memory.
+                queue.shrink_to(KEPT);
+            }
+            if misfits == MISFITS {
+                break;
+            }
+        }
+        self.aside = aside;
+    }
+
+    /// Drops the oldest of the rumors that were sent most often.
+    fn drop_one(&mut self) {
+        while let Some(waiting) = self.queues.iter_mut().rev().find_map(VecDeque::pop_front) {
+            self.queued -= 1;
+            if waiting.is_in(&self.current) {
+                return self.stop(waiting.rumor());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rumor(slot: u32) -> Rumor {
+        Rumor { about: Peer { slot, generation: 0 }, aspect: Aspect::Status }
+    }
+
+    fn sent(rumors: &mut Rumors, config: &Config, room: usize) -> Vec<u32> {
+        let mut said = Vec::new();
+        rumors.fill(config, 50, |r| {
+            if said.len() == room {
+                return AddResult::NoRoom;
+            }
+            said.push(r.about.slot);
+            AddResult::Added
+        });
+        said
+    }
+
+    /// SWIM §4.1: "elements that have been gossiped fewer times are preferred".
+    #[test]
+    fn rumors_sent_least_often_go_first_and_none_twice_in_one_packet() {
+        let (config, mut rumors) = (Config::new(), Rumors::default());
+        (0..4).for_each(|i| rumors.start(Instant::ZERO, &config, rumor(i)));
+
+        assert_eq!(sent(&mut rumors, &config, 3), [0, 1, 2]);
+        let second = sent(&mut rumors, &config, 3);
+        assert_eq!(second[0], 3, "sent never before");
+        assert_eq!(second.len(), 3);
+    }
+
+    /// SWIM §4.1: each is sent λ·log n times, and then no more.
+    #[test]
+    fn a_rumor_is_sent_a_limited_number_of_times() {
+        let (config, mut rumors) = (Config::new(), Rumors::default());
+        rumors.start(Instant::ZERO, &config, rumor(1));
+        let times = (0..100).filter(|_| !sent(&mut rumors, &config, 9).is_empty()).count();
+
+        assert_eq!(times, gossip_schedule::times(config.retransmit_mult, 50));
+        assert_eq!(times, 8);
+        assert!(rumors.is_empty());
+    }
+
+    #[test]
+    fn fresh_news_flushes_at_once_but_only_once_an_interval() {
+        let (config, mut rumors) = (Config::new(), Rumors::default());
+        let t = |ms: u64| Instant::from_nanos(ms * 1_000_000);
+        rumors.start(t(100), &config, rumor(1));
+        assert!(rumors.is_due(t(100), &config));
+
+        rumors.start(t(101), &config, rumor(2));
+        assert!(!rumors.is_due(t(101), &config));
+        assert_eq!(rumors.deadline(), Some(t(110)));
+        assert!(rumors.is_due(t(110), &config));
+        assert_eq!(rumors.deadline(), Some(t(210)), "then at the gossip interval");
+    }
+
+    #[test]
+    fn news_of_newcomers_flushes_five_rounds_ahead() {
+        let (config, mut rumors) = (Config::new(), Rumors::default());
+        let rounds = (100..=200).filter(|&ms| {
+            let now = Instant::from_nanos(ms * 1_000_000);
+            rumors.start(now, &config, rumor(ms as u32));
+            rumors.on_new_member(now, &config);
+            rumors.is_due(now, &config)
+        });
+        assert_eq!(rounds.collect::<Vec<_>>(), [100, 110, 120, 130, 140, 150, 200], "and one is paid for");
+    }
+
+    #[test]
+    fn the_budget_bounds_the_bytes_of_a_second() {
+        let (config, mut rumors) = (Config::new(), Rumors::default());
+        let t = Instant::from_nanos(10_000_000_000);
+        let sent = (0..1000).filter(|_| rumors.may_spend(t, &config, 1400)).count();
+        assert_eq!(sent, config.gossip_budget / 1400);
+        assert!(rumors.may_spend(t + core::time::Duration::from_millis(100), &config, 1400));
+    }
+
+    #[test]
+    fn a_flood_of_rumors_is_bounded() {
+        let (config, mut rumors) = (Config::new(), Rumors::default());
+        (0..2 * RUMORS_MAX as u32).for_each(|i| rumors.start(Instant::ZERO, &config, rumor(i)));
+        assert_eq!(rumors.len(), RUMORS_MAX);
+    }
+}

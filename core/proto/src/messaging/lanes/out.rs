@@ -1,0 +1,209 @@
+//! One lane of outgoing items: what waits, what is under way, and when that is sent again.
+
+use alloc::collections::VecDeque;
+
+use super::{DOUBLINGS, LaneItem};
+use crate::cx::Cx;
+use crate::message::{Body, WEIGHT};
+use crate::outbox::{Destination, Via};
+use crate::time::{Duration, Instant};
+use crate::wire::frame::{Frame, Item, Lane};
+
+/// How much may be on its way before the receiver has granted any room.
+const ROOM_FIRST: u64 = 64 << 10;
+
+#[derive(Debug)]
+pub(super) struct Out {
+    /// The number of `queue[0]`, which is the first part of a message.
+    pub base: u64,
+    /// All items before this one are acknowledged, by the latest ITEM_ACK.
+    pub acked: u64,
+    /// The next item to send.
+    sent: u64,
+    pub queue: VecDeque<QueuedItem>,
+    pub bytes: usize,
+    /// How many bytes there are from `acked` to `sent`.
+    pub under_way: usize,
+    /// How many bytes there are from `sent` on.
+    unsent: usize,
+    pub room: u64,
+    /// The single item that is under way went by datagram.
+    by_datagram: bool,
+    pub tries: u32,
+    /// How many links have ended since the last acknowledgement.
+    pub severed: u32,
+    pub again: Option<Instant>,
+}
+
+#[derive(Debug)]
+pub(super) struct QueuedItem {
+    pub letter: LaneItem,
+    from: usize,
+    to: usize,
+    after: u64,
+}
+
+impl Out {
+    pub(super) fn new() -> Out {
+        Out {
+            base: 0,
+            acked: 0,
+            sent: 0,
+            queue: VecDeque::new(),
+            bytes: 0,
+            under_way: 0,
+            unsent: 0,
+            room: ROOM_FIRST,
+            by_datagram: false,
+            tries: 0,
+            severed: 0,
+            again: None,
+        }
+    }
+
+    /// Queues a message in parts of at most `part` bytes.
+    pub(super) fn push(&mut self, letter: LaneItem, after: u64, part: usize) {
+        let len = letter.body.data().len();
+        let mut from = 0;
+        while len - from > part {
+            self.add(QueuedItem { letter: letter.clone(), from, to: from + part, after });
+            from += part;
+        }
+        self.add(QueuedItem { letter, from, to: len, after });
+    }
+
+    fn add(&mut self, part: QueuedItem) {
+        self.bytes += part.len();
+        self.unsent += part.len();
+        self.queue.push_back(part);
+    }
+
+    /// Whether one more message could be sent at once, or the queue is empty. An empty queue needs a message to ask for
+    /// room.
+    pub(super) fn wants_more(&self) -> bool {
+        self.queue.is_empty() || ((self.under_way + self.unsent) as u64) < self.room
+    }
+
+    pub(super) fn has_topic(&self, body: &Body) -> bool {
+        let mut first = 0;
+        while let Some(part) = self.queue.get(first) {
+            if part.letter.body.is_under_topic_of(body) {
+                return true;
+            }
+            first += part.parts();
+        }
+        false
+    }
+
+    /// `small_acked`: see `Pair::small_acked`.
+    pub(super) fn flush(
+        &mut self,
+        cx: &mut Cx<'_>,
+        to: Destination,
+        lane: Lane,
+        series: u64,
+        small_acked: u64,
+    ) -> Option<Via> {
+        let unsent = self.queue.len() - (self.sent - self.base) as usize;
+        if unsent == 0 {
+            return None;
+        }
+        let is_small = matches!(lane, Lane::Small | Lane::Answer);
+        let alone = self.under_way == 0 && unsent == 1 && is_small && self.tries == 0;
+        if self.by_datagram {
+            self.rewind();
+        }
+        let before = self.sent;
+        let via = if alone { Via::Datagram } else { Via::Stream };
+        while let Some(item) = self.queue.get((self.sent - self.base) as usize) {
+            let len = item.len();
+            if (self.under_way + len) as u64 > self.room {
+                break;
+            }
+            let mut frame = item.item(lane, series, self.sent, self.sent - self.base);
+            if lane == Lane::Bulk && frame.after <= small_acked {
+                frame.after = 0;
+            }
+            cx.out.send(Destination { via, ..to }, &Frame::Item(frame));
+            self.under_way += len;
+            self.unsent -= len;
+            self.sent += 1;
+        }
+        self.by_datagram = alone && self.sent > before;
+        if self.again.is_none() {
+            self.arm(cx.now.mono, if self.by_datagram { cx.config.gossip_interval } else { cx.config.probe_interval });
+        }
+        Some(via)
+    }
+
+    /// Sets when to send again, if nothing is acknowledged until then.
+    pub(super) fn arm(&mut self, now: Instant, pause: Duration) {
+        self.again = (!self.queue.is_empty()).then(|| now + pause * (1 << self.tries.min(DOUBLINGS)));
+    }
+
+    /// Everything that is under way will be sent again.
+    pub(super) fn rewind(&mut self) {
+        self.unsent += self.under_way;
+        (self.sent, self.under_way, self.by_datagram) = (self.acked, 0, false);
+    }
+
+    /// Removes acknowledged messages. True if this acknowledges more than before.
+    pub(super) fn forget(&mut self, upto: u64) -> bool {
+        let before = self.acked;
+        let upto = upto.min(self.base + self.queue.len() as u64);
+        let len = |seq: u64| self.queue[(seq - self.base) as usize].len();
+        if upto < before {
+            // This acknowledgement is outdated, or the receiver has lost the beginning of a message.
+            self.under_way += (upto..before).map(len).sum::<usize>();
+        } else {
+            self.under_way -= (before..upto.min(self.sent)).map(len).sum::<usize>();
+            self.unsent -= (self.sent.max(before)..upto).map(len).sum::<usize>();
+            self.sent = self.sent.max(upto);
+        }
+        self.acked = upto;
+        while let Some(parts) = self.queue.front().map(QueuedItem::parts) {
+            if self.base + parts as u64 > upto {
+                break;
+            }
+            self.bytes -= self.queue.drain(..parts).map(|part| part.len()).sum::<usize>();
+            self.base += parts as u64;
+        }
+        self.by_datagram &= self.under_way > 0;
+        if self.queue.is_empty() {
+            self.again = None;
+        }
+        upto > before
+    }
+}
+
+impl QueuedItem {
+    pub(super) fn len(&self) -> usize {
+        self.to - self.from + WEIGHT
+    }
+
+    pub(super) fn is_last(&self) -> bool {
+        self.to == self.letter.body.data().len()
+    }
+
+    /// How many parts the message has of which this is the first.
+    fn parts(&self) -> usize {
+        if self.is_last() { 1 } else { self.letter.body.data().len().div_ceil(self.to) }
+    }
+
+    fn item(&self, lane: Lane, series: u64, seq: u64, behind: u64) -> Item<'_> {
+        let LaneItem { kind, id, status, body } = &self.letter;
+        Item {
+            lane,
+            series,
+            seq,
+            behind,
+            kind: *kind,
+            id: *id,
+            status: *status,
+            rest: (body.data().len() - self.to) as u64,
+            after: self.after,
+            topic: if self.from == 0 { body.topic() } else { "" },
+            data: &body.data()[self.from..self.to],
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Messages to one member that are in no lane yet: there is no room for them, or the member's application is behind
+//! with their topic.
+//!
+//! Each topic has a queue of its own, so its messages stay in order, and topics take turns. Topics that the member has
+//! paused are passed over, and no other topic waits for them.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::{LaneItem, SMALL_MAX};
+use crate::message::WEIGHT;
+
+/// How many topics one member can pause here. A member that pauses more has that many slow handlers, or invents topics.
+pub(super) const HELD_MAX: usize = 4096;
+
+/// How many empty queues are kept for the next message of their topic.
+const IDLE_MAX: usize = 64;
+
+/// The classes of waiting messages. Each has a limit of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    Small,
+    Large,
+    /// Of any size, under a paused topic.
+    Held,
+}
+
+pub(super) const CLASSES: usize = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    topics: Vec<Topic>,
+    numbers: BTreeMap<Arc<str>, usize>,
+    spare: Vec<usize>,
+    /// Topics that can go on, by the size of their next message: small, large.
+    turns: [VecDeque<usize>; 2],
+    bytes: [usize; CLASSES],
+    held: usize,
+    /// The topic of the last message. The next message often has the same one.
+    last: Option<usize>,
+}
+
+#[derive(Debug, Default)]
+struct Topic {
+    name: Arc<str>,
+    letters: VecDeque<LaneItem>,
+    is_held: bool,
+    /// Whether the topic is in `turns`.
+    has_turn: bool,
+}
+
+impl Class {
+    pub(super) fn of(letter: &LaneItem) -> Class {
+        if letter.body.len() > SMALL_MAX { Class::Large } else { Class::Small }
+    }
+}
+
+fn weight(letter: &LaneItem) -> usize {
+    letter.body.len() + WEIGHT
+}
+
+impl Waiting {
+    pub(super) fn bytes(&self, class: Class) -> usize {
+        self.bytes[class as usize]
+    }
+
+    pub(super) fn all_bytes(&self) -> usize {
+        self.bytes.iter().sum()
+    }
+
+    pub(super) fn is_held(&self, topic: &str) -> bool {
+        self.held > 0 && self.numbers.get(topic).is_some_and(|&i| self.topics[i].is_held)
+    }
+
+    pub(super) fn holds_any(&self) -> bool {
+        self.held > 0
+    }
+
+    /// Whether no message waits that could go on.
+    pub(super) fn is_clear(&self) -> bool {
+        self.turns.iter().all(VecDeque::is_empty)
+    }
+
+    /// All messages that wait.
+    pub(super) fn letters(&self) -> impl Iterator<Item = &LaneItem> {
+        self.topics.iter().flat_map(|topic| &topic.letters)
+    }
+
+    pub(super) fn push(&mut self, letter: LaneItem) {
+        let i = self.queue_of(letter.body.topic());
+        let class = if self.topics[i].is_held { Class::Held } else { Class::of(&letter) };
+        self.bytes[class as usize] += weight(&letter);
+        self.topics[i].letters.push_back(letter);
+        self.take_turn(i);
+        self.last = Some(i);
+    }
+
+    /// The next small message. A topic goes on in the lane for large messages if `must_follow` says that it has a
+    /// message there.
+    pub(super) fn pop_small(&mut self, must_follow: impl Fn(&LaneItem) -> bool) -> Option<LaneItem> {
+        while let Some(i) = self.next_turn(Class::Small) {
+            if self.topics[i].letters.front().is_some_and(&must_follow) {
+                self.topics[i].has_turn = true;
+                self.turns[Class::Large as usize].push_back(i);
+            } else {
+                return self.pop(i);
+            }
+        }
+        None
+    }
+
+    /// The next message for the lane of large ones.
+    pub(super) fn pop_large(&mut self) -> Option<LaneItem> {
+        let i = self.next_turn(Class::Large)?;
+        self.pop(i)
+    }
+
+    /// The member's application is behind with this topic. False if the member has paused too many topics already.
+    pub(super) fn hold(&mut self, topic: &str) -> bool {
+        if self.is_held(topic) {
+            return true;
+        }
+        if self.held >= HELD_MAX {
+            return false;
+        }
+        let i = self.queue_of(topic);
+        self.topics[i].is_held = true;
+        self.held += 1;
+        self.recount(i, true);
+        true
+    }
+
+    /// The topic may go on.
+    pub(super) fn free(&mut self, topic: &str) {
+        if !self.is_held(topic) {
+            return;
+        }
+        let i = self.numbers[topic];
+        self.topics[i].is_held = false;
+        self.held -= 1;
+        self.recount(i, false);
+        self.take_turn(i);
+        self.drop_if_idle(i);
+    }
+
+    /// The paused topics.
+    pub(super) fn held(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.topics.iter().filter(|topic| topic.is_held).map(|topic| &topic.name)
+    }
+
+    fn queue_of(&mut self, name: &str) -> usize {
+        if let Some(i) = self.last.filter(|&i| *self.topics[i].name == *name) {
+            return i;
+        }
+        if let Some(&i) = self.numbers.get(name) {
+            return i;
+        }
+        let name: Arc<str> = name.into();
+        let topic = Topic { name: name.clone(), ..Topic::default() };
+        let i = match self.spare.pop() {
+            Some(i) => {
+                self.topics[i] = topic;
+                i
+            }
+            None => {
+                self.topics.push(topic);
+                self.topics.len() - 1
+            }
+        };
+        self.numbers.insert(name, i);
+        i
+    }
+
+    fn take_turn(&mut self, i: usize) {
+        let topic = &mut self.topics[i];
+        let Some(next) = topic.letters.front().filter(|_| !topic.has_turn && !topic.is_held) else { return };
+        self.turns[Class::of(next) as usize].push_back(i);
+        topic.has_turn = true;
+    }
+
+    fn next_turn(&mut self, class: Class) -> Option<usize> {
+        loop {
+            let i = self.turns[class as usize].pop_front()?;
+            self.topics[i].has_turn = false;
+            if !self.topics[i].is_held {
+                return Some(i);
+            }
+        }
+    }
+
+    fn pop(&mut self, i: usize) -> Option<LaneItem> {
+        let letter = self.topics[i].letters.pop_front()?;
+        self.bytes[Class::of(&letter) as usize] -= weight(&letter);
+        self.take_turn(i);
+        self.drop_if_idle(i);
+        Some(letter)
+    }
+
+    fn drop_if_idle(&mut self, i: usize) {
+        let topic = &mut self.topics[i];
+        let is_idle = topic.letters.is_empty() && !topic.is_held && !topic.has_turn;
+        if is_idle && self.numbers.len() > IDLE_MAX {
+            self.numbers.remove(&core::mem::take(topic).name);
+            self.spare.push(i);
+            self.last = self.last.filter(|&last| last != i);
+        }
+    }
+
+    /// Moves the bytes of a topic to another class.
+    fn recount(&mut self, i: usize, is_held: bool) {
+        for letter in &self.topics[i].letters {
+            let (own, held) = (Class::of(letter) as usize, Class::Held as usize);
+            let (from, to) = if is_held { (own, held) } else { (held, own) };
+            self.bytes[from] -= weight(letter);
+            self.bytes[to] += weight(letter);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+    use alloc::string::String;
+    use alloc::vec;
+
+    use super::*;
+    use crate::message::Body;
+    use crate::wire::frame::ItemKind;
+
+    fn letter(topic: &str, id: u64, size: usize) -> LaneItem {
+        LaneItem { kind: ItemKind::MESSAGE, id, status: 0, body: Body::new(topic, &vec![0; size]).unwrap() }
+    }
+
+    /// Takes small and large messages in turn, like two lanes with room.
+    fn drain(waiting: &mut Waiting) -> Vec<(String, u64)> {
+        let mut all = Vec::new();
+        loop {
+            let next = [waiting.pop_small(|_| false), waiting.pop_large()];
+            if next.iter().all(Option::is_none) {
+                return all;
+            }
+            all.extend(next.into_iter().flatten().map(|l| (l.body.topic().into(), l.id)));
+        }
+    }
+
+    fn of<'a>(topic: &'a str, all: &'a [(String, u64)]) -> Vec<u64> {
+        all.iter().filter(|(t, _)| t == topic).map(|&(_, id)| id).collect()
+    }
+
+    #[test]
+    fn a_paused_topic_waits_and_the_others_go_on() {
+        let mut waiting = Waiting::default();
+        (0..6).for_each(|id| waiting.push(letter(["a", "b"][id as usize % 2], id, 10)));
+        assert!(waiting.hold("a") && waiting.hold("a"));
+        waiting.push(letter("a", 6, 10));
+        assert_eq!(drain(&mut waiting), [("b".into(), 1), ("b".into(), 3), ("b".into(), 5)]);
+        assert_eq!((waiting.bytes(Class::Held), waiting.all_bytes()), (4 * (11 + WEIGHT), 4 * (11 + WEIGHT)));
+        assert_eq!((waiting.letters().count(), waiting.is_clear()), (4, true));
+        waiting.free("a");
+        waiting.push(letter("a", 7, 10));
+        assert_eq!(of("a", &drain(&mut waiting)), [0, 2, 4, 6, 7]);
+        assert_eq!((waiting.all_bytes(), waiting.holds_any()), (0, false));
+    }
+
+    #[test]
+    fn topics_take_turns_and_each_stays_in_order() {
+        let mut waiting = Waiting::default();
+        for id in 0..20 {
+            for topic in ["a", "b", "c"] {
+                let size = if topic == "c" || id % 3 == 0 { SMALL_MAX + 1 } else { 10 };
+                waiting.push(letter(topic, id, size));
+            }
+        }
+        let order = drain(&mut waiting);
+        for topic in ["a", "b", "c"] {
+            assert_eq!(of(topic, &order), (0..20).collect::<Vec<_>>(), "{topic}");
+            assert!(order[..6].iter().any(|(t, _)| t == topic), "{order:?}");
+        }
+        assert_eq!(waiting.all_bytes(), 0);
+    }
+
+    #[test]
+    fn a_small_message_follows_what_its_topic_has_among_the_large_ones() {
+        let mut waiting = Waiting::default();
+        waiting.push(letter("a", 1, 10));
+        waiting.push(letter("b", 2, 10));
+        assert_eq!(waiting.pop_small(|l| l.body.topic() == "a").map(|l| l.id), Some(2));
+        assert_eq!(waiting.pop_large().map(|l| l.id), Some(1));
+    }
+
+    #[test]
+    fn paused_topics_and_their_cost_are_bounded() {
+        let mut waiting = Waiting::default();
+        assert!((0..HELD_MAX).all(|i| waiting.hold(&format!("t{i}"))));
+        assert!(!waiting.hold("one more") && waiting.hold("t0"));
+        (0..HELD_MAX).for_each(|i| waiting.free(&format!("t{i}")));
+        for i in 0..10_000 {
+            waiting.push(letter(&format!("u{i}"), i, 10));
+            drain(&mut waiting);
+        }
+        assert!(waiting.topics.len() <= HELD_MAX + 1 && waiting.numbers.len() <= IDLE_MAX + 1);
+    }
+}

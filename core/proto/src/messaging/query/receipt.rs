@@ -1,0 +1,195 @@
+//! Receipts of broadcasts, spread over time so that they do not flood the sender.
+//!
+//! The applications of a thousand members receive a broadcast within milliseconds of each other. A thousand datagrams
+//! at once would overflow the buffer of one socket. So each member waits for a random time before it sends its receipt,
+//! and that time grows with the cluster. A sender gets about four receipts per millisecond, however many members there
+//! are.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+
+use crate::cx::Cx;
+use crate::id::RunId;
+use crate::rng::Rng;
+use crate::time::{Duration, Instant, nanos};
+
+/// How many receipts wait to be sent at most. If more broadcasts with a receipt arrive within a second, their receipts
+/// are dropped, and the senders count this member as not reached.
+pub const RECEIPTS_MAX: usize = 4096;
+
+/// How many members may send their receipts at once.
+const AT_ONCE: usize = 32;
+
+/// By how much each further member lengthens the time over which receipts are spread. Chosen: a socket's buffer of 200
+/// KiB holds some 250 datagrams, so the sender's thread may be late by 60 ms.
+const EACH: Duration = Duration::from_micros(250);
+
+/// How often a receipt is tried again, and how often the pause in between doubles. That is some ten minutes.
+const TRIES: u8 = 24;
+const DOUBLINGS: u8 = 5;
+
+/// One receipt: its receiver, the number of the broadcast, and 0 or the code of the reason why the application does not
+/// have it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    pub to: RunId,
+    pub id: u64,
+    pub status: u32,
+    /// How often its receiver could not be reached.
+    pub tries: u8,
+}
+
+#[derive(Debug, Default)]
+pub struct Receipts {
+    of: BTreeMap<(RunId, u64), (Instant, u32, u8)>,
+    due: BTreeSet<(Instant, RunId, u64)>,
+}
+
+impl Receipts {
+    pub fn len(&self) -> usize {
+        self.of.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.of.is_empty()
+    }
+
+    /// Plans a receipt. `patience`: how long its receiver waits for receipts. The receipt is sent within a quarter of
+    /// that. False if [`RECEIPTS_MAX`] wait already. Then nothing is planned.
+    pub fn plan(&mut self, cx: &mut Cx<'_>, live: usize, receipt: Receipt, patience: Duration) -> bool {
+        let at = cx.now.mono + delay(cx.rng, live, patience);
+        self.of.len() < RECEIPTS_MAX && self.add(at, receipt)
+    }
+
+    /// The receiver is not among the live members. It may not know that, and still wait, so it gets the receipt when it is back.
+    /// `pause`: until the first try. New receipts have precedence.
+    pub fn try_again(&mut self, now: Instant, pause: Duration, receipt: Receipt) {
+        if receipt.tries < TRIES && self.of.len() < RECEIPTS_MAX / 2 {
+            let at = now + pause * (1 << receipt.tries.min(DOUBLINGS));
+            self.add(at, Receipt { tries: receipt.tries + 1, ..receipt });
+        }
+    }
+
+    /// It was on its way to a member that is considered dead now. New receipts have precedence here as well.
+    pub fn take_back(&mut self, receipt: Receipt) {
+        if self.of.len() < RECEIPTS_MAX / 2 {
+            self.add(Instant::default(), receipt);
+        }
+    }
+
+    fn add(&mut self, at: Instant, Receipt { to, id, status, tries }: Receipt) -> bool {
+        let is_new = !self.of.contains_key(&(to, id));
+        if is_new {
+            self.of.insert((to, id), (at, status, tries));
+            self.due.insert((at, to, id));
+        }
+        is_new
+    }
+
+    /// The application does not accept that broadcast after all.
+    pub fn refuse(&mut self, to: RunId, id: u64, status: u32) {
+        if let Some((_, known, _)) = self.of.get_mut(&(to, id)) {
+            *known = status;
+        }
+    }
+
+    /// That run is over, so nobody waits for its receipts.
+    pub fn forget(&mut self, run: RunId) {
+        let gone: alloc::vec::Vec<_> =
+            self.of.range((run, 0)..=(run, u64::MAX)).map(|(&key, &(at, ..))| (key, at)).collect();
+        for ((to, id), at) in gone {
+            self.of.remove(&(to, id));
+            self.due.remove(&(at, to, id));
+        }
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.due.first().map(|&(at, ..)| at)
+    }
+
+    /// The next receipt whose time has come.
+    pub fn on_deadline(&mut self, now: Instant) -> Option<Receipt> {
+        self.due.first().filter(|(at, ..)| *at <= now)?;
+        self.pop()
+    }
+
+    /// The next receipt, whether its time has come or not.
+    pub fn pop(&mut self) -> Option<Receipt> {
+        let (_, to, id) = self.due.pop_first()?;
+        let (_, status, tries) = self.of.remove(&(to, id)).expect("both tables have the same receipts");
+        Some(Receipt { to, id, status, tries })
+    }
+}
+
+fn delay(rng: &mut Rng, live: usize, patience: Duration) -> Duration {
+    let others = u32::try_from(live.saturating_sub(AT_ONCE)).unwrap_or(u32::MAX);
+    let spread = EACH.saturating_mul(others).min(patience / 4);
+    Duration::from_nanos(rng.below(nanos(spread) + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::outbox::Outbox;
+    use crate::time::Now;
+
+    fn run(id: u64) -> RunId {
+        RunId::new(id).unwrap()
+    }
+
+    fn planned(receipts: &mut Receipts, live: usize, to: u64, id: u64, patience: Duration) -> bool {
+        let (config, out) = (&Config::default(), &mut Outbox::new(1400));
+        let cx = &mut Cx { now: Now::default(), rng: &mut Rng::new(to), config, out };
+        receipts.plan(cx, live, Receipt { to: run(to), id, status: 0, tries: 0 }, patience)
+    }
+
+    #[test]
+    fn receipts_of_a_large_cluster_are_spread_and_those_of_a_small_one_are_not() {
+        let later = |live, patience| {
+            let mut receipts = Receipts::default();
+            (1..=100).for_each(|to| assert!(planned(&mut receipts, live, to, 1, patience)));
+            let first = receipts.deadline().unwrap();
+            receipts.due.last().unwrap().0.since(first)
+        };
+        assert_eq!(later(10, Duration::from_secs(9)), Duration::ZERO);
+        let wide = later(1032, Duration::from_secs(9));
+        assert!(wide > Duration::from_millis(200) && wide <= Duration::from_millis(250), "{wide:?}");
+        assert!(later(1032, Duration::from_millis(100)) <= Duration::from_millis(25), "who waits briefly is told soon");
+    }
+
+    #[test]
+    fn a_receipt_leaves_once_and_none_goes_to_a_run_that_is_over() {
+        let mut receipts = Receipts::default();
+        for (to, id) in [(1, 1), (1, 2), (2, 1)] {
+            assert!(planned(&mut receipts, 2, to, id, Duration::ZERO));
+        }
+        assert!(!planned(&mut receipts, 2, 2, 1, Duration::ZERO), "it is planned already");
+        receipts.refuse(run(2), 1, 19);
+        receipts.forget(run(1));
+        let at = receipts.deadline().unwrap();
+        assert_eq!(receipts.on_deadline(at), Some(Receipt { to: run(2), id: 1, status: 19, tries: 0 }));
+        assert!(receipts.on_deadline(at).is_none() && receipts.is_empty() && receipts.due.is_empty());
+    }
+
+    #[test]
+    fn receipts_for_members_that_are_considered_dead_leave_room_for_new_ones() {
+        let mut receipts = Receipts::default();
+        for id in 0..RECEIPTS_MAX as u64 {
+            receipts.take_back(Receipt { to: run(1), id, status: 0, tries: 0 });
+            receipts.try_again(
+                Instant::default(),
+                Duration::from_secs(1),
+                Receipt { to: run(2), id, status: 0, tries: 0 },
+            );
+        }
+        assert_eq!(receipts.len(), RECEIPTS_MAX / 2);
+        assert!(planned(&mut receipts, 2, 3, 1, Duration::ZERO));
+    }
+
+    #[test]
+    fn the_number_of_receipts_is_bounded() {
+        let mut receipts = Receipts::default();
+        let planned = (0..RECEIPTS_MAX as u64 + 9).filter(|&id| planned(&mut receipts, 2, 1, id, Duration::ZERO));
+        assert_eq!(planned.count(), RECEIPTS_MAX);
+    }
+}

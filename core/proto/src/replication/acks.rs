@@ -1,0 +1,563 @@
+//! Acknowledgements: waiting until other replicas of a collection or a log have a write.
+//!
+//! A writer asks (ASK) only if a caller waits, and a replica answers (HAVE) when it has the write. Either may get lost, so the
+//! writer retries. After a write that was waited for, the question goes out with the next write, which saves a round trip.
+//!
+//! A copy counts while the opening that confirmed it is live and not leaving. "Majority" and "all" refer to the replica set
+//! ([`Enrollment`]), and are never reached before this replica has learned it. A write that only an [`Audience`] may read needs its
+//! copies within that audience too, because the other replicas store a placeholder.
+
+mod leaving;
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::ack_messages::{self, Answer, Frontier, Inquiry, Question, StoreKey, Testimony};
+use super::audience::Audience;
+use super::census::Standing;
+use super::enrollment::{Enrollment, Errand};
+use super::hand_over::{HandOver, Verdict};
+use super::peers::Copies;
+use super::version_vector::{Dot, VersionVector, Writer};
+use crate::crdt::messages::{self, CollectionId, Message};
+use crate::crdt::replica::{Outgoing, ReplicaPeer};
+use crate::id::{NodeName, RunId};
+use crate::time::{Duration, Instant, Now, earliest};
+use crate::wire::cursor::Read;
+
+/// How many questions of others are kept until the write has come. Further ones are asked again.
+const ASKED_MAX: usize = 4096;
+
+/// How many members an error names.
+const NAMED_MAX: usize = 5;
+
+#[derive(Debug)]
+pub struct Acks {
+    id: CollectionId,
+    writer: Writer,
+    /// When a question is repeated.
+    patience: Duration,
+    pub replicas: Enrollment,
+    /// Under which a witness would have stored this collection.
+    pub store_key: StoreKey,
+    waits: BTreeMap<u64, Goal>,
+    /// What the store had at the opening. The writes of this node's earlier openings are part of it.
+    inherited: Frontier,
+    last: u64,
+    holders: BTreeMap<RunId, Holder>,
+    /// The audiences of the restricted writes that this opening has stored, each with its first and last own one.
+    /// There is at most one for each access rule.
+    audiences: BTreeMap<Audience, Option<(u64, u64)>>,
+    ask_at: Option<Instant>,
+    /// Up to which own write all have been asked.
+    asked_upto: u64,
+    /// A wait has begun since the last write that carried a question.
+    is_awaited: bool,
+    /// The delta that is being sent carries a question.
+    is_asking_ahead: bool,
+    /// Questions about writes that have not arrived yet, by writer.
+    asked: BTreeMap<Writer, Vec<(u64, Asker)>>,
+    asked_len: usize,
+    /// Set once this replica leaves or closes.
+    hand_over: Option<HandOver>,
+}
+
+/// What a wait is for.
+#[derive(Clone, Copy, Debug)]
+pub struct Goal {
+    /// The own writes up to here.
+    pub seq: u64,
+    /// Also those of earlier openings, as far as the store had them.
+    pub is_total: bool,
+    pub copies: Copies,
+}
+
+impl Goal {
+    /// For the write with that number, where 0 stands for everything that this node has written. `last`: this opening's last write.
+    pub fn new(write: u64, last: u64, copies: Copies) -> Goal {
+        Goal { seq: if write == 0 { last } else { write }, is_total: write == 0, copies }
+    }
+}
+
+/// What one opening of another replica has answered.
+#[derive(Clone, Copy, Debug)]
+struct Holder {
+    writer: Writer,
+    /// It has this replica's writes up to here.
+    has: u64,
+    is_leaving: bool,
+    /// It has confirmed everything that the hand-over asked for, and was not leaving then.
+    has_all: bool,
+    has_inherited: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Asker {
+    run: RunId,
+    /// Of its replica set. `None` for an earlier release.
+    digest: Option<u64>,
+}
+
+/// What a call concluded, besides outgoing.
+#[derive(Debug, Default)]
+pub struct Heard {
+    /// Waits that are over.
+    pub confirmed: Vec<u64>,
+    /// The sender is leaving, and has writes that this replica should fetch now.
+    pub should_fetch: bool,
+    /// Replicas that should be sent a COMPARE.
+    pub to_compare: Vec<RunId>,
+}
+
+impl Acks {
+    pub fn new(id: CollectionId, writer: Writer, patience: Duration) -> Acks {
+        Acks {
+            id,
+            writer,
+            patience,
+            replicas: Enrollment::new(writer, patience),
+            store_key: StoreKey::default(),
+            waits: BTreeMap::new(),
+            inherited: Frontier::default(),
+            last: 0,
+            holders: BTreeMap::new(),
+            audiences: BTreeMap::new(),
+            ask_at: None,
+            asked_upto: 0,
+            is_awaited: false,
+            is_asking_ahead: false,
+            asked: BTreeMap::new(),
+            asked_len: 0,
+            hand_over: None,
+        }
+    }
+
+    // --- waiting ---
+
+    /// Call it after loading, with what the store had.
+    pub fn inherit(&mut self, known: &VersionVector) {
+        self.inherited = Frontier::of(known);
+    }
+
+    /// Waits until that many others have the own writes up to `seq`. Returns the number of the wait; `None` if they have them already.
+    pub fn wait(&mut self, now: Now, seq: u64, copies: Copies, outgoing: &mut Vec<Outgoing>) -> Option<u64> {
+        self.wait_for(now, Goal { seq, is_total: false, copies }, outgoing)
+    }
+
+    /// The same for any goal.
+    pub fn wait_for(&mut self, now: Now, goal: Goal, outgoing: &mut Vec<Outgoing>) -> Option<u64> {
+        let goal = Goal { is_total: goal.is_total && !self.inherited.is_empty(), ..goal };
+        if goal.seq == 0 && !goal.is_total {
+            return None;
+        }
+        self.is_awaited = true;
+        if self.is_confirmed(goal) {
+            return None;
+        }
+        self.last += 1;
+        self.waits.insert(self.last, goal);
+        // An earlier question or its answer may have been lost, so every wait needs the retry timer.
+        self.ask_at.get_or_insert(now.mono + self.patience);
+        if goal.seq > self.asked_upto {
+            self.ask(now, goal.seq, outgoing);
+        }
+        if goal.is_total {
+            self.ask_for_inherited(now, outgoing);
+        }
+        Some(self.last)
+    }
+
+    pub fn stop_waiting(&mut self, id: u64) {
+        self.waits.remove(&id);
+    }
+
+    /// This replica has stored a write that only `audience` may read.
+    pub fn restrict(&mut self, dot: Dot, audience: &Audience) {
+        let own = (dot.writer == self.writer).then_some((dot.seq, dot.seq));
+        match self.audiences.get_mut(audience) {
+            Some(Some((_, last))) => *last = own.map_or(*last, |_| dot.seq),
+            Some(span) => *span = own,
+            None => _ = self.audiences.insert(audience.clone(), own),
+        }
+    }
+
+    /// The driver has stored the replica set as of [`Enrollment::unstored_growth`], or has reported that it cannot. Returns the
+    /// waits that are over.
+    pub fn on_set_stored(&mut self, growth: u64, known: &VersionVector, outgoing: &mut Vec<Outgoing>) -> Vec<u64> {
+        self.replicas.on_stored(growth);
+        self.answer_all(|writer| known.get(writer), outgoing);
+        self.over()
+    }
+
+    /// The questions that go with the own writes up to `seq`.
+    pub fn ask_ahead(&mut self, now: Now, seq: u64, outgoing: &mut Vec<Outgoing>) {
+        self.is_asking_ahead |= core::mem::take(&mut self.is_awaited);
+        if self.is_asking_ahead {
+            self.ask(now, seq, outgoing);
+        }
+    }
+
+    /// The writes up to `seq` have left, with the questions from [`Acks::ask_ahead`]. A wait that began between the two calls added
+    /// no question to them.
+    pub fn sent(&mut self, seq: u64) {
+        if core::mem::take(&mut self.is_asking_ahead) {
+            self.asked_upto = seq;
+        }
+    }
+
+    /// Why a goal is not reached, and what to do about it.
+    pub fn shortfall(&self, goal: Goal) -> String {
+        let is_of_set = !matches!(goal.copies, Copies::Others(_));
+        let mut causes = Vec::new();
+        let founding = self.replicas.founding().filter(|_| is_of_set);
+        if let Some(founding) = founding.filter(|founding| !founding.co_writers.is_empty()) {
+            causes.push(format!(
+                "the replica set is unknown, and the stored data has writes of {}: start another replica, or forget those that are gone for good",
+                list(&founding.co_writers.iter().collect::<Vec<_>>())
+            ));
+        } else if let Some(founding) = founding.filter(|founding| !founding.keepers.is_empty()) {
+            causes.push(format!(
+                "the replica set is unknown, and it is stored in the data_dir of {}: open it there, or join a member that has it open",
+                list(&founding.keepers.iter().collect::<Vec<_>>())
+            ));
+        } else if is_of_set && self.replicas.others().is_none() {
+            causes.push(String::from(match self.replicas.census().map(|census| census.seeds) {
+                Some(seeds) if seeds.standing == Standing::Unjoined => {
+                    "the replica set is unknown, because no seed has answered: start one, or correct the option seeds"
+                }
+                Some(_) if !self.replicas.is_searching() && self.replicas.live().all(|peer| self.holder(peer).is_some()) => {
+                    "the replica set is unknown, because too few seeds have answered: start them, or correct the option seeds"
+                }
+                _ => "this node has not learned the replica set yet",
+            }));
+        }
+        if self.replicas.unstored_growth().is_some() {
+            causes.push("the replica set has grown, and is not on disk yet".into());
+        }
+        if let Some(audience) = self.own_audiences(goal.seq).find(|&one| !self.has_copies(goal, Some(one))) {
+            causes.push(format!("the rules let only {} store some of the events", audience.names().join(", ")));
+        }
+        let lacking: Vec<_> =
+            self.replicas.live().filter(|peer| !self.meets(peer, goal)).map(|peer| &peer.name).collect();
+        if !lacking.is_empty() {
+            causes.push(format!("no confirmation from {}", list(&lacking)));
+        }
+        let missing: Vec<_> = self.replicas.missing().iter().collect();
+        if !missing.is_empty() {
+            causes.push(format!(
+                "missing from the replica set: {} (down, or restarted without opening it): bring them back, or forget those that are gone for good",
+                list(&missing)
+            ));
+        }
+        if causes.is_empty() {
+            causes.push(format!("only {} other members have it open", self.replicas.live().count()));
+        }
+        causes.join("; ")
+    }
+
+    fn holder(&self, peer: &ReplicaPeer) -> Option<&Holder> {
+        self.holders.get(&peer.run)
+    }
+
+    fn has(&self, peer: &ReplicaPeer, seq: u64) -> bool {
+        self.holder(peer).is_some_and(|holder| holder.has >= seq && !holder.is_leaving)
+    }
+
+    fn has_inherited(&self, peer: &ReplicaPeer) -> bool {
+        self.inherited.is_empty() || self.holder(peer).is_some_and(|holder| holder.has_inherited)
+    }
+
+    fn meets(&self, peer: &ReplicaPeer, goal: Goal) -> bool {
+        self.has(peer, goal.seq) && (!goal.is_total || self.has_inherited(peer))
+    }
+
+    fn is_confirmed(&self, goal: Goal) -> bool {
+        self.has_copies(goal, None) && self.own_audiences(goal.seq).all(|one| self.has_copies(goal, Some(one)))
+    }
+
+    /// The audiences of the own writes up to `seq`.
+    fn own_audiences(&self, seq: u64) -> impl Iterator<Item = &Audience> {
+        self.audiences
+            .iter()
+            .filter(move |(_, own)| own.is_some_and(|(first, _)| first <= seq))
+            .map(|(audience, _)| audience)
+    }
+
+    /// Whether enough replicas meet the goal: of all, or of an audience.
+    fn has_copies(&self, goal: Goal, audience: Option<&Audience>) -> bool {
+        let counts = |name: &NodeName| audience.is_none_or(|audience| audience.has(name));
+        let count = self.replicas.live().filter(|peer| self.meets(peer, goal) && counts(&peer.name)).count();
+        let size = || self.replicas.names().filter(|name| counts(name)).count();
+        // Otherwise this replica could crash, forget the peers that have confirmed, and restart as a majority by itself.
+        let is_set_stored = self.replicas.unstored_growth().is_none();
+        let is_set_firm = || self.replicas.others().is_some() && is_set_stored;
+        match goal.copies {
+            Copies::Others(1..) if !is_set_stored => false,
+            Copies::Others(wanted) => {
+                // A write that no other replica may read has no copy, but must not block the waits for later writes.
+                let is_behind = |audience| self.audiences[audience].is_some_and(|(_, last)| last < goal.seq);
+                count >= wanted || audience.is_some_and(|one| count >= size() && (count > 0 || is_behind(one)))
+            }
+            Copies::Majority => count >= size().div_ceil(2) && is_set_firm(),
+            Copies::All => count >= size() && is_set_firm(),
+        }
+    }
+
+    fn ask(&mut self, now: Now, seq: u64, outgoing: &mut Vec<Outgoing>) {
+        self.ask_at.get_or_insert(now.mono + self.patience);
+        let bytes = self.question(seq, Question::default());
+        for peer in self.replicas.live().filter(|peer| !self.has(peer, seq)) {
+            outgoing.push(Outgoing { to: peer.run, bytes: bytes.clone(), may_be_lost: true });
+        }
+    }
+
+    fn ask_for_inherited(&mut self, now: Now, outgoing: &mut Vec<Outgoing>) {
+        self.ask_at.get_or_insert(now.mono + self.patience);
+        // No broadcast will bring these writes.
+        let bytes =
+            self.question(0, Question { vector: Some(self.inherited.clone()), is_urgent: true, ..Question::default() });
+        for peer in self.replicas.live().filter(|peer| !self.has_inherited(peer)) {
+            outgoing.push(Outgoing { to: peer.run, bytes: bytes.clone(), may_be_lost: false });
+        }
+    }
+
+    fn question(&self, seq: u64, question: Question) -> Vec<u8> {
+        let ask = messages::ask(self.id, Dot { writer: self.writer, seq });
+        ack_messages::append(ask, &Question { digest: self.replicas.digest(), ..question })
+    }
+
+    /// Removes the waits that are over, and returns them.
+    fn over(&mut self) -> Vec<u64> {
+        let over = self.waits.iter().filter(|(_, goal)| self.is_confirmed(**goal));
+        let over: Vec<u64> = over.map(|(&id, _)| id).collect();
+        over.iter().for_each(|id| _ = self.waits.remove(id));
+        over
+    }
+
+    // --- members and time ---
+
+    /// The members in the order of their names. Returns the waits that are over.
+    pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
+        let openings: BTreeMap<RunId, Writer> = peers.iter().map(|peer| (peer.run, peer.writer)).collect();
+        self.holders.retain(|run, holder| openings.get(run) == Some(&holder.writer));
+        let before = self.replicas.live().count();
+        self.replicas.set_peers(now.mono, peers);
+        if self.replicas.live().count() > before {
+            if !self.waits.is_empty() {
+                self.ask_at = Some(now.mono);
+            }
+            self.hand_over.iter_mut().filter(|_| before == 0).for_each(|hand_over| hand_over.restart(now.mono));
+        }
+        self.judge(now.mono);
+        self.over()
+    }
+
+    /// An operator has forgotten a member that the member table does not list. Returns the waits that are over; `None` if the
+    /// member was not in the replica set.
+    pub fn forget(&mut self, now: Now, name: &NodeName, outgoing: &mut Vec<Outgoing>) -> Option<Vec<u64>> {
+        let mut errands = Vec::new();
+        let was_in_set = self.replicas.forget(now.mono, name, &mut errands);
+        self.run(errands, outgoing);
+        was_in_set.then(|| self.over())
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        earliest([self.ask_at, self.replicas.deadline(), self.hand_over.as_ref().and_then(HandOver::deadline)])
+    }
+
+    pub fn tick(&mut self, now: Now, outgoing: &mut Vec<Outgoing>) -> Heard {
+        if self.ask_at.take_if(|at| *at <= now.mono).is_some() {
+            // A replica that has the last of these writes has the earlier ones, too.
+            let seqs = self.waits.values().map(|goal| goal.seq);
+            let (least, most) = (seqs.clone().min(), seqs.max());
+            for seq in least.into_iter().chain(most.filter(|_| most != least)) {
+                self.ask(now, seq, outgoing);
+            }
+            if self.waits.values().any(|goal| goal.is_total) {
+                self.ask_for_inherited(now, outgoing);
+            }
+        }
+        let mut errands = Vec::new();
+        self.replicas.tick(now.mono, &mut errands);
+        self.run(errands, outgoing);
+        self.judge(now.mono);
+        Heard { to_compare: self.ask_heirs(now.mono, outgoing), confirmed: self.over(), should_fetch: false }
+    }
+
+    fn run(&self, errands: Vec<Errand>, outgoing: &mut Vec<Outgoing>) {
+        outgoing.extend(errands.into_iter().map(|errand| match errand {
+            // Every replica has write 0, so it answers at once.
+            Errand::Ask(to) => Outgoing { to, bytes: self.question(0, Question::default()), may_be_lost: true },
+            Errand::Tell(to) => {
+                let question = Question { set: Some(self.replicas.records()), ..Question::default() };
+                Outgoing { to, bytes: self.question(0, question), may_be_lost: false }
+            }
+            Errand::AskWitness(to) => {
+                let bytes = ack_messages::append(messages::list_replicas(self.id), &Inquiry { store: self.store_key });
+                Outgoing { to, bytes, may_be_lost: true }
+            }
+        }));
+    }
+
+    // --- messages ---
+
+    /// Takes ASK, HAVE and LISTED, and ignores other messages. `known`: the writes that this replica has.
+    pub fn receive(
+        &mut self,
+        now: Now,
+        from: RunId,
+        message: &Message<'_>,
+        known: &VersionVector,
+        outgoing: &mut Vec<Outgoing>,
+    ) -> Read<Heard> {
+        let mut should_fetch = false;
+        match *message {
+            Message::Ask(dot, rest) => {
+                should_fetch = self.on_ask(now, from, dot, ack_messages::read(rest)?, known, outgoing);
+            }
+            Message::Have(dot, rest) => self.on_have(now, from, dot, ack_messages::read(rest)?, outgoing),
+            Message::Listed(rest) => {
+                if let Some(testimony) = ack_messages::read(rest)? {
+                    self.on_testimony(now.mono, from, testimony);
+                }
+            }
+            _ => {}
+        }
+        self.judge(now.mono);
+        Ok(Heard { confirmed: self.over(), should_fetch, to_compare: Vec::new() })
+    }
+
+    fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
+        if let Some(hand_over) = self.hand_over.as_mut().filter(|hand_over| hand_over.verdict.is_none()) {
+            hand_over.canvassed.insert(from);
+            self.replicas.merge(now, testimony.set.clone());
+        }
+        self.replicas.on_testimony(now, from, testimony);
+    }
+
+    fn on_have(&mut self, now: Now, from: RunId, dot: Dot, mut answer: Option<Answer>, outgoing: &mut Vec<Outgoing>) {
+        let Some(writer) = self.replicas.peers().iter().find(|peer| peer.run == from).map(|peer| peer.writer) else {
+            return;
+        };
+        if dot.writer != self.writer || answer.as_ref().is_some_and(|answer| answer.writer != writer.get()) {
+            return;
+        }
+        let mut errands = Vec::new();
+        if let Some((set, digest)) = answer.as_mut().and_then(|answer| Some((answer.set.take()?, answer.digest))) {
+            self.replicas.merge(now.mono, set);
+            if digest != self.replicas.digest() && self.replicas.may_reply(now.mono) {
+                errands.push(Errand::Tell(from));
+            }
+        }
+        if answer.as_ref().is_some_and(|answer| answer.is_resumed) {
+            self.replicas.on_resumed_peer();
+        }
+        // An earlier release has no set to tell: the member table is all that there is to learn.
+        let is_settled = answer.as_ref().is_none_or(|answer| answer.is_settled);
+        self.replicas.on_answer(now.mono, from, is_settled, &mut errands);
+        self.run(errands, outgoing);
+        let holder = self.holders.entry(from).or_insert(Holder {
+            writer,
+            has: 0,
+            is_leaving: false,
+            has_all: false,
+            has_inherited: false,
+        });
+        holder.has = holder.has.max(dot.seq);
+        holder.is_leaving |= answer.as_ref().is_some_and(|answer| answer.is_leaving);
+        // An earlier release cannot be asked about a vector.
+        let covers = |vector: &Frontier| {
+            answer.as_ref().is_none_or(|answer| answer.covers.is_some_and(|digest| digest == vector.digest()))
+        };
+        let is_handed_over = |hand_over: &HandOver| dot.seq >= hand_over.own && covers(&hand_over.vector);
+        holder.has_all |= !holder.is_leaving && self.hand_over.as_ref().is_some_and(is_handed_over);
+        holder.has_inherited = holder.has_inherited || covers(&self.inherited);
+        if holder.has_all && self.audiences.keys().all(|audience| self.is_handed_over(Some(audience))) {
+            self.hand_over.iter_mut().for_each(|hand_over| _ = hand_over.verdict.get_or_insert(Verdict::Done));
+        }
+    }
+
+    // --- the side that is asked ---
+
+    /// Returns whether to fetch from the asker.
+    fn on_ask(
+        &mut self,
+        now: Now,
+        run: RunId,
+        dot: Dot,
+        question: Option<Question>,
+        known: &VersionVector,
+        outgoing: &mut Vec<Outgoing>,
+    ) -> bool {
+        let asker = Asker { run, digest: question.as_ref().map(|question| question.digest) };
+        let Question { set, vector, is_urgent, .. } = question.unwrap_or_default();
+        set.into_iter().for_each(|set| self.replicas.merge(now.mono, set));
+        let has = Dot { seq: known.get(dot.writer), ..dot };
+        // A replica that crashed now would not remember the asker, and could restart as a majority by itself.
+        let may_confirm = self.replicas.unstored_growth().is_none();
+        let confirmed = if may_confirm { has } else { Dot { seq: 0, ..has } };
+        if let Some(vector) = vector {
+            let has_all = has.seq >= dot.seq && vector.is_covered_by(known);
+            outgoing.extend(self.have(asker, confirmed, (has_all && may_confirm).then(|| vector.digest())));
+            return is_urgent && !has_all && !self.is_leaving();
+        }
+        if confirmed.seq >= dot.seq {
+            outgoing.extend(self.have(asker, confirmed, None));
+        } else if self.asked_len < ASKED_MAX {
+            let asked = self.asked.entry(dot.writer).or_default();
+            match asked.iter_mut().find(|(seq, other)| (*seq, other.run) == (dot.seq, run)) {
+                Some((_, other)) => *other = asker,
+                None => {
+                    asked.push((dot.seq, asker));
+                    self.asked_len += 1;
+                }
+            }
+        }
+        false
+    }
+
+    /// Answers those that have asked. `known`: the last of a writer's writes that this member has now.
+    pub fn answer(&mut self, known: Dot, outgoing: &mut Vec<Outgoing>) {
+        let Some(asked) = self.asked.get_mut(&known.writer) else { return };
+        if self.replicas.unstored_growth().is_some() {
+            return;
+        }
+        let mut askers: Vec<Asker> = asked.extract_if(.., |(seq, _)| *seq <= known.seq).map(|(_, by)| by).collect();
+        self.asked_len -= askers.len();
+        if asked.is_empty() {
+            self.asked.remove(&known.writer);
+        }
+        askers.dedup();
+        outgoing.extend(askers.into_iter().filter_map(|asker| self.have(asker, known, None)));
+    }
+
+    /// The same for all writers with pending questions.
+    pub fn answer_all(&mut self, known: impl Fn(Writer) -> u64, outgoing: &mut Vec<Outgoing>) {
+        let writers: Vec<Writer> = self.asked.keys().copied().collect();
+        writers.into_iter().for_each(|writer| self.answer(Dot { writer, seq: known(writer) }, outgoing));
+    }
+
+    fn have(&self, Asker { run: to, digest: theirs }: Asker, known: Dot, covers: Option<u64>) -> Option<Outgoing> {
+        let (bytes, is_leaving) = (messages::have(self.id, known), self.is_leaving());
+        let Some(theirs) = theirs else {
+            // An earlier release would count any answer as a copy.
+            return (!is_leaving).then_some(Outgoing { to, bytes, may_be_lost: true });
+        };
+        let (digest, is_settled) = (self.replicas.digest(), self.replicas.others().is_some());
+        let set = (digest != theirs).then(|| self.replicas.records()).filter(|set| !set.is_empty());
+        let may_be_lost = set.is_none();
+        let is_resumed = self.replicas.is_resumed();
+        let answer = Answer { writer: self.writer.get(), digest, set, is_settled, is_leaving, covers, is_resumed };
+        Some(Outgoing { to, bytes: ack_messages::append(bytes, &answer), may_be_lost })
+    }
+}
+
+fn list(names: &[&NodeName]) -> String {
+    let named: Vec<&str> = names.iter().take(NAMED_MAX).map(|name| name.as_str()).collect();
+    match names.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}

@@ -1,0 +1,155 @@
+//! Runs a [`HandOver`]: chooses the replicas to ask, and judges their answers.
+
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use super::super::ack_messages::Question;
+use super::super::audience::Audience;
+use super::super::census::{Listed, Standing};
+use super::super::enrollment::{Errand, Mutant};
+use super::super::hand_over::{HandOver, Verdict};
+use super::super::version_vector::VersionVector;
+use super::Acks;
+use crate::crdt::replica::{Outgoing, ReplicaPeer};
+use crate::id::{NodeName, RunId};
+use crate::time::{Instant, Now};
+
+/// How many replicas one round of a hand-over asks. Chosen.
+const HEIRS: usize = 3;
+
+/// From this round of a hand-over on, a COMPARE goes with the question: only that makes an earlier release fetch what it lacks.
+const COMPARE_FROM_ROUND: u32 = 3;
+
+/// How many members without the collection a last replica asks whether they have just opened it. Chosen.
+const CANVASSED_MAX: usize = 32;
+
+impl Acks {
+    /// From now on this replica counts as no copy, and looks for one that has `known` and the own writes up to `own`.
+    /// [`Acks::verdict`] has the result at `until` at the latest. A second call only replaces `until`.
+    pub fn hand_over(&mut self, now: Now, until: Instant, own: u64, known: &VersionVector) {
+        self.replicas.stop_saving();
+        let hand_over = self.hand_over.get_or_insert_with(|| HandOver::new(now.mono, until, own, known));
+        hand_over.until = until;
+        self.judge(now.mono);
+    }
+
+    /// `None` before and during a hand-over.
+    pub fn verdict(&self) -> Option<Verdict> {
+        self.hand_over.as_ref()?.verdict
+    }
+
+    /// Whether a hand-over has begun and has no verdict yet.
+    pub fn is_handing_over(&self) -> bool {
+        self.hand_over.as_ref().is_some_and(|hand_over| hand_over.verdict.is_none())
+    }
+
+    /// Whether a hand-over has no live replica to offer its data to.
+    pub fn is_stranded(&self) -> bool {
+        self.is_handing_over() && self.replicas.live().next().is_none()
+    }
+
+    /// The verdict, once.
+    pub fn take_verdict(&mut self) -> Option<Verdict> {
+        let hand_over = self.hand_over.as_mut()?;
+        hand_over.verdict.filter(|_| !core::mem::replace(&mut hand_over.is_reported, true))
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        self.hand_over.is_some() && !self.replicas.rules.lack(Mutant::CountsWhileLeaving)
+    }
+
+    /// Whether a replica that stays has confirmed the hand-over: any, or one of an audience.
+    pub(super) fn is_handed_over(&self, audience: Option<&Audience>) -> bool {
+        let has_all = |peer: &&ReplicaPeer| self.holder(peer).is_some_and(|holder| holder.has_all);
+        self.replicas.peers().iter().filter(has_all).any(|peer| audience.is_none_or(|one| one.has(&peer.name)))
+    }
+
+    /// Whether that member could take something that the hand-over has not placed yet.
+    fn is_needed(&self, name: &NodeName) -> bool {
+        !self.is_handed_over(None) || self.audiences.keys().any(|one| one.has(name) && !self.is_handed_over(Some(one)))
+    }
+
+    /// The live members that are not listed as replicas, and have not yet told this hand-over whether they are one. An opening
+    /// takes a moment to reach the member table, and a replacement often opens just before its predecessor leaves.
+    fn bystanders(&self, now: Instant) -> Vec<RunId> {
+        let (Some(hand_over), Some(census)) = (&self.hand_over, self.replicas.census()) else { return Vec::new() };
+        let is_peer =
+            |listed: &Listed| self.replicas.peers().binary_search_by(|peer| peer.name.cmp(&listed.name)).is_ok();
+        let is_early = now < hand_over.began + self.patience * 2;
+        let may_answer = |listed: &&Listed| is_early && listed.is_live() && listed.lists_replicas && !is_peer(listed);
+        let mut youngest: Vec<&Listed> = census.members.iter().filter(may_answer).collect();
+        youngest.sort_unstable_by_key(|listed| Reverse((listed.epoch, listed.run)));
+        let runs = youngest.iter().take(CANVASSED_MAX).map(|listed| listed.run);
+        runs.filter(|run| !hand_over.canvassed.contains(run)).collect()
+    }
+
+    /// The live replicas that stay and are still needed, as far as this one knows.
+    fn heirs(&self, since: Instant) -> impl Iterator<Item = &ReplicaPeer> + Clone {
+        let refuses = move |peer: &ReplicaPeer| {
+            let listed = self.replicas.census().and_then(|census| census.get(&peer.name));
+            listed.is_some_and(|listed| listed.refused_at.is_some_and(|at| at >= since))
+        };
+        let leaves = move |peer: &ReplicaPeer| self.holder(peer).is_some_and(|holder| holder.is_leaving);
+        self.replicas.live().filter(move |peer| !leaves(peer) && !refuses(peer) && self.is_needed(&peer.name))
+    }
+
+    /// Returns the replicas that should get a COMPARE too.
+    pub(super) fn ask_heirs(&mut self, now: Instant, outgoing: &mut Vec<Outgoing>) -> Vec<RunId> {
+        let round = self.hand_over.as_mut().and_then(|hand_over| hand_over.next_round(now, self.patience));
+        let (Some(round), Some(hand_over)) = (round, &self.hand_over) else { return Vec::new() };
+        let heirs = self.heirs(hand_over.began);
+        let count = heirs.clone().count();
+        let turn = (self.writer.get() as usize).wrapping_add(round as usize * HEIRS);
+        let Some(first) = turn.checked_rem(count) else {
+            self.run(self.bystanders(now).into_iter().map(Errand::AskWitness).collect(), outgoing);
+            return Vec::new();
+        };
+        let asked: Vec<RunId> = heirs.cycle().skip(first).take(count.min(HEIRS)).map(|peer| peer.run).collect();
+        let question = Question { vector: Some(hand_over.vector.clone()), is_urgent: round > 0, ..Question::default() };
+        let bytes = self.question(hand_over.own, question);
+        outgoing.extend(asked.iter().map(|&to| Outgoing { to, bytes: bytes.clone(), may_be_lost: false }));
+        self.hand_over.iter_mut().for_each(|hand_over| hand_over.asked.clone_from(&asked));
+        if round >= COMPARE_FROM_ROUND { asked } else { Vec::new() }
+    }
+
+    /// Ends the hand-over if nobody is left to wait for, or if its time is over.
+    pub(super) fn judge(&mut self, now: Instant) {
+        let Some(&HandOver { own, began, until, ref asked, verdict: None, .. }) = self.hand_over.as_ref() else {
+            return;
+        };
+        let (has_heirs, is_over) = (self.heirs(began).next().is_some(), until <= now);
+        let is_searching = self.replicas.is_searching();
+        let is_unjoined = self.replicas.census().is_none_or(|census| census.seeds.standing == Standing::Unjoined);
+        let stays = |peer: &ReplicaPeer| self.holder(peer).is_none_or(|holder| !holder.is_leaving);
+        // It was asked, and was declared dead without an answer or a refusal.
+        let fell_silent = |peer: &ReplicaPeer| {
+            let listed = self.replicas.census().and_then(|census| census.get(&peer.name));
+            let is_silent = !peer.is_live && listed.is_some_and(|listed| listed.refused_at.is_none());
+            is_silent && asked.contains(&peer.run) && stays(peer) && (own == 0 || !self.has(peer, own))
+        };
+        let is_leaving = |name: &NodeName| self.replicas.peers().iter().any(|peer| peer.name == *name && !stays(peer));
+        let is_unconfirmed = || !self.replicas.peers().iter().any(|peer| self.has(peer, own));
+        let verdict = match (has_heirs, is_over) {
+            (true, false) => return,
+            (true, true) if own == 0 || self.heirs(began).any(|peer| self.has(peer, own)) => Verdict::Partial,
+            (true, true) => Verdict::TimedOut,
+            (false, false) if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() => return,
+            // What it has came from others or from its store. Their writers may have relied on this copy.
+            (false, false) if own == 0 && self.replicas.peers().iter().any(fell_silent) => return,
+            (false, _) if own == 0 && self.replicas.missing().iter().any(|name| !is_leaving(name)) => Verdict::Partial,
+            (false, _) if own == 0 => Verdict::Done,
+            (false, false) if is_searching => return,
+            (false, false) if is_unconfirmed() && self.replicas.may_find_replica(is_leaving) => return,
+            (false, true) if is_searching && !is_unjoined => Verdict::TimedOut,
+            (false, _) if self.replicas.peers().iter().any(fell_silent) => Verdict::TimedOut,
+            (false, _) if is_searching || self.replicas.is_cut_off() => Verdict::SeedsSilent,
+            (false, _) if self.is_handed_over(None) && !self.replicas.names().any(|name| self.is_needed(name)) => {
+                Verdict::LastReplica
+            }
+            (false, _) if self.replicas.live().any(stays) || !self.replicas.missing().is_empty() => Verdict::OthersDown,
+            (false, _) if is_unjoined && self.replicas.census().is_some() => Verdict::OthersDown,
+            (false, _) => Verdict::LastReplica,
+        };
+        self.hand_over.iter_mut().for_each(|hand_over| hand_over.verdict = Some(verdict));
+    }
+}

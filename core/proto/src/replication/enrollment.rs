@@ -1,0 +1,523 @@
+//! How one replica learns its [`ReplicaSet`], keeps it current, and stores it.
+//!
+//! ```text
+//! newcomer ──a settled replica answers, it has a stored set with others in it, or it may found one──▶ settled
+//! ```
+//!
+//! Sets travel with ASK and HAVE whenever their digests differ. Besides the questions of writers, a replica asks one peer after a
+//! change and while seats are absent, and polls all peers before it lets a seat expire: the failure detector alone would report a
+//! majority for a while on the small side of a partition.
+
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::ack_messages::{self, Remembered, Testimony};
+use super::census::{Census, Standing};
+use super::founding::Founding;
+use super::replica_set::{Record, ReplicaSet};
+use super::version_vector::Writer;
+use crate::crdt::replica::ReplicaPeer;
+use crate::id::{NodeName, RunId};
+use crate::mutation::mutants;
+use crate::time::{Duration, Instant, earliest};
+use crate::wire::cursor::{Malformed, Read};
+
+/// A newcomer asks this many replicas at first, and [`ASKED_BEFORE_FOUNDING`] if those are newcomers too. Both chosen.
+const ASKED_FIRST: usize = 2;
+const ASKED_BEFORE_FOUNDING: usize = 16;
+
+/// Pauses in units of `patience`, all chosen: until a change is compared with a peer, between comparisons while a seat is absent,
+/// between a newcomer's rounds at most, and for the answers to a poll.
+const AFTER_CHANGE: u32 = 5;
+const WHILE_ABSENT: u32 = 25;
+const LEARNING_MAX: u32 = 16;
+const POLL: u32 = 4;
+
+mutants! {
+    /// A newcomer takes the replicas that it happens to see for the whole set.
+    FoundsBlindly,
+    /// The stored set is ignored.
+    ForgetsStoredSet,
+    /// Absent seats expire without a majority.
+    ExpiresInMinority,
+    /// A replica that leaves still counts as a copy.
+    CountsWhileLeaving,
+    /// A newcomer founds a set although a witness has a stored copy.
+    IgnoresClosedStores,
+    /// Acknowledgements do not wait until a grown set is on disk.
+    AcksBeforeStoring,
+}
+
+#[derive(Debug)]
+pub struct Enrollment {
+    writer: Writer,
+    patience: Duration,
+    /// The members that are listed with the collection open, sorted by name. `None` until the first view is complete.
+    peers: Option<Vec<ReplicaPeer>>,
+    /// `None` if the driver has no membership layer. Then the peers are the whole set.
+    census: Option<Arc<Census>>,
+    set: ReplicaSet,
+    /// The members of the set that are not live peers.
+    missing: Vec<NodeName>,
+    stage: Stage,
+    /// The live peers that have answered since the stage or the poll began.
+    answered: Vec<RunId>,
+    /// When to ask the next peer, and how many were asked.
+    ask_at: Option<Instant>,
+    rounds: u32,
+    /// When to start the next poll for expiry.
+    poll_at: Option<Instant>,
+    /// Until then no peer is sent this set in reply to its own.
+    reply_at: Instant,
+    storage: Storage,
+    /// The set's growth that is known to be on disk. `u64::MAX` if nothing waits for that.
+    stored_growth: u64,
+    /// It began with data or a set from its store.
+    is_resumed: bool,
+    /// Its store may have writes of other members, so even an empty set is worth storing.
+    was_shared: bool,
+    pub rules: Rules,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Newcomer(Founding),
+    Settled,
+    /// Settled, and asking whether a majority is there to vacate the seats that have been absent since `before`.
+    Polling {
+        before: Instant,
+    },
+}
+
+#[derive(Debug)]
+enum Storage {
+    /// The set's version and whether it was settled, as last stored.
+    Current(u64, bool),
+    /// The replica is leaving, and stores only this. Members that stop together must still remember each other when they restart.
+    Final(Option<Vec<u8>>),
+}
+
+/// A message that the replica has to send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Errand {
+    Ask(RunId),
+    /// The same with this replica's set.
+    Tell(RunId),
+    AskWitness(RunId),
+}
+
+impl Enrollment {
+    pub fn new(writer: Writer, patience: Duration) -> Enrollment {
+        Enrollment {
+            writer,
+            patience,
+            peers: None,
+            census: None,
+            set: ReplicaSet::default(),
+            missing: Vec::new(),
+            stage: Stage::Newcomer(Founding::default()),
+            answered: Vec::new(),
+            ask_at: None,
+            rounds: 0,
+            poll_at: None,
+            reply_at: Instant::ZERO,
+            storage: Storage::Current(0, false),
+            stored_growth: u64::MAX,
+            is_resumed: false,
+            was_shared: false,
+            rules: Rules::default(),
+        }
+    }
+
+    // --- what is known ---
+
+    pub fn peers(&self) -> &[ReplicaPeer] {
+        self.peers.as_deref().unwrap_or_default()
+    }
+
+    pub fn live(&self) -> impl Iterator<Item = &ReplicaPeer> + Clone {
+        self.peers().iter().filter(|peer| peer.is_live)
+    }
+
+    pub fn has_peers(&self) -> bool {
+        self.peers.is_some()
+    }
+
+    pub fn census(&self) -> Option<&Census> {
+        self.census.as_deref()
+    }
+
+    pub fn missing(&self) -> &[NodeName] {
+        &self.missing
+    }
+
+    /// The other members of the set.
+    pub fn names(&self) -> impl Iterator<Item = &NodeName> {
+        self.live().map(|peer| &peer.name).chain(&self.missing)
+    }
+
+    /// How many other members the set has. `None` while this replica has not learned it.
+    pub fn others(&self) -> Option<usize> {
+        let is_settled = !matches!(self.stage, Stage::Newcomer(_)) || self.census.is_none();
+        (self.has_peers() && (is_settled || self.rules.lack(Mutant::FoundsBlindly)))
+            .then(|| self.live().count() + self.missing.len())
+    }
+
+    /// Whether a live replica that this node does not see yet may turn up within moments.
+    pub fn is_searching(&self) -> bool {
+        let Some(census) = self.census() else { return !self.has_peers() };
+        let is_asking = matches!(&self.stage, Stage::Newcomer(founding) if !founding.has_heard_enough(census));
+        census.seeds.is_calling || is_asking || self.awaits_metadata()
+    }
+
+    /// Whether a live member is known to be a replica, although the member table does not show that yet.
+    pub fn awaits_metadata(&self) -> bool {
+        self.census().is_some_and(|census| self.set.awaits_metadata(census))
+    }
+
+    /// Whether this node has reached no member, while one may be running at a seed.
+    pub fn is_cut_off(&self) -> bool {
+        self.census().is_some_and(|census| census.seeds.standing == Standing::Unjoined && census.seeds.has_silent)
+    }
+
+    /// Whether a replica may be running that this node cannot reach at present. Only a refused connection shows that a process
+    /// is gone: a member that was declared dead may be paused. `is_leaving`: the member has said that it is leaving.
+    pub fn may_find_replica(&self, is_leaving: impl Fn(&NodeName) -> bool) -> bool {
+        let Some(census) = self.census() else { return false };
+        let is_silent = |name: &NodeName| match census.get(name) {
+            Some(listed) => !listed.is_live() && listed.refused_at.is_none() && !is_leaving(name),
+            // A stored set says nothing about who is running now.
+            None => !self.is_resumed,
+        };
+        let expects_set = |founding: &Founding| census.seeds.has_silent || !founding.keepers.is_empty();
+        self.is_cut_off() || self.founding().is_some_and(expects_set) || self.missing.iter().any(is_silent)
+    }
+
+    /// `None` once this replica has learned the set.
+    pub fn founding(&self) -> Option<&Founding> {
+        match &self.stage {
+            Stage::Newcomer(founding) => Some(founding),
+            _ => None,
+        }
+    }
+
+    pub fn is_resumed(&self) -> bool {
+        self.is_resumed
+    }
+
+    /// Whether a replica that sees no other one may call its copy complete.
+    pub fn may_be_complete_alone(&self) -> bool {
+        self.is_resumed || !self.is_cut_off()
+    }
+
+    pub fn digest(&self) -> u64 {
+        self.set.digest(self.writer)
+    }
+
+    /// The set as it is sent, with this replica's own seat.
+    pub fn records(&self) -> Vec<Record> {
+        let mut records = self.set.records();
+        records.extend(self.census().map(|census| Record::new(&census.me, self.writer)));
+        records
+    }
+
+    // --- storage ---
+
+    /// Starts from what [`Enrollment::take_unsaved`] returned in an earlier opening; empty if there was none. `has_data`: the store
+    /// had writes. After an error the replica is a newcomer.
+    pub fn resume(&mut self, stored: &[u8], has_data: bool, me: &NodeName) -> Read<()> {
+        self.is_resumed = has_data || !stored.is_empty();
+        if stored.is_empty() || self.rules.lack(Mutant::ForgetsStoredSet) {
+            return Ok(());
+        }
+        let Remembered { is_settled, set } = ack_messages::read(stored)?.ok_or(Malformed)?;
+        self.set.merge(Instant::ZERO, set, me);
+        // The last replica has nobody to ask what happened since, so it starts like a newcomer.
+        if is_settled && self.set.has_others() {
+            self.stage = Stage::Settled;
+        }
+        self.storage = Storage::Current(self.set.version(), is_settled);
+        Ok(())
+    }
+
+    /// Whether the store had data, but no set that this replica had learned. Then call [`Enrollment::infer_from_writers`].
+    pub fn lacks_stored_set(&self) -> bool {
+        self.is_resumed && matches!(self.storage, Storage::Current(_, false))
+    }
+
+    /// Takes the names under which the stored data was written. If `me` is among them, the others were replicas together with this
+    /// one, and it founds no set. Otherwise they may be this node's own earlier names. Returns whether founding is ruled out.
+    pub fn infer_from_writers(&mut self, mut writers: BTreeSet<NodeName>, me: &NodeName) -> bool {
+        let has_own = writers.remove(me);
+        self.was_shared = !writers.is_empty();
+        let (Stage::Newcomer(founding), true) = (&mut self.stage, has_own && self.was_shared) else { return false };
+        founding.co_writers = writers;
+        true
+    }
+
+    /// The record to store with the data, if it has changed since the last call.
+    pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
+        let (version, is_settled) = (self.set.version(), !matches!(self.stage, Stage::Newcomer(_)));
+        let is_trivial = version == 0 && !self.was_shared;
+        match &mut self.storage {
+            Storage::Final(last) => last.take(),
+            // A replica that has never met another one has nothing to remember.
+            Storage::Current(saved, was_settled) if is_trivial || (*saved, *was_settled) == (version, is_settled) => {
+                None
+            }
+            Storage::Current(..) => {
+                self.storage = Storage::Current(version, is_settled);
+                Some(ack_messages::append(Vec::new(), &Remembered { is_settled, set: self.set.records() }))
+            }
+        }
+    }
+
+    /// For a driver that stores the record in the background, after loading. From now on the replica gives and takes no
+    /// acknowledgement while [`Enrollment::unstored_growth`] returns a value.
+    pub fn store_in_background(&mut self) {
+        if !self.rules.lack(Mutant::AcksBeforeStoring) {
+            self.stored_growth = self.set.growth();
+        }
+    }
+
+    /// `Some` if the set has members that the disk lacks. The driver stores the record, and passes the value to
+    /// [`Acks::on_set_stored`](super::acks::Acks::on_set_stored).
+    pub fn unstored_growth(&self) -> Option<u64> {
+        Some(self.set.growth()).filter(|&growth| growth > self.stored_growth)
+    }
+
+    pub(super) fn on_stored(&mut self, growth: u64) {
+        self.stored_growth = self.stored_growth.max(growth);
+    }
+
+    /// The store has refused the last record, so [`Enrollment::take_unsaved`] returns it again.
+    pub fn save_failed(&mut self) {
+        if let Storage::Current(saved, _) = &mut self.storage {
+            *saved = u64::MAX;
+        }
+    }
+
+    /// The replica begins to leave: later changes are not stored.
+    pub fn stop_saving(&mut self) {
+        self.storage = Storage::Final(self.take_unsaved());
+        self.stored_growth = u64::MAX;
+    }
+
+    // --- input ---
+
+    /// Call it before [`Enrollment::set_peers`], with the census that the peers belong to.
+    pub fn set_census(&mut self, census: Arc<Census>) {
+        self.census = Some(census);
+    }
+
+    pub fn set_peers(&mut self, now: Instant, peers: Vec<ReplicaPeer>) {
+        let was_alone = self.live().next().is_none();
+        let has_changed = self.peers.as_ref() != Some(&peers);
+        self.answered.retain(|run| peers.iter().any(|peer| peer.is_live && peer.run == *run));
+        self.peers = Some(peers);
+        self.refresh(now);
+        if matches!(self.stage, Stage::Newcomer(_)) || has_changed && was_alone {
+            self.ask_by(now);
+        } else if has_changed {
+            self.ask_by(now + self.patience * AFTER_CHANGE);
+        }
+    }
+
+    /// Another member has sent a message. Its writes can arrive even if it leaves before it gets a seat.
+    pub fn on_message(&mut self) {
+        self.was_shared = true;
+    }
+
+    /// Merges a peer's set.
+    pub fn merge(&mut self, now: Instant, records: Vec<Record>) {
+        // Without a census this replica could not recognize its own seat. The peer sends the set again.
+        let Some(census) = self.census.clone() else { return };
+        self.set.merge(now, records, &census.me.name);
+        self.refresh(now);
+    }
+
+    /// A peer that has loaded data from its store has answered. Together they are all that is known of the old set.
+    pub fn on_resumed_peer(&mut self) {
+        if let Stage::Newcomer(founding) = &mut self.stage {
+            founding.co_writers.clear();
+        }
+    }
+
+    /// A live peer has answered, and its set is merged.
+    pub fn on_answer(&mut self, now: Instant, from: RunId, is_settled: bool, errands: &mut Vec<Errand>) {
+        if matches!(self.stage, Stage::Settled) {
+            return;
+        }
+        let is_first = !self.answered.contains(&from);
+        if is_first {
+            self.answered.push(from);
+        }
+        match self.stage {
+            Stage::Newcomer(_) if is_settled => self.settle(now),
+            Stage::Newcomer(_) => {
+                if is_first && (self.answered.len() == 1 || self.have_peers_answered()) {
+                    self.ask_by(now);
+                }
+                self.found_if_allowed(now);
+            }
+            _ => self.end_poll_if_won(now, errands),
+        }
+    }
+
+    /// Whether to send this set to a peer whose own set lacks something. Rate-limited, because two member tables may disagree for
+    /// a while, and so may the sets.
+    pub fn may_reply(&mut self, now: Instant) -> bool {
+        let may = self.census.is_some() && self.reply_at <= now;
+        if may {
+            self.reply_at = now + self.patience;
+        }
+        may
+    }
+
+    pub fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
+        let Testimony { standing, has_closed_store, set } = testimony;
+        // A replica with a stored copy of its own knows as much as that witness.
+        let is_keeper = has_closed_store && !self.is_resumed && !self.rules.lack(Mutant::IgnoresClosedStores);
+        if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {
+            founding.on_answer(census, from, standing, is_keeper);
+            self.merge(now, set);
+        }
+    }
+
+    /// An operator has forgotten a member that the member table does not list. Returns whether it was in the set.
+    pub fn forget(&mut self, now: Instant, name: &NodeName, errands: &mut Vec<Errand>) -> bool {
+        let was_in_the_way = match &mut self.stage {
+            Stage::Newcomer(founding) => founding.forget(name),
+            _ => false,
+        };
+        let was_in_set = self.set.vacate(now, name) || was_in_the_way;
+        if was_in_set {
+            self.announce(now, errands);
+        }
+        was_in_set
+    }
+
+    // --- time ---
+
+    pub fn deadline(&self) -> Option<Instant> {
+        earliest([self.ask_at, self.poll_at])
+    }
+
+    pub fn tick(&mut self, now: Instant, errands: &mut Vec<Errand>) {
+        if self.ask_at.take_if(|at| *at <= now).is_some() {
+            if matches!(self.stage, Stage::Newcomer(_)) {
+                self.learn(now, errands);
+            } else {
+                self.compare(now, errands);
+            }
+            self.rounds = self.rounds.wrapping_add(1);
+        }
+        if let (Some(_), Some(census)) = (self.poll_at.filter(|&at| at <= now), &self.census) {
+            self.stage = Stage::Polling { before: now - census.forget_dead };
+            self.poll_at = Some(now + self.patience * POLL);
+            self.answered.clear();
+            errands.extend(self.live().map(|peer| Errand::Ask(peer.run)));
+            self.end_poll_if_won(now, errands);
+        }
+    }
+
+    fn learn(&mut self, now: Instant, errands: &mut Vec<Errand>) {
+        let (asks_witnesses, is_first) = (self.have_peers_answered(), self.rounds == 0);
+        let peers = self.live().take(if is_first { ASKED_FIRST } else { ASKED_BEFORE_FOUNDING });
+        errands.extend(peers.map(|peer| Errand::Ask(peer.run)));
+        if let (Stage::Newcomer(founding), Some(census), true) = (&mut self.stage, &self.census, asks_witnesses) {
+            errands.extend(founding.next_round(census).map(Errand::AskWitness));
+        }
+        // With nobody to ask, the next census starts the next round.
+        if !errands.is_empty() {
+            self.ask_by(now + self.patience * (self.rounds / 4 + 1).min(LEARNING_MAX));
+        }
+    }
+
+    /// Asks the next peer, which answers with its set if that differs.
+    fn compare(&mut self, now: Instant, errands: &mut Vec<Errand>) {
+        let turn = self.writer.get().wrapping_add(self.rounds.into());
+        let Some(at) = turn.checked_rem(self.live().count() as u64) else { return };
+        errands.extend(self.live().nth(at as usize).map(|peer| Errand::Ask(peer.run)));
+        if !self.missing.is_empty() {
+            self.ask_by(now + self.patience * WHILE_ABSENT);
+        }
+    }
+
+    fn ask_by(&mut self, at: Instant) {
+        if self.census.is_some() {
+            self.ask_at = earliest([self.ask_at, Some(at)]);
+        }
+    }
+
+    // --- conclusions ---
+
+    /// Brings everything that follows from the set, the peers and the census up to date.
+    fn refresh(&mut self, now: Instant) {
+        let peers = self.peers.as_deref().unwrap_or_default();
+        if let Some(census) = &self.census {
+            self.set.observe(now, peers, census);
+        }
+        self.missing = self.set.missing(peers);
+        if !self.missing.is_empty() {
+            self.ask_by(now + self.patience * WHILE_ABSENT);
+        }
+        self.found_if_allowed(now);
+        let due = self.expiry();
+        if matches!(self.stage, Stage::Polling { .. }) && due.is_none_or(|due| now < due) {
+            self.stage = Stage::Settled;
+        }
+        if matches!(self.stage, Stage::Settled) {
+            self.poll_at = due;
+        }
+    }
+
+    fn have_peers_answered(&self) -> bool {
+        self.live().take(ASKED_BEFORE_FOUNDING).all(|peer| self.answered.contains(&peer.run))
+    }
+
+    fn found_if_allowed(&mut self, now: Instant) {
+        if let (Stage::Newcomer(founding), Some(census)) = (&self.stage, &self.census)
+            && self.have_peers_answered()
+            && founding.may_found(census)
+        {
+            self.settle(now);
+        }
+    }
+
+    fn settle(&mut self, now: Instant) {
+        (self.stage, self.answered) = (Stage::Settled, Vec::new());
+        self.refresh(now);
+    }
+
+    /// When to poll for the expiry of a seat. `None` if none is absent, or if too few replicas are live to win a poll.
+    fn expiry(&self) -> Option<Instant> {
+        let census = self.census()?;
+        let since = self.set.absent_since().filter(|_| self.is_majority(self.live().count()))?;
+        // Replicas take turns, so that usually only one polls.
+        let rank = self.live().take_while(|peer| peer.name < census.me.name).take(ASKED_BEFORE_FOUNDING).count();
+        Some(since + census.forget_dead + self.patience * rank as u32)
+    }
+
+    /// Whether this replica and so many others are more than half of the set.
+    fn is_majority(&self, others: usize) -> bool {
+        others >= (self.live().count() + self.missing.len()).div_ceil(2) || self.rules.lack(Mutant::ExpiresInMinority)
+    }
+
+    fn end_poll_if_won(&mut self, now: Instant, errands: &mut Vec<Errand>) {
+        if let Stage::Polling { before } = self.stage
+            && self.is_majority(self.answered.len())
+        {
+            self.stage = Stage::Settled;
+            self.set.expire(now, before);
+            self.announce(now, errands);
+        }
+    }
+
+    /// Tells all peers of a change that their member tables do not show.
+    fn announce(&mut self, now: Instant, errands: &mut Vec<Errand>) {
+        self.refresh(now);
+        errands.extend(self.live().map(|peer| Errand::Tell(peer.run)));
+    }
+}

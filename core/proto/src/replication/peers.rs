@@ -1,0 +1,147 @@
+//! The other members that have a collection or a log open: which of them to compare with, and what they have acknowledged.
+
+use alloc::vec::Vec;
+
+use super::acks::Acks;
+use super::partners::{Choice, Partners};
+use super::version_vector::{VersionVector, Writer};
+use crate::crdt::exchange::{Broken, Ended, Exchanges};
+use crate::crdt::messages::CollectionId;
+use crate::crdt::replica::ReplicaPeer;
+use crate::id::{NodeName, RunId};
+use crate::rng::Rng;
+use crate::time::{Duration, Instant, Now};
+
+/// How many other members must have a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Copies {
+    Others(usize),
+    /// So many that they and this member are more than half of the replica set. A member that is down stays in the set until it
+    /// leaves or is forgotten, and a node that has not learned the set confirms nothing.
+    Majority,
+    All,
+}
+
+#[derive(Debug)]
+pub struct Peers {
+    pub acks: Acks,
+    /// When a question is repeated.
+    patience: Duration,
+    partners: Partners,
+    exchanges: Exchanges,
+}
+
+impl Peers {
+    pub fn new(id: CollectionId, writer: Writer, patience: Duration) -> Peers {
+        let acks = Acks::new(id, writer, patience);
+        Peers { acks, patience, partners: Partners::default(), exchanges: Exchanges::default() }
+    }
+
+    /// How this member chooses the one that it compares with. `me`: its own name.
+    pub fn choose_by(&mut self, choice: Choice, me: NodeName) {
+        self.partners = Partners::new(choice, me);
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.acks.deadline().into_iter().chain(self.exchanges.deadline()).min()
+    }
+
+    pub fn live(&self) -> impl Iterator<Item = &ReplicaPeer> {
+        self.acks.replicas.live()
+    }
+
+    pub fn is_live(&self, run: RunId) -> bool {
+        self.live().any(|peer| peer.run == run)
+    }
+
+    /// Whether these are all other members of the replica set, including those that are down.
+    pub fn are_all(&self, runs: &[RunId]) -> bool {
+        let replicas = &self.acks.replicas;
+        replicas.has_peers() && replicas.missing().is_empty() && replicas.live().all(|peer| runs.contains(&peer.run))
+    }
+
+    /// Whether no other replica is live, and none may be hiding behind a seed that does not answer.
+    pub fn is_surely_alone(&self) -> bool {
+        self.live().next().is_none() && self.acks.replicas.may_be_complete_alone()
+    }
+
+    /// One that can be asked, and that is none of `others`.
+    pub fn draw(&mut self, rng: &mut Rng, others: &[RunId]) -> Option<RunId> {
+        let free = self.acks.replicas.live().filter(|peer| !others.contains(&peer.run));
+        self.partners.choose(rng, free)
+    }
+
+    /// The members in the order of their names. The first call says that they are known. Returns the waits that are over.
+    pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
+        self.partners.retain(&peers);
+        self.acks.set_peers(now, peers)
+    }
+
+    // --- exchanges ---
+
+    /// Begins to compare with a member; `None`: with one that is chosen. `known`: what this member has. Returns the number of the
+    /// exchange, which is in its [`Ended`]; `None`: there are too many already.
+    pub fn begin_exchange(&mut self, now: Now, with: Option<NodeName>, known: &VersionVector) -> Option<u64> {
+        self.exchanges.begin(now.mono, with, known.clone(), self.patience)
+    }
+
+    pub fn stop_exchange(&mut self, id: u64) {
+        self.exchanges.stop(id);
+    }
+
+    /// Whether a caller waits for an exchange with that member which had begun by then.
+    pub fn is_exchanging_with(&self, run: RunId, by: Instant) -> bool {
+        self.exchanges.is_with(run, by)
+    }
+
+    /// What a member had before the exchange with it; `None`: there is none.
+    pub fn known_by(&self, run: RunId) -> Option<&VersionVector> {
+        self.exchanges.known_by(run)
+    }
+
+    /// The next member that has to be asked for what it has.
+    pub fn next_exchange(&mut self, now: Now, rng: &mut Rng, ended: &mut Vec<Ended>) -> Option<RunId> {
+        let Peers { acks, partners, exchanges, .. } = self;
+        let peers = acks.replicas.peers();
+        exchanges.find(now.mono, peers, || partners.choose(rng, peers.iter().filter(|peer| peer.is_live)));
+        exchanges.end_broken(now.mono, peers, ended);
+        exchanges.next(now.mono, self.patience * 4)
+    }
+
+    /// So many events or entries have come from a member and were new.
+    pub fn has_received(&mut self, now: Now, from: RunId, count: u64) {
+        self.partners.has_answered(from);
+        self.exchanges.received(now.mono, from, count, self.patience * 4);
+    }
+
+    /// A page with so many events or entries went to a member.
+    pub fn has_served(&mut self, now: Now, to: RunId, count: u64, is_last: bool, ended: &mut Vec<Ended>) {
+        if let Some(peer) = self.acks.replicas.peers().iter().find(|peer| peer.run == to) {
+            self.exchanges.served(now.mono, peer, (count, is_last), self.patience, ended);
+        }
+    }
+
+    /// This member has everything that another one has, and got `count` events or entries since `began`. `theirs`: what the other one
+    /// knows. Returns whether it lacks something that an exchange is to bring it.
+    pub fn has_fetched(
+        &mut self,
+        now: Now,
+        from: RunId,
+        (began, count): (Instant, u64),
+        theirs: &VersionVector,
+        ended: &mut Vec<Ended>,
+    ) -> bool {
+        let peer = self.acks.replicas.peers().iter().find(|peer| peer.run == from);
+        ended.extend(peer.and_then(|peer| self.exchanges.fetched(now.mono, peer, (began, count), None)));
+        self.exchanges.compared(now.mono, (from, began), theirs, ended)
+    }
+
+    /// A member does not answer.
+    pub fn is_silent(&mut self, now: Now, from: RunId, (began, count): (Instant, u64), ended: &mut Vec<Ended>) {
+        self.partners.was_silent(from);
+        let peer = self.acks.replicas.peers().iter().find(|peer| peer.run == from);
+        let broken = Some(if self.is_live(from) { Broken::Silent } else { Broken::Gone });
+        ended.extend(peer.and_then(|peer| self.exchanges.fetched(now.mono, peer, (began, count), broken)));
+        self.exchanges.give_up(now.mono, from, broken, ended);
+    }
+}

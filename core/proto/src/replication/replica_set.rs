@@ -1,0 +1,313 @@
+//! The replica set: the members over which `wait` counts a majority.
+//!
+//! The member table cannot serve as the set. It is empty after a restart, a joiner does not get its dead entries, and a timer
+//! empties it on both sides of a partition. So each replica keeps one *seat* per member name, stores the seats with its data, and
+//! merges them with those of its peers. A seat is a register that holds the member's latest opening of the collection and a causal
+//! length (Yu and Rostad 2020): even means taken, odd means vacated.
+//!
+//! | a seat is vacated when | and not when |
+//! |---|---|
+//! | its member leaves, or closes the collection | its member dies, or restarts without opening the collection |
+//! | an operator forgets its member | the member table drops its entry |
+//! | it has been absent for `forget_dead`, and a majority of the set answers | |
+//!
+//! A live member that has the collection open always takes its seat again. Any other doubt leaves a seat taken, which can delay
+//! an acknowledgement but cannot make it false.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::census::{Census, Listed};
+use super::version_vector::Writer;
+use crate::crdt::replica::ReplicaPeer;
+use crate::id::{NodeName, RunId};
+use crate::rng::mix;
+use crate::time::Instant;
+use crate::view::MemberState;
+
+/// How many taken seats are recorded, so that a set fits into one message. Further replicas count while the member table lists them.
+pub const SEATS_MAX: usize = 2048;
+
+/// How many vacated seats are kept for replicas that return with an old set. Chosen. A seat that was dropped too early can be taken
+/// again by such a replica, and then expires like any absent one.
+pub const VACATED_MAX: usize = 256;
+
+/// A seat as it is sent and stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    name: String,
+    run: u64,
+    writer: u64,
+    /// These two order the openings under one name.
+    epoch: u64,
+    version: u64,
+    /// The causal length.
+    turn: u32,
+    /// For how many seconds a vacated seat had been taken.
+    tenure: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct ReplicaSet {
+    /// All seats but this member's own.
+    seats: BTreeMap<NodeName, Seat>,
+    taken: usize,
+    digest: u64,
+    /// Counts changes of the records.
+    version: u64,
+    /// The version at which a seat was last taken that had been free.
+    growth: u64,
+}
+
+#[derive(Debug)]
+struct Seat {
+    record: Record,
+    since: Instant,
+    /// The set's version when the record last changed.
+    changed: u64,
+    /// Since when no live run has had the collection open under this name.
+    absent_since: Option<Instant>,
+    /// A later run under this name that has not opened the collection.
+    successor: Option<RunId>,
+}
+
+impl Record {
+    /// A listed member that has the collection open as `writer`.
+    pub fn new(listed: &Listed, writer: Writer) -> Record {
+        let (name, run, writer) = (listed.name.as_str().into(), listed.run.get(), writer.get());
+        Record { name, run, writer, epoch: listed.epoch.0, version: listed.version.0, turn: 0, tenure: 0 }
+    }
+
+    fn is_taken(&self) -> bool {
+        self.turn.is_multiple_of(2)
+    }
+
+    fn supersedes(&self, other: &Record) -> bool {
+        if self.writer == other.writer {
+            self.turn > other.turn
+        } else if self.run == other.run {
+            self.version > other.version
+        } else {
+            (self.epoch, self.run) > (other.epoch, other.run)
+        }
+    }
+}
+
+impl Seat {
+    /// Whether the census shows that the seat's member has given it up. `is_open`: it is listed with the collection open.
+    fn is_given_up(&self, listed: Option<&Listed>, is_open: bool, census: &Census) -> bool {
+        let record = &self.record;
+        let Some(listed) = listed else {
+            return census.forgotten.iter().any(|&run| run.get() == record.run || Some(run) == self.successor);
+        };
+        let is_same_run = listed.run.get() == record.run;
+        match listed.state {
+            MemberState::Left => is_same_run || listed.epoch.0 > record.epoch,
+            _ => is_same_run && !is_open && listed.version.0 > record.version,
+        }
+    }
+}
+
+impl ReplicaSet {
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub fn growth(&self) -> u64 {
+        self.growth
+    }
+
+    /// The same at two replicas whose sets have the same openings. `own`: this replica's opening.
+    pub fn digest(&self, own: Writer) -> u64 {
+        // Full sets may differ for good, and must not be sent with every acknowledgement.
+        if self.taken == SEATS_MAX { 0 } else { self.digest.wrapping_add(mix(own.get())) }
+    }
+
+    pub fn records(&self) -> Vec<Record> {
+        self.seats.values().map(|seat| seat.record.clone()).collect()
+    }
+
+    pub fn has_others(&self) -> bool {
+        self.taken > 0
+    }
+
+    /// The members of the set that are not among the live `peers`.
+    pub fn missing(&self, peers: &[ReplicaPeer]) -> Vec<NodeName> {
+        let is_live = |name: &NodeName| find(peers, name).is_some_and(|peer| peer.is_live);
+        let seated = self.seats.iter().filter(|(name, seat)| seat.record.is_taken() && !is_live(name));
+        let unseated = peers.iter().filter(|peer| !peer.is_live && !self.seats.contains_key(&peer.name));
+        seated.map(|(name, _)| name).chain(unseated.map(|peer| &peer.name)).cloned().collect()
+    }
+
+    /// Whether a live run holds a seat although the member table does not show its opening yet.
+    pub fn awaits_metadata(&self, census: &Census) -> bool {
+        let is_running = |name, seat: &Seat| {
+            census.get(name).is_some_and(|listed| listed.is_live() && listed.run.get() == seat.record.run)
+        };
+        self.seats.iter().any(|(name, seat)| seat.absent_since.is_some() && is_running(name, seat))
+    }
+
+    /// Since when the seat that has been absent the longest has been so.
+    pub fn absent_since(&self) -> Option<Instant> {
+        self.seats.values().filter_map(|seat| seat.absent_since).min()
+    }
+
+    /// Applies what the member table shows. `peers`: the members that it lists with the collection open, sorted by name.
+    pub fn observe(&mut self, now: Instant, peers: &[ReplicaPeer], census: &Census) {
+        for peer in peers {
+            let Some(listed) = census.get(&peer.name) else { continue };
+            let old = self.seats.get(&peer.name).map(|seat| &seat.record);
+            if old.is_some_and(|old| old.is_taken() && old.writer == peer.writer.get()) {
+                continue;
+            }
+            let seen = Record::new(listed, peer.writer);
+            let record = match old {
+                None => seen,
+                Some(old) if seen.supersedes(old) => seen,
+                Some(old) if old.is_taken() || !peer.is_live => continue,
+                Some(old) if old.writer == seen.writer => Record { turn: old.turn.wrapping_add(1), ..old.clone() },
+                // The member table lags behind, and the next census shows the later opening.
+                Some(old) if old.run == seen.run => continue,
+                // This run's clock is behind its predecessor's.
+                Some(old) => Record { epoch: old.epoch.saturating_add(1), ..seen },
+            };
+            self.put(now, peer.name.clone(), record);
+        }
+        let mut given_up = Vec::new();
+        for (name, seat) in self.seats.iter_mut().filter(|(_, seat)| seat.record.is_taken()) {
+            let (listed, peer) = (census.get(name), find(peers, name));
+            if peer.is_some_and(|peer| peer.is_live) {
+                seat.absent_since = None;
+            } else if seat.is_given_up(listed, peer.is_some(), census) {
+                given_up.push(name.clone());
+            } else {
+                seat.absent_since.get_or_insert(now);
+                let successor = listed.filter(|listed| listed.epoch.0 > seat.record.epoch);
+                seat.successor = successor.map(|listed| listed.run).or(seat.successor);
+            }
+        }
+        given_up.iter().for_each(|name| _ = self.vacate(now, name));
+    }
+
+    /// Merges the records of a peer, a witness or the disk. Records with an invalid name, or with this member's, are skipped.
+    pub fn merge(&mut self, now: Instant, records: Vec<Record>, me: &NodeName) {
+        for record in records {
+            let Some(name) = NodeName::new(&record.name).ok().filter(|name| name != me) else { continue };
+            let is_news = match self.seats.get(&name) {
+                Some(seat) => record.supersedes(&seat.record),
+                // Otherwise two replicas would keep evicting each other's vacated seats.
+                None => record.is_taken() || self.seats.len() - self.taken < VACATED_MAX,
+            };
+            if is_news {
+                self.put(now, name, record);
+            }
+        }
+    }
+
+    /// Returns whether the seat was taken.
+    pub fn vacate(&mut self, now: Instant, name: &NodeName) -> bool {
+        let Some(seat) = self.seats.get(name).filter(|seat| seat.record.is_taken()) else { return false };
+        let (turn, tenure) = (seat.record.turn + 1, now.since(seat.since).as_secs());
+        self.put(now, name.clone(), Record { turn, tenure, ..seat.record.clone() });
+        true
+    }
+
+    /// Vacates the seats that have been absent since `before` or longer.
+    pub fn expire(&mut self, now: Instant, before: Instant) {
+        let expired = self.seats.iter().filter(|(_, seat)| seat.absent_since.is_some_and(|since| since <= before));
+        let names: Vec<NodeName> = expired.map(|(name, _)| name.clone()).collect();
+        names.iter().for_each(|name| _ = self.vacate(now, name));
+    }
+
+    fn put(&mut self, now: Instant, name: NodeName, record: Record) {
+        let old = self.seats.get(&name).filter(|old| old.record.is_taken());
+        let old = old.map(|old| (old.record.writer, old.since));
+        if let Some((writer, _)) = old {
+            (self.taken, self.digest) = (self.taken - 1, self.digest.wrapping_sub(mix(writer)));
+        }
+        if record.is_taken() {
+            if self.taken == SEATS_MAX {
+                return;
+            }
+            (self.taken, self.digest) = (self.taken + 1, self.digest.wrapping_add(mix(record.writer)));
+        }
+        self.version += 1;
+        if old.is_none() && record.is_taken() {
+            self.growth = self.version;
+        }
+        let since = old.map_or(now, |(_, since)| since);
+        self.seats.insert(name, Seat { record, since, changed: self.version, absent_since: None, successor: None });
+        if self.seats.len() - self.taken > VACATED_MAX {
+            self.evict();
+        }
+    }
+
+    /// Of the older half of the vacated seats, drops the one with the shortest tenure. So a stream of short-lived members does not
+    /// displace the long-lived ones, which old sets are the most likely to name.
+    fn evict(&mut self) {
+        let mut vacated: Vec<_> = self.seats.iter().filter(|(_, seat)| !seat.record.is_taken()).collect();
+        vacated.sort_unstable_by_key(|(_, seat)| seat.changed);
+        let shortest = vacated.iter().take(VACATED_MAX / 2).min_by_key(|(_, seat)| seat.record.tenure);
+        if let Some(name) = shortest.map(|(name, _)| (*name).clone()) {
+            self.seats.remove(&name);
+        }
+    }
+}
+
+fn find<'a>(peers: &'a [ReplicaPeer], name: &NodeName) -> Option<&'a ReplicaPeer> {
+    peers.binary_search_by(|peer| peer.name.cmp(name)).ok().map(|at| &peers[at])
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+    use crate::time::Duration;
+
+    fn name(text: &str) -> NodeName {
+        NodeName::new(text).unwrap()
+    }
+
+    fn record(name: &str, number: u64) -> Record {
+        Record { name: name.into(), run: number, writer: number, epoch: number, version: 1, turn: 0, tenure: 0 }
+    }
+
+    #[test]
+    fn short_lived_members_neither_grow_the_set_nor_displace_a_long_lived_one() {
+        let (me, mut set, mut now) = (name("me"), ReplicaSet::default(), Instant::ZERO);
+        set.merge(now, [record("server", 1)].into(), &me);
+        let old = set.records();
+        now = now + Duration::from_secs(3_600);
+        assert!(set.vacate(now, &name("server")));
+        for number in 2..3_000 {
+            let script = format!("script {number}");
+            set.merge(now, [record(&script, number)].into(), &me);
+            assert!(set.vacate(now, &name(&script)));
+        }
+        assert_eq!(set.records().len(), VACATED_MAX);
+        set.merge(now, old, &me);
+        assert_eq!(set.missing(&[]), []);
+    }
+
+    #[test]
+    fn a_peer_cannot_grow_the_set_beyond_its_bound() {
+        let mut set = ReplicaSet::default();
+        let records = (1..3_000).map(|number| record(&format!("n{number}"), number));
+        set.merge(Instant::ZERO, records.chain([record("bad\nname", 1)]).collect(), &name("me"));
+        assert_eq!(set.missing(&[]).len(), SEATS_MAX);
+    }
+
+    #[test]
+    fn a_later_opening_takes_a_vacated_seat_in_either_order_of_merging() {
+        let records = [Record { turn: 1, ..record("a", 1) }, record("a", 2)];
+        for order in [[0, 1], [1, 0]] {
+            let mut set = ReplicaSet::default();
+            set.merge(Instant::ZERO, order.map(|at| records[at].clone()).into(), &name("me"));
+            assert_eq!(set.missing(&[]), [name("a")]);
+        }
+    }
+}

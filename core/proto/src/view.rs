@@ -1,0 +1,299 @@
+//! The cluster as an application sees it: members, views of all members, and events. None of them ever changes.
+//! [`group`] has the members that match a [`filter`], and [`ring`] says which of them owns a key. [`meta_value`] has metadata with
+//! types. [`about`] has what a node knows of its dealings with a member. `json` writes members and views with serde, and reads them.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::net::SocketAddr;
+use core::ops::BitOr;
+
+use crate::id::{Epoch, Incarnation, NodeName, RunId};
+use crate::rng::Rng;
+use crate::time::{Duration, Instant};
+
+pub mod about;
+pub mod filter;
+pub mod group;
+mod json;
+pub mod meta_value;
+pub mod overview;
+pub mod ring;
+
+pub use about::{About, Traffic};
+pub use filter::Filter;
+pub use group::{Group, GroupChange};
+pub use json::Listed;
+pub use meta_value::MetaValue;
+pub use overview::Overview;
+pub use ring::Ring;
+
+/// The state of a member: SWIM §4.2, with leaving and dying kept apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub enum MemberState {
+    Alive = 1,
+    /// The member did not answer, and may still refute the suspicion.
+    Suspect = 2,
+    Dead = 3,
+    /// The member left gracefully.
+    Left = 4,
+}
+
+impl MemberState {
+    pub const ALL: [MemberState; 4] = [MemberState::Alive, MemberState::Suspect, MemberState::Dead, MemberState::Left];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            MemberState::Alive => "alive",
+            MemberState::Suspect => "suspect",
+            MemberState::Dead => "dead",
+            MemberState::Left => "left",
+        }
+    }
+}
+
+/// The metadata of a member: keys and values. Tags are such keys.
+pub type Meta = BTreeMap<Arc<str>, Arc<[u8]>>;
+
+/// The keys whose values differ between two maps, or parts of them, in their order.
+pub fn changed_keys<'a>(
+    before: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<[u8]>)>,
+    now: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<[u8]>)>,
+) -> impl Iterator<Item = &'a Arc<str>> {
+    let (mut before, mut now) = (before.into_iter().peekable(), now.into_iter().peekable());
+    core::iter::from_fn(move || {
+        loop {
+            let order = match (before.peek(), now.peek()) {
+                (Some((old, _)), Some((new, _))) => old.cmp(new),
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (None, None) => return None,
+            };
+            match order {
+                Ordering::Less => return before.next().map(|(key, _)| key),
+                Ordering::Greater => return now.next().map(|(key, _)| key),
+                Ordering::Equal if before.next() != now.peek().copied() => return now.next().map(|(key, _)| key),
+                Ordering::Equal => _ = now.next(),
+            }
+        }
+    })
+}
+
+/// One member as it was when the view or event was made.
+#[derive(Clone, Debug)]
+pub struct Member {
+    pub name: NodeName,
+    pub state: MemberState,
+    /// The address that others reach the member at, by UDP and TCP.
+    pub address: SocketAddr,
+    pub epoch: Epoch,
+    pub run: RunId,
+    pub incarnation: Incarnation,
+    /// When the member changed to `state`, on this node's monotonic clock.
+    pub since: Instant,
+    /// The version of bruit's protocol that the member speaks.
+    pub protocol: u32,
+    /// The member's option `app_version`.
+    pub app_version: u32,
+    pub meta: Arc<Meta>,
+    /// The member is this node itself.
+    pub is_local: bool,
+    /// The member is a neighbour of this node in the overlay.
+    pub is_neighbour: bool,
+}
+
+impl Member {
+    /// Whether the metadata has `key`, or has it with this value for `key=value`.
+    pub fn has(&self, key_or_key_value: &str) -> bool {
+        match key_or_key_value.split_once('=') {
+            None => self.meta.contains_key(key_or_key_value),
+            Some((key, value)) => self.meta.get(key).is_some_and(|v| **v == *value.as_bytes()),
+        }
+    }
+}
+
+/// All members at one moment, sorted by name. A view never changes and is shared: taking one copies a pointer.
+#[derive(Clone, Debug)]
+pub struct View {
+    /// Every change that an event reports increases it. The view already contains an event if `event.view <=
+    /// view.version`.
+    pub version: u64,
+    pub taken: Instant,
+    /// In the order of their names.
+    pub members: Arc<[Arc<Member>]>,
+    /// Round-trip times, in the order of `members`; zero if unknown.
+    pub rtt: Vec<Duration>,
+    /// The index of this node in `members`.
+    pub local: usize,
+}
+
+impl View {
+    pub fn local(&self) -> &Arc<Member> {
+        &self.members[self.local]
+    }
+
+    pub fn position(&self, name: &str) -> Option<usize> {
+        self.members.binary_search_by(|m| (*m.name).cmp(name)).ok()
+    }
+
+    pub fn find(&self, name: &str) -> Option<&Arc<Member>> {
+        self.position(name).map(|i| &self.members[i])
+    }
+
+    /// All members, in the order of their names. So does `for member in &*view`.
+    pub fn iter(&self) -> core::slice::Iter<'_, Arc<Member>> {
+        self.members.iter()
+    }
+
+    /// The members that are alive or suspected, and so worth sending to.
+    pub fn live(&self) -> impl Iterator<Item = &Arc<Member>> {
+        self.members.iter().filter(|m| m.state <= MemberState::Suspect)
+    }
+
+    /// The positions of up to `count` different random members that match, this node not among them. A suspected member
+    /// comes only if there are too few others.
+    pub fn draw(&self, rng: &mut Rng, count: usize, filter: &Filter) -> Vec<usize> {
+        let matches = |&at: &usize| at != self.local && filter.matches(&self.members[at]);
+        let mut found: Vec<usize> = (0..self.members.len()).filter(matches).collect();
+        rng.shuffle(&mut found);
+        found.sort_by_key(|&at| self.members[at].state);
+        found.truncate(count);
+        found
+    }
+
+    /// The live members with a tag: `key` or `key=value`.
+    pub fn with<'a>(&'a self, key_or_key_value: &'a str) -> impl Iterator<Item = &'a Arc<Member>> {
+        self.live().filter(move |m| m.has(key_or_key_value))
+    }
+}
+
+impl<'a> IntoIterator for &'a View {
+    type Item = &'a Arc<Member>;
+    type IntoIter = core::slice::Iter<'a, Arc<Member>>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter()
+    }
+}
+
+macro_rules! event_kinds {
+    ($($variant:ident = $bit:literal, $name:literal, $text:literal;)*) => {
+        /// The kind of an event. The values are bits, and `|` makes the mask that subscriptions take:
+        ///
+        /// ```
+        /// use bruit_proto::EventKind::{Dead, Join, Left};
+        ///
+        /// let mask: u32 = Join | Dead | Left;
+        /// assert_eq!(mask, Join.bit() + Dead.bit() + Left.bit());
+        /// ```
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[repr(u32)]
+        pub enum EventKind { $(#[doc = $text] $variant = 1 << $bit,)* }
+
+        impl EventKind {
+            pub const ALL: &'static [EventKind] = &[$(EventKind::$variant),*];
+
+            pub const fn bit(self) -> u32 {
+                self as u32
+            }
+
+            pub const fn name(self) -> &'static str {
+                match self { $(EventKind::$variant => $name,)* }
+            }
+        }
+    };
+}
+
+impl BitOr for EventKind {
+    type Output = u32;
+
+    fn bitor(self, other: EventKind) -> u32 {
+        self.bit() | other.bit()
+    }
+}
+
+impl BitOr<EventKind> for u32 {
+    type Output = u32;
+
+    fn bitor(self, other: EventKind) -> u32 {
+        self | other.bit()
+    }
+}
+
+event_kinds! {
+    Join = 0, "JOIN", "A new name is in the list of members, and the member is alive. With `membership = partial`: the member is a neighbour of this node now.";
+    Update = 1, "UPDATE", "A member's metadata or address changed. `changed` says which.";
+    Suspect = 2, "SUSPECT", "A member does not answer. Other members are asked to probe it.";
+    Alive = 3, "ALIVE", "A member refuted a suspicion, or is back: after it was considered dead, or as a new run with a higher epoch (`changed` has EPOCH).";
+    Dead = 4, "DEAD", "A suspected member did not refute the suspicion in time, and is considered dead. With `membership = partial`: a neighbour of this node does not answer.";
+    Left = 5, "LEFT", "A member left gracefully.";
+    Forgotten = 6, "FORGOTTEN", "A member was dead or had left for so long that it is no longer listed. With `membership = partial` also: a member is alive, but no longer a neighbour of this node.";
+    Conflict = 7, "CONFLICT", "Another run with a higher epoch has this node's name. This node no longer announces itself.";
+    Settled = 8, "SETTLED", "The first view is complete. This node has applied the member table of a seed, or every seed has failed once, and no new member appeared for three gossip intervals.";
+    Joined = 9, "JOINED", "A join ended. `count` contacts answered.";
+    LeaveDone = 10, "LEAVE_DONE", "Other members know that this node left, or the time for telling them is over (`status`).";
+    Overflow = 11, "OVERFLOW", "The inbox was full. `count` items were dropped.";
+    Warning = 12, "WARNING", "Something is wrong around this node, and `text` says what. If `status` is E_REFUSED, a member refused this node.";
+    Fatal = 13, "FATAL", "The node has failed. Calls that need it return E_FAILED.";
+    Receipt = 14, "RECEIPT", "The member has the message with this receipt (`id`), or nothing confirms that (`status` says why).";
+    Writable = 15, "WRITABLE", "After E_BUSY, there is room for messages to the member again.";
+    Gap = 16, "GAP", "This node missed `count` broadcasts of `member`, and no member keeps them any more. `id` is the sequence number of the first.";
+}
+
+/// Bits of `Event::changed`: how the member differs from `before`.
+pub mod changed {
+    pub const STATE: u32 = 1;
+    pub const META: u32 = 2;
+    pub const ADDRESS: u32 = 4;
+    pub const EPOCH: u32 = 8;
+    pub const INCARNATION: u32 = 16;
+
+    pub(super) const NAMES: [(u32, &str); 5] =
+        [(STATE, "STATE"), (META, "META"), (ADDRESS, "ADDRESS"), (EPOCH, "EPOCH"), (INCARNATION, "INCARNATION")];
+}
+
+/// One event. Fields that do not apply are zero or `None`.
+#[derive(Clone, Debug)]
+pub struct Event {
+    pub kind: EventKind,
+    pub changed: u32,
+    pub view: u64,
+    pub member: Option<Arc<Member>>,
+    pub before: Option<Arc<Member>>,
+    /// The number of the call that has ended (JOINED, LEAVE_DONE) or of the receipt (RECEIPT), or the sequence number
+    /// of the first broadcast that was missed (GAP).
+    pub id: u64,
+    pub count: u64,
+    /// 0 or an error code.
+    pub status: i32,
+    pub text: Option<Arc<str>>,
+}
+
+impl Event {
+    pub fn new(kind: EventKind, view: u64) -> Event {
+        Event { kind, changed: 0, view, member: None, before: None, id: 0, count: 0, status: 0, text: None }
+    }
+
+    /// Which keys of the member's metadata differ from before: those that are new, have another value, or are deleted.
+    pub fn changed_keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        let both = self.before.as_ref().zip(self.member.as_ref());
+        both.into_iter().flat_map(|(before, member)| changed_keys(&*before.meta, &*member.meta))
+    }
+
+    /// The runs that are members now (true), or no longer (false). Their sessions have to stay, or may go.
+    #[doc(hidden)]
+    pub fn runs(&self) -> impl Iterator<Item = (RunId, bool)> {
+        let member = self.member.as_ref();
+        let before = self.before.as_ref().filter(|before| member.is_some_and(|member| member.run != before.run));
+        let is_listed = self.kind != EventKind::Forgotten;
+        before.map(|before| (before.run, false)).into_iter().chain(member.map(|member| (member.run, is_listed)))
+    }
+
+    pub fn text(mut self, text: impl Into<String>) -> Event {
+        self.text = Some(text.into().into());
+        self
+    }
+}

@@ -1,0 +1,322 @@
+//! Machines and the nodes on them: how they start, end, pause, hang and slow down, and how their clocks run.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use ring::digest::{SHA256, digest};
+
+use super::collections::Collections;
+use super::packets::Unsent;
+use super::{BIRTH, NodeIndex, World, address};
+use crate::faulty_network::chance;
+use bruit_proto::config::Config;
+use bruit_proto::engine::{Engine, Identity};
+use bruit_proto::id::{Epoch, NodeName, RunId};
+use bruit_proto::message::Delivery;
+use bruit_proto::outbox::{Completion, Streamed};
+use bruit_proto::rng::mix;
+use bruit_proto::time::{Duration, Instant, Now, Wall, nanos};
+use bruit_proto::view::Event;
+use bruit_proto::wire::envelope::{Envelope, Limits, Replies, Sessions};
+use bruit_proto::wire::identity::{self, Verifier};
+
+/// How one machine's clocks differ from the world's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Clock {
+    /// The time that its monotonic clock showed when the world began.
+    pub uptime: Duration,
+    /// How much too fast it runs, in parts per million. Below zero it is slow.
+    pub drift_ppm: i64,
+    /// How many milliseconds its wall clock is ahead. Below zero it is behind.
+    pub wall_ms: i64,
+}
+
+impl Clock {
+    pub(super) fn mono(&self, at: Instant) -> Instant {
+        if self.drift_ppm == 0 {
+            return at + self.uptime;
+        }
+        let t = i128::from(at.as_nanos());
+        Instant::from_nanos((i128::from(nanos(self.uptime)) + t + t * i128::from(self.drift_ppm) / 1_000_000) as u64)
+    }
+
+    /// The time of the world when the monotonic clock shows `mono`, or the next nanosecond.
+    pub(super) fn world(&self, mono: Instant) -> Instant {
+        if *self == Clock::default() {
+            return mono;
+        }
+        let t = i128::from(mono.as_nanos()) - i128::from(nanos(self.uptime));
+        let rate = 1_000_000 + i128::from(self.drift_ppm);
+        Instant::from_nanos(((t * 1_000_000).div_euclid(rate) + 1).max(0) as u64)
+    }
+
+    pub(super) fn now(&self, at: Instant) -> Now {
+        let wall = (BIRTH + at.as_nanos() / 1_000_000).saturating_add_signed(self.wall_ms);
+        Now { mono: self.mono(at), wall: Wall(wall) }
+    }
+}
+
+pub(super) struct Node {
+    pub engine: Engine,
+    pub name: NodeName,
+    pub addr: SocketAddr,
+    pub run: RunId,
+    pub clock: Clock,
+    /// The number of its cluster: of its label and key. It can open packets with the same number.
+    pub label: u32,
+    pub up: bool,
+    /// Its machine has no power.
+    pub dark: bool,
+    pub state: Machine,
+    /// How long it needs for each input, and until when it is busy.
+    pub service: Duration,
+    pub busy: Instant,
+    /// Packets that wait to be read, and packets that a blocked machine has yet to send.
+    pub held: VecDeque<u32>,
+    pub unsent: Vec<Unsent>,
+    /// Datagrams were lost because `held` was full, and the engine does not know it yet.
+    pub overflowed: bool,
+    /// When the engine wants its next tick, and the time of the timer that is set.
+    pub deadline: Option<Instant>,
+    pub timer: Option<Instant>,
+    pub events: Vec<(Instant, Event)>,
+    pub messages: Vec<(Instant, Delivery)>,
+    /// Messages under topics that the application has stopped reading.
+    pub unread: BTreeMap<String, VecDeque<Delivery>>,
+    pub collections: Collections,
+    pub completions: Vec<Completion>,
+    pub streams: Vec<Streamed>,
+    pub config: Arc<Config>,
+    /// It sends the frames of a later version.
+    pub later: bool,
+    pub envelope: Option<Box<Envelope>>,
+    pub sessions: Option<Box<Sessions>>,
+    /// Exists with the option `identity`.
+    pub verifier: Option<Box<Verifier>>,
+    /// Handshakes that its envelope has to send, by datagram and by stream.
+    pub replies: [Replies; 2],
+    pub sent: (u64, u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Machine {
+    Running,
+    /// SIGSTOP: the node does nothing.
+    Paused,
+    /// Sends and receives hang, and timers run.
+    Blocked,
+    /// The same for memberlist. `stuck`: its prober waits in a send, so only the timers of suspicions run.
+    Hung {
+        stuck: bool,
+    },
+}
+
+impl World {
+    /// The process ends without leaving. Its machine answers that the port is closed.
+    pub fn kill(&mut self, i: NodeIndex) {
+        if self.nodes[i].up {
+            let run = self.nodes[i].run;
+            for j in self.paths.linked_with(i) {
+                self.break_link(j, run, Duration::from_millis(1));
+            }
+        }
+        self.end(i);
+    }
+
+    fn end(&mut self, i: NodeIndex) {
+        self.nodes[i].up = false;
+        self.nodes[i].dark = false;
+        self.moved.retain(|_, at| *at != i);
+        self.paths.forget(i);
+        for parcel in core::mem::take(&mut self.nodes[i].held) {
+            self.drop_parcel(parcel);
+        }
+        for unsent in core::mem::take(&mut self.nodes[i].unsent) {
+            self.drop_parcel(unsent.parcel);
+        }
+    }
+
+    /// The machine loses its power, so nothing answers.
+    pub fn power_off(&mut self, i: NodeIndex) {
+        self.end(i);
+        self.nodes[i].dark = true;
+    }
+
+    /// Starts a new run with the same name, which remembers nothing. It gets another address if one is given.
+    pub fn restart(&mut self, i: NodeIndex, addr: Option<SocketAddr>) {
+        self.renew_node(i, addr);
+        self.begin(i);
+    }
+
+    pub(super) fn begin(&mut self, i: NodeIndex) {
+        let topics = self.judges.as_ref().map(|judges| judges.topics.clone());
+        self.turn(i, |engine, now, out| {
+            topics.into_iter().for_each(|topics| engine.validate(now, topics, out));
+            engine.start(now, out);
+        });
+    }
+
+    /// Gives the machine another address, which no other node uses. The node is not informed.
+    pub fn readdress(&mut self, i: NodeIndex, addr: SocketAddr) {
+        self.moved.retain(|_, at| *at != i);
+        self.moved.insert(addr, i);
+        self.nodes[i].addr = addr;
+    }
+
+    /// Ends the node, and starts one with another name at its address. Returns the new node.
+    pub fn replace(&mut self, i: NodeIndex, name: &str) -> NodeIndex {
+        let (addr, config) = (self.nodes[i].addr, Config::clone(&self.nodes[i].config));
+        self.kill(i);
+        self.add_at(addr, name, config)
+    }
+
+    /// SIGSTOP: the node does nothing, and packets wait.
+    pub fn pause(&mut self, i: NodeIndex) {
+        self.nodes[i].state = Machine::Paused;
+    }
+
+    /// The anomaly of Lifeguard §V: sends and receives hang, and timers run. `resume` ends it.
+    pub fn block(&mut self, i: NodeIndex) {
+        self.nodes[i].state = Machine::Blocked;
+    }
+
+    /// The anomaly of Lifeguard §V as it affects memberlist: the prober waits in its first send, and fails when that
+    /// returns. The timers of suspicions run meanwhile. `resume` ends it.
+    pub fn hang(&mut self, i: NodeIndex) {
+        self.nodes[i].state = Machine::Hung { stuck: false };
+    }
+
+    /// SIGCONT, or the end of a block. The node first reads the packets that waited, and then handles its late timers.
+    pub fn resume(&mut self, i: NodeIndex) {
+        let stuck = self.nodes[i].state == (Machine::Hung { stuck: true }) && self.nodes[i].up;
+        self.nodes[i].state = Machine::Running;
+        for Unsent { parcel, mut fate, since } in core::mem::take(&mut self.nodes[i].unsent) {
+            for at in fate.arrivals.iter_mut().flatten() {
+                // The packet takes as long as it would have taken.
+                *at = self.now + at.since(since);
+            }
+            self.dispatch(parcel, fate);
+            self.drop_parcel(parcel);
+        }
+        // In memberlist two goroutines send and receive. Either can be the first.
+        let sender_first = stuck && chance(&mut self.rng, 0.5);
+        if sender_first {
+            self.turn(i, |engine, now, out| engine.unhang(now, out));
+        }
+        self.serve(i);
+        if stuck && !sender_first {
+            self.turn(i, |engine, now, out| engine.unhang(now, out));
+        }
+        self.on_time(i);
+    }
+
+    /// From now on the node needs that long for each input, and further ones wait. Zero: it needs no time.
+    pub fn slow(&mut self, i: NodeIndex, service: Duration) {
+        self.nodes[i].service = service;
+    }
+
+    /// Sets the wall clock forward or back, as an administrator or NTP may do.
+    pub fn step_wall(&mut self, i: NodeIndex, by_ms: i64) {
+        self.nodes[i].clock.wall_ms += by_ms;
+    }
+
+    pub(super) fn add_node(&mut self, addr: SocketAddr, name: &str, config: Config) -> NodeIndex {
+        let i = self.nodes.len();
+        // Nodes with equal options share them, so they stay in the processor's cache.
+        let same = self.nodes.last().map(|node| node.config.clone()).filter(|last| **last == config);
+        let node = self.new_node(name, addr, same.unwrap_or_else(|| Arc::new(config)), self.clock);
+        self.nodes.push(node);
+        self.settle_at(i, addr);
+        i
+    }
+
+    fn renew_node(&mut self, i: NodeIndex, addr: Option<SocketAddr>) {
+        let (name, config) = (self.nodes[i].name.clone(), self.nodes[i].config.clone());
+        let addr = addr.unwrap_or(self.nodes[i].addr);
+        self.kill(i);
+        let mut node = self.new_node(&name, addr, config, self.nodes[i].clock);
+        node.events = core::mem::take(&mut self.nodes[i].events);
+        node.messages = core::mem::take(&mut self.nodes[i].messages);
+        node.sent = self.nodes[i].sent;
+        node.service = self.nodes[i].service;
+        self.nodes[i] = node;
+        self.forget_broadcasts(i);
+        self.settle_at(i, addr);
+    }
+
+    fn settle_at(&mut self, i: NodeIndex, addr: SocketAddr) {
+        if addr != address(i) {
+            self.moved.insert(addr, i);
+        }
+    }
+
+    fn new_node(&mut self, name: &str, addr: SocketAddr, config: Arc<Config>, clock: Clock) -> Node {
+        self.runs += 1;
+        let run = RunId::new(mix(self.seed ^ mix(self.runs)).max(1)).expect("at least one");
+        let name = NodeName::new(name).expect("a valid name");
+        let mut seed = [0; 32];
+        seed[..8].copy_from_slice(&self.rng.next_u64().to_le_bytes());
+        let now = clock.now(self.now);
+        let me = Identity { name: name.clone(), epoch: Epoch::at(now.wall.0), run, address: addr };
+        let envelope = self.sealed.then(|| {
+            let limits = Limits { max_sessions: config.max_sessions, derive_rate: config.derive_rate };
+            Box::new(Envelope::new(&config.cluster, &config.keys, run, seed, limits))
+        });
+        let sessions = envelope.as_ref().map(|envelope| Box::new(envelope.sessions()));
+        let mut engine = Engine::new(config.clone(), me, now, seed);
+        #[cfg(feature = "swarm")]
+        engine.mutate(self.mutant);
+        let verifier = (!config.identity.is_empty()).then(|| {
+            // There are no files here, so the names of file and node decide the secret.
+            let secret = digest(&SHA256, [&config.identity, "/", &name].concat().as_bytes());
+            let secret = secret.as_ref().try_into().expect("SHA-256 has 32 bytes");
+            engine.prove_identity(identity::Identity::new(secret, None), self.runs, &[]);
+            Box::new(Verifier::new(&config.cluster, None, config.identity_required))
+        });
+        Node {
+            engine,
+            name,
+            addr,
+            run,
+            clock,
+            label: self.label(&config),
+            up: true,
+            dark: false,
+            state: Machine::Running,
+            service: Duration::ZERO,
+            busy: self.now,
+            held: VecDeque::new(),
+            unsent: Vec::new(),
+            overflowed: false,
+            deadline: None,
+            timer: None,
+            events: Vec::new(),
+            messages: Vec::new(),
+            unread: BTreeMap::new(),
+            collections: Collections::default(),
+            completions: Vec::new(),
+            streams: Vec::new(),
+            config,
+            later: self.later,
+            envelope,
+            sessions,
+            verifier,
+            replies: Default::default(),
+            sent: (0, 0),
+        }
+    }
+
+    /// Clusters with the same label and key have the same number.
+    fn label(&mut self, config: &Config) -> u32 {
+        let label = (config.cluster.clone(), config.keys.first().copied());
+        let known = self.labels.iter().position(|l| *l == label);
+        known.unwrap_or_else(|| {
+            self.labels.push(label);
+            self.labels.len() - 1
+        }) as u32
+    }
+}

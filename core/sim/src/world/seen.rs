@@ -1,0 +1,321 @@
+//! What can be read of a world: the state of its nodes, what they reported, and counts.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::machine::Machine;
+use super::{NodeIndex, World};
+use bruit_proto::config::Config;
+use bruit_proto::engine::Engine;
+use bruit_proto::id::{NodeName, RunId};
+use bruit_proto::message::Delivery;
+use bruit_proto::outbox::{Completion, Streamed};
+use bruit_proto::rng::mix;
+use bruit_proto::time::{Instant, Now};
+use bruit_proto::view::{Event, EventKind, MemberState, View};
+use bruit_proto::wire::envelope::Reject;
+
+/// Packets and bytes that were sent, by the kind of a packet's first frame. Headers and envelopes are included.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Traffic {
+    pub packets: [u64; KINDS],
+    pub bytes: [u64; KINDS],
+}
+
+/// All kinds of frames are below this number.
+pub const KINDS: usize = 64;
+
+impl Default for Traffic {
+    fn default() -> Traffic {
+        Traffic { packets: [0; KINDS], bytes: [0; KINDS] }
+    }
+}
+
+impl Traffic {
+    pub fn all_packets(&self) -> u64 {
+        self.packets.iter().sum()
+    }
+
+    pub fn all_bytes(&self) -> u64 {
+        self.bytes.iter().sum()
+    }
+
+    pub fn add(&mut self, more: &Traffic) {
+        for kind in 0..KINDS {
+            self.packets[kind] += more.packets[kind];
+            self.bytes[kind] += more.bytes[kind];
+        }
+    }
+
+    /// What was added since `before`.
+    pub fn since(&self, before: &Traffic) -> Traffic {
+        let less = |now: &[u64; KINDS], then: &[u64; KINDS]| core::array::from_fn(|kind| now[kind] - then[kind]);
+        Traffic { packets: less(&self.packets, &before.packets), bytes: less(&self.bytes, &before.bytes) }
+    }
+}
+
+/// How many packets were sent, and what the network did to them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fates {
+    pub sent: u64,
+    /// At random, because of cuts or blocked protocols, or because they were too large or too many.
+    pub lost: u64,
+    pub duplicated: u64,
+    pub damaged: u64,
+    /// Delivered to a running node.
+    pub received: u64,
+    /// Delayed by `late` or `reorder`.
+    pub delayed: u64,
+    /// Broadcasts of other nodes that applications got. Each application gets each of them once.
+    pub new_messages: u64,
+}
+
+impl Fates {
+    /// What was added since `before`.
+    pub fn since(&self, before: &Fates) -> Fates {
+        Fates {
+            sent: self.sent - before.sent,
+            lost: self.lost - before.lost,
+            duplicated: self.duplicated - before.duplicated,
+            damaged: self.damaged - before.damaged,
+            received: self.received - before.received,
+            delayed: self.delayed - before.delayed,
+            new_messages: self.new_messages - before.new_messages,
+        }
+    }
+
+    /// How many packets were not lost.
+    pub fn accepted(&self) -> u64 {
+        self.sent - self.lost
+    }
+
+    /// How many packets there were on the way, duplicates included.
+    pub fn copies(&self) -> u64 {
+        self.accepted() + self.duplicated
+    }
+
+    /// The share of the sent packets that was lost. This and all other shares are 0 if there was nothing to count.
+    pub fn loss_rate(&self) -> f64 {
+        share(self.lost, self.sent)
+    }
+
+    /// The share of the accepted packets that was duplicated.
+    pub fn duplicate_rate(&self) -> f64 {
+        share(self.duplicated, self.accepted())
+    }
+
+    /// The share of the accepted packets that was delayed.
+    pub fn delay_rate(&self) -> f64 {
+        share(self.delayed, self.accepted())
+    }
+
+    /// The share of all copies that was delivered. Packets that are on their way count as not delivered yet.
+    pub fn delivery_rate(&self) -> f64 {
+        share(self.received, self.copies())
+    }
+
+    /// The number of new messages for each delivered packet.
+    pub fn new_message_rate(&self) -> f64 {
+        share(self.new_messages, self.received)
+    }
+}
+
+fn share(part: u64, all: u64) -> f64 {
+    if all == 0 { 0.0 } else { part as f64 / all as f64 }
+}
+
+impl World {
+    pub fn view(&mut self, i: NodeIndex) -> Arc<View> {
+        let now = self.nodes[i].clock.now(self.now);
+        self.nodes[i].engine.view(now)
+    }
+
+    /// The fence of a claim that node `i` does not know to be lost.
+    pub fn fence(&self, i: NodeIndex, claim: u64) -> Option<u64> {
+        self.nodes[i].engine.fence(self.nodes[i].clock.now(self.now), claim)
+    }
+
+    pub fn engine(&self, i: NodeIndex) -> &Engine {
+        &self.nodes[i].engine
+    }
+
+    /// How many nodes were ever added.
+    pub fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    pub fn is_up(&self, i: NodeIndex) -> bool {
+        self.nodes[i].up
+    }
+
+    pub fn is_running(&self, i: NodeIndex) -> bool {
+        self.nodes[i].up && self.nodes[i].state == Machine::Running
+    }
+
+    pub fn name(&self, i: NodeIndex) -> &NodeName {
+        &self.nodes[i].name
+    }
+
+    pub fn config(&self, i: NodeIndex) -> &Arc<Config> {
+        &self.nodes[i].config
+    }
+
+    pub fn address(&self, i: NodeIndex) -> SocketAddr {
+        self.nodes[i].addr
+    }
+
+    pub fn run_id(&self, i: NodeIndex) -> RunId {
+        self.nodes[i].run
+    }
+
+    pub fn events(&self, i: NodeIndex) -> &[(Instant, Event)] {
+        &self.nodes[i].events
+    }
+
+    /// Takes the events, so they are not kept any longer.
+    pub fn take_events(&mut self, i: NodeIndex) -> Vec<(Instant, Event)> {
+        core::mem::take(&mut self.nodes[i].events)
+    }
+
+    /// The messages that `i` received, in all its runs.
+    pub fn messages(&self, i: NodeIndex) -> &[(Instant, Delivery)] {
+        &self.nodes[i].messages
+    }
+
+    /// Takes the messages, so they are not kept any longer.
+    pub fn take_messages(&mut self, i: NodeIndex) -> Vec<(Instant, Delivery)> {
+        core::mem::take(&mut self.nodes[i].messages)
+    }
+
+    pub fn completions(&self, i: NodeIndex) -> &[Completion] {
+        &self.nodes[i].completions
+    }
+
+    /// The same, and forgets them.
+    pub fn take_completions(&mut self, i: NodeIndex) -> Vec<Completion> {
+        core::mem::take(&mut self.nodes[i].completions)
+    }
+
+    /// The time on the clocks of a node's machine.
+    pub fn now_at(&self, i: NodeIndex) -> Now {
+        self.nodes[i].clock.now(self.now)
+    }
+
+    pub fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    /// What the byte streams of its present run reported.
+    pub fn streams(&self, i: NodeIndex) -> &[Streamed] {
+        &self.nodes[i].streams
+    }
+
+    /// Packets and bytes that `i` sent, in all its runs.
+    pub fn sent_by(&self, i: NodeIndex) -> (u64, u64) {
+        self.nodes[i].sent
+    }
+
+    /// What all nodes sent since the world began.
+    pub fn traffic(&self) -> &Traffic {
+        &self.traffic
+    }
+
+    /// What happened to all packets since the world began.
+    pub fn fates(&self) -> Fates {
+        self.fates
+    }
+
+    /// How many entries of the queue were done.
+    pub fn steps(&self) -> u64 {
+        self.steps
+    }
+
+    /// How many entries wait in the queue: packets on their way, timers and planned actions.
+    pub fn pending(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// How many packets the envelope refused, or would have refused.
+    pub fn refused(&self) -> u64 {
+        self.refused
+    }
+
+    /// How many packets the real envelope refused, by its reasons in the order of `Reject::ALL`.
+    pub fn rejects(&self) -> &[u64; Reject::ALL.len()] {
+        &self.rejects
+    }
+
+    /// When the last packet arrives that is on its way now.
+    pub fn last_arrival(&self) -> Instant {
+        self.last_arrival
+    }
+
+    /// How many packets wait to be read by `i`.
+    pub fn held(&self, i: NodeIndex) -> usize {
+        self.nodes[i].held.len()
+    }
+
+    /// How many datagrams were lost because a receive queue was full.
+    pub fn overflowed(&self) -> u64 {
+        self.overflowed
+    }
+
+    /// A hash over everything that happened. Equal runs have equal traces.
+    pub fn trace(&self) -> u64 {
+        mix(self.trace ^ mix(self.traffic.all_packets() ^ self.traffic.all_bytes().rotate_left(32)))
+    }
+
+    /// How many members `i` lists as alive, itself included.
+    pub fn live(&mut self, i: NodeIndex) -> usize {
+        self.view(i).members.iter().filter(|m| m.state == MemberState::Alive).count()
+    }
+
+    /// The state in which `i` lists `of`.
+    pub fn state(&mut self, i: NodeIndex, of: NodeIndex) -> Option<MemberState> {
+        let name = self.nodes[of].name.clone();
+        self.view(i).find(&name).map(|m| m.state)
+    }
+
+    /// Whether every node of `nodes` lists exactly `n` members as alive.
+    pub fn all_list(&mut self, nodes: &[NodeIndex], n: usize) -> bool {
+        nodes.iter().all(|&i| self.live(i) == n)
+    }
+
+    /// Whether all nodes that run and have not left list exactly each other, and suspect none.
+    pub fn agree(&mut self) -> bool {
+        let stays = |i: &NodeIndex| self.is_running(*i) && self.nodes[*i].engine.local().state == MemberState::Alive;
+        let nodes: Vec<NodeIndex> = (0..self.nodes.len()).filter(stays).collect();
+        let mut right = None;
+        nodes.iter().all(|&i| self.lists_exactly(i, &nodes, &mut right))
+    }
+
+    /// Whether `i` lists exactly `nodes`, and suspects none of them. `right` is the fingerprint of a table that was
+    /// found to be right. A table with the same fingerprint needs no further check.
+    pub fn lists_exactly(&self, i: NodeIndex, nodes: &[NodeIndex], right: &mut Option<u64>) -> bool {
+        let engine = &self.nodes[i].engine;
+        if engine.live() != nodes.len() || engine.suspects() > 0 {
+            return false;
+        }
+        let fingerprint = Some(engine.fingerprint());
+        let alive = |&j: &NodeIndex| engine.state(&self.nodes[j].name) == Some(MemberState::Alive);
+        if fingerprint != *right && !nodes.iter().all(alive) {
+            return false;
+        }
+        *right = fingerprint;
+        true
+    }
+
+    /// How many events of one kind `i` reported about one member.
+    pub fn count(&self, i: NodeIndex, kind: EventKind, about: NodeIndex) -> usize {
+        let name = &self.nodes[about].name;
+        let about = |e: &Event| e.kind == kind && e.member.as_ref().is_some_and(|m| m.name == *name);
+        self.nodes[i].events.iter().filter(|(_, e)| about(e)).count()
+    }
+}

@@ -1,0 +1,83 @@
+//! Random clusters with random faults, and the rules that must hold: the first seeds of `make swarm`.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+
+use bruit_proto::engine::Mutant;
+use bruit_sim::check::Rule;
+use bruit_sim::swarm::{Coverage, Outcome, Plan, run_twice, run_with};
+
+/// How many seeds run. Together they must hit every coverage point.
+const SEEDS: u64 = 300;
+
+/// Runs the first seeds on all cores.
+fn outcomes(seeds: u64) -> Vec<Outcome> {
+    let next = AtomicU64::new(0);
+    let worker = || {
+        let mine = std::iter::from_fn(|| Some(next.fetch_add(1, Ordering::Relaxed)).filter(|&seed| seed < seeds));
+        mine.map(|seed| run_twice(&Plan::draw(seed))).collect::<Vec<_>>()
+    };
+    let cores = thread::available_parallelism().map_or(1, |n| n.get());
+    thread::scope(|scope| {
+        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(worker)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("a seed panicked: see above")).collect()
+    })
+}
+
+#[test]
+fn all_rules_hold_and_all_coverage_points_are_hit() {
+    let mut coverage = Coverage::default();
+    let mut failed = Vec::new();
+    for outcome in outcomes(SEEDS) {
+        coverage.add(&outcome.coverage);
+        if let Some(violation) = outcome.violation {
+            failed.push(format!("seed {}: {violation}\n  make swarm SEEDS=1 FIRST={}", outcome.seed, outcome.seed));
+        }
+    }
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
+    assert!(coverage.missed().is_empty(), "never hit: {}", coverage.missed().join(", "));
+}
+
+/// A receipt was due "at once", at the time zero. The simulator took that for a stall as long as the member's life, so its probes ended
+/// half a minute late, in a calm cluster.
+#[test]
+fn a_deadline_that_has_passed_when_it_is_set_is_no_stall() {
+    assert_eq!(run_with(&Plan::draw(92_000_179), None).violation.map(|v| v.to_string()), None);
+}
+
+/// The first member was about to leave when the faults ended. It was not started again, and all were compared with it.
+#[test]
+fn a_member_that_is_about_to_leave_does_not_count_as_healed() {
+    assert_eq!(run_with(&Plan::draw(200_001_575), None).violation.map(|v| v.to_string()), None);
+}
+
+/// For each rule that an engine can break, the checks that may notice it first.
+const CAUGHT_BY: [(Mutant, &[Rule]); 17] = [
+    (Mutant::DeadReturn, &[Rule::Transition]),
+    (Mutant::LeftReturn, &[Rule::Transition]),
+    (Mutant::Hasty, &[Rule::Transition]),
+    (Mutant::Forgetful, &[Rule::Monotone]),
+    (Mutant::Usurper, &[Rule::Owner]),
+    (Mutant::Dreamer, &[Rule::Foreign]),
+    (Mutant::Gullible, &[Rule::Own]),
+    (Mutant::Resigned, &[Rule::Agreement, Rule::FalseDeath]),
+    (Mutant::Secretive, &[Rule::Story]),
+    (Mutant::Hoarder, &[Rule::Memory]),
+    (Mutant::Babbler, &[Rule::Traffic]),
+    (Mutant::Incurious, &[Rule::Agreement]),
+    (Mutant::Nervous, &[Rule::Peace]),
+    (Mutant::Parrot, &[Rule::Once]),
+    (Mutant::Careless, &[Rule::Delivered]),
+    (Mutant::Stammerer, &[Rule::Messages]),
+    (Mutant::Credulous, &[Rule::Queries]),
+];
+
+#[test]
+fn the_check_for_a_rule_notices_an_engine_that_breaks_it() {
+    assert_eq!(CAUGHT_BY.len(), Mutant::ALL.len());
+    for (mutant, rules) in CAUGHT_BY {
+        let noticed = (0..100).find_map(|seed| run_with(&Plan::draw(seed), Some(mutant)).violation.map(|v| (seed, v)));
+        let (seed, violation) = noticed.unwrap_or_else(|| panic!("no check notices {mutant:?}"));
+        assert!(rules.contains(&violation.rule), "{mutant:?}, seed {seed}: {violation}");
+    }
+}

@@ -1,0 +1,123 @@
+//! Whole engines in the simulator, with what the swarms `one_holder` and `one_group` do to them.
+
+use bruit_proto::config::Config;
+use bruit_proto::consensus::mutants::Mutant;
+use bruit_proto::engine::Claim;
+use bruit_proto::outbox::{Agreed, Completion};
+use bruit_proto::time::{Duration, Instant};
+use bruit_proto::view::EventKind;
+use bruit_proto::wire::agreement::{Answer, Write};
+use bruit_proto::wire::announcement::Process;
+use bruit_sim::{NodeIndex, World};
+
+use super::Check;
+
+pub const LEASE: Duration = Duration::from_secs(4);
+
+pub struct Cluster {
+    pub world: World,
+    pub nodes: Vec<NodeIndex>,
+    mutant: Option<Mutant>,
+}
+
+pub fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+pub fn config(voters: &str) -> Config {
+    let mut config = Config::new();
+    for (option, value) in [("quorum", voters), ("quorum_lease", "4s"), ("heal_interval", "3s")] {
+        config.set(option, value).unwrap();
+    }
+    config
+}
+
+impl Cluster {
+    /// Members n0, n1 and so on, whose group grants claims.
+    pub fn formed(seed: u64, size: usize, voters: &str, mutant: Option<Mutant>) -> Result<Cluster, String> {
+        let mut world = World::new(seed);
+        let nodes = world.cluster(size, &config(voters));
+        world.acquaint(&nodes);
+        let mut cluster = Cluster { world, nodes: nodes.clone(), mutant };
+        nodes.iter().for_each(|&i| cluster.prepare(i));
+        let claim = cluster.claim(nodes[0], b"first", 1).ok_or("the first claim is refused")?;
+        cluster.until("the group grants claims", secs(30), |world| world.fence(nodes[0], claim).is_some())?;
+        cluster.release(nodes[0], claim);
+        Ok(cluster)
+    }
+
+    fn prepare(&mut self, i: NodeIndex) {
+        let mutant = self.mutant;
+        self.world.call(i, |engine, _, _| {
+            engine.break_agreement(mutant);
+            engine.set_process(Process { id: i as u32, marker: 3 });
+        });
+    }
+
+    /// A new member, which has no seeds.
+    pub fn add(&mut self, name: &str, voters: &str) -> NodeIndex {
+        let i = self.world.add(name, config(voters));
+        self.prepare(i);
+        self.nodes.push(i);
+        i
+    }
+
+    /// Starts another run of that member, which knows nobody.
+    pub fn restart(&mut self, i: NodeIndex) {
+        self.world.restart(i, None);
+        self.prepare(i);
+    }
+
+    pub fn join(&mut self, i: NodeIndex) {
+        let others: Vec<_> = self.nodes.iter().filter(|&&j| j != i).map(|&j| vec![self.world.address(j)]).collect();
+        // A member that leaves refuses.
+        let _ = self.world.call(i, |engine, now, out| engine.join(now, &others, out));
+    }
+
+    pub fn now(&self) -> Instant {
+        self.world.now().mono
+    }
+
+    pub fn until(&mut self, what: &str, limit: Duration, is_so: impl FnMut(&mut World) -> bool) -> Check {
+        self.world.run_until(limit, is_so).map(drop).ok_or_else(|| format!("not within {limit:?}: {what}"))
+    }
+
+    pub fn claim(&mut self, i: NodeIndex, key: &[u8], permits: u32) -> Option<u64> {
+        let how = Claim { permits, ..Claim::default() };
+        self.world.call(i, |engine, now, out| engine.claim(now, &key.into(), how, out)).ok()
+    }
+
+    pub fn release(&mut self, i: NodeIndex, claim: u64) {
+        self.world.call(i, |engine, now, out| engine.release(now, claim, out));
+    }
+
+    /// Returns the claim and its fencing token.
+    pub fn lock(&mut self, i: NodeIndex, key: &[u8]) -> Result<(u64, u64), String> {
+        let claim = self.claim(i, key, 1).ok_or("the claim is refused")?;
+        let what = format!("{} gets a free lock", self.world.name(i));
+        self.until(&what, secs(60), |world| world.fence(i, claim).is_some())?;
+        Ok((claim, self.world.fence(i, claim).unwrap()))
+    }
+
+    pub fn write(&mut self, i: NodeIndex, key: &[u8], expected: Option<u64>) -> Result<Answer, String> {
+        let writes = vec![Write { key: key.into(), value: Some(key.into()), expected }];
+        let number = self.world.call(i, |engine, now, out| engine.write_agreed(now, writes, out));
+        self.answer(i, number.map_err(|e| e.text)?)
+    }
+
+    pub fn answer(&mut self, i: NodeIndex, number: u64) -> Result<Answer, String> {
+        let answer = |world: &World| {
+            world.completions(i).iter().find_map(|completion| match completion {
+                Completion::Agreed(Agreed::Done { number: done, answer }) if *done == number => Some(*answer),
+                _ => None,
+            })
+        };
+        self.until("the voters answer", secs(20), |world| answer(world).is_some())?;
+        answer(&self.world).flatten().ok_or_else(|| "the session has ended before the answer".into())
+    }
+
+    pub fn has_warned(&self, i: NodeIndex, about: &str) -> bool {
+        let mut warnings = self.world.events(i).iter().filter(|(_, event)| event.kind == EventKind::Warning);
+        warnings.any(|(_, event)| format!("{:?}", event.text).contains(about))
+    }
+}

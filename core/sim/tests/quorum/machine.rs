@@ -1,0 +1,303 @@
+//! The replicated state machine alone: what each command does.
+
+use std::collections::BTreeMap;
+
+use bruit_proto::consensus::machine::{Effects, Machine};
+use bruit_proto::id::{NodeName, RunId};
+use bruit_proto::rng::Rng;
+use bruit_proto::time::Duration;
+use bruit_proto::wire::agreement::{Act, Answer, Bytes, Command, Refusal, Session, Standing, Watch, Write};
+
+struct Group {
+    machine: Machine,
+    sessions: BTreeMap<u64, Session>,
+    numbers: u64,
+    /// Claims that were granted after they had waited.
+    granted: Vec<(u64, u64)>,
+}
+
+fn name(run: u64) -> NodeName {
+    NodeName::new(&format!("m{run}")).unwrap()
+}
+
+fn bytes(text: &str) -> Bytes {
+    text.as_bytes().into()
+}
+
+impl Group {
+    /// A generation that grants, with sessions of the runs 1 to `runs`.
+    fn new(runs: u64) -> Group {
+        let mut group =
+            Group { machine: Machine::default(), sessions: BTreeMap::new(), numbers: 0, granted: Vec::new() };
+        group.machine.begin(7, Duration::from_secs(10));
+        group.apply(&Command::Resume);
+        (1..=runs).for_each(|run| group.open(run));
+        group
+    }
+
+    /// Through the bytes of the log.
+    fn apply(&mut self, command: &Command) {
+        let mut bytes = Vec::new();
+        command.write(&mut bytes);
+        assert_eq!(Command::read(&bytes).as_ref(), Ok(command));
+        let mut effects = Effects::default();
+        self.machine.apply(command, &mut effects);
+        self.granted = effects.granted.iter().map(|(run, number)| (run.get(), *number)).collect();
+    }
+
+    fn open(&mut self, run: u64) {
+        let session = Session { run: RunId::new(run).unwrap(), ticket: self.machine.last() };
+        self.apply(&Command::Open { session, name: name(run) });
+        assert!(self.machine.has(session));
+        self.sessions.insert(run, session);
+    }
+
+    /// The number and the answer of an act.
+    fn act(&mut self, run: u64, act: Act) -> (u64, Answer) {
+        self.numbers += 1;
+        let number = self.numbers;
+        (number, self.repeat(run, number, act))
+    }
+
+    fn repeat(&mut self, run: u64, number: u64, act: Act) -> Answer {
+        let session = self.sessions[&run];
+        self.apply(&Command::Act { session, number, settled: number.saturating_sub(9), act });
+        self.machine.answers(session.run, number).find(|&(n, _)| n == number).expect("it was answered").1
+    }
+
+    fn lock(&mut self, run: u64, key: &str) -> (u64, Answer) {
+        self.act(run, Act::Claim { key: bytes(key), permits: 1, priority: 0, waits: true })
+    }
+
+    fn standing(&self, run: u64, claim: u64) -> Standing {
+        self.machine.standing((RunId::new(run).unwrap(), claim))
+    }
+
+    fn fence(&self, run: u64, claim: u64) -> u64 {
+        match self.standing(run, claim) {
+            Standing::Holds(fence) => fence,
+            other => panic!("{run} does not hold {claim}: {other:?}"),
+        }
+    }
+}
+
+fn put(key: &str, value: &str, expected: Option<u64>) -> Write {
+    Write { key: bytes(key), value: Some(bytes(value)), expected }
+}
+
+#[test]
+fn a_lock_goes_to_those_that_wait_in_their_order_and_its_fence_grows() {
+    let mut group = Group::new(4);
+    let claims: Vec<u64> = (1..=4).map(|run| group.lock(run, "a").0).collect();
+    let mut last = 7 << 32;
+    for run in 1..=4 {
+        let claim = claims[run as usize - 1];
+        let fence = group.fence(run, claim);
+        assert!(fence > last);
+        last = fence;
+        assert!((run + 1..=4).all(|later| group.standing(later, claims[later as usize - 1]) == Standing::Waits));
+        assert_eq!(group.act(run, Act::Release { claim, fence }).1, Answer::Ended);
+        let next: Vec<_> = (run < 4).then(|| (run + 1, claims[run as usize])).into_iter().collect();
+        assert_eq!(group.granted, next, "one is woken");
+    }
+    assert_eq!(group.machine.get(b"a"), None);
+}
+
+#[test]
+fn a_release_names_its_grant() {
+    let mut group = Group::new(2);
+    let (claim, answer) = group.lock(1, "a");
+    let fence = group.fence(1, claim);
+    assert_eq!(answer, Answer::Granted(fence));
+    for other in [0, fence - 1, fence + 1] {
+        assert_eq!(group.act(1, Act::Release { claim, fence: other }).1, Answer::Lost);
+    }
+    assert_eq!(group.act(2, Act::Release { claim, fence }).1, Answer::Lost, "somebody else's");
+    assert_eq!(group.standing(1, claim), Standing::Holds(fence));
+}
+
+#[test]
+fn a_repeated_act_changes_nothing_and_gets_the_same_answer() {
+    let mut group = Group::new(2);
+    let (number, answer) = group.act(1, Act::Write { writes: vec![put("a", "1", Some(0))] });
+    let before = group.machine.clone();
+    assert_eq!(group.repeat(1, number, Act::Write { writes: vec![put("a", "1", Some(0))] }), answer);
+    assert_eq!(group.machine, before);
+    // Not even after its answer was forgotten, or its session has ended.
+    let session = group.sessions[&1];
+    let late =
+        |settled| Command::Act { session, number, settled, act: Act::Write { writes: vec![put("a", "2", None)] } };
+    group.apply(&late(number + 1));
+    group.apply(&late(0));
+    group.apply(&Command::End { session });
+    group.apply(&Command::Open { session, name: name(1) });
+    group.apply(&late(0));
+    assert_eq!(group.machine.get(b"a").unwrap().value, Some((name(1), bytes("1"))));
+    assert!(!group.machine.has(session), "its ticket is older than its end");
+}
+
+#[test]
+fn a_session_ends_with_all_its_claims() {
+    let mut group = Group::new(2);
+    let held = group.lock(1, "a").0;
+    group.lock(1, "a");
+    let (waits, _) = group.lock(2, "a");
+    let fence = group.fence(1, held);
+    group.apply(&Command::End { session: group.sessions[&1] });
+    assert_eq!(group.granted, [(2, waits)], "not for a moment to the other claim of the session that ends");
+    assert!(group.fence(2, waits) > fence);
+}
+
+#[test]
+fn claims_that_a_renewal_does_not_list_end() {
+    let mut group = Group::new(2);
+    let claims: Vec<u64> = ["a", "b", "c"].iter().map(|key| group.lock(1, key).0).collect();
+    let (waits, _) = group.lock(2, "b");
+    let session = group.sessions[&1];
+    assert!(group.machine.has_others(session.run, claims[1], &claims[..1]));
+    assert!(!group.machine.has_others(session.run, claims[0], &claims[..1]));
+    group.apply(&Command::Keep { session, upto: claims[1], claims: claims[..1].to_vec() });
+    assert_eq!(group.granted, [(2, waits)]);
+    let standing = claims.iter().map(|&claim| group.standing(1, claim) != Standing::Over).collect::<Vec<_>>();
+    assert_eq!(standing, [true, false, true], "the last one is newer than the renewal");
+}
+
+#[test]
+fn a_semaphore_has_as_many_holders_as_permits() {
+    let mut group = Group::new(4);
+    let claim = |waits, permits| Act::Claim { key: bytes("s"), permits, priority: 0, waits };
+    let answers: Vec<_> = (1..=3).map(|run| group.act(run, claim(true, 2))).collect();
+    assert!(matches!(answers[..], [(_, Answer::Granted(a)), (_, Answer::Granted(b)), (_, Answer::Waits)] if a < b));
+    assert_eq!(group.act(4, claim(false, 2)).1, Answer::Taken);
+    assert_eq!(group.act(4, claim(true, 3)).1, Answer::Refused(Refusal::Permits));
+    let fence = group.fence(2, answers[1].0);
+    group.act(2, Act::Release { claim: answers[1].0, fence });
+    assert_eq!(group.granted, [(3, answers[2].0)]);
+}
+
+#[test]
+fn an_election_goes_by_priority_and_can_be_handed_over() {
+    let mut group = Group::new(4);
+    let stand = |priority| Act::Claim { key: bytes("e"), permits: 1, priority, waits: true };
+    let claims = [(1, 0), (2, 1), (3, 5), (4, 5)].map(|(run, priority)| group.act(run, stand(priority)).0);
+    let fence = group.fence(1, claims[0]);
+    let to = |name| Act::HandOver { claim: claims[0], fence, to: name };
+    assert_eq!(group.act(1, to(name(9))).1, Answer::Refused(Refusal::NoCandidate));
+    assert_eq!(group.act(1, to(name(2))).1, Answer::Ended);
+    assert_eq!(group.granted, [(2, claims[1])]);
+    assert_eq!(group.act(1, to(name(3))).1, Answer::Lost);
+    let fence = group.fence(2, claims[1]);
+    group.act(2, Act::Release { claim: claims[1], fence });
+    assert_eq!(group.granted, [(3, claims[2])], "the highest priority, and of those the first");
+}
+
+#[test]
+fn writes_are_all_done_or_none() {
+    let mut group = Group::new(1);
+    let write = |writes| Act::Write { writes };
+    let Answer::Written(a) = group.act(1, write(vec![put("a", "1", Some(0))])).1 else { panic!() };
+    let (_, answer) = group.act(1, write(vec![put("b", "1", None), put("a", "2", Some(a - 1))]));
+    assert_eq!(answer, Answer::Changed { at: 1, version: a });
+    assert_eq!(group.machine.get(b"b"), None);
+    let delete = Write { key: bytes("a"), value: None, expected: Some(a) };
+    let Answer::Written(_) = group.act(1, write(vec![delete, put("b", "1", Some(0))])).1 else { panic!() };
+    assert_eq!(group.machine.get(b"a"), None);
+    assert_eq!(group.act(1, write(vec![put("a", "3", Some(a))])).1, Answer::Changed { at: 0, version: 0 });
+}
+
+/// A holder that was paused writes with its fence, and is refused.
+#[test]
+fn a_grant_changes_the_version_of_its_key() {
+    let mut group = Group::new(2);
+    let (claim, _) = group.lock(1, "a");
+    let old = group.fence(1, claim);
+    let (next, _) = group.lock(2, "a");
+    group.apply(&Command::End { session: group.sessions[&1] });
+    let fence = group.fence(2, next);
+    group.open(1);
+    let write = |version| Act::Write { writes: vec![put("a", "mine", Some(version))] };
+    assert!(matches!(group.act(1, write(old)).1, Answer::Changed { .. }));
+    assert!(matches!(group.act(2, write(fence)).1, Answer::Written(_)));
+}
+
+#[test]
+fn a_new_generation_keeps_keys_and_ends_claims() {
+    let mut group = Group::new(2);
+    group.act(1, Act::Write { writes: vec![put("a", "1", None)] });
+    let claim = group.lock(1, "l").0;
+    let fence = group.fence(1, claim);
+    group.machine.begin(9, Duration::from_secs(10));
+    assert_eq!((group.standing(1, claim), group.machine.get(b"l")), (Standing::Over, None));
+    assert!(group.machine.get(b"a").unwrap().is_old);
+    group.open(2);
+    let (claim, answer) = group.lock(2, "l");
+    assert_eq!(answer, Answer::Waits, "a holder may not know yet that it has lost");
+    group.apply(&Command::Resume);
+    assert_eq!(group.granted, [(2, claim)]);
+    assert!(group.fence(2, claim) > fence && group.fence(2, claim) >> 32 == 9);
+}
+
+/// Random acts; a client that learns only news has the same keys, and a voter that gets a snapshot the same state.
+#[test]
+fn news_and_snapshots_say_everything() {
+    for seed in 0..100 {
+        let (mut rng, mut group) = (Rng::new(seed), Group::new(4));
+        let mut watch = Watch { prefix: bytes("k"), version: 0, gone: 0 };
+        let mut known = BTreeMap::new();
+        for _ in 0..rng.below(400) {
+            let (run, key) = (1 + rng.below(4), format!("{}{}", ["k", "x"][rng.index(2)], rng.below(40)));
+            let act = match rng.below(6) {
+                0 | 1 => Act::Claim { key: bytes(&key), permits: 1, priority: 0, waits: rng.chance(1, 2) },
+                2 => Act::Write { writes: vec![Write { key: bytes(&key), value: None, expected: None }] },
+                _ => Act::Write { writes: vec![put(&key, &"v".repeat(rng.index(3000)), None)] },
+            };
+            group.act(run, act);
+            if rng.chance(1, 30) {
+                let session = group.sessions[&run];
+                group.apply(&Command::End { session });
+                group.open(run);
+            }
+            if rng.chance(1, 10) {
+                learn(&group, &mut watch, &mut known);
+            }
+        }
+        while watch.version < group.machine.last() {
+            learn(&group, &mut watch, &mut known);
+        }
+        let keys = (0..40).filter_map(|n| group.machine.get(format!("k{n}").as_bytes()));
+        let is_seen = |entry: &bruit_proto::wire::agreement::Entry| !entry.is_gone();
+        let truth: BTreeMap<_, _> = keys.filter(is_seen).map(|entry| (entry.key.clone(), entry)).collect();
+        assert_eq!(known, truth, "seed {seed}");
+        assert_eq!(Machine::read(&group.machine.write()).as_ref(), Ok(&group.machine), "seed {seed}");
+    }
+}
+
+fn learn(group: &Group, watch: &mut Watch, known: &mut BTreeMap<Bytes, bruit_proto::wire::agreement::Entry>) {
+    let news = group.machine.news(watch);
+    if news.from == 0 {
+        known.clear();
+    }
+    for entry in news.entries {
+        known.remove(&entry.key);
+        if !entry.is_gone() {
+            known.insert(entry.key.clone(), entry);
+        }
+    }
+    (watch.version, watch.gone) = (news.upto, news.gone);
+}
+
+#[test]
+fn a_damaged_snapshot_is_read_or_refused() {
+    let mut group = Group::new(3);
+    (1..=3).for_each(|run| _ = group.lock(run, "a"));
+    group.act(1, Act::Write { writes: vec![put("a", "1", None), put("b", "2", None)] });
+    let bytes = group.machine.write();
+    for at in 0..bytes.len() {
+        assert!(Machine::read(&bytes[..at]).is_err());
+        for change in [1, 0x80, 0xff] {
+            let mut other = bytes.clone();
+            other[at] ^= change;
+            let _ = Machine::read(&other);
+        }
+    }
+}

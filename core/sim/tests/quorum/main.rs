@@ -1,0 +1,36 @@
+//! The quorum group in simulated worlds: Raft alone, the protocol on top of it, and whole engines.
+
+mod client;
+mod cluster;
+mod machine;
+mod one_group;
+mod one_holder;
+mod raft;
+mod rules;
+mod swarm;
+mod world;
+
+use bruit_proto::consensus::mutants::Mutant;
+
+type Check = Result<(), String>;
+
+/// That scenario ends well, and not where the rule is broken.
+fn needs_rule(rule: Mutant, scenario: impl Fn(Option<Mutant>) -> Check) {
+    scenario(None).unwrap();
+    assert!(scenario(Some(rule)).is_err(), "{rule:?} goes unnoticed");
+}
+
+/// Runs a swarm. QUORUM_SEEDS=10000 runs that many seeds, and QUORUM_FIRST=7 begins with that one.
+fn each_seed(usual: u64, run: impl Fn(u64) -> Check) {
+    let number = |name| std::env::var(name).ok().and_then(|n| n.parse::<u64>().ok());
+    let first = number("QUORUM_FIRST").unwrap_or(0);
+    for seed in first..first + number("QUORUM_SEEDS").unwrap_or(usual) {
+        run(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+    }
+}
+
+/// One of the first seeds of a swarm fails with that finding if the rule is broken.
+fn catches(rule: Mutant, finding: &str, run: impl Fn(u64, Option<Mutant>) -> Check) {
+    let is_caught = |seed| run(seed, Some(rule)).is_err_and(|what| what.contains(finding));
+    assert!((0..200).any(is_caught), "{rule:?} goes unnoticed");
+}

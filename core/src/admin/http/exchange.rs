@@ -1,0 +1,132 @@
+//! What a request says, and how an answer begins (RFC 9112).
+
+use std::net::IpAddr;
+
+/// The largest head of a request. Chosen: twice what browsers send.
+pub(super) const HEAD_MAX: usize = 8 << 10;
+
+const FIELDS_MAX: usize = 64;
+
+/// What is known of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Request {
+    /// More of it has to come.
+    Partial,
+    Get {
+        path: String,
+        /// HEAD: only the head of the answer is wanted.
+        is_head: bool,
+    },
+    /// It is answered with this status and text.
+    Wrong(u16, &'static str),
+}
+
+impl Request {
+    /// `only_local`: the server listens on a loopback address. Then a name that is not this machine's own was made to lead here by
+    /// somebody else, so that a page of theirs can read the answer (DNS rebinding).
+    pub(super) fn read(head: &[u8], only_local: bool) -> Request {
+        let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
+        let mut request = httparse::Request::new(&mut fields);
+        match request.parse(head) {
+            Ok(httparse::Status::Complete(_)) => {}
+            Ok(httparse::Status::Partial) if head.len() < HEAD_MAX => return Request::Partial,
+            Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
+                return Request::Wrong(431, "the head of the request is too large");
+            }
+            Err(_) => return Request::Wrong(400, "this is no HTTP request"),
+        }
+        let is_head = match request.method {
+            Some("GET") => false,
+            Some("HEAD") => true,
+            _ => return Request::Wrong(405, "only GET and HEAD: nothing can be changed here"),
+        };
+        let mut hosts = request.headers.iter().filter(|field| field.name.eq_ignore_ascii_case("host"));
+        let is_ours = |host: &[u8]| std::str::from_utf8(host).is_ok_and(is_local);
+        if only_local && !hosts.all(|field| is_ours(field.value)) {
+            let text =
+                "this server answers under localhost and IP addresses only, because it listens on a loopback address";
+            return Request::Wrong(421, text);
+        }
+        let path = request.path.unwrap_or("/").split(['?', '#']).next().unwrap_or("/");
+        Request::Get { path: path.into(), is_head }
+    }
+}
+
+/// Whether a Host field has an IP address, or a name that never leaves this machine (RFC 6761 §6.3).
+fn is_local(host: &str) -> bool {
+    let without_port = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let bare = without_port.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(without_port);
+    let name = bare.trim_end_matches('.').to_ascii_lowercase();
+    let is_address = host.parse::<IpAddr>().is_ok() || bare.parse::<IpAddr>().is_ok();
+    is_address || name == "localhost" || name.ends_with(".localhost")
+}
+
+/// The head of an answer. Without a length the body ends with the connection.
+pub(super) fn head(status: u16, kind: &str, fields: &str, length: Option<usize>) -> String {
+    let reason = match status {
+        200 => "OK",
+        400 => "Bad Request",
+        404 => "Not Found",
+        405 => "Method Not Allowed",
+        421 => "Misdirected Request",
+        431 => "Request Header Fields Too Large",
+        _ => "Service Unavailable",
+    };
+    let length = length.map_or_else(String::new, |length| format!("Content-Length: {length}\r\n"));
+    let allow = if status == 405 { "Allow: GET, HEAD\r\n" } else { "" };
+    format!(
+        "HTTP/1.1 {status} {reason}\r\nContent-Type: {kind}\r\n{length}{allow}{fields}Cache-Control: no-store\r\n\
+         X-Content-Type-Options: nosniff\r\nCross-Origin-Resource-Policy: same-origin\r\nConnection: close\r\n\r\n"
+    )
+}
+
+/// For `fuzz/`: any bytes as a request.
+#[cfg(feature = "testing")]
+pub fn fuzz(bytes: &[u8]) {
+    if let Request::Get { path, .. } = Request::read(bytes, true) {
+        assert!(!path.contains(['?', '#', '\r', '\n']));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn get(path: &str) -> Request {
+        Request::Get { path: path.into(), is_head: false }
+    }
+
+    #[test]
+    fn a_request_is_read_when_its_head_is_complete() {
+        let whole = b"GET /metrics?x=1 HTTP/1.1\r\nHost: localhost:9100\r\n\r\n";
+        for len in 0..whole.len() {
+            assert_eq!(Request::read(&whole[..len], true), Request::Partial, "{len}");
+        }
+        assert_eq!(Request::read(whole, true), get("/metrics"));
+        let status = |head: &[u8]| match Request::read(head, true) {
+            Request::Wrong(status, _) => status,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(status(b"POST / HTTP/1.1\r\n\r\n"), 405);
+        assert_eq!(status(b"\x16\x03\x01\x02\x00"), 400);
+        assert_eq!(status(&[b"GET / HTTP/1.1\r\nA: ", &[b'a'; HEAD_MAX][..]].concat()), 431);
+        assert_eq!(status(&[b"GET / HTTP/1.1\r\n", &b"A: 1\r\n".repeat(65)[..], b"\r\n"].concat()), 431);
+    }
+
+    #[test]
+    fn a_foreign_name_does_not_lead_to_a_loopback_address() {
+        let read = |host: &str, only_local| {
+            Request::read(format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes(), only_local)
+        };
+        for host in ["127.0.0.1:9100", "[::1]:9100", "::1", "LocalHost", "a.localhost:1", "10.0.0.7"] {
+            assert_eq!(read(host, true), get("/"), "{host}");
+        }
+        for host in ["evil.example:9100", "localhost.evil.example", "127.0.0.1.evil.example", ""] {
+            assert!(matches!(read(host, true), Request::Wrong(421, _)), "{host}");
+            assert_eq!(read(host, false), get("/"), "{host}");
+        }
+    }
+}

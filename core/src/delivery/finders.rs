@@ -1,0 +1,127 @@
+//! Functions of the application that find addresses, connect to them, or carry packets there. They run on threads of their
+//! own ([`Calls`]).
+
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::calls::Calls;
+use crate::net::carrier::Carrier;
+use bruit_os::lock::Mutex;
+
+/// Lists the addresses of some members, as seeds are written.
+pub(crate) type SeedsFn = Box<dyn Fn() -> Result<Vec<String>, String> + Send + Sync>;
+
+/// Resolves a host name.
+pub(crate) type ResolveFn = Box<dyn Fn(&str) -> Result<Vec<IpAddr>, String> + Send + Sync>;
+
+/// Carries a packet to an address.
+pub(crate) type SendFn = Box<dyn Fn(&str, &[u8]) + Send + Sync>;
+
+/// The function that carries packets, and those that wait for it.
+pub(crate) type Sender = (Arc<SendFn>, Arc<Carrier>);
+
+/// Connects to an address.
+pub(crate) type DialFn = Box<dyn Fn(&str) -> io::Result<OwnedFd> + Send + Sync>;
+
+pub(crate) struct Finders {
+    functions: Mutex<Functions>,
+    calls: Calls,
+    /// Apart, so that connections that hang do not delay the search for addresses.
+    pub dials: Calls,
+    /// It has one call, which lasts as long as the node.
+    pub sends: Calls,
+}
+
+#[derive(Default)]
+struct Functions {
+    /// The node has ended, and takes no functions.
+    closed: bool,
+    seeds: Option<Arc<SeedsFn>>,
+    resolver: Option<Arc<ResolveFn>>,
+    dialer: Option<Arc<DialFn>>,
+    sender: Option<Sender>,
+}
+
+impl Default for Finders {
+    fn default() -> Finders {
+        let [calls, dials, sends] = ["bruit-find", "bruit-dial", "bruit-send"].map(Calls::new);
+        Finders { functions: Mutex::default(), calls, dials, sends }
+    }
+}
+
+impl Finders {
+    /// Replaces the function that lists seeds, and returns the old one, or the new one if the node has ended. The caller
+    /// drops it outside of any lock.
+    pub(crate) fn set_seeds(&self, f: Option<Arc<SeedsFn>>) -> Option<Arc<SeedsFn>> {
+        let mut functions = self.functions.lock();
+        if functions.closed { f } else { std::mem::replace(&mut functions.seeds, f) }
+    }
+
+    pub(crate) fn seeds(&self) -> Option<Arc<SeedsFn>> {
+        self.functions.lock().seeds.clone()
+    }
+
+    /// The same for the function that resolves host names.
+    pub(crate) fn set_resolver(&self, f: Option<Arc<ResolveFn>>) -> Option<Arc<ResolveFn>> {
+        let mut functions = self.functions.lock();
+        if functions.closed { f } else { std::mem::replace(&mut functions.resolver, f) }
+    }
+
+    pub(crate) fn resolver(&self) -> Option<Arc<ResolveFn>> {
+        self.functions.lock().resolver.clone()
+    }
+
+    /// The same for the function that connects.
+    pub(crate) fn set_dialer(&self, f: Option<Arc<DialFn>>) -> Option<Arc<DialFn>> {
+        let mut functions = self.functions.lock();
+        if functions.closed { f } else { std::mem::replace(&mut functions.dialer, f) }
+    }
+
+    pub(crate) fn dialer(&self) -> Option<Arc<DialFn>> {
+        self.functions.lock().dialer.clone()
+    }
+
+    /// The same for the function that carries packets.
+    pub(crate) fn set_sender(&self, f: Option<Sender>) -> Option<Sender> {
+        let mut functions = self.functions.lock();
+        if functions.closed { f } else { std::mem::replace(&mut functions.sender, f) }
+    }
+
+    pub(crate) fn sender(&self) -> Option<Sender> {
+        self.functions.lock().sender.clone()
+    }
+
+    /// Runs a call of one of the functions that find addresses. After an error it never runs.
+    pub(crate) fn run(&self, call: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        self.calls.run(call)
+    }
+
+    /// From here on no call starts.
+    pub(crate) fn close(&self) {
+        let mut functions = self.functions.lock();
+        functions.closed = true;
+        functions.sender.iter().for_each(|(_, carrier)| carrier.close());
+        drop(functions);
+        [&self.calls, &self.dials, &self.sends].into_iter().for_each(Calls::close);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        let functions = self.functions.lock();
+        let has_finder = functions.seeds.is_some() || functions.resolver.is_some();
+        !(has_finder || functions.dialer.is_some() || functions.sender.is_some())
+    }
+
+    /// After the end: the functions, which the caller drops.
+    pub(crate) fn take(&self) -> impl Sized + use<> {
+        let mut functions = self.functions.lock();
+        (functions.seeds.take(), functions.resolver.take(), functions.dialer.take(), functions.sender.take())
+    }
+
+    /// Waits until no call runs any more.
+    pub(crate) fn wait(&self, deadline: Option<Instant>) -> bool {
+        [&self.calls, &self.dials, &self.sends].into_iter().all(|calls| calls.wait(deadline))
+    }
+}

@@ -1,0 +1,41 @@
+//! The node of a message, an answer or a stream, as these see it.
+//!
+//! Messages, answers and streams exist longer than the calls that made them, and inform their node of what the
+//! application does with them. They use a trait, so that they do not depend on the parts of a node.
+
+use std::sync::Arc;
+
+use crate::stats::Tally;
+use bruit_proto::engine::AnswerContent;
+use bruit_proto::error::{Code, Result};
+use bruit_proto::id::{NodeName, RunId};
+use bruit_proto::message::{Account, Chunk, Delivery, Manner, StreamId, ValidationResult, Weight};
+
+pub(crate) trait Host: Send + Sync {
+    fn tally(&self) -> &Tally;
+
+    /// The application has dropped something of this weight, so its sender may send more.
+    fn free(&self, weight: Weight, account: Account);
+
+    /// Answers the request `manner` of that run.
+    fn answer(self: Arc<Self>, run: RunId, manner: Manner, said: AnswerContent<'_>) -> Result<()>;
+
+    /// The application has validated a broadcast.
+    fn validated(self: Arc<Self>, broadcast: &Delivery, result: ValidationResult) -> Result<()>;
+
+    /// The name of a member that is listed.
+    fn name_of(self: Arc<Self>, run: RunId) -> Option<NodeName>;
+
+    fn use_stream(self: Arc<Self>, id: StreamId, call: StreamCall<'_>) -> Result<()>;
+}
+
+/// The calls of an application on its end of a stream.
+pub(crate) enum StreamCall<'a> {
+    Write(&'a [Chunk]),
+    /// Chunks of this weight were read.
+    Consumed(usize),
+    /// This end writes no more.
+    Finish,
+    Close,
+    Reset(Code, &'a str),
+}

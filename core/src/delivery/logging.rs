@@ -1,0 +1,95 @@
+//! Log lines on their way to the application. They have a ring buffer of their own, so a flood of lines delays no
+//! events, and only lines are dropped.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering::*};
+use std::time::Duration;
+
+use bruit_os::event_count::EventCount;
+use bruit_os::lock::Mutex;
+
+/// How many lines may wait. Further ones are dropped and counted.
+const LINES_MAX: usize = 1024;
+
+/// The levels of syslog.
+pub(crate) mod level {
+    pub const CRITICAL: i32 = 2;
+    pub const ERROR: i32 = 3;
+    pub const WARNING: i32 = 4;
+    pub const INFO: i32 = 6;
+    pub const DEBUG: i32 = 7;
+    /// Not a level of syslog.
+    pub const TRACE: i32 = 8;
+}
+
+#[derive(Debug)]
+pub(crate) struct Line {
+    pub level: i32,
+    pub target: &'static str,
+    pub text: String,
+}
+
+pub(crate) struct LogRing {
+    /// The least important level that is logged. Below 0 nothing is logged.
+    max_level: i32,
+    lines: Mutex<VecDeque<Line>>,
+    dropped: AtomicU64,
+    /// How many warnings and errors were queued, and how many of them the sink has returned from.
+    warnings_queued: AtomicU64,
+    warnings_written: AtomicU64,
+    progress: EventCount,
+}
+
+impl LogRing {
+    pub(crate) fn new(max_level: Option<i32>) -> LogRing {
+        LogRing {
+            max_level: max_level.unwrap_or(-1),
+            lines: Mutex::default(),
+            dropped: AtomicU64::new(0),
+            warnings_queued: AtomicU64::new(0),
+            warnings_written: AtomicU64::new(0),
+            progress: EventCount::default(),
+        }
+    }
+
+    pub(crate) fn wants(&self, level: i32) -> bool {
+        level <= self.max_level
+    }
+
+    /// Adds a line. Returns true if the ring was empty, and then a reader must be informed.
+    pub(crate) fn push(&self, level: i32, target: &'static str, text: String) -> bool {
+        let mut lines = self.lines.lock();
+        if lines.len() >= LINES_MAX {
+            self.dropped.fetch_add(1, Relaxed);
+            return false;
+        }
+        self.warnings_queued.fetch_add(u64::from(level <= level::WARNING), SeqCst);
+        lines.push_back(Line { level, target, text });
+        lines.len() == 1
+    }
+
+    /// Passes the oldest line to `sink`. Returns whether there was one.
+    pub(crate) fn write_next(&self, sink: impl FnOnce(&Line)) -> bool {
+        let Some(line) = self.lines.lock().pop_front() else { return false };
+        sink(&line);
+        if line.level <= level::WARNING {
+            self.warnings_written.fetch_add(1, SeqCst);
+            self.progress.advance();
+        }
+        true
+    }
+
+    /// Waits until the sink has received the warnings and errors that are queued now.
+    pub(crate) fn await_warnings(&self, timeout: Duration) {
+        let queued = self.warnings_queued.load(SeqCst);
+        self.progress.wait(Some(timeout), || self.warnings_written.load(SeqCst) >= queued);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.lines.lock().len()
+    }
+
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped.load(Relaxed)
+    }
+}

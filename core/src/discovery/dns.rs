@@ -1,0 +1,239 @@
+//! Service records (RFC 2782), which name hosts and ports. The system's resolver knows none of them, so this asks a name server itself.
+//!
+//! The crate `domain` reads and writes the messages. Host names in the answer are left to the system's resolver, unless the server has added
+//! their addresses.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::time::{Duration, Instant};
+
+use domain::base::iana::Rcode;
+use domain::base::{Message, MessageBuilder, Name, Rtype};
+use domain::rdata::{A, Aaaa, Srv};
+
+use bruit_os::address::Target;
+
+/// How long a server may take to answer. Chosen: the system's resolver waits for 5 seconds, and asks twice.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// How often each server is asked.
+const TRIES: usize = 2;
+
+/// How many servers are asked, as in resolv.conf(5).
+const SERVERS_MAX: usize = 3;
+
+/// How soon a look-up ends after its node.
+const MOMENT: Duration = Duration::from_millis(100);
+
+/// The longest message by UDP (RFC 1035 §4.2.1). A longer answer comes by TCP.
+const DATAGRAM_MAX: usize = 512;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Service {
+    /// Services with the lowest value are contacted first.
+    pub priority: u16,
+    pub host: String,
+    pub port: u16,
+    /// The addresses of the host, if the server has added them.
+    pub ips: Vec<IpAddr>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Answer {
+    /// The lowest priority value first.
+    pub services: Vec<Service>,
+    /// How long the answer is valid.
+    pub lifetime: Duration,
+}
+
+/// The service records of a name. The error says what is wrong, for people. `has_ended`: nobody waits for the answer any more.
+pub(crate) fn look_up(name: &str, server: Option<SocketAddr>, has_ended: impl Fn() -> bool) -> Result<Answer, String> {
+    let system = match server {
+        Some(_) => resolv_conf::Config::new(),
+        // Without a file the server is on this machine (resolv.conf(5)).
+        None => std::fs::read("/etc/resolv.conf").map_or_else(|_| Default::default(), |text| read_system(&text)),
+    };
+    let known =
+        system.get_nameservers_or_local().into_iter().filter_map(|ip| match Target::parse(&ip.to_string(), 53) {
+            Ok(Target::Literal(addr)) => Some(addr),
+            _ => None,
+        });
+    let servers: Vec<SocketAddr> = server.map_or_else(|| known.take(SERVERS_MAX).collect(), |server| vec![server]);
+    let mut missing = String::new();
+    for name in names(name, &system) {
+        match ask(&name, &servers, &has_ended)? {
+            (_, Some(answer)) => return Ok(answer),
+            (from, None) if missing.is_empty() => missing = format!("the name server {from} knows no such service"),
+            _ => {}
+        }
+    }
+    Err(missing)
+}
+
+fn read_system(text: &[u8]) -> resolv_conf::Config {
+    // Lines that the crate does not know are ignored, as the system does.
+    resolv_conf::Config::parse_with_errors(text).0
+}
+
+/// The names to ask for: as given, and with the domains of the system's search list behind it. A name with a dot at its end is complete.
+fn names(name: &str, system: &resolv_conf::Config) -> Vec<String> {
+    if name.ends_with('.') {
+        return vec![name.into()];
+    }
+    let mut names: Vec<String> = system.get_last_search_or_domain().map(|domain| format!("{name}.{domain}")).collect();
+    let is_long = name.matches('.').count() >= system.ndots as usize;
+    names.insert(if is_long { 0 } else { names.len() }, name.into());
+    names
+}
+
+/// Asks the servers in turn until one has a valid answer. Returns which one it was. `None`: there is no such service.
+fn ask(
+    name: &str,
+    servers: &[SocketAddr],
+    has_ended: &impl Fn() -> bool,
+) -> Result<(SocketAddr, Option<Answer>), String> {
+    let question = question(name)?;
+    let mut problem = String::new();
+    for server in servers.iter().cycle().take(servers.len() * TRIES) {
+        let failed = match exchange(&question, *server, has_ended) {
+            Ok(answer) => match answer.header().rcode() {
+                Rcode::NOERROR => return Ok((*server, read(&answer))),
+                Rcode::NXDOMAIN => return Ok((*server, None)),
+                code => format!("the name server {server} has failed: {code}"),
+            },
+            Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                format!("no answer from the name server {server}")
+            }
+            Err(e) => format!("cannot ask the name server {server}: {e}"),
+        };
+        if problem.is_empty() {
+            problem = failed;
+        }
+        if has_ended() {
+            break;
+        }
+    }
+    Err(problem)
+}
+
+fn question(name: &str) -> Result<Message<Vec<u8>>, String> {
+    let name: Name<Vec<u8>> = name.parse().map_err(|e| format!("{name} is no name in the DNS: {e}"))?;
+    let mut id = [0; 2];
+    getrandom::fill(&mut id).map_err(|e| format!("the system has no random numbers: {e}"))?;
+    let mut message = MessageBuilder::new_vec();
+    message.header_mut().set_id(u16::from_ne_bytes(id));
+    message.header_mut().set_rd(true);
+    let mut message = message.question();
+    message.push((name, Rtype::SRV)).map_err(|e| e.to_string())?;
+    Ok(message.into_message())
+}
+
+fn exchange(
+    question: &Message<Vec<u8>>,
+    server: SocketAddr,
+    has_ended: &impl Fn() -> bool,
+) -> io::Result<Message<Vec<u8>>> {
+    let here: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((here, 0))?;
+    socket.connect(server)?;
+    socket.set_read_timeout(Some(MOMENT))?;
+    socket.send(question.as_slice())?;
+    let deadline = Instant::now() + PATIENCE;
+    let mut buf = [0; DATAGRAM_MAX];
+    loop {
+        match socket.recv(&mut buf) {
+            Ok(len) => match Message::from_octets(buf[..len].to_vec()) {
+                Ok(answer) if answer.is_answer(question) => {
+                    return if answer.header().tc() { by_stream(question, server) } else { Ok(answer) };
+                }
+                // An answer to an earlier question, or a forged one.
+                _ if Instant::now() < deadline => {}
+                _ => return Err(ErrorKind::TimedOut.into()),
+            },
+            Err(e) if e.kind() == ErrorKind::Interrupted => {}
+            Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                if Instant::now() >= deadline || has_ended() {
+                    return Err(e);
+                }
+            }
+            Err(e) => return Err(e),
+        }
+    }
+}
+
+/// The answer is too long for a datagram. RFC 1035 §4.2.2: two bytes with the length stand before each message.
+fn by_stream(question: &Message<Vec<u8>>, server: SocketAddr) -> io::Result<Message<Vec<u8>>> {
+    let mut stream = TcpStream::connect_timeout(&server, PATIENCE)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_write_timeout(Some(PATIENCE))?;
+    let len = question.as_slice().len() as u16;
+    stream.write_all(&[&len.to_be_bytes(), question.as_slice()].concat())?;
+    let mut len = [0; 2];
+    stream.read_exact(&mut len)?;
+    let mut bytes = vec![0; u16::from_be_bytes(len).into()];
+    stream.read_exact(&mut bytes)?;
+    let answer = Message::from_octets(bytes).ok().filter(|answer| answer.is_answer(question));
+    answer.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "it sent something else than an answer"))
+}
+
+/// `None`: there are no services. A record that is damaged is left out.
+fn read(answer: &Message<Vec<u8>>) -> Option<Answer> {
+    let mut ips: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
+    let mut add = |host: String, ip: IpAddr| ips.entry(host.to_ascii_lowercase()).or_default().push(ip);
+    if let Ok(additional) = answer.additional() {
+        for record in additional.limit_to_in::<A>().flatten() {
+            add(record.owner().to_string(), record.data().addr().into());
+        }
+        for record in additional.limit_to_in::<Aaaa>().flatten() {
+            add(record.owner().to_string(), record.data().addr().into());
+        }
+    }
+    let (mut services, mut lifetime) = (Vec::new(), None);
+    for record in answer.answer().ok()?.limit_to_in::<Srv<_>>().flatten() {
+        let (data, ttl) = (record.data(), Duration::from_secs(record.ttl().as_secs().into()));
+        let host = data.target().to_string();
+        // RFC 2782: a dot as the target says that there is no such service here.
+        if host.is_empty() || host == "." || data.port() == 0 {
+            continue;
+        }
+        lifetime = Some(lifetime.map_or(ttl, |shortest: Duration| shortest.min(ttl)));
+        let ips = ips.get(&host.to_ascii_lowercase()).cloned().unwrap_or_default();
+        services.push(Service { priority: data.priority(), host, port: data.port(), ips });
+    }
+    services.sort_by_key(|service| service.priority);
+    lifetime.map(|lifetime| Answer { services, lifetime })
+}
+
+/// For `fuzz/`: any bytes as the answer of a name server.
+#[cfg(feature = "testing")]
+pub fn fuzz(bytes: &[u8]) {
+    if let Some(answer) = Message::from_octets(bytes.to_vec()).ok().as_ref().and_then(read) {
+        assert!(!answer.services.is_empty() && answer.services.iter().all(|service| service.port > 0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn short_names_are_searched_as_the_system_does() {
+        let system =
+            read_system(b"search shop.svc.test svc.test\noptions ndots:3 some-new-option\nnameserver 10.0.0.53\n");
+        assert_eq!(names("_a._tcp.b.", &system), ["_a._tcp.b."]);
+        assert_eq!(names("_a._tcp.b", &system), ["_a._tcp.b.shop.svc.test", "_a._tcp.b.svc.test", "_a._tcp.b"]);
+        assert_eq!(names("_a._tcp.b.c", &system)[0], "_a._tcp.b.c");
+        assert_eq!(names("_a._tcp.b", &resolv_conf::Config::new()), ["_a._tcp.b"]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_answer_panics(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
+            if let Ok(message) = Message::from_octets(bytes) {
+                let _ = read(&message);
+            }
+        }
+    }
+}

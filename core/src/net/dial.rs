@@ -1,0 +1,74 @@
+//! Connections that another thread makes or accepts, and a link then uses.
+//!
+//! A link needs a connected stream socket and nothing else: a TCP connection through a proxy, a Unix socket, vsock, or one
+//! end of a socket pair whose other end a thread connects with something that is no socket. Sealing, lanes and flow
+//! control are the same on all of them.
+//!
+//! ```text
+//! a packet needs a link to `to` ──▶ Driven::dial(attempt) ──▶ Directly:  the driver connects by TCP
+//!                                                        └──▶ Elsewhere: packets wait, at most for `link_timeout`
+//! a thread has connected ─────────▶ Command::Dialed { attempt, socket: Ok or Err }
+//! a thread has accepted ──────────▶ Command::Accepted { socket, from }
+//! ```
+//!
+//! `Shared::dial` (`runtime/node/dial.rs`) decides who connects, and a new transport begins there. Its thread answers each
+//! attempt once, by `Shared::dialed`, and passes on what it has accepted by `Shared::accepted`. The driver drops a
+//! connection that comes too late. A thread that waits for long asks [`Attempt::is_over`] now and then.
+//!
+//! A thread need not wait for a proxy. It begins to connect, and the driver says the [`Greeting`] when the socket is ready.
+//!
+//! The engine knows peers by IP addresses. A peer without one gets a stand-in address ([`stand_in`](bruit_proto::link::stand_in)).
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use socket2::Socket;
+
+use crate::net::proxy::Greeting;
+use bruit_os::clock;
+use bruit_proto::time::Instant;
+
+/// Who connects.
+pub(crate) enum Dialing {
+    /// The driver, by TCP.
+    Directly,
+    /// Another thread has the attempt.
+    Elsewhere,
+}
+
+/// What a thread has made for an attempt.
+pub(crate) struct Made {
+    pub socket: Socket,
+    /// The socket begins to connect to a proxy. This is what to say there.
+    pub greeting: Option<Box<Greeting>>,
+}
+
+impl From<Socket> for Made {
+    fn from(socket: Socket) -> Made {
+        Made { socket, greeting: None }
+    }
+}
+
+/// One connection that a link waits for.
+#[derive(Clone, Debug)]
+pub(crate) struct Attempt {
+    pub to: SocketAddr,
+    /// The link ends if there is no connection by then.
+    until: Instant,
+    wanted: Weak<()>,
+}
+
+impl Attempt {
+    pub(super) fn new(to: SocketAddr, until: Instant, wanted: &Arc<()>) -> Attempt {
+        Attempt { to, until, wanted: Arc::downgrade(wanted) }
+    }
+
+    /// Nobody waits for the connection any more: its time is over, or the node has stopped.
+    pub(crate) fn is_over(&self) -> bool {
+        self.wanted.strong_count() == 0 || clock::mono() >= self.until
+    }
+
+    pub(super) fn is_for(&self, wanted: &Arc<()>) -> bool {
+        std::ptr::eq(self.wanted.as_ptr(), Arc::as_ptr(wanted))
+    }
+}

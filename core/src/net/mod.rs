@@ -1,0 +1,39 @@
+//! The threads of a runtime: one runs the event loop for the sockets and timers of all nodes, and one runs callbacks.
+//!
+//! | file | |
+//! |---|---|
+//! | `threads` | both threads: how they start and end, and how other threads use them |
+//! | `handoff` | which thread runs the event loop: the runtime's own, or one that waits |
+//! | `driver` | the event loop: sockets and timers of all nodes |
+//! | `driver/datagrams`, `driver/links` | input and output by UDP and by TCP |
+//! | `driver/asleep` | other threads write to links while the event loop waits |
+//! | `burst` | which packets they write themselves |
+//! | `channel` | how other threads reach the driver |
+//! | `dial` | connections that other threads make and accept |
+//! | `callback_thread` | the thread that runs callbacks |
+//! | `sockets` | the sockets of one node: sealing and sending |
+//! | `tcp`, `proxy`, `websocket` | links that carry records: direct, through a proxy, or over HTTP |
+//! | `carrier` | packets that the application carries |
+//! | `outgoing` | packets for links, which wait for the driver |
+//! | `packing` | compression of packets |
+//! | `cuts` | tests of applications break the network between nodes |
+//! | `driven` | what the threads need of a node |
+
+pub(crate) mod burst;
+pub(crate) mod callback_thread;
+pub(crate) mod carrier;
+mod channel;
+pub(crate) mod cuts;
+pub(crate) mod dial;
+pub(crate) mod driven;
+pub(crate) mod driver;
+pub(crate) mod handoff;
+pub(crate) mod outgoing;
+pub(crate) mod packing;
+pub(crate) mod pairing;
+pub(crate) mod proxy;
+pub(crate) mod sockets;
+pub(crate) mod tcp;
+pub(crate) mod threads;
+#[cfg(feature = "websocket")]
+pub(crate) mod websocket;

@@ -1,0 +1,47 @@
+//! What a node with the option `identity` does between its sockets and its engine: it checks the signatures in records,
+//! and learns the keys of other runs. Both take some 50 us for each run, and happen without the engine's lock.
+
+use std::sync::atomic::{AtomicBool, Ordering::*};
+
+use bruit_os::lock::Mutex;
+use bruit_proto::engine::Engine;
+use bruit_proto::id::RunId;
+use bruit_proto::time::Wall;
+use bruit_proto::wire::identity::Verifier;
+
+pub(crate) struct Pairing {
+    verifier: Mutex<Verifier>,
+    /// Runs that were listed, with their public keys, or are listed no more. The envelope has yet to learn of them.
+    listed: Mutex<Vec<(RunId, Option<[u8; 32]>)>>,
+    has_listed: AtomicBool,
+}
+
+impl Pairing {
+    pub(crate) fn new(verifier: Verifier) -> Pairing {
+        Pairing { verifier: Mutex::new(verifier), listed: Mutex::default(), has_listed: AtomicBool::new(false) }
+    }
+
+    /// Finds the records in these frames that prove nothing.
+    pub(crate) fn find_unproven(&self, now: Wall, frames: &[u8], unproven: &mut Vec<RunId>) {
+        self.verifier.lock().find_unproven(now, frames, unproven);
+    }
+
+    /// Called under the engine's lock.
+    pub(crate) fn note(&self, engine: &Engine, runs: &[(RunId, bool)]) {
+        if !runs.is_empty() {
+            let key = |&(run, is_listed): &(RunId, bool)| (run, engine.run_key(run).filter(|_| is_listed));
+            self.listed.lock().extend(runs.iter().map(key));
+            self.has_listed.store(true, Release);
+        }
+    }
+
+    /// Passes on what was noted. A thread that seals at the same time waits until all of it is known.
+    #[inline]
+    pub(crate) fn learn(&self, each: impl FnMut((RunId, Option<[u8; 32]>))) {
+        if self.has_listed.load(Acquire) {
+            let mut listed = self.listed.lock();
+            listed.drain(..).for_each(each);
+            self.has_listed.store(false, Release);
+        }
+    }
+}

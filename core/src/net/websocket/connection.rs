@@ -1,0 +1,484 @@
+//! One connection: its opening, then the way of the bytes between the network and a link of the node.
+//!
+//! ```text
+//!            ┌─ Opening ── TLS, HTTP ──▶ Open ── either side has closed ──▶ Parting ── the other side, too ──▶ over
+//! refused ───┴────────────────────────────────────────────────────────────────▲
+//! ```
+//!
+//! The node has one end of a pair of sockets, as if it were a TCP connection, and this file has the other. The binary
+//! messages of the WebSocket carry the same bytes. Their borders have no meaning. Bytes wait in the sockets only: what
+//! one side does not take is not read from the other.
+
+use std::io::{self, Read, Write};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use socket2::{Domain, Socket, Type};
+use tungstenite::protocol::{Role, WebSocketConfig};
+use tungstenite::{Bytes, Error, Message, WebSocket};
+
+use super::Host;
+use super::http::{Answer, Asked, Door, HEAD_MAX};
+use super::tls::{Wire, cause};
+use super::watched::Watched;
+use crate::delivery::logging::level;
+use bruit_os::fork::Listed;
+use bruit_os::poll::Poller;
+use bruit_proto::time::{Duration, Instant};
+
+/// The largest binary message. It is part of the protocol: a member refuses larger ones.
+pub(super) const MESSAGE_MAX: usize = 64 << 10;
+
+/// How many messages one connection may pass on before others get their turn.
+const AT_ONCE: usize = 16;
+
+/// After this silence a member pings. Proxies usually close a connection after 60 s of silence, and some after 30 s.
+pub(super) const KEEPALIVE: Duration = Duration::from_secs(25);
+
+/// After this many pings without an answer the connection is considered dead.
+const PINGS: u32 = 2;
+
+/// How long a connection may still take after its end, until the other side has the last bytes. Nobody derived the
+/// number.
+pub(super) const LINGER: Duration = Duration::from_secs(1);
+
+/// Gets the node's end of the link, or the cause of the failure.
+pub(crate) type Done = Box<dyn FnOnce(Result<Socket, String>) + Send>;
+
+/// What a connection needs from its thread.
+pub(super) struct Context<'a> {
+    pub now: Instant,
+    pub door: &'a Door,
+    pub host: &'a Arc<dyn Host>,
+    pub poller: &'a Arc<Poller>,
+    pub scratch: &'a mut [u8],
+}
+
+pub(super) struct Connection {
+    /// The keys of its sockets in the poller are twice this number, and one more.
+    id: usize,
+    stage: Stage,
+    /// When to call [`Connection::expire`]. It may be too early.
+    pub deadline: Instant,
+    /// It has stopped to give others their turn. No event will come for the bytes that are read already.
+    pub has_more: bool,
+}
+
+enum Stage {
+    Opening(Opening),
+    Open(Box<Open>),
+    /// The other side gets the last bytes. What it sends is dropped.
+    Parting(Wire),
+}
+
+struct Opening {
+    wire: Wire,
+    side: Side,
+    /// The request or the answer, as far as it has arrived.
+    head: Vec<u8>,
+}
+
+enum Side {
+    Server { from: SocketAddr },
+    Client { asked: Asked, is_connecting: bool, done: Done },
+}
+
+struct Open {
+    socket: WebSocket<Wire>,
+    link: Watched,
+    /// A message from the network, of which the node has got the first `passed` bytes.
+    message: Bytes,
+    passed: usize,
+    /// Bytes wait for room in the network's socket, or in the link.
+    is_full: bool,
+    is_stuck: bool,
+    /// The node has closed the link.
+    is_closing: bool,
+    heard: Instant,
+    pings: u32,
+}
+
+/// Whether there may be more to do at once.
+enum Pass {
+    Waits,
+    HasMore,
+}
+
+/// Why an open connection ends.
+enum End {
+    /// The node has closed its link.
+    Link,
+    /// The other side has closed the connection, or it broke.
+    Network(String),
+}
+
+impl Connection {
+    /// `socket` was accepted by the listener.
+    pub(super) fn accepted(id: usize, wire: Wire, from: SocketAddr, until: Instant) -> Connection {
+        let opening = Opening { wire, side: Side::Server { from }, head: Vec::new() };
+        Connection { id, stage: Stage::Opening(opening), deadline: until, has_more: false }
+    }
+
+    /// `wire` may still be connecting.
+    pub(super) fn dialed(id: usize, wire: Wire, asked: Asked, done: Done, until: Instant) -> Connection {
+        let side = Side::Client { asked, is_connecting: true, done };
+        let opening = Opening { wire, side, head: Vec::new() };
+        Connection { id, stage: Stage::Opening(opening), deadline: until, has_more: false }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.stage, Stage::Open(_))
+    }
+
+    /// A stranger has not finished the opening yet, or a connection is ending.
+    pub(super) fn is_without_link(&self) -> bool {
+        match &self.stage {
+            Stage::Opening(opening) => matches!(opening.side, Side::Server { .. }),
+            Stage::Open(_) => false,
+            Stage::Parting(_) => true,
+        }
+    }
+
+    /// Does what its sockets allow. `None`: the connection is over.
+    pub(super) fn advance(mut self, cx: &mut Context<'_>) -> Option<Connection> {
+        self.has_more = false;
+        self.stage = match self.stage {
+            Stage::Opening(opening) => match opening.advance(self.id, cx)? {
+                // Its first message may have come with the end of the opening.
+                Stage::Open(open) => {
+                    self.deadline = cx.now + KEEPALIVE;
+                    self.stage = Stage::Open(open);
+                    return self.advance(cx);
+                }
+                stage => stage,
+            },
+            Stage::Open(mut open) => match open.advance(cx) {
+                Ok(pass) => {
+                    self.has_more = matches!(pass, Pass::HasMore);
+                    Stage::Open(open)
+                }
+                Err(End::Link) => {
+                    open.is_closing = true;
+                    // An error comes again with the next flush.
+                    let _ = open.socket.close(None);
+                    self.deadline = cx.now + LINGER;
+                    self.stage = Stage::Open(open);
+                    return self.advance(cx);
+                }
+                Err(End::Network(why)) => {
+                    if !open.is_closing {
+                        log(cx, || format!("a WebSocket has ended: {why}"));
+                    }
+                    // This also sends the answer to the other side's closing message.
+                    let _ = open.socket.flush();
+                    Stage::Parting(open.socket.into_inner())
+                }
+            },
+            Stage::Parting(wire) => Stage::Parting(wire),
+        };
+        if let Stage::Parting(wire) = &mut self.stage {
+            if wire.finish() {
+                self.deadline = cx.now + LINGER;
+            }
+            for _ in 0..AT_ONCE {
+                match wire.read(cx.scratch) {
+                    Ok(0) => return None,
+                    Ok(_) => {}
+                    Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
+                    Err(_) => return None,
+                }
+            }
+        }
+        self.watch().ok()?;
+        Some(self)
+    }
+
+    /// Nothing has happened until the deadline. `None`: the connection is over.
+    pub(super) fn expire(mut self, cx: &mut Context<'_>) -> Option<Connection> {
+        let open = match &mut self.stage {
+            Stage::Open(open) if !open.is_closing => open,
+            Stage::Opening(_) => return self.time_out(cx),
+            _ => return None,
+        };
+        let silent = cx.now.since(open.heard);
+        if silent < KEEPALIVE {
+            (open.pings, self.deadline) = (0, open.heard + KEEPALIVE);
+            return Some(self);
+        }
+        if open.pings == PINGS {
+            log(cx, || format!("a WebSocket has ended: no sign of life for {} s", silent.as_secs()));
+            return None;
+        }
+        open.pings += 1;
+        // An error comes again with the next flush.
+        let _ = open.socket.write(Message::Ping(Bytes::new()));
+        self.deadline = cx.now + KEEPALIVE;
+        self.advance(cx)
+    }
+
+    fn time_out(self, cx: &Context<'_>) -> Option<Connection> {
+        let Stage::Opening(opening) = self.stage else { return None };
+        match opening.side {
+            Side::Client { done, is_connecting, .. } => {
+                let what = if is_connecting { "no connection" } else { "no answer to the HTTP request" };
+                done(Err(format!("{what} in time")));
+            }
+            Side::Server { from } => fail(cx, from, "no complete request in time"),
+        }
+        None
+    }
+
+    /// The thread ends.
+    pub(super) fn cancel(self) {
+        if let Stage::Opening(Opening { side: Side::Client { done, .. }, .. }) = self.stage {
+            done(Err("the node has stopped".into()));
+        }
+    }
+
+    /// Closes a connection of a stranger to make room for another one.
+    pub(super) fn displace(self, cx: &Context<'_>) {
+        if let Stage::Opening(Opening { side: Side::Server { from }, .. }) = &self.stage {
+            fail(cx, *from, "others wait for its place");
+        }
+    }
+
+    /// Tells the poller what the connection waits for.
+    fn watch(&mut self) -> io::Result<()> {
+        match &mut self.stage {
+            Stage::Opening(opening) => {
+                let is_connecting = matches!(opening.side, Side::Client { is_connecting: true, .. });
+                let is_full = opening.wire.is_full();
+                opening.wire.socket.want(!is_connecting, is_connecting || is_full)
+            }
+            Stage::Open(open) => {
+                let is_full = open.is_full || open.socket.get_ref().is_full();
+                if open.is_closing {
+                    open.link.want(false, false)?;
+                    return open.socket.get_mut().socket.want(false, true);
+                }
+                open.link.want(!open.is_full, open.is_stuck)?;
+                open.socket.get_mut().socket.want(!open.is_stuck, is_full)
+            }
+            Stage::Parting(wire) => wire.socket.want(true, false),
+        }
+    }
+}
+
+impl Opening {
+    fn advance(mut self, id: usize, cx: &mut Context<'_>) -> Option<Stage> {
+        if let Side::Client { asked, is_connecting: is_connecting @ true, .. } = &mut self.side {
+            match self.wire.socket.take_error() {
+                Ok(None) if self.wire.socket.peer_addr().is_ok() => {}
+                Ok(None) => return Some(Stage::Opening(self)),
+                Ok(Some(e)) | Err(e) => return self.give_up(&e),
+            }
+            *is_connecting = false;
+            // With TLS it leaves after the handshake.
+            if let Err(e) = say(&mut self.wire, &asked.request) {
+                return self.give_up(&e);
+            }
+        }
+        loop {
+            let n = match self.wire.read(&mut cx.scratch[..HEAD_MAX]) {
+                Ok(0) => {
+                    let why = io::Error::other("closed by the other side before the WebSocket was open");
+                    // Some health checks connect and send nothing.
+                    return if self.head.is_empty() { self.give_up(&why) } else { self.give_up_with(cx, &why) };
+                }
+                Ok(n) => n,
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Some(Stage::Opening(self)),
+                Err(e) => return self.give_up_with(cx, &e),
+            };
+            self.head.extend_from_slice(&cx.scratch[..n]);
+            // A head ends with a line. Other bytes that are no text show that this is no HTTP.
+            let is_text = |b: &u8| (b' '..=b'~').contains(b) || *b == b'\r';
+            if !cx.scratch[..n].iter().all(is_text) || self.head.len() >= HEAD_MAX {
+                let head = match &self.side {
+                    Side::Server { from } => match cx.door.answer(&self.head) {
+                        Answer::Incomplete => continue,
+                        Answer::Opened { text, head } => say(&mut self.wire, &text).ok().map(|()| head)?,
+                        Answer::Page(text) => {
+                            let _ = say(&mut self.wire, &text);
+                            return Some(Stage::Parting(self.wire));
+                        }
+                        Answer::Refused { text, why } => {
+                            cx.host.tally().websockets_refused.fetch_add(1, Relaxed);
+                            log(cx, || format!("refused an HTTP request from {from}: {why}"));
+                            let _ = say(&mut self.wire, &text);
+                            return Some(Stage::Parting(self.wire));
+                        }
+                    },
+                    Side::Client { asked, .. } => match asked.check(&self.head) {
+                        Ok(None) => continue,
+                        Ok(Some(head)) => head,
+                        Err(why) => return self.give_up(&io::Error::other(why)),
+                    },
+                };
+                return self.open(id, head, cx);
+            }
+        }
+    }
+
+    /// The first `head` bytes are read. The node gets its end of the link.
+    fn open(self, id: usize, head: usize, cx: &Context<'_>) -> Option<Stage> {
+        let Opening { wire, side, head: received } = self;
+        let pair = Socket::pair(Domain::UNIX, Type::STREAM, None).and_then(|(ours, theirs)| {
+            ours.set_nonblocking(true)?;
+            theirs.set_nonblocking(true)?;
+            Ok((ours, theirs))
+        });
+        let (ours, theirs) = match pair {
+            Ok(pair) => pair,
+            Err(e) => {
+                if let Side::Client { done, .. } = side {
+                    done(Err(format!("cannot make a pair of sockets: {e}")));
+                }
+                return None;
+            }
+        };
+        let role = match side {
+            Side::Server { from } => {
+                cx.host.tally().websockets_accepted.fetch_add(1, Relaxed);
+                cx.host.clone().accepted(theirs, from);
+                Role::Server
+            }
+            Side::Client { done, .. } => {
+                done(Ok(theirs));
+                Role::Client
+            }
+        };
+        let config = WebSocketConfig::default()
+            .read_buffer_size(HEAD_MAX)
+            .write_buffer_size(0)
+            .max_message_size(Some(MESSAGE_MAX))
+            .max_frame_size(Some(MESSAGE_MAX));
+        Some(Stage::Open(Box::new(Open {
+            socket: WebSocket::from_partially_read(wire, received[head..].to_vec(), role, Some(config)),
+            link: Watched::new(Listed::new(ours), cx.poller, 2 * id + 1),
+            message: Bytes::new(),
+            passed: 0,
+            is_full: false,
+            is_stuck: false,
+            is_closing: false,
+            heard: cx.now,
+            pings: 0,
+        })))
+    }
+
+    /// The server's side counts what went wrong with the connection itself.
+    fn give_up_with(self, cx: &Context<'_>, e: &io::Error) -> Option<Stage> {
+        if let Side::Server { from } = self.side {
+            fail(cx, from, &cause(e));
+        }
+        self.give_up(e)
+    }
+
+    fn give_up(self, e: &io::Error) -> Option<Stage> {
+        if let Side::Client { done, .. } = self.side {
+            done(Err(cause(e)));
+        }
+        None
+    }
+}
+
+impl Open {
+    fn advance(&mut self, cx: &mut Context<'_>) -> Result<Pass, End> {
+        if self.is_closing {
+            return match self.flush()? {
+                true => Err(End::Network("closed".into())),
+                false => Ok(Pass::Waits),
+            };
+        }
+        let received = self.receive(cx.now)?;
+        let sent = self.send(cx.scratch)?;
+        Ok(if let (Pass::Waits, Pass::Waits) = (received, sent) { Pass::Waits } else { Pass::HasMore })
+    }
+
+    /// Passes bytes of the network on to the node.
+    fn receive(&mut self, now: Instant) -> Result<Pass, End> {
+        for _ in 0..AT_ONCE {
+            while self.passed < self.message.len() {
+                match (&*self.link).write(&self.message[self.passed..]) {
+                    Ok(n) => self.passed += n,
+                    Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+                        self.is_stuck = true;
+                        return Ok(Pass::Waits);
+                    }
+                    Err(_) => return Err(End::Link),
+                }
+            }
+            self.is_stuck = false;
+            match self.socket.read() {
+                Ok(Message::Binary(message)) => (self.message, self.passed) = (message, 0),
+                Ok(Message::Close(_)) => return Err(End::Network("closed by the other side".into())),
+                Ok(Message::Text(_)) => return Err(End::Network("the other side sends text".into())),
+                // The answer to a ping leaves with the next read or flush.
+                Ok(_) => {}
+                Err(Error::Io(e)) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Pass::Waits),
+                Err(e) => return Err(broken(e)),
+            }
+            (self.heard, self.pings) = (now, 0);
+        }
+        Ok(Pass::HasMore)
+    }
+
+    /// Passes bytes of the node on to the network.
+    fn send(&mut self, scratch: &mut [u8]) -> Result<Pass, End> {
+        for _ in 0..AT_ONCE {
+            if !self.flush()? {
+                return Ok(Pass::Waits);
+            }
+            let n = match (&*self.link).read(scratch) {
+                Ok(0) => return Err(End::Link),
+                Ok(n) => n,
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Pass::Waits),
+                Err(_) => return Err(End::Link),
+            };
+            match self.socket.write(Message::Binary(Bytes::copy_from_slice(&scratch[..n]))) {
+                // The rest of it waits, and the next flush finds the socket full.
+                Ok(()) | Err(Error::Io(_)) => {}
+                Err(e) => return Err(broken(e)),
+            }
+        }
+        Ok(Pass::HasMore)
+    }
+
+    /// Returns false if the network's socket is full.
+    fn flush(&mut self) -> Result<bool, End> {
+        self.is_full = match self.socket.flush() {
+            Ok(()) => false,
+            Err(Error::Io(e)) if e.kind() == io::ErrorKind::WouldBlock => true,
+            Err(e) => return Err(broken(e)),
+        };
+        Ok(!self.is_full)
+    }
+}
+
+fn broken(e: Error) -> End {
+    End::Network(match e {
+        Error::Io(e) => cause(&e),
+        e => e.to_string(),
+    })
+}
+
+/// Writes a head, or a short answer. The socket is new, so it has room for all of it.
+fn say(wire: &mut Wire, text: &str) -> io::Result<()> {
+    if wire.write(text.as_bytes())? < text.len() {
+        return Err(io::Error::other("the socket does not take a short text"));
+    }
+    match wire.flush() {
+        Err(e) if e.kind() != io::ErrorKind::WouldBlock => Err(e),
+        _ => Ok(()),
+    }
+}
+
+/// A stranger's connection has failed before it had a complete request.
+fn fail(cx: &Context<'_>, from: SocketAddr, why: &str) {
+    cx.host.tally().websockets_failed.fetch_add(1, Relaxed);
+    log(cx, || format!("a connection from {from} to the port for WebSockets has failed: {why}"));
+}
+
+fn log(cx: &Context<'_>, text: impl FnOnce() -> String) {
+    cx.host.clone().log(level::DEBUG, text());
+}

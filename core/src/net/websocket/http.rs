@@ -1,0 +1,367 @@
+//! The opening of a WebSocket (RFC 6455 §4): an HTTP request and its answer, as bytes. Nothing here does I/O.
+//!
+//! The listener of a node is open to the whole Internet where it has no proxy in front of it. So each request gets a
+//! short and complete answer, and the head of a request is bounded.
+
+use std::fmt::Write;
+
+use httparse::{EMPTY_HEADER, Header, Request, Response, Status};
+use ring::{digest, hmac};
+
+use bruit_proto::config::websocket::WebSocketUrl;
+
+/// The longest head of a request or an answer. Chosen: nginx accepts 8 KiB for each line.
+pub(super) const HEAD_MAX: usize = 16 << 10;
+
+const HEADERS_MAX: usize = 100;
+
+/// How much of a text from the other side an error may show.
+const SHOWN: usize = 100;
+
+/// RFC 6455 §1.3.
+const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+// --- the server's side ---
+
+/// Decides who is let in.
+pub(super) struct Door {
+    path: String,
+    token: Option<Token>,
+}
+
+/// The token itself is not kept. Comparing it takes the same time for every wrong one.
+struct Token {
+    key: hmac::Key,
+    tag: hmac::Tag,
+}
+
+/// The answer to a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// The head of the request is not complete.
+    Incomplete,
+    /// The request came from a member. WebSocket frames follow after its first `head` bytes.
+    Opened {
+        text: String,
+        head: usize,
+    },
+    /// The request came from a browser or a health check.
+    Page(String),
+    Refused {
+        text: String,
+        why: &'static str,
+    },
+}
+
+impl Door {
+    pub(super) fn new(path: &str, token: &str) -> Door {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, b"bruit websocket token");
+        let token = (!token.is_empty()).then(|| Token { tag: hmac::sign(&key, token.as_bytes()), key });
+        Door { path: path.into(), token }
+    }
+
+    /// Answers the request that begins with these bytes.
+    pub(super) fn answer(&self, received: &[u8]) -> Answer {
+        let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+        let mut request = Request::new(&mut headers);
+        let head = match request.parse(received) {
+            Ok(Status::Complete(head)) if head <= HEAD_MAX => head,
+            Ok(Status::Partial) if received.len() < HEAD_MAX => return Answer::Incomplete,
+            Ok(_) | Err(httparse::Error::TooManyHeaders) => {
+                return refuse("431 Request Header Fields Too Large", "", "the request has too long a head");
+            }
+            Err(_) => return refuse("400 Bad Request", "", "this is no HTTP request"),
+        };
+        let (method, headers) = (request.method.unwrap_or(""), &*request.headers);
+        let path = request.path.unwrap_or("").split('?').next().unwrap_or("");
+        if method != "GET" && method != "HEAD" {
+            return refuse("405 Method Not Allowed", "Allow: GET, HEAD\r\n", "only GET is possible here");
+        }
+        let wants_websocket = lists(headers, "Upgrade", "websocket") && lists(headers, "Connection", "upgrade");
+        // nginx removes `Upgrade` from a member's request unless its configuration says otherwise.
+        let is_from_member = wants_websocket || value(headers, "Sec-WebSocket-Key").is_some();
+        if path == "/" && !is_from_member {
+            let text = "This is a member of a bruit cluster. Other members connect here by WebSocket.\n";
+            return Answer::Page(response("200 OK", "", text, method == "HEAD"));
+        }
+        if path != self.path {
+            return refuse("404 Not Found", "", "there is nothing at this path");
+        }
+        if !wants_websocket {
+            return refuse("426 Upgrade Required", "Upgrade: websocket\r\n", "only WebSockets are possible here");
+        }
+        if self.token.as_ref().is_some_and(|token| !token.is_in(headers)) {
+            return refuse("401 Unauthorized", "WWW-Authenticate: Bearer\r\n", "the token is missing or differs");
+        }
+        if value(headers, "Sec-WebSocket-Version") != Some(b"13") {
+            let version = "Sec-WebSocket-Version: 13\r\n";
+            return refuse("426 Upgrade Required", version, "only version 13 of the WebSocket protocol is possible");
+        }
+        match value(headers, "Sec-WebSocket-Key").map(std::str::from_utf8) {
+            Some(Ok(key)) if key.len() == 24 && method == "GET" => {
+                let accept = accept_of(key);
+                let text = format!(
+                    "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+                     Sec-WebSocket-Accept: {accept}\r\n\r\n"
+                );
+                Answer::Opened { text, head }
+            }
+            _ => refuse("400 Bad Request", "", "the request has no valid Sec-WebSocket-Key"),
+        }
+    }
+}
+
+impl Token {
+    fn is_in(&self, headers: &[Header<'_>]) -> bool {
+        let credentials = value(headers, "Authorization").unwrap_or_default();
+        let (scheme, token) = credentials.split_at(credentials.len().min("Bearer ".len()));
+        scheme.eq_ignore_ascii_case(b"Bearer ") && hmac::verify(&self.key, token, self.tag.as_ref()).is_ok()
+    }
+}
+
+fn refuse(status: &str, header: &str, why: &'static str) -> Answer {
+    Answer::Refused { text: response(status, header, &format!("{why}\n"), false), why }
+}
+
+fn response(status: &str, header: &str, body: &str, is_head_alone: bool) -> String {
+    let length = body.len();
+    let body = if is_head_alone { "" } else { body };
+    format!(
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\n{header}Connection: close\r\n\r\n{body}"
+    )
+}
+
+// --- the client's side ---
+
+/// A request for a WebSocket.
+pub(super) struct Asked {
+    pub request: String,
+    /// What the answer must have in `Sec-WebSocket-Accept`.
+    accept: String,
+}
+
+impl Asked {
+    /// `random` is this request's own, so that no cache can answer it.
+    pub(super) fn new(url: &WebSocketUrl<'_>, token: &str, random: [u8; 16]) -> Asked {
+        let key = base64(&random);
+        let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host.into() };
+        let port = match (url.is_secure, url.port) {
+            (true, 443) | (false, 80) => String::new(),
+            (_, port) => format!(":{port}"),
+        };
+        let mut request = format!(
+            "GET {} HTTP/1.1\r\nHost: {host}{port}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\nUser-Agent: bruit\r\n",
+            url.path
+        );
+        if !token.is_empty() {
+            let _ = write!(request, "Authorization: Bearer {token}\r\n");
+        }
+        request += "\r\n";
+        Asked { request, accept: accept_of(&key) }
+    }
+
+    /// Reads the answer that begins with these bytes. Returns the length of its head, or `None` as long as that is not
+    /// complete. The error is the cause in plain words.
+    pub(super) fn check(&self, received: &[u8]) -> Result<Option<usize>, String> {
+        let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+        let mut response = Response::new(&mut headers);
+        let head = match response.parse(received) {
+            Ok(Status::Complete(head)) => head,
+            Ok(Status::Partial) if received.len() < HEAD_MAX => return Ok(None),
+            Ok(Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
+                return Err("the answer has too long a head".into());
+            }
+            // A TLS alert.
+            Err(_) if received.first() == Some(&0x15) => return Err("the server expects TLS: write wss://".into()),
+            Err(_) => return Err("the server does not speak HTTP".into()),
+        };
+        let (code, headers) = (response.code.unwrap_or(0), &*response.headers);
+        if code != 101 {
+            let reason = shown(response.reason.unwrap_or("").as_bytes());
+            let to = value(headers, "Location").map(|to| format!(" to {}", shown(to))).unwrap_or_default();
+            return Err(format!("HTTP {code} {reason}{to}: {}", cause_of(code)));
+        }
+        if !lists(headers, "Upgrade", "websocket")
+            || value(headers, "Sec-WebSocket-Accept") != Some(self.accept.as_bytes())
+        {
+            return Err("the answer belongs to another request: something on the way changes or repeats answers".into());
+        }
+        Ok(Some(head))
+    }
+}
+
+/// What a status usually means for a member that wants to connect.
+fn cause_of(code: u16) -> &'static str {
+    match code {
+        200..=299 => "a page came instead of a WebSocket, so another server or a proxy answers there",
+        300..=399 => "the server sends browsers elsewhere; use the address that it names",
+        401 | 403 => "the server refuses this member; compare websocket_token at both sides",
+        404 => "no member listens at this path; compare it with websocket_path there",
+        407 => "a proxy on the way wants a password",
+        400 | 426 => "no WebSocket request arrived; a proxy in front of the member has to pass on the header Upgrade",
+        502..=504 => "the proxy there does not reach its member",
+        _ => "the server opens no WebSocket",
+    }
+}
+
+// --- both sides ---
+
+fn value<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a [u8]> {
+    headers.iter().find(|header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value.trim_ascii())
+}
+
+/// Whether a header with this name has `word` in its list.
+fn lists(headers: &[Header<'_>], name: &str, word: &str) -> bool {
+    let named = headers.iter().filter(|header| header.name.eq_ignore_ascii_case(name));
+    let mut words = named.flat_map(|header| header.value.split(|&b| b == b','));
+    words.any(|found| found.trim_ascii().eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// Text from the other side, as a log line may have it.
+fn shown(text: &[u8]) -> String {
+    text.iter().take(SHOWN).map(|&b| if b.is_ascii_graphic() || b == b' ' { char::from(b) } else { '?' }).collect()
+}
+
+fn accept_of(key: &str) -> String {
+    let sum = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{GUID}").as_bytes());
+    base64(sum.as_ref())
+}
+
+fn base64(bytes: &[u8]) -> String {
+    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let mut text = String::new();
+    for part in bytes.chunks(3) {
+        let bits = part.iter().fold(0, |bits, &b| bits << 8 | u32::from(b)) << (8 * (3 - part.len()));
+        for digit in 0..4 {
+            let at = bits >> (18 - 6 * digit) & 63;
+            text.push(if digit <= part.len() { char::from(DIGITS[at as usize]) } else { '=' });
+        }
+    }
+    text
+}
+
+/// For `fuzz/`: any bytes as a request, and as an answer.
+#[cfg(feature = "testing")]
+pub fn fuzz(bytes: &[u8]) {
+    if let Answer::Opened { head, .. } = Door::new("/bruit", "token").answer(bytes) {
+        assert!(bytes[..head].windows(5).any(|word| word == b"token"));
+    }
+    let asked = Asked { request: String::new(), accept: "accept".into() };
+    match asked.check(bytes) {
+        Ok(head) => assert!(head.is_none_or(|head| head <= bytes.len())),
+        Err(cause) => assert!(!cause.contains(char::is_control)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use bruit_proto::config::websocket::split;
+
+    fn asked(url: &str, token: &str) -> Asked {
+        Asked::new(&split(url).unwrap(), token, *b"the sample nonce")
+    }
+
+    fn status(answer: &Answer) -> &str {
+        match answer {
+            Answer::Incomplete => "",
+            Answer::Opened { text, .. } | Answer::Page(text) | Answer::Refused { text, .. } => &text[9..12],
+        }
+    }
+
+    #[test]
+    fn the_sample_of_rfc_6455_is_answered_as_there() {
+        assert_eq!(base64(b"the sample nonce"), "dGhlIHNhbXBsZSBub25jZQ==");
+        assert_eq!(accept_of("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+    }
+
+    #[test]
+    fn a_member_with_the_path_and_the_token_is_let_in() {
+        let door = Door::new("/bruit", "secret");
+        let asked = asked("ws://a.example:8080/bruit?x=1", "secret");
+        assert!(asked.request.contains("\r\nHost: a.example:8080\r\n"));
+        let request = [asked.request.as_bytes(), b"frame"].concat();
+        for end in 0..asked.request.len() {
+            assert_eq!(door.answer(&request[..end]), Answer::Incomplete);
+        }
+        let Answer::Opened { text, head } = door.answer(&request) else { panic!("it is refused") };
+        assert_eq!((&request[head..], asked.check(text.as_bytes())), (&b"frame"[..], Ok(Some(text.len()))));
+        for end in 0..text.len() {
+            assert_eq!(asked.check(&text.as_bytes()[..end]), Ok(None));
+        }
+    }
+
+    #[test]
+    fn others_get_the_cause_as_an_http_status() {
+        let door = Door::new("/bruit", "secret");
+        for (url, token, code, cause) in [
+            ("ws://a/bruit", "", "401", "websocket_token"),
+            ("ws://a/bruit", "secret2", "401", "websocket_token"),
+            ("ws://a/bruit", "secre", "401", "websocket_token"),
+            ("ws://a/", "secret", "404", "websocket_path"),
+        ] {
+            let asked = asked(url, token);
+            let Answer::Refused { text, .. } = door.answer(asked.request.as_bytes()) else { panic!("{url} is let in") };
+            assert_eq!(&text[9..12], code);
+            let told = asked.check(text.as_bytes()).unwrap_err();
+            assert!(told.contains(code) && told.contains(cause) && !told.contains("secret"), "{told}");
+        }
+        let mut request = asked("ws://a/bruit", "secret").request;
+        request = request.replace("Version: 13", "Version: 8");
+        assert_eq!(status(&door.answer(request.as_bytes())), "426");
+        request = asked("ws://a/", "").request.replace("Connection: Upgrade", "Connection: close");
+        assert_eq!(status(&Door::new("/", "").answer(request.as_bytes())), "426");
+    }
+
+    #[test]
+    fn browsers_and_health_checks_get_a_page() {
+        let door = Door::new("/bruit", "secret");
+        let ask = |head: &str| door.answer(format!("{head} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes());
+        let Answer::Page(page) = ask("GET /") else { panic!("no page") };
+        let (head, body) = page.split_once("\r\n\r\n").unwrap();
+        assert!(head.contains(&format!("Content-Length: {}\r\n", body.len())) && body.ends_with('\n'));
+        let Answer::Page(alone) = ask("HEAD /") else { panic!("no page") };
+        assert_eq!(alone, format!("{head}\r\n\r\n"));
+        let refused = ["GET /x", "POST /", "GET /bruit"].map(|head| status(&ask(head)).to_owned());
+        assert_eq!(refused, ["404", "405", "426"]);
+    }
+
+    #[test]
+    fn a_head_is_bounded() {
+        let door = Door::new("/", "");
+        let request = |header: &str| format!("GET / HTTP/1.1\r\nA: {header}");
+        assert_eq!(door.answer(request(&"x".repeat(HEAD_MAX / 2)).as_bytes()), Answer::Incomplete);
+        assert_eq!(status(&door.answer(request(&"x".repeat(HEAD_MAX)).as_bytes())), "431");
+        assert_eq!(status(&door.answer(request(&"\r\nA: ".repeat(HEADERS_MAX + 1)).as_bytes())), "431");
+        let answer = format!("HTTP/1.1 200 OK\r\nA: {}", "x".repeat(HEAD_MAX));
+        assert!(asked("ws://a", "").check(answer.as_bytes()).unwrap_err().contains("too long"));
+    }
+
+    #[test]
+    fn a_client_learns_what_answers_instead_of_a_member() {
+        let asked = asked("ws://a", "");
+        let cause = |answer: &[u8]| asked.check(answer).unwrap_err();
+        assert!(cause(b"HTTP/1.1 200 OK\r\n\r\n<html>").contains("a page came"));
+        assert!(cause(b"HTTP/1.1 502 Bad Gateway\r\n\r\n").contains("does not reach its member"));
+        let moved = cause(b"HTTP/1.1 301 Moved\r\nLocation: https://b.example/\r\n\r\n");
+        assert!(moved.contains("to https://b.example/"), "{moved}");
+        assert!(cause(&[0x15, 3, 3, 0, 2, 2, 40]).contains("wss://"));
+        assert!(cause(b"SSH-2.0-x\r\n").contains("does not speak HTTP"));
+        let stale =
+            "HTTP/1.1 101 S\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOO=\r\n\r\n";
+        assert!(cause(stale.as_bytes()).contains("another request"));
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_get_an_answer(bytes: Vec<u8>, start in 0usize..40) {
+            let head = &b"GET / HTTP/1.1\r\nUpgrade: websocket\r\n\r\n"[..start.min(38)];
+            let _ = Door::new("/", "a").answer(&[head, &bytes].concat());
+            let head = &b"HTTP/1.1 101 A\r\nUpgrade: websocket\r\n\r\n"[..start.min(38)];
+            let _ = asked("ws://a", "").check(&[head, &bytes].concat());
+        }
+    }
+}

@@ -1,0 +1,432 @@
+//! Links through HTTP: WebSockets (RFC 6455), with or without TLS, for networks that let out nothing else.
+//!
+//! One thread, "bruit-ws", works for all WebSockets of a node. It starts with the first one. The node itself sees
+//! ordinary links: for each WebSocket it has one end of a pair of sockets. So strangers, certificates and HTTP never
+//! delay the thread that runs the engine.
+//!
+//! | file | |
+//! |---|---|
+//! | `mod` | the handle, and the thread with its listener |
+//! | `connection` | one connection, from its opening to its end |
+//! | `http` | the request that opens a WebSocket, and its answer |
+//! | `tls` | certificates, and the bytes of a connection with or without TLS |
+//! | `watched` | a socket that the poller watches |
+
+mod connection;
+pub(crate) mod http;
+mod tls;
+mod watched;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use rustls::ClientConfig;
+use socket2::Socket;
+
+use crate::delivery::logging::level;
+use crate::net::tcp::{Unaccepted, unaccepted};
+use crate::stats::Tally;
+use bruit_os::fork::Listed;
+use bruit_os::lock::{Condvar, Mutex};
+use bruit_os::poll::{Events, Poller};
+use bruit_os::{clock, spawn};
+use bruit_proto::config::Config;
+use bruit_proto::config::websocket::split;
+use bruit_proto::time::{Duration, Instant};
+use connection::{Connection, Context, LINGER, MESSAGE_MAX};
+use http::{Asked, Door};
+use watched::Watched;
+
+pub(crate) use connection::Done;
+pub(crate) use tls::Certificate;
+
+/// How many connections may be without a link, because their request is not complete or they are ending. A further one
+/// closes the oldest. As many as the TCP port has.
+const STRANGERS_MAX: usize = bruit_proto::link::STRANGERS_MAX;
+
+/// How often files of certificates are checked for changes, and how often the same warning is logged.
+const REFRESH: Duration = Duration::from_secs(60);
+
+/// How long the listener rests when there are no free descriptors.
+const REST: Duration = Duration::from_millis(100);
+
+const ACCEPTS_MAX: usize = 64;
+
+/// The listener's number. Connections have higher ones.
+const LISTENER: usize = 0;
+
+/// What the thread needs of a node.
+pub(crate) trait Host: Send + Sync {
+    /// A member has connected. `link` is a connected socket for its records.
+    fn accepted(self: Arc<Self>, link: Socket, from: SocketAddr);
+    fn tally(&self) -> &Tally;
+    fn log(self: Arc<Self>, level: i32, text: String);
+}
+
+/// Where a node accepts WebSockets.
+pub(crate) struct Listener {
+    pub socket: Listed<Socket>,
+    pub certificate: Option<Certificate>,
+}
+
+/// A WebSocket to open.
+pub(crate) struct Dial {
+    /// A valid address with the scheme `ws` or `wss`.
+    pub url: String,
+    /// It leads to the host of `url`. It may still be connecting, and does not block.
+    pub socket: Socket,
+    pub until: Instant,
+    pub done: Done,
+}
+
+/// The WebSockets of a node.
+#[derive(Default)]
+pub(crate) struct WebSockets(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    state: Mutex<State>,
+    ended: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    closed: bool,
+    is_running: bool,
+    poller: Option<Arc<Poller>>,
+    commands: Vec<Command>,
+}
+
+enum Command {
+    Listen(Listener),
+    Dial(Dial),
+}
+
+impl WebSockets {
+    pub(crate) fn listen(&self, host: &Arc<dyn Host>, config: &Config, listener: Listener) -> io::Result<()> {
+        self.command(host, config, Command::Listen(listener))
+    }
+
+    /// After an error `done` is not called.
+    pub(crate) fn dial(&self, host: &Arc<dyn Host>, config: &Config, dial: Dial) -> io::Result<()> {
+        self.command(host, config, Command::Dial(dial))
+    }
+
+    fn command(&self, host: &Arc<dyn Host>, config: &Config, command: Command) -> io::Result<()> {
+        let mut state = self.0.state.lock();
+        if state.closed {
+            return Err(io::Error::other("the node has ended"));
+        }
+        if !state.is_running {
+            let poller = Arc::new(Poller::new()?);
+            let thread = Thread::new(self.0.clone(), host.clone(), config, poller.clone());
+            spawn::spawn("bruit-ws", move || thread.run())?;
+            (state.is_running, state.poller) = (true, Some(poller));
+        }
+        state.commands.push(command);
+        state.poller.iter().for_each(|poller| poller.notify());
+        Ok(())
+    }
+
+    /// From here on nothing new begins. The thread ends when the other sides have the last bytes.
+    pub(crate) fn close(&self) {
+        let mut state = self.0.state.lock();
+        state.closed = true;
+        state.poller.iter().for_each(|poller| poller.notify());
+    }
+
+    /// Waits until the thread has ended.
+    pub(crate) fn wait(&self, deadline: Option<std::time::Instant>) -> bool {
+        let mut state = self.0.state.lock();
+        while state.is_running {
+            match deadline {
+                None => self.0.ended.wait(&mut state),
+                Some(at) => {
+                    if self.0.ended.wait_until(&mut state, at).timed_out() && state.is_running {
+                        return false;
+                    }
+                }
+            }
+        }
+        true
+    }
+}
+
+struct Thread {
+    inner: Arc<Inner>,
+    host: Arc<dyn Host>,
+    poller: Arc<Poller>,
+    door: Door,
+    token: String,
+    authorities: String,
+    /// How long a connection may take until the WebSocket is open.
+    patience: Duration,
+    listener: Option<(Watched, Option<Certificate>)>,
+    refresh_at: Instant,
+    /// When a shortage of descriptors was logged last.
+    warned: Option<Instant>,
+    /// The listener is not watched until then.
+    rests_until: Option<Instant>,
+    /// Whom this node trusts, and when that was read.
+    client: Option<(Instant, Arc<ClientConfig>)>,
+    connections: BTreeMap<usize, Connection>,
+    next: usize,
+    /// Connections that can go on without an event.
+    busy: Vec<usize>,
+    /// No deadline is earlier.
+    look_at: Instant,
+    scratch: Vec<u8>,
+}
+
+/// Marks the end of the thread, even after a panic.
+struct Ending(Arc<Inner>);
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        (state.is_running, state.poller) = (false, None);
+        let left = std::mem::take(&mut state.commands);
+        self.0.ended.notify_all();
+        drop(state);
+        for command in left {
+            if let Command::Dial(dial) = command {
+                (dial.done)(Err("the node has stopped".into()));
+            }
+        }
+    }
+}
+
+impl Thread {
+    fn new(inner: Arc<Inner>, host: Arc<dyn Host>, config: &Config, poller: Arc<Poller>) -> Thread {
+        Thread {
+            inner,
+            host,
+            poller,
+            door: Door::new(&config.websocket_path, &config.websocket_token),
+            token: config.websocket_token.clone(),
+            authorities: config.websocket_ca.clone(),
+            patience: config.link_timeout,
+            listener: None,
+            refresh_at: Instant::ZERO,
+            warned: None,
+            rests_until: None,
+            client: None,
+            connections: BTreeMap::new(),
+            next: LISTENER + 1,
+            busy: Vec::new(),
+            look_at: Instant::ZERO,
+            scratch: vec![0; MESSAGE_MAX],
+        }
+    }
+
+    fn run(mut self) {
+        // It is dropped last, after all sockets are closed.
+        let _ending = Ending(self.inner.clone());
+        let host = self.host.clone();
+        if catch_unwind(AssertUnwindSafe(|| self.work())).is_err() {
+            host.log(
+                level::CRITICAL,
+                "a bug in bruit has ended the thread for WebSockets, and all of their links".into(),
+            );
+        }
+        drop(self);
+    }
+
+    fn work(&mut self) {
+        let mut events = Events::new();
+        let mut end_at = None;
+        // The node closes its links when it stops. Their last bytes still leave.
+        while end_at.is_none_or(|at| clock::mono() < at && self.connections.values().any(Connection::is_open)) {
+            let look_in = self.look_at.since(clock::mono());
+            let timeout = if self.busy.is_empty() { look_in } else { Duration::ZERO };
+            if self.poller.wait(&mut events, Some(timeout)).is_err() {
+                self.host.clone().log(level::ERROR, "the program has closed descriptors of the WebSockets".into());
+                return;
+            }
+            let (commands, is_closed) = {
+                let mut state = self.inner.state.lock();
+                (std::mem::take(&mut state.commands), state.closed)
+            };
+            if is_closed && end_at.is_none() {
+                (end_at, self.listener, self.rests_until) = (Some(clock::mono() + LINGER), None, None);
+                self.look_at = Instant::ZERO;
+            }
+            commands.into_iter().for_each(|command| self.obey(command));
+            for id in std::mem::take(&mut self.busy) {
+                self.advance(id);
+            }
+            for event in events.iter() {
+                match event.key / 2 {
+                    LISTENER => self.accept(),
+                    id => self.advance(id),
+                }
+            }
+            self.look(end_at);
+        }
+        std::mem::take(&mut self.connections).into_values().for_each(Connection::cancel);
+    }
+
+    /// Ends or pings connections that were silent for too long, and finds the next deadline.
+    fn look(&mut self, end_at: Option<Instant>) {
+        let now = clock::mono();
+        if now < self.look_at {
+            return;
+        }
+        if self.rests_until.is_some_and(|at| at <= now) {
+            self.rests_until = None;
+            self.watch_listener();
+        }
+        let due: Vec<usize> = self.connections.iter().filter(|(_, it)| it.deadline <= now).map(|(&id, _)| id).collect();
+        due.into_iter().for_each(|id| self.with(id, Connection::expire));
+        // Another clock may begin at any time, so the wait has a limit.
+        let deadlines = self.connections.values().map(|it| it.deadline).chain(end_at).chain(self.rests_until);
+        self.look_at = deadlines.fold(now + REFRESH, Instant::min);
+    }
+
+    fn advance(&mut self, id: usize) {
+        self.with(id, Connection::advance);
+    }
+
+    fn with(&mut self, id: usize, f: impl FnOnce(Connection, &mut Context<'_>) -> Option<Connection>) {
+        let Some(connection) = self.connections.remove(&id) else { return };
+        let mut cx = Context {
+            now: clock::mono(),
+            door: &self.door,
+            host: &self.host,
+            poller: &self.poller,
+            scratch: &mut self.scratch,
+        };
+        if let Some(connection) = f(connection, &mut cx) {
+            if connection.has_more && !self.busy.contains(&id) {
+                self.busy.push(id);
+            }
+            self.look_at = self.look_at.min(connection.deadline);
+            self.connections.insert(id, connection);
+        }
+    }
+
+    fn add(&mut self, id: usize, connection: Connection) {
+        self.connections.insert(id, connection);
+        self.advance(id);
+    }
+
+    fn obey(&mut self, command: Command) {
+        match command {
+            Command::Listen(Listener { socket, certificate }) => {
+                self.listener = Some((Watched::new(socket, &self.poller, 2 * LISTENER), certificate));
+                self.watch_listener();
+            }
+            Command::Dial(dial) => self.dial(dial),
+        }
+    }
+
+    fn dial(&mut self, Dial { url, socket, until, done }: Dial) {
+        let Some(target) = split(&url) else { return done(Err("malformed".into())) };
+        let mut random = [0; 16];
+        if let Err(e) = getrandom::fill(&mut random) {
+            return done(Err(format!("the system has no random numbers: {e}")));
+        }
+        let id = self.next;
+        let socket = Watched::new(Listed::new(socket), &self.poller, 2 * id);
+        let wire = if target.is_secure {
+            let connect = |config| tls::Wire::client(socket, config, target.host).map_err(|e| e.to_string());
+            match self.trust().and_then(connect) {
+                Ok(wire) => wire,
+                Err(why) => return done(Err(why)),
+            }
+        } else {
+            tls::Wire::plain(socket)
+        };
+        self.next += 1;
+        let asked = Asked::new(&target, &self.token, random);
+        self.add(id, Connection::dialed(id, wire, asked, done, until));
+    }
+
+    /// The authorities that this node trusts. Their files may have changed since the last connection.
+    fn trust(&mut self) -> Result<Arc<ClientConfig>, String> {
+        let now = clock::mono();
+        if let Some((read, config)) = &self.client
+            && now.since(*read) < REFRESH
+        {
+            return Ok(config.clone());
+        }
+        let config = tls::client(&self.authorities)?;
+        self.client = Some((now, config.clone()));
+        Ok(config)
+    }
+
+    fn accept(&mut self) {
+        for _ in 0..ACCEPTS_MAX {
+            let Some((listener, certificate)) = &mut self.listener else { return };
+            let now = clock::mono();
+            let accepted = listener.accept().and_then(|(socket, from)| {
+                socket.set_nonblocking(true)?;
+                // It works without this option, too.
+                let _ = socket.set_tcp_nodelay(true);
+                Ok((socket, from))
+            });
+            let (socket, from) = match accepted {
+                Ok((socket, from)) => (socket, from.as_socket()),
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,
+                Err(e) if unaccepted(&e) == Unaccepted::Ended => continue,
+                Err(e) => {
+                    self.host.tally().accept_errors.fetch_add(1, Relaxed);
+                    if self.warned.is_none_or(|at| now.since(at) >= REFRESH) {
+                        self.warned = Some(now);
+                        self.host.clone().log(level::WARNING, format!("cannot accept WebSockets: {e}"));
+                    }
+                    let _ = listener.want(false, false);
+                    self.rests_until = Some(now + REST);
+                    self.look_at = self.look_at.min(now + REST);
+                    return;
+                }
+            };
+            let Some(from) = from else { continue };
+            let socket = Watched::new(Listed::new(socket), &self.poller, 2 * self.next);
+            let wire = match certificate {
+                None => Ok(tls::Wire::plain(socket)),
+                Some(certificate) => {
+                    if now >= self.refresh_at {
+                        self.refresh_at = now + REFRESH;
+                        if let Err(why) = certificate.refresh() {
+                            self.host.clone().log(level::WARNING, format!("{why}; the old certificate stays in use"));
+                        }
+                    }
+                    tls::Wire::server(socket, certificate)
+                }
+            };
+            let Ok(wire) = wire else { continue };
+            let id = self.next;
+            self.next += 1;
+            self.make_room();
+            self.add(id, Connection::accepted(id, wire, from, now + self.patience));
+        }
+    }
+
+    /// Closes the oldest connection without a link if there are too many.
+    fn make_room(&mut self) {
+        let mut strangers = self.connections.iter().filter(|(_, it)| it.is_without_link()).map(|(&id, _)| id);
+        let oldest = strangers.next();
+        if let Some(id) = oldest.filter(|_| strangers.count() + 1 >= STRANGERS_MAX) {
+            self.with(id, |connection, cx| {
+                connection.displace(cx);
+                None
+            });
+        }
+    }
+
+    fn watch_listener(&mut self) {
+        if let Some((listener, _)) = &mut self.listener
+            && let Err(e) = listener.want(true, false)
+        {
+            self.host.clone().log(level::ERROR, format!("cannot watch the port for WebSockets: {e}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,677 @@
+//! Keys that a majority of voters decides about, as an application holds them: locks, semaphores, elections, small values.
+
+mod delegation;
+mod set_aside;
+mod work;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant as Clock;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+
+pub(super) use self::delegation::Delegation;
+pub use self::work::Work;
+use super::{Live, Node, Shared, Wake, receive};
+use crate::delivery::watch::{Note, WatchQueue};
+use crate::net::threads::Command;
+use crate::types::Wait;
+use bruit_os::clock;
+use bruit_os::process::{ExitHandle, Marker};
+use bruit_proto::crdt::blob::Blob;
+use bruit_proto::engine::{Claim, Engine};
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::{NodeName, RunId};
+use bruit_proto::outbox::{Agreed, Outbox};
+use bruit_proto::time::{Instant, Now};
+use bruit_proto::wire::agreement::{Answer, Bytes, Entry, Refusal, Write};
+use bruit_proto::wire::announcement::Process;
+
+/// The agreed keys under one name. All members that use the name share them.
+///
+/// Every change is decided by a majority of the voters (option `quorum`). Without a majority nothing changes, and calls end with
+/// `E_NO_QUORUM`. Reading needs nobody, and may be old: see [`AgreedKeys::refresh`].
+#[derive(Clone)]
+pub struct AgreedKeys(Arc<Keys>);
+
+struct Keys {
+    node: Arc<Shared>,
+    prefix: Bytes,
+    /// This node keeps a copy from the first read on.
+    is_copied: OnceLock<()>,
+}
+
+impl Drop for Keys {
+    fn drop(&mut self) {
+        if self.is_copied.get().is_some() && !self.node.is_elsewhere() {
+            self.node.peek(|live| live.agreements.end_copy(&mut live.engine, &self.prefix));
+        }
+    }
+}
+
+/// An agreed key as it was read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AgreedEntry {
+    pub key: Vec<u8>,
+    /// `None`: the key is held, and nobody has written it.
+    pub value: Option<Vec<u8>>,
+    /// Grows with each change of the key. If the last change was a grant, it is the fence of that grant.
+    pub version: u64,
+    /// The member that has written the value.
+    pub writer: Option<NodeName>,
+    /// The members that hold the key, and their fences.
+    pub holders: Vec<(NodeName, u64)>,
+    /// The value is from the time before a majority of the voters was lost. Newer writes may have been lost with them.
+    pub is_old: bool,
+}
+
+/// One change of [`AgreedKeys::write`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AgreedWrite<'a> {
+    pub key: &'a [u8],
+    /// `None` deletes.
+    pub value: Option<&'a [u8]>,
+    /// Only if the key still has this version. 0: only if nobody has written or holds it.
+    pub if_version: Option<u64>,
+}
+
+impl<'a> AgreedWrite<'a> {
+    /// Writes a value, or deletes the key, whatever version it has.
+    pub fn new(key: &'a [u8], value: Option<&'a [u8]>) -> AgreedWrite<'a> {
+        AgreedWrite { key, value, if_version: None }
+    }
+
+    /// Only if the key still has this version.
+    pub fn if_version(mut self, version: Option<u64>) -> AgreedWrite<'a> {
+        self.if_version = version;
+        self
+    }
+}
+
+/// A claim of a key: a lock, a permit of a semaphore, or a candidate in an election. Dropping it gives it back.
+pub struct Claimed {
+    node: Arc<Shared>,
+    claim: u64,
+    state: Arc<Standing>,
+    news: Receiver<()>,
+    valid_until: Arc<AtomicU64>,
+}
+
+/// What is known of one claim.
+#[derive(Debug, Default)]
+struct Standing {
+    /// 0 while it waits, and when it is over.
+    fence: AtomicU64,
+    /// It is being handed over, and the voters have not answered yet.
+    is_moving: AtomicBool,
+    /// Why it is over.
+    end: OnceLock<Error>,
+}
+
+/// What threads wait for, under the engine's lock. When the node ends, it goes, and they wake up.
+#[derive(Default)]
+pub(super) struct Agreements {
+    claims: BTreeMap<u64, Claimant>,
+    acts: BTreeMap<u64, Sender<Option<Answer>>>,
+    /// Copies of keys by their prefixes: how many handles use them, and up to when they are complete.
+    copies: BTreeMap<Bytes, Copied>,
+    /// Those that wait until other members vote.
+    pub changers: Vec<Sender<()>>,
+    /// Those that wait until a [`Work`] has ended.
+    stoppers: Vec<Sender<()>>,
+    /// Nanoseconds of the monotonic clock. Handles read it without a lock.
+    valid_until: Arc<AtomicU64>,
+}
+
+#[derive(Default)]
+struct Copied {
+    handles: usize,
+    refreshers: Vec<(Instant, Sender<()>)>,
+    watches: Vec<Arc<WatchQueue>>,
+    /// Watches that have not reported yet that they are complete.
+    beginners: Vec<(Instant, Arc<WatchQueue>)>,
+}
+
+/// What a claim's state is reported to.
+struct Claimant {
+    state: Arc<Standing>,
+    tell: Sender<()>,
+    /// Of a candidate in an election.
+    queue: Option<Arc<WatchQueue>>,
+}
+
+impl Claimant {
+    fn wake(&self, wakes: &mut Vec<Wake>) {
+        wakes.push(Wake::Agreed(self.tell.clone()));
+        let called = self.queue.iter().filter(|queue| queue.push(0, Note::Key(Blob::new(queue.prefix()))));
+        wakes.extend(called.map(|queue| Wake::Watch(queue.clone())));
+    }
+}
+
+impl Drop for Agreements {
+    fn drop(&mut self) {
+        self.valid_until.store(0, Release);
+        self.copies.values().flat_map(|copied| &copied.watches).for_each(|queue| queue.close());
+    }
+}
+
+impl Node {
+    /// The agreed keys under a name of 1 to 255 bytes without control characters.
+    ///
+    /// `E_INVALID` for a bad name. Calls on the result return `E_STATE` unless the node runs and `quorum` names the members that
+    /// vote.
+    pub fn agreed(&self, name: &str) -> Result<AgreedKeys> {
+        self.shared().agreed(name)
+    }
+}
+
+impl Shared {
+    pub(super) fn agreed(self: &Arc<Self>, name: &str) -> Result<AgreedKeys> {
+        self.check()?;
+        let invalid =
+            |_| Error::new(Code::Invalid, format!("name {name:?}: expected 1 to 255 bytes without control characters"));
+        let (node, name) = (self.clone(), NodeName::new(name).map_err(invalid)?);
+        let prefix: Vec<u8> = [&[name.len() as u8], name.as_bytes()].concat();
+        Ok(AgreedKeys(Arc::new(Keys { node, prefix: prefix.into(), is_copied: OnceLock::new() })))
+    }
+
+    fn claim(self: &Arc<Self>, key: Bytes, how: Claim, queue: Option<Arc<WatchQueue>>) -> Result<Claimed> {
+        self.check()?;
+        let (tell, news) = bounded(1);
+        let state = Arc::<Standing>::default();
+        let (claim, valid_until, unmarked) = self.call(|live, out, now| {
+            let claim = live.engine.claim(now, &key, how, out)?;
+            live.agreements.claims.insert(claim, Claimant { state: state.clone(), tell, queue });
+            let unmarked = live.sockets.marker.get().is_none().then(|| (live.sockets.clone(), live.engine.local().run));
+            Ok((claim, live.agreements.valid_until.clone(), unmarked))
+        })??;
+        // A node without the option `quorum` did not know at its start that it would hold locks.
+        if let Some((sockets, run)) = unmarked
+            && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))
+        {
+            let process = marker.process();
+            self.peek(|live| live.engine.set_process(process));
+        }
+        Ok(Claimed { node: self.clone(), claim, state, news, valid_until })
+    }
+
+    /// Lets the driver report the exit of that run's process, if it is on this machine.
+    pub(super) fn witness(self: &Arc<Self>, run: RunId, process: Process) {
+        if let Some(handle) = ExitHandle::open(run, process) {
+            self.with_threads(|threads| _ = threads.command(Command::Witness { node: self.clone(), run, handle }));
+        }
+    }
+}
+
+impl AgreedKeys {
+    fn key(&self, key: &[u8]) -> Bytes {
+        [&self.0.prefix, key].concat().into()
+    }
+
+    // --- claims ---
+
+    /// Claims a key and returns at once. [`Claimed::wait`] says when it is granted.
+    ///
+    /// `E_STATE`, `E_TOO_BIG`, `E_LIMIT` and `E_UNSUPPORTED` as from the engine's `claim`.
+    pub fn claim(&self, key: &[u8], how: Claim) -> Result<Claimed> {
+        self.claim_for(key, how, None)
+    }
+
+    /// The same, and the queue learns when the claim is granted, and when it is over.
+    pub(super) fn claim_for(&self, key: &[u8], how: Claim, queue: Option<Arc<WatchQueue>>) -> Result<Claimed> {
+        self.0.node.claim(self.key(key), how, queue)
+    }
+
+    /// Takes a lock. Those that wait get it in the order in which they came.
+    ///
+    /// `E_TIMEOUT`: others hold it; `E_BUSY`: the same with `Wait::Now`, or the group has just begun and rests for one lease;
+    /// `E_NO_QUORUM`: too few voters can be reached. This node claims nothing then.
+    pub fn lock(&self, key: &[u8], wait: Wait) -> Result<Claimed> {
+        let waits = wait != Wait::Now;
+        // Without waiting for others it still takes a moment to ask.
+        let wait = if waits { wait } else { Wait::For(ASKING) };
+        let claimed = self.claim(key, Claim { waits, ..Claim::default() })?;
+        claimed.wait(wait)?;
+        Ok(claimed)
+    }
+
+    // --- values ---
+
+    /// Writes keys: all, or none. Returns the version of the last one.
+    ///
+    /// `E_CHANGED`: a key does not have the expected version; `E_LIMIT`: the group keeps no more; `E_TOO_BIG`: keys and values have
+    /// more than 16 KiB. Nothing was written then. `E_NO_QUORUM`, `E_TIMEOUT`: it may be written later.
+    pub fn write(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {
+        let write = |w: &AgreedWrite<'_>| Write {
+            key: self.key(w.key),
+            expected: w.if_version,
+            value: w.value.map(Bytes::from),
+        };
+        let writes: Vec<Write> = writes.iter().map(write).collect();
+        let answer = self.0.node.act(wait, |engine, now, out| engine.write_agreed(now, writes, out).map(Some))?;
+        match answer {
+            Some(Answer::Written(version)) => Ok(version),
+            Some(answer) => Err(refused(answer)),
+            None => Ok(0),
+        }
+    }
+
+    pub fn put(&self, key: &[u8], value: &[u8], wait: Wait) -> Result<u64> {
+        self.write(&[AgreedWrite::new(key, Some(value))], wait)
+    }
+
+    pub fn delete(&self, key: &[u8], wait: Wait) -> Result<u64> {
+        self.write(&[AgreedWrite::new(key, None)], wait)
+    }
+
+    /// What this node's copy has at a key. It may be old.
+    pub fn get(&self, key: &[u8]) -> Result<Option<AgreedEntry>> {
+        let wanted = self.key(key);
+        Ok(self.read(|entry| entry.key == wanted)?.pop())
+    }
+
+    /// All entries whose keys begin with a prefix, as this node's copy has them.
+    pub fn list(&self, prefix: &[u8]) -> Result<Vec<AgreedEntry>> {
+        let prefix = self.key(prefix);
+        self.read(|entry| entry.key.starts_with(&prefix))
+    }
+
+    fn read(&self, is_wanted: impl Fn(&Entry) -> bool) -> Result<Vec<AgreedEntry>> {
+        let Keys { node, prefix, .. } = &*self.0;
+        self.copy()?;
+        let skip = prefix.len();
+        let read =
+            |live: &mut Live| live.engine.agreed(prefix).filter(|e| is_wanted(e)).map(|e| entry(e, skip)).collect();
+        node.peek(read).ok_or_else(|| node.why_not())
+    }
+
+    /// Returns when this node's copy contains everything that was agreed on before the call. So the next read is as new as if it
+    /// had asked a majority itself. `E_NO_QUORUM`, `E_TIMEOUT`.
+    pub fn refresh(&self, wait: Wait) -> Result<()> {
+        let Keys { node, prefix, .. } = &*self.0;
+        self.copy()?;
+        let (tell, told) = bounded(1);
+        node.call(|live, out, now| {
+            let copied = live.agreements.copies.entry(prefix.clone()).or_default();
+            copied.refreshers.push((now.mono, tell));
+            live.engine.refresh_agreed(now, out);
+        })?;
+        node.await_agreement(&told, wait.deadline())
+    }
+
+    /// All changes, one after the other, from now on. A reader that is behind gets the newest state of each key.
+    pub fn watch(&self) -> Result<AgreedWatch> {
+        let (tell, told) = bounded(1);
+        let queue = Arc::new(WatchQueue::new(b"", Box::new(move || _ = tell.try_send(()))));
+        self.watch_with(queue, told, false)
+    }
+
+    /// The queue gets the keys that change, if they begin with its prefix; `from_start`: first all that are there, and then
+    /// [`Note::Ready`].
+    pub(super) fn watch_with(
+        &self,
+        queue: Arc<WatchQueue>,
+        told: Receiver<()>,
+        from_start: bool,
+    ) -> Result<AgreedWatch> {
+        let Keys { node, prefix, .. } = &*self.0;
+        self.copy()?;
+        node.call(|live, out, now| {
+            let copied = live.agreements.copies.entry(prefix.clone()).or_default();
+            copied.watches.push(queue.clone());
+            if from_start {
+                let keys = live.engine.agreed(prefix).map(|entry| &entry.key[prefix.len()..]);
+                keys.filter(|key| key.starts_with(queue.prefix()))
+                    .for_each(|key| _ = queue.push(0, Note::Key(Blob::new(key))));
+                copied.beginners.push((now.mono, queue.clone()));
+                live.engine.refresh_agreed(now, out);
+            }
+        })?;
+        Ok(AgreedWatch { keys: self.clone(), queue, told })
+    }
+
+    pub(super) fn node(&self) -> &Arc<Shared> {
+        &self.0.node
+    }
+
+    /// From now on this node has a copy.
+    fn copy(&self) -> Result<()> {
+        let Keys { node, prefix, is_copied } = &*self.0;
+        node.check()?;
+        if is_copied.get().is_none() {
+            node.call(|live, out, now| {
+                if !live.agreements.copies.contains_key(prefix) {
+                    live.engine.watch_agreed(now, prefix, out)?;
+                }
+                if is_copied.set(()).is_ok() {
+                    live.agreements.copies.entry(prefix.clone()).or_default().handles += 1;
+                }
+                Ok(())
+            })??;
+        }
+        Ok(())
+    }
+}
+
+/// How long a call waits for the voters that does not want to wait for other claims.
+const ASKING: bruit_proto::time::Duration = bruit_proto::time::Duration::from_secs(5);
+
+/// Changes of agreed keys for one reader.
+pub struct AgreedWatch {
+    keys: AgreedKeys,
+    queue: Arc<WatchQueue>,
+    told: Receiver<()>,
+}
+
+impl Drop for AgreedWatch {
+    fn drop(&mut self) {
+        let Keys { node, prefix, .. } = &*self.keys.0;
+        if !node.is_elsewhere() {
+            node.peek(|live| {
+                let copied = live.agreements.copies.get_mut(prefix);
+                if let Some(copied) = copied {
+                    copied.watches.retain(|queue| !Arc::ptr_eq(queue, &self.queue));
+                    copied.beginners.retain(|(_, queue)| !Arc::ptr_eq(queue, &self.queue));
+                }
+            });
+        }
+    }
+}
+
+impl AgreedWatch {
+    pub(super) fn pop(&self) -> Option<Note> {
+        self.queue.pop().map(|(_, note)| note)
+    }
+
+    /// The key that has changed next, and its entry, or `None` if it is gone. `Ok(None)` after the time. `E_CANCELED`: the node
+    /// has stopped.
+    #[allow(clippy::type_complexity)]
+    pub fn next(&self, wait: Wait) -> Result<Option<(Vec<u8>, Option<AgreedEntry>)>> {
+        let (node, deadline) = (&self.keys.0.node, wait.deadline());
+        loop {
+            if let Some((_, Note::Key(key))) = self.queue.pop() {
+                let key = key.to_vec();
+                let entry = self.keys.get(&key)?;
+                return Ok(Some((key, entry)));
+            }
+            node.check()?;
+            if self.queue.is_closed() {
+                return Err(node.interrupted());
+            }
+            match receive(&self.told, deadline) {
+                Ok(()) => {}
+                Err(RecvTimeoutError::Timeout) => return Ok(None),
+                Err(RecvTimeoutError::Disconnected) => return Err(node.interrupted()),
+            }
+        }
+    }
+}
+
+impl Claimed {
+    /// The fence, as long as the claim is not known to be lost: by this node's clock its lease still runs. It takes nanoseconds.
+    ///
+    /// `E_LOST`: it is over; `E_BUSY`: it still waits, or it is being handed over, and nobody knows yet who has the key. A process can be stopped at any moment, also right after this call. Only a
+    /// resource that refuses lower fences than it has seen is safe from that.
+    pub fn check(&self) -> Result<u64> {
+        if let Some(end) = self.state.end.get() {
+            return Err(end.clone());
+        }
+        match self.state.fence.load(Acquire) {
+            0 => Err(Error::new(Code::Busy, "the claim waits for others")),
+            _ if self.valid_until.load(Acquire) <= clock::mono().as_nanos() => Err(Error::new(
+                Code::Lost,
+                "this node was cut off from the voters, or stopped, for longer than a lease",
+            )),
+            _ if self.state.is_moving.load(Acquire) => {
+                Err(Error::new(Code::Busy, "the claim is being handed over, and the voters have not answered yet"))
+            }
+            fence => Ok(fence),
+        }
+    }
+
+    /// Returns the fence when the claim is granted. `E_TIMEOUT`: others hold the key, and the claim still waits; `E_NO_QUORUM`: the
+    /// same, and too few voters can be reached; `E_BUSY`: it does not wait, and others hold the key; `E_LOST`: it is over.
+    pub fn wait(&self, wait: Wait) -> Result<u64> {
+        let deadline = wait.deadline();
+        loop {
+            match self.check() {
+                Err(e) if e.code == Code::Busy && self.state.end.get().is_none() => {}
+                checked => return checked,
+            }
+            match receive(&self.news, deadline) {
+                Ok(()) => {}
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(self.state.end.get().cloned().unwrap_or_else(|| self.node.interrupted()));
+                }
+                Err(RecvTimeoutError::Timeout) => return Err(self.node.late()),
+            }
+        }
+    }
+
+    /// Ends the claim. A thread in [`Claimed::wait`] gets `E_CANCELED`.
+    pub fn cancel(&self) -> Result<()> {
+        self.node.check()?;
+        let _ = self.state.end.set(Error::new(Code::Canceled, "the claim was ended by another thread"));
+        // A thread that waits finds its channel closed.
+        let end = |live: &mut Live, out: &mut Outbox, now| {
+            live.engine.release(now, self.claim, out);
+            live.agreements.claims.remove(&self.claim)
+        };
+        self.node.call(end).map(drop)
+    }
+
+    /// Gives the key back, and returns when others can have it. `E_LOST`: the claim was over before.
+    pub fn release(self, wait: Wait) -> Result<()> {
+        let answer = self.node.act(wait, |engine, now, out| Ok(engine.release(now, self.claim, out)))?;
+        match answer {
+            None | Some(Answer::Ended) => Ok(()),
+            Some(answer) => Err(refused(answer)),
+        }
+    }
+
+    /// Gives the key to a member that claims it, before all others that wait.
+    ///
+    /// From the call on, [`Claimed::check`] says `E_BUSY` until the voters have answered, and then either `E_LOST`, or the fence if
+    /// they have refused. `E_NOT_FOUND`: that member does not wait for the key. `E_LOST`: the claim holds nothing. `E_TIMEOUT`,
+    /// `E_NO_QUORUM`: the answer is still to come, and [`Claimed::wait`] waits for it.
+    pub fn hand_over(&self, to: &str, wait: Wait) -> Result<()> {
+        let answer = self.node.act(wait, |engine, now, out| {
+            let number = engine.hand_over(now, self.claim, to, out)?;
+            self.state.is_moving.store(true, Release);
+            Ok(Some(number))
+        })?;
+        match answer {
+            None | Some(Answer::Ended) => Ok(()),
+            Some(answer) => Err(refused(answer)),
+        }
+    }
+}
+
+impl Drop for Claimed {
+    fn drop(&mut self) {
+        if !self.node.is_elsewhere() {
+            let _ = self.node.call(|live, out, now| {
+                live.agreements.claims.remove(&self.claim);
+                live.engine.release(now, self.claim, out);
+            });
+        }
+    }
+}
+
+impl Shared {
+    /// Does something that the voters answer, and waits for the answer. `None`: nobody has to be asked, or the caller does not
+    /// wait.
+    pub(super) fn act(
+        self: &Arc<Self>,
+        wait: Wait,
+        begin: impl FnOnce(&mut Engine, Now, &mut Outbox) -> Result<Option<u64>>,
+    ) -> Result<Option<Answer>> {
+        self.check()?;
+        let (tell, told) = bounded(1);
+        let begun = self.call(|live, out, now| {
+            let number = begin(&mut live.engine, now, out)?;
+            if wait != Wait::Now {
+                live.agreements.acts.extend(number.map(|number| (number, tell)));
+            }
+            Ok::<_, Error>(number)
+        })??;
+        let Some(number) = begun else { return Ok(None) };
+        if wait == Wait::Now {
+            return Ok(None);
+        }
+        let answer = self.await_agreement(&told, wait.deadline());
+        self.peek(|live| {
+            if live.agreements.acts.remove(&number).is_some() {
+                live.engine.forget_act(number);
+            }
+        });
+        let unknown =
+            || Error::new(Code::Timeout, "this node was cut off from the voters meanwhile; it was done, or not");
+        answer?.ok_or_else(unknown).map(Some)
+    }
+
+    pub(super) fn await_agreement<T>(self: &Arc<Self>, told: &Receiver<T>, until: Option<Clock>) -> Result<T> {
+        match receive(told, until) {
+            Ok(answer) => Ok(answer),
+            Err(RecvTimeoutError::Disconnected) => Err(self.interrupted()),
+            Err(RecvTimeoutError::Timeout) => Err(self.late()),
+        }
+    }
+
+    /// Why there was no answer in time.
+    fn late(self: &Arc<Self>) -> Error {
+        if self.peek(|live| live.engine.lacks_quorum(clock::mono())) == Some(false) {
+            return Error::new(Code::Timeout, "the voters have not decided for this in time; they may do so later");
+        }
+        Error::new(Code::NoQuorum, "no majority of the voters (quorum) has answered; they may do so later")
+    }
+
+    /// Called under the lock: the voters have decided something.
+    pub(super) fn on_agreed(live: &mut Live, agreed: Agreed, wakes: &mut Vec<Wake>) {
+        let agreements = &mut live.agreements;
+        match agreed {
+            Agreed::Granted { claim, fence } => {
+                if let Some(claimant) = agreements.claims.get(&claim) {
+                    claimant.state.fence.store(fence, Release);
+                    claimant.wake(wakes);
+                }
+            }
+            Agreed::Kept { claim } => {
+                if let Some(claimant) = agreements.claims.get(&claim) {
+                    claimant.state.is_moving.store(false, Release);
+                    claimant.wake(wakes);
+                }
+            }
+            Agreed::Refused { claim, answer } => agreements.end(claim, refused(answer), wakes),
+            Agreed::Lost { claim } => {
+                let text = "the claim is over: it was handed over, this node was cut off from the voters for longer than a \
+                            lease, or another quorum group has taken over";
+                agreements.end(claim, Error::new(Code::Lost, text), wakes);
+            }
+            Agreed::Withdrawn { claim } => {
+                let is_granted = |claimant: &Claimant| claimant.state.fence.load(Acquire) > 0;
+                if agreements.claims.get(&claim).is_some_and(is_granted) {
+                    agreements.end(
+                        claim,
+                        Error::new(Code::Lost, "the claim is over: this node has left or stopped"),
+                        wakes,
+                    );
+                }
+                // A thread that still waits for the claim finds its channel closed.
+                agreements.claims.remove(&claim);
+            }
+            Agreed::Witness { run, process } => wakes.push(Wake::Witness(run, process)),
+            Agreed::SetAside { generation, entries } => wakes.push(Wake::SetAside(generation, entries)),
+            Agreed::Voters => wakes.extend(agreements.changers.drain(..).map(Wake::Agreed)),
+            Agreed::Done { number, answer } => {
+                // The channel has room for the one answer.
+                agreements.acts.remove(&number).into_iter().for_each(|tell| _ = tell.try_send(answer));
+            }
+            Agreed::Current { prefix, since } => {
+                let Some(copied) = agreements.copies.get_mut(&prefix) else { return };
+                let (ready, wait) = copied.refreshers.drain(..).partition(|(began, _)| *began <= since);
+                copied.refreshers = wait;
+                wakes.extend(Vec::from_iter::<Vec<_>>(ready).into_iter().map(|(_, tell)| Wake::Agreed(tell)));
+                let (ready, wait) = copied.beginners.drain(..).partition(|(began, _)| *began <= since);
+                copied.beginners = wait;
+                let ready = Vec::from_iter::<Vec<_>>(ready).into_iter().map(|(_, queue)| queue);
+                wakes.extend(ready.filter(|queue| queue.push(0, Note::Ready)).map(Wake::Watch));
+            }
+            Agreed::Changed(entry) => {
+                for (prefix, copied) in agreements.copies.iter().filter(|(prefix, _)| entry.key.starts_with(prefix)) {
+                    let key = &entry.key[prefix.len()..];
+                    let note = Note::Key(Blob::new(key));
+                    let watches = copied.watches.iter().filter(|queue| key.starts_with(queue.prefix()));
+                    let called = watches.filter(|queue| queue.push(entry.version, note.clone()));
+                    wakes.extend(called.map(|queue| Wake::Watch(queue.clone())));
+                }
+            }
+        }
+    }
+}
+
+impl Agreements {
+    /// Called in each turn.
+    pub fn note_lease(&self, until: Option<Instant>) {
+        self.valid_until.store(until.map_or(0, Instant::as_nanos), Release);
+    }
+
+    fn end(&mut self, claim: u64, why: Error, wakes: &mut Vec<Wake>) {
+        if let Some(claimant) = self.claims.remove(&claim) {
+            let _ = claimant.state.end.set(why);
+            claimant.wake(wakes);
+        }
+    }
+
+    fn end_copy(&mut self, engine: &mut Engine, prefix: &Bytes) {
+        let Some(copied) = self.copies.get_mut(prefix) else { return };
+        copied.handles -= 1;
+        if copied.handles == 0 {
+            self.copies.remove(prefix);
+            engine.unwatch_agreed(prefix);
+        }
+    }
+}
+
+fn entry(entry: &Entry, skip: usize) -> AgreedEntry {
+    AgreedEntry {
+        key: entry.key[skip..].to_vec(),
+        value: entry.value.as_ref().map(|(_, value)| value.to_vec()),
+        version: entry.version,
+        writer: entry.value.as_ref().map(|(name, _)| name.clone()),
+        holders: entry.holders.clone(),
+        is_old: entry.is_old,
+    }
+}
+
+/// An answer that is not what was wanted.
+pub(super) fn refused(answer: Answer) -> Error {
+    let (code, text) = match answer {
+        Answer::Taken => (Code::Busy, "others hold the key".to_owned()),
+        Answer::Lost => (Code::Lost, "the claim was over before; nothing changed".to_owned()),
+        Answer::Changed { at, version } => (
+            Code::Changed,
+            format!("write {at}: the key has version {version}, and not the expected one; nothing was written"),
+        ),
+        Answer::Refused(Refusal::Full) => {
+            (Code::Limit, "the voters keep no more keys and claims; nothing changed".to_owned())
+        }
+        Answer::Refused(Refusal::Permits) => {
+            (Code::Invalid, "other claims of the key have another number of permits; nothing was claimed".to_owned())
+        }
+        Answer::Refused(Refusal::NoCandidate) => {
+            (Code::NotFound, "that member does not wait for the key; nothing changed".to_owned())
+        }
+        Answer::Refused(Refusal::Resting) => (
+            Code::Busy,
+            "the voters grant nothing until the leases of an earlier group have run out; try again".to_owned(),
+        ),
+        Answer::Granted(_) | Answer::Waits | Answer::Ended | Answer::Written(_) => {
+            (Code::Remote, format!("the voters gave an answer to something else: {answer:?}"))
+        }
+    };
+    Error::new(code, text)
+}

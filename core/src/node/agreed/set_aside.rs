@@ -1,0 +1,73 @@
+//! Saves the keys of a quorum group that has lost against another one, so that an operator can write them again.
+//!
+//! The file is `agreed-keys-GENERATION.jsonl` in `data_dir`, with one JSON object per key. bruit never reads it.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde_json::{Map, Value};
+
+use super::super::Shared;
+use super::super::identity::hex;
+use crate::delivery::logging::level;
+use bruit_os::{durable, spawn};
+use bruit_proto::wire::agreement::Entry;
+
+impl Shared {
+    /// Writes on a thread of its own, because the caller may be the event loop.
+    pub(in super::super) fn set_aside(self: &Arc<Self>, generation: u32, entries: Vec<Entry>) {
+        let data_dir = self.config.lock().data_dir.clone();
+        if data_dir.is_empty() || entries.is_empty() {
+            return;
+        }
+        let node = self.clone();
+        let failed = move |node: &Arc<Shared>, cause: String| {
+            node.warn(format!("the agreed keys of the abandoned quorum group could not be saved: {cause}"));
+        };
+        let save = move || {
+            let ownership = node.data_dir.share();
+            let directory = ownership.as_ref().map_err(Clone::clone).and_then(|owner| owner.directory(&data_dir));
+            let saved = directory.map_err(|e| e.text).and_then(|directory| {
+                let path = directory.join(format!("agreed-keys-{generation}.jsonl"));
+                write(&path, &entries).map(|()| path.clone()).map_err(|e| format!("{}: {e}", path.display()))
+            });
+            match saved {
+                Ok(path) => node.log(level::WARNING, "bruit::node", || {
+                    format!(
+                        "{} agreed keys of the abandoned quorum group are saved in {}",
+                        entries.len(),
+                        path.display()
+                    )
+                }),
+                Err(cause) => failed(&node, cause),
+            }
+        };
+        if let Err(e) = spawn::spawn("bruit-set-aside", save) {
+            failed(self, e.to_string());
+        }
+    }
+}
+
+fn write(path: &Path, entries: &[Entry]) -> io::Result<()> {
+    let text: String = entries.iter().map(|entry| line(entry).to_string() + "\n").collect();
+    let unfinished = path.with_extension("new");
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    durable::rename(&unfinished, path)
+}
+
+/// Bytes that are not UTF-8 are written in hex, under a field name that ends in `_hex`.
+fn line(entry: &Entry) -> Value {
+    let (length, rest) = entry.key.split_first().unwrap_or((&0, &[]));
+    let (name, key) = rest.split_at(rest.len().min((*length).into()));
+    let value = entry.value.as_ref().map_or(&[][..], |(_, value)| value);
+    let field = |(field, bytes): (&str, &[u8])| match std::str::from_utf8(bytes) {
+        Ok(text) => (field.to_owned(), Value::from(text)),
+        Err(_) => (format!("{field}_hex"), Value::from(hex(bytes))),
+    };
+    Value::Object(Map::from_iter([("name", name), ("key", key), ("value", value)].map(field)))
+}

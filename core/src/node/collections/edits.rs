@@ -1,0 +1,131 @@
+//! The last edits of a text, from which each watch reads at its own pace.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::{BEGINNING, CHANGES_MAX, Inner, Opened, Position};
+use crate::delivery::watch::{Note, WatchQueue};
+use bruit_proto::crdt::blob::Blob;
+use bruit_proto::crdt::replica::Replica;
+use bruit_proto::crdt::text::order::Edit;
+use bruit_proto::error::Result;
+
+/// How many bytes of inserted text are kept, at most.
+const BYTES_MAX: usize = 1 << 20;
+
+/// Positions start at a random number, as those of other changes.
+pub(super) struct Edits {
+    first: u64,
+    last: VecDeque<Edit>,
+    bytes: usize,
+    /// There was a watch. Before, nobody can have a position.
+    is_read: bool,
+}
+
+/// What the reader of a text gets next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::node) enum Reading {
+    /// The whole text.
+    Whole,
+    /// What has changed since that position.
+    After(u64),
+}
+
+/// One step of a reader.
+pub(in crate::node) enum Step {
+    Edit(Edit),
+    /// The edits after its position are not known any more.
+    Gap,
+}
+
+impl Edits {
+    pub fn new(first: u64) -> Edits {
+        Edits { first, last: VecDeque::new(), bytes: 0, is_read: false }
+    }
+
+    fn next(&self) -> u64 {
+        self.first + self.last.len() as u64
+    }
+
+    fn push(&mut self, edit: Edit) {
+        self.bytes += edit.inserted.len();
+        self.last.push_back(edit);
+        while self.last.len() > CHANGES_MAX || self.bytes > BYTES_MAX {
+            self.bytes -= self.last.pop_front().map_or(0, |edit| edit.inserted.len());
+            self.first += 1;
+        }
+    }
+}
+
+impl Inner {
+    /// Records edits. Adds the watches whose readers have to be called.
+    pub(super) fn note_edits(&mut self, edits: impl IntoIterator<Item = Edit>, ready: &mut Vec<Arc<WatchQueue>>) {
+        if self.edits.is_read {
+            edits.into_iter().for_each(|edit| self.edits.push(edit));
+            self.note(&Blob::new(&[]), ready);
+        }
+    }
+}
+
+impl Opened {
+    /// Applies an edit of the application.
+    pub fn edit(&self, f: impl FnOnce(&mut Replica) -> Result<u64>, edit: impl FnOnce() -> Edit) -> Result<u64> {
+        let mut ready = Vec::new();
+        let written = {
+            let mut inner = self.inner.lock();
+            self.check_open()?;
+            let written = f(&mut inner.replica)?;
+            if inner.edits.is_read {
+                let changes = |edit: &Edit| edit.deleted > 0 || !edit.inserted.is_empty();
+                inner.note_edits(Some(edit()).filter(changes), &mut ready);
+            }
+            written
+        };
+        self.flush_soon();
+        ready.iter().for_each(|watch| watch.announce());
+        Ok(written)
+    }
+
+    /// The position after the last edit.
+    pub fn last_edit(&self) -> Position {
+        Position(self.inner.lock().edits.next())
+    }
+
+    /// Adds the watch of a text. Returns whether there is something to read at once.
+    pub fn add_text_watch(&self, queue: &Arc<WatchQueue>) -> bool {
+        let mut inner = self.inner.lock();
+        inner.edits.is_read = true;
+        let mut is_ready = queue.prefix().is_empty() && queue.push(BEGINNING, Note::Key(Blob::new(&[])));
+        if inner.replica.is_complete() {
+            is_ready |= queue.push(BEGINNING, Note::Ready);
+        }
+        inner.watches.push(queue.clone());
+        is_ready
+    }
+
+    /// What follows for a reader, and the position after it. `None`: it has read everything.
+    pub fn next_edit(&self, reading: &mut Reading) -> Option<(Step, Position)> {
+        let inner = self.inner.lock();
+        let (edits, next) = (&inner.edits, inner.edits.next());
+        let step = match *reading {
+            Reading::After(position) if position == next => return None,
+            Reading::After(position) if (edits.first..next).contains(&position) => {
+                *reading = Reading::After(position + 1);
+                return Some((
+                    Step::Edit(edits.last[(position - edits.first) as usize].clone()),
+                    Position(position + 1),
+                ));
+            }
+            Reading::After(_) => {
+                *reading = Reading::Whole;
+                return Some((Step::Gap, Position(BEGINNING)));
+            }
+            Reading::Whole => {
+                *reading = Reading::After(next);
+                let text = inner.replica.text().map(|text| text.read(0..text.len())).unwrap_or_default();
+                Edit::new(0, 0, text)
+            }
+        };
+        Some((Step::Edit(step), Position(next))).filter(|_| inner.replica.text().is_ok_and(|text| !text.is_empty()))
+    }
+}

@@ -1,0 +1,246 @@
+//! Handlers of agreed keys: one learns of every change, and one stands for election and learns who leads.
+//!
+//! ```text
+//! the claim waits ──granted──▶ this node leads ──lost, or handed over──▶ a new claim waits
+//! ```
+//! The voters name other leaders. Only this node's own claim says whether it leads: it ends with the lease, also without a
+//! network.
+//!
+//! A candidate can have a condition on this member, which is checked again when the member's metadata changes. Without a claim the
+//! node still learns who leads.
+
+use std::sync::{Arc, OnceLock};
+
+use crossbeam_channel::never;
+
+use super::Shared;
+use super::agreed::{AgreedEntry, AgreedKeys, AgreedWatch, Claimed};
+use super::metadata_watch::ViewNotes;
+use crate::delivery::callbacks::WatchFn;
+use crate::delivery::watch::{Note, WatchQueue};
+use bruit_proto::crdt::blob::Blob;
+use bruit_proto::engine::Claim;
+use bruit_proto::error::{Code, Result};
+use bruit_proto::id::NodeName;
+use bruit_proto::view::{Member, Meta};
+
+/// What a handler of agreed keys learns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AgreedChange {
+    /// The key was written, or another member holds it.
+    Put(AgreedEntry),
+    /// Nobody holds the key, and it has no value.
+    Gone(Vec<u8>),
+    /// Everything that was there has been reported.
+    Ready,
+}
+
+/// Who leads, as far as this node knows.
+#[derive(Clone)]
+#[non_exhaustive]
+pub enum Leader {
+    /// This node, as long as [`Claimed::check`] says so. The number is the fence.
+    Me(Arc<Claimed>, u64),
+    /// Another member, with its fence.
+    Other(NodeName, u64),
+    Nobody,
+}
+
+/// Decides whether this member may lead.
+type MayLead = Box<dyn FnMut(&Member) -> bool + Send>;
+
+impl AgreedKeys {
+    /// Reports all keys that begin with a prefix, then [`AgreedChange::Ready`], and from then on every change. A
+    /// handler that is behind gets the newest state of each key. [`Node::unsubscribe`](super::Node::unsubscribe) ends
+    /// it.
+    pub fn on_change(&self, prefix: &[u8], mut f: Box<dyn FnMut(AgreedChange) + Send>) -> Result<u64> {
+        self.handle(prefix, |queue| {
+            let (keys, watch) = (self.clone(), self.watch_with(queue.clone(), never(), true)?);
+            Ok(Box::new(move || {
+                let change = match watch.pop() {
+                    Some(Note::Key(key)) => match keys.get(&key) {
+                        Ok(entry) => entry.map_or_else(|| AgreedChange::Gone(key.to_vec()), AgreedChange::Put),
+                        // The node is stopping.
+                        Err(_) => return,
+                    },
+                    Some(Note::Ready) => AgreedChange::Ready,
+                    _ => return,
+                };
+                f(change);
+            }))
+        })
+    }
+
+    /// Stands for election under a key, and calls `f` whenever another member leads, or nobody. If this node has led
+    /// and lost, it stands again. [`Node::unsubscribe`](super::Node::unsubscribe) ends that, and gives the lead back.
+    ///
+    /// Errors as for [`AgreedKeys::claim`].
+    pub fn stand(&self, key: &[u8], f: Box<dyn FnMut(Leader) + Send>) -> Result<u64> {
+        self.stand_with(key, 0, f)
+    }
+
+    /// The same for a candidate with a priority: when the lead is free, the highest of those that stand gets it. One that leads
+    /// already keeps the lead.
+    pub fn stand_with(&self, key: &[u8], priority: u32, f: Box<dyn FnMut(Leader) + Send>) -> Result<u64> {
+        self.stand_under(key, priority, None, f)
+    }
+
+    /// The same, but only while `may_lead` says yes to this member. It is called by this call, and by the thread that calls `f`
+    /// after each change of the member's metadata.
+    ///
+    /// If a leader may not lead any more, `f` learns first that nobody leads, and the lead is given back when `f` has returned.
+    /// `f` is also called for leaders while this node is no candidate.
+    ///
+    /// ```no_run
+    /// use bruit_core::{Node, view::Filter};
+    /// # fn f(node: &Node) -> bruit_proto::Result<()> {
+    /// let databases = Filter::new(&["role=db"])?;
+    /// let may_lead = Box::new(move |me: &_| databases.matches(me));
+    /// node.agreed("writer")?.stand_if(b"", 0, may_lead, Box::new(|leader| { /* … */ }))?;
+    /// # Ok(()) }
+    /// ```
+    pub fn stand_if(
+        &self,
+        key: &[u8],
+        priority: u32,
+        may_lead: Box<dyn FnMut(&Member) -> bool + Send>,
+        f: Box<dyn FnMut(Leader) + Send>,
+    ) -> Result<u64> {
+        self.stand_under(key, priority, Some(may_lead), f)
+    }
+
+    fn stand_under(
+        &self,
+        key: &[u8],
+        priority: u32,
+        may_lead: Option<MayLead>,
+        f: Box<dyn FnMut(Leader) + Send>,
+    ) -> Result<u64> {
+        let how = Claim { priority, ..Claim::default() };
+        self.handle(key, |queue| {
+            let mut condition = may_lead.map(|may_lead| Condition {
+                may_lead,
+                meta: None,
+                holds: false,
+                notes: ViewNotes::new(self.node(), queue),
+            });
+            let stands = condition.as_mut().is_none_or(|condition| condition.holds(self.node()));
+            let claim = if stands { Some(Arc::new(self.claim_for(key, how, Some(queue.clone()))?)) } else { None };
+            let watch = self.watch_with(queue.clone(), never(), false)?;
+            // Another member may lead already, and then nothing changes.
+            queue.push(0, Note::Key(Blob::new(key)));
+            let (keys, queue) = (self.clone(), queue.clone());
+            let mut candidate = Candidate { keys, how, condition, watch, queue, claim, last: (None, 0), f };
+            Ok(Box::new(move || candidate.next()))
+        })
+    }
+
+    /// Registers a handler that is called for each note in a queue.
+    fn handle(&self, prefix: &[u8], make: impl FnOnce(&Arc<WatchQueue>) -> Result<WatchFn>) -> Result<u64> {
+        let node = self.node();
+        node.check()?;
+        node.ready_to_call()?;
+        let (number, of) = (Arc::new(OnceLock::new()), Arc::downgrade(node));
+        let own = number.clone();
+        let ready = move || {
+            if let (Some(node), Some(&number)) = (of.upgrade(), own.get()) {
+                node.queue_watch(number);
+            }
+        };
+        let queue = Arc::new(WatchQueue::new(prefix, Box::new(ready)));
+        let id = node.callbacks.watch(0, queue.clone(), make(&queue)?).ok_or_else(|| node.why_not())?;
+        number.set(id).expect("nobody else sets it");
+        // For the notes that came before the handler had its number.
+        queue.announce();
+        Ok(id)
+    }
+}
+
+struct Candidate {
+    keys: AgreedKeys,
+    how: Claim,
+    condition: Option<Condition>,
+    watch: AgreedWatch,
+    queue: Arc<WatchQueue>,
+    /// `None`: this node may not lead, or the voters have refused the claim. It is made again when something changes.
+    claim: Option<Arc<Claimed>>,
+    /// What was reported last.
+    last: (Option<NodeName>, u64),
+    f: Box<dyn FnMut(Leader) + Send>,
+}
+
+/// Decides whether this node stands.
+struct Condition {
+    may_lead: MayLead,
+    /// The metadata for which `may_lead` was asked last.
+    meta: Option<Arc<Meta>>,
+    holds: bool,
+    notes: ViewNotes,
+}
+
+impl Condition {
+    fn holds(&mut self, node: &Arc<Shared>) -> bool {
+        // A node that is stopping does not stand.
+        let Some(me) = node.peek(|live| live.engine.local()) else { return false };
+        if self.meta.as_ref() != Some(&me.meta) {
+            self.meta = Some(me.meta.clone());
+            // If the program's function panics, the node does not stand, and the next call gives the lead back.
+            self.holds = false;
+            self.notes.look_again();
+            self.holds = (self.may_lead)(&me);
+        }
+        self.holds
+    }
+}
+
+impl Candidate {
+    /// Called when something has changed.
+    fn next(&mut self) {
+        if self.watch.pop().is_none() {
+            return;
+        }
+        let me = self.keys.node().name();
+        if self.condition.as_mut().is_some_and(|condition| !condition.holds(self.keys.node())) {
+            let claim = self.claim.take();
+            self.report(self.other(&me));
+            // The program has stopped its work as a leader, so another member may begin. An error says that the node is stopping.
+            claim.iter().for_each(|claim| _ = claim.cancel());
+            return;
+        }
+        let leader = match self.claim.as_ref().map(|claim| (claim, claim.check())) {
+            Some((claim, Ok(fence))) => Leader::Me(claim.clone(), fence),
+            Some((_, Err(e))) if e.code == Code::Busy => self.other(&me),
+            Some((_, Err(e))) if e.code != Code::Lost => {
+                self.claim = None;
+                self.other(&me)
+            }
+            _ => {
+                let again = self.keys.claim_for(self.queue.prefix(), self.how, Some(self.queue.clone()));
+                // An error says that the node is stopping.
+                self.claim = again.ok().map(Arc::new);
+                self.other(&me)
+            }
+        };
+        self.report(leader);
+    }
+
+    fn report(&mut self, leader: Leader) {
+        let now = match &leader {
+            Leader::Me(_, fence) => (Some(self.keys.node().name()), *fence),
+            Leader::Other(name, fence) => (Some(name.clone()), *fence),
+            Leader::Nobody => (None, 0),
+        };
+        if self.last != now {
+            self.last = now;
+            (self.f)(leader);
+        }
+    }
+
+    /// The copy may still name this node, though its claim is over.
+    fn other(&self, me: &NodeName) -> Leader {
+        let entry = self.keys.get(self.queue.prefix()).ok().flatten();
+        let other = entry.and_then(|entry| entry.holders.into_iter().find(|(name, _)| name != me));
+        other.map_or(Leader::Nobody, |(name, fence)| Leader::Other(name, fence))
+    }
+}

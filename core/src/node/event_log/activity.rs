@@ -1,0 +1,174 @@
+//! Observers of a log: `app/log_activity` says what they learn.
+
+use std::sync::{Arc, OnceLock};
+
+use super::super::bell::Bell;
+use super::{EventLog, Handle};
+use crate::delivery::log_activity::{Activity, ActivityFilter, Observer};
+use crate::node::logs::OpenLog;
+use crate::types::Wait;
+use bruit_proto::error::Result;
+
+impl EventLog {
+    /// Reports what happens in this log from now on to a handler. [`Node::unsubscribe`](crate::Node::unsubscribe) and
+    /// [`EventLog::close`] end it.
+    pub fn on_activity(&self, filter: ActivityFilter, mut f: impl FnMut(Activity) + Send + 'static) -> Result<u64> {
+        let Handle { node, log, .. } = &*self.0;
+        self.0.check()?;
+        node.ready_to_call()?;
+        // The handler needs its own number, which it gets when it is registered. Before that, nothing is in the queue.
+        let (number, of) = (Arc::new(OnceLock::new()), Arc::downgrade(node));
+        let own = number.clone();
+        let ready = move || {
+            if let (Some(node), Some(&number)) = (of.upgrade(), own.get()) {
+                node.queue_watch(number);
+            }
+        };
+        let observer = Arc::new(Observer::new(filter, Box::new(ready)));
+        let ending = Ending { log: log.clone(), observer: observer.clone() };
+        let next = move || ending.observer.next().into_iter().for_each(&mut f);
+        let queue = observer.queue.clone();
+        let id = node.callbacks.watch(self.0.id().0, queue, Box::new(next)).ok_or_else(|| node.why_not())?;
+        number.set(id).expect("nobody else sets it");
+        log.add_observer(&observer);
+        if let Err(e) = self.0.check() {
+            // A thread that closed the handle in the meantime may have looked for handlers before this one was registered.
+            node.callbacks.remove(id);
+            return Err(e);
+        }
+        Ok(id)
+    }
+
+    /// The same for a thread that waits for it.
+    pub fn activity(&self, filter: ActivityFilter) -> Result<ActivityReader> {
+        self.0.check()?;
+        let (bell, ready) = Bell::new();
+        let observer = Arc::new(Observer::new(filter, ready));
+        self.0.log.add_observer(&observer);
+        let ending = Ending { log: self.0.log.clone(), observer };
+        Ok(ActivityReader { handle: self.0.clone(), ending, bell })
+    }
+}
+
+/// Removes the observer when its reader ends.
+struct Ending {
+    log: Arc<OpenLog>,
+    observer: Arc<Observer>,
+}
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        self.log.remove_observer(&self.observer);
+    }
+}
+
+/// Reads what happens in a log, on a thread of the application.
+pub struct ActivityReader {
+    handle: Arc<Handle>,
+    ending: Ending,
+    bell: Bell,
+}
+
+impl ActivityReader {
+    pub fn try_next(&self) -> Option<Activity> {
+        self.ending.observer.next()
+    }
+
+    /// What happened next; `None` at the end of `wait`. `E_CANCELED`: the log was closed.
+    pub fn next(&self, wait: Wait) -> Result<Option<Activity>> {
+        self.bell.wait(&self.handle.node, &self.ending.observer.queue, wait, || Ok(self.try_next()))
+    }
+
+    /// Calls `f` now, whenever something happens after [`ActivityReader::try_next`] has found nothing, and when the log is closed. `f`
+    /// must not wait.
+    pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
+        self.bell.on_ring(&self.ending.observer.queue, f);
+    }
+
+    /// Ends the reader, and wakes the thread that waits for it.
+    pub fn close(&self) {
+        self.ending.observer.queue.close();
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.ending.observer.queue.is_closed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::node::Node;
+    use crate::runtime::LogEvent;
+    use bruit_proto::error::Code;
+
+    const SOON: Wait = Wait::For(Duration::from_secs(20));
+
+    fn node(name: &str, seed: Option<&Node>) -> Node {
+        let mut config = bruit_proto::Config::new();
+        for (key, value) in [("name", name), ("bind", "127.0.0.1:0"), ("profile", "local")] {
+            config.set(key, value).unwrap();
+        }
+        config.seeds.extend(seed.map(|seed| seed.address().unwrap().to_string()));
+        let node = Node::new(&config, None).unwrap();
+        node.start().unwrap();
+        node.settled(SOON).unwrap();
+        node
+    }
+
+    fn data(event: &LogEvent) -> String {
+        String::from_utf8(event.data.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn observers_see_what_is_created_received_and_exchanged() {
+        let a = node("a", None);
+        let b = node("b", Some(&a));
+        let (ours, theirs) = (a.log("orders").unwrap(), b.log("orders").unwrap());
+        let all = ours.activity(ActivityFilter::default()).unwrap();
+        let (exchanged, created, topic) = (false, false, "pa".into());
+        let filter = ActivityFilter { exchanged, created, topic, ..ActivityFilter::default() };
+        let (tell, told) = mpsc::channel();
+        ours.on_activity(filter, move |activity| tell.send(activity).unwrap()).unwrap();
+        ours.append("paid", b"1").unwrap();
+        theirs.append("sent", b"2").unwrap();
+        theirs.append("paid", b"3").unwrap();
+        let Activity::Received { event, from, at } = told.recv_timeout(Duration::from_secs(20)).unwrap() else {
+            panic!("only what others write")
+        };
+        assert_eq!((&*data(&event), &*from, event.is_own), ("3", "b", false));
+        assert!(at >= event.created);
+        let mut seen = Vec::new();
+        while seen.len() < 3 {
+            match all.next(SOON).unwrap().unwrap() {
+                Activity::Created(event) => seen.push(format!("own {}", data(&event))),
+                Activity::Received { event, .. } => seen.push(data(&event)),
+                Activity::Exchanged(..) => {}
+                Activity::Missed(_) => panic!("the queue has room"),
+            }
+        }
+        seen.sort();
+        assert_eq!(seen, ["2", "3", "own 1"]);
+
+        // The member that answers sees the exchange as well.
+        let member = "b".into();
+        let filter = ActivityFilter { received: false, created: false, member, ..ActivityFilter::default() };
+        let only_b = ours.activity(filter).unwrap();
+        let c = node("c", Some(&a));
+        let late = c.log("orders").unwrap();
+        assert_eq!(&*late.exchange(Some("a"), SOON).unwrap().member, "a");
+        let exchange = ours.exchange(Some("b"), SOON).unwrap();
+        // What members exchange in the background is reported, too.
+        let seen = std::iter::from_fn(|| only_b.next(SOON).unwrap());
+        let mut seen =
+            seen.inspect(|activity| assert!(matches!(activity, Activity::Exchanged(one, _) if &*one.member == "b")));
+        assert!(seen.any(|activity| activity == Activity::Exchanged(exchange.clone(), None)));
+        ours.close().unwrap();
+        assert!(all.is_closed());
+        while all.next(SOON).is_ok_and(|rest| rest.is_some()) {}
+        assert_eq!(all.next(SOON).unwrap_err().code, Code::Canceled);
+    }
+}

@@ -1,0 +1,161 @@
+//! Drives the reader of `event_log::reader`: takes the log's lock, reports damage, and wakes the application.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+
+use super::super::bell::Bell;
+use super::super::logs::OpenLog;
+use super::{Handle, LogNews, Place, Shared, io};
+use crate::delivery::watch::{ReadyFn, WatchQueue};
+use crate::types::Wait;
+use bruit_os::clock;
+use bruit_os::lock::Mutex;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::log::reader::Reader;
+use bruit_proto::log::replica::Log;
+use bruit_proto::time::{Duration, Instant};
+
+/// A reader that keeps falling behind causes at most one warning in this time.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+pub(super) struct Cursor {
+    node: Weak<Shared>,
+    pub log: Arc<OpenLog>,
+    pub queue: Arc<WatchQueue>,
+    reader: Reader,
+    warned_at: Option<Instant>,
+}
+
+impl Drop for Cursor {
+    fn drop(&mut self) {
+        self.log.remove_reader(&self.queue);
+    }
+}
+
+impl Cursor {
+    /// `ready` is not called before [`OpenLog::add_reader`].
+    pub fn new(handle: &Handle, prefix: &str, from: Option<Place>, ready: ReadyFn) -> Cursor {
+        let (log, queue) = (handle.log.clone(), Arc::new(WatchQueue::new(b"", ready)));
+        let reader = log.read(|state| Reader::new(state, prefix, from.map(u64::from), log.is_ordered));
+        Cursor { node: Arc::downgrade(&handle.node), log, queue, reader, warned_at: None }
+    }
+
+    pub fn next(&mut self) -> Result<Option<(LogNews, Place)>> {
+        if self.reader.is_empty() {
+            self.fill()?;
+        }
+        let next = self.reader.pop();
+        if let Some((LogNews::Gap(_), _)) = next {
+            self.report_gap();
+        }
+        Ok(next.map(|(news, place)| (news, Place(place))))
+    }
+
+    fn fill(&mut self) -> Result<()> {
+        let extent = self.log.read(Log::extent);
+        while let Some(position) = self.reader.fill(&extent, &*self.log.store).map_err(|e| io(&e))? {
+            if !self.node.upgrade().is_some_and(|node| node.is_lost(&self.log, position)) {
+                // The log wakes its readers when the repair has ended.
+                break;
+            }
+            self.reader.pass_lost(&extent);
+        }
+        Ok(())
+    }
+
+    fn report_gap(&mut self) {
+        let (missed, now) = (self.reader.take_missed(), clock::mono());
+        let Some(node) = self.node.upgrade().filter(|_| missed > 0) else { return };
+        node.tally.event_log_missed.fetch_add(missed, Relaxed);
+        if self.warned_at.is_none_or(|at| at + WARN_EVERY <= now) {
+            self.warned_at = Some(now);
+            node.warn(format!(
+                "log {:?}: a reader missed {missed} events, because retention removed them or no member has an intact copy; \
+                 keep events longer, or read sooner",
+                self.log.name
+            ));
+        }
+    }
+}
+
+/// Reads events on a thread of the application.
+pub struct LogReader {
+    handle: Arc<Handle>,
+    queue: Arc<WatchQueue>,
+    cursor: Mutex<Cursor>,
+    bell: Bell,
+}
+
+impl LogReader {
+    pub(super) fn new(handle: &Arc<Handle>, prefix: &str, from: Option<Place>) -> LogReader {
+        let (bell, ready) = Bell::new();
+        let cursor = Cursor::new(handle, prefix, from, ready);
+        cursor.log.add_reader(&cursor.queue);
+        LogReader { handle: handle.clone(), queue: cursor.queue.clone(), cursor: Mutex::new(cursor), bell }
+    }
+
+    /// `None`: there is nothing yet. Only [`LogNews::Ready`] says that the reader has got everything.
+    pub fn try_next(&self) -> Result<Option<LogNews>> {
+        let mut cursor = self.cursor.lock();
+        loop {
+            let looks_again = cursor.reader.is_empty();
+            if looks_again {
+                cursor.queue.pop();
+            }
+            if let Some((news, _)) = cursor.next()? {
+                // There may be more. The queue has this note until there is not.
+                if looks_again {
+                    cursor.queue.note_news();
+                }
+                return Ok(Some(news));
+            }
+            // Only a queue that was found empty calls its reader again.
+            if cursor.queue.waiting() == 0 {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// The next event; `None` at the end of `wait`. `E_CANCELED`: the log was closed. `E_TIMEOUT`: `wait` has ended while the reader
+    /// [is stalled](LogReader::is_stalled); it can be asked again. [`Wait::Now`] returns `None` then.
+    pub fn next(&self, wait: Wait) -> Result<Option<LogNews>> {
+        let next = self.bell.wait(&self.handle.node, &self.queue, wait, || self.try_next())?;
+        if next.is_none() && !matches!(wait, Wait::Now) && self.is_stalled() {
+            let name = &self.handle.log.name;
+            let text =
+                format!("log {name:?}: the next record is damaged, and its repair has not finished; wait longer");
+            return Err(Error::new(Code::Timeout, text));
+        }
+        Ok(next)
+    }
+
+    /// Whether the reader has stopped at a damaged record, and waits for other members to send it.
+    pub fn is_stalled(&self) -> bool {
+        self.cursor.lock().reader.is_stalled()
+    }
+
+    /// Whether its gap of unknown size stands for records that the disk has lost, and not only for a foreign position.
+    pub fn has_lost(&self) -> bool {
+        self.cursor.lock().reader.has_lost()
+    }
+
+    /// Calls `f` now, whenever an event comes after [`LogReader::try_next`] has found none, and when the log is closed. `f` must
+    /// not wait.
+    pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
+        self.bell.on_ring(&self.queue, f);
+    }
+
+    /// Ends the reader, and wakes the thread that waits for it.
+    pub fn close(&self) {
+        self.queue.close();
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.queue.is_closed()
+    }
+
+    /// The place after all that was read.
+    pub fn place(&self) -> Place {
+        Place(self.cursor.lock().reader.place())
+    }
+}

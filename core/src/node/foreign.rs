@@ -1,0 +1,71 @@
+//! Log lines about packets with a foreign key or cluster label. A misconfigured joiner gets no answer to its packets,
+//! but its operator finds the reason in this member's log.
+//!
+//! Anybody can send such packets, from any address. So there is at most one line an hour, however many packets arrive.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::Shared;
+use crate::delivery::logging::level;
+use bruit_proto::time::Instant;
+use bruit_proto::wire::envelope::Reject;
+
+/// Packets before the first line. A joiner repeats its HELLO; a single packet may be a damaged one, or a port scan.
+const ENOUGH: u64 = 3;
+
+const AGAIN: u64 = 60 * 60 * 1_000_000_000;
+
+#[derive(Default)]
+pub(super) struct ForeignPackets {
+    /// Packets since the last log line.
+    packets: AtomicU64,
+    /// The earliest time of the next log line, in nanoseconds.
+    next: AtomicU64,
+}
+
+impl ForeignPackets {
+    /// Counts a packet. Returns the number of packets since the last line when it is time for a new one.
+    fn count(&self, now: Instant) -> Option<u64> {
+        let packets = self.packets.fetch_add(1, Relaxed) + 1;
+        let (now, next) = (now.as_nanos(), self.next.load(Relaxed));
+        if packets < ENOUGH || now < next || self.next.compare_exchange(next, now + AGAIN, Relaxed, Relaxed).is_err() {
+            return None;
+        }
+        self.packets.store(0, Relaxed);
+        Some(packets)
+    }
+}
+
+impl Shared {
+    /// Called for each packet that the envelope refuses.
+    pub(crate) fn reject(self: &Arc<Self>, now: Instant, from: SocketAddr, reject: Reject) {
+        self.tally.rejects[reject as usize].fetch_add(1, Relaxed);
+        let cause = match reject {
+            Reject::Key => "under a key that this node does not have, or for a cluster with another label",
+            Reject::Mode => "sealed where this node has no key, or in clear where it has one",
+            _ => return,
+        };
+        if let Some(packets) = self.foreign.count(now) {
+            let text = || format!("{packets} packets came {cause}, the last from {from}; they get no answer");
+            self.log(level::WARNING, "bruit::node", text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn foreign_packets_cause_one_line_an_hour_however_many_come() {
+        let foreign = ForeignPackets::default();
+        let at = |s: u64| Instant::from_nanos(s * 1_000_000_000);
+        let lines: Vec<u64> = (0..2 * 3600).filter(|&s| foreign.count(at(s)).is_some()).collect();
+        assert_eq!(lines, [2, 3602]);
+        let one = ForeignPackets::default();
+        assert_eq!([5_000, 10_000].map(|s| one.count(at(s))), [None, None], "too few to mean anything");
+        assert_eq!(one.count(at(20_000)), Some(3));
+    }
+}

@@ -1,0 +1,210 @@
+//! Rounds of gossip and exchanges with members, for programs that observe them.
+//!
+//! Each observer has a queue of its own. What does not fit into it is counted, and the observer learns how much it has missed.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::*};
+use std::sync::{Arc, OnceLock, Weak};
+
+use super::bell::Bell;
+use super::turn::Wake;
+use super::{Node, Shared};
+use crate::delivery::watch::{ReadyFn, WatchQueue};
+use crate::types::Wait;
+use bruit_os::lock::Mutex;
+use bruit_proto::error::Result;
+use bruit_proto::view::about::GossipEvent;
+
+/// How many events may wait for one observer.
+const WAITING_MAX: usize = 1024;
+
+impl Node {
+    /// Reports to a handler which members this node sends news to, and what it exchanges with whom, until
+    /// [`Node::unsubscribe`]. As long as a program observes exchanges, each takes up to three pings more.
+    pub fn on_gossip(&self, mut f: Box<dyn FnMut(&GossipEvent) + Send>) -> Result<u64> {
+        let shared = self.shared();
+        shared.check()?;
+        // The handler needs its own number, which it gets when it is registered.
+        let (number, of) = (Arc::new(OnceLock::new()), Arc::downgrade(shared));
+        let own = number.clone();
+        let ready = move || {
+            if let (Some(node), Some(&number)) = (of.upgrade(), own.get()) {
+                node.queue_watch(number);
+            }
+        };
+        let observed = Observed::new(shared, Box::new(ready));
+        let queue = observed.observer.queue.clone();
+        let next = move || observed.observer.next().iter().for_each(&mut f);
+        let id = shared.callbacks.watch(0, queue.clone(), Box::new(next)).ok_or_else(|| shared.why_not())?;
+        number.set(id).expect("nobody else sets it");
+        // For what came before the handler had its number.
+        queue.announce();
+        shared.ready_to_call().map(|()| id).inspect_err(|_| _ = shared.callbacks.remove(id))
+    }
+
+    /// The same for a thread that waits for it.
+    pub fn watch_gossip(&self) -> Result<GossipWatch> {
+        let shared = self.shared();
+        shared.check()?;
+        let (bell, ready) = Bell::new();
+        let observed = Observed::new(shared, ready);
+        Ok(GossipWatch { node: shared.clone(), observed, bell })
+    }
+}
+
+/// What gossip does, for one reader, which waits for it on its own thread.
+pub struct GossipWatch {
+    node: Arc<Shared>,
+    observed: Observed,
+    bell: Bell,
+}
+
+impl GossipWatch {
+    pub fn try_next(&self) -> Option<GossipEvent> {
+        self.observed.observer.next()
+    }
+
+    /// What happened next; `None` at the end of `wait`. `E_CANCELED`: the watch was closed, or the node has stopped.
+    pub fn next(&self, wait: Wait) -> Result<Option<GossipEvent>> {
+        self.node.check()?;
+        self.bell.wait(&self.node, &self.observed.observer.queue, wait, || Ok(self.try_next()))
+    }
+
+    /// Calls `f` now, whenever something happens after [`GossipWatch::try_next`] has found nothing, and when the watch has
+    /// ended. `f` must not wait.
+    pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
+        self.bell.on_ring(&self.observed.observer.queue, f);
+    }
+
+    /// Ends the watch, and wakes the thread that reads it.
+    pub fn close(&self) {
+        self.observed.observer.queue.close();
+    }
+
+    /// True if the watch was closed, or the node has stopped.
+    pub fn is_closed(&self) -> bool {
+        self.observed.observer.queue.is_closed()
+    }
+}
+
+/// The observers of a node.
+#[derive(Default)]
+pub(super) struct GossipWatches {
+    observers: Mutex<Vec<Arc<Observer>>>,
+    is_any: AtomicBool,
+}
+
+impl GossipWatches {
+    pub fn is_any(&self) -> bool {
+        self.is_any.load(Relaxed)
+    }
+
+    /// Called under the engine's lock.
+    pub fn note(&self, events: &mut Vec<GossipEvent>, wakes: &mut Vec<Wake>) {
+        if events.is_empty() {
+            return;
+        }
+        for observer in self.observers.lock().iter() {
+            observer.waiting.lock().push(events);
+            wakes.extend(observer.queue.note_news().then(|| Wake::Watch(observer.queue.clone())));
+        }
+        events.clear();
+    }
+
+    /// Called when the node ends.
+    pub fn close(&self) {
+        let observers = std::mem::take(&mut *self.observers.lock());
+        observers.iter().for_each(|observer| observer.queue.close());
+    }
+}
+
+struct Observer {
+    /// Tells the reader that there is something.
+    queue: Arc<WatchQueue>,
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    events: VecDeque<GossipEvent>,
+    missed: u64,
+}
+
+impl Waiting {
+    fn push(&mut self, events: &[GossipEvent]) {
+        for event in events {
+            if self.events.len() >= WAITING_MAX {
+                self.missed += 1;
+                continue;
+            }
+            if self.missed > 0 {
+                self.events.push_back(GossipEvent::Missed(std::mem::take(&mut self.missed)));
+            }
+            self.events.push_back(event.clone());
+        }
+    }
+
+    fn pop(&mut self) -> Option<GossipEvent> {
+        let next = self.events.pop_front();
+        next.or_else(|| (self.missed > 0).then(|| GossipEvent::Missed(std::mem::take(&mut self.missed))))
+    }
+}
+
+impl Observer {
+    fn next(&self) -> Option<GossipEvent> {
+        loop {
+            self.queue.pop();
+            if let Some(next) = self.waiting.lock().pop() {
+                // There may be more. The queue has this note until there is not.
+                self.queue.note_news();
+                return Some(next);
+            }
+            // Only a queue that was found empty calls its reader again.
+            if self.queue.waiting() == 0 {
+                return None;
+            }
+        }
+    }
+}
+
+/// As long as this exists, the observer is told.
+struct Observed {
+    node: Weak<Shared>,
+    observer: Arc<Observer>,
+}
+
+impl Observed {
+    fn new(node: &Arc<Shared>, ready: ReadyFn) -> Observed {
+        let observer = Arc::new(Observer { queue: Arc::new(WatchQueue::new(b"", ready)), waiting: Mutex::default() });
+        let mut observers = node.gossip_watches.observers.lock();
+        observers.push(observer.clone());
+        node.gossip_watches.is_any.store(true, Relaxed);
+        Observed { node: Arc::downgrade(node), observer }
+    }
+}
+
+impl Drop for Observed {
+    fn drop(&mut self) {
+        if let Some(node) = self.node.upgrade().filter(|node| !node.is_elsewhere()) {
+            let mut observers = node.gossip_watches.observers.lock();
+            observers.retain(|observer| !Arc::ptr_eq(observer, &self.observer));
+            node.gossip_watches.is_any.store(!observers.is_empty(), Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_observer_learns_how_much_it_has_missed() {
+        let mut waiting = Waiting::default();
+        let round = |news| GossipEvent::Round { to: Vec::new(), news, bytes: 0 };
+        (0..WAITING_MAX as u64 + 5).for_each(|n| waiting.push(&[round(n)]));
+        assert_eq!((waiting.pop(), waiting.pop()), (Some(round(0)), Some(round(1))));
+        waiting.push(&[round(7)]);
+        let rest: Vec<GossipEvent> = std::iter::from_fn(|| waiting.pop()).collect();
+        assert_eq!(rest[rest.len() - 3..], [round(WAITING_MAX as u64 - 1), GossipEvent::Missed(5), round(7)]);
+    }
+}

@@ -1,0 +1,304 @@
+//! Changing keys while the node runs: at this node, or at all members.
+//! [`Envelope::adopt_keys`](bruit_proto::wire::envelope::Envelope::adopt_keys) decides which change wins.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::{EVER, Live, Node, Shared};
+use crate::delivery::logging::level;
+use crate::net::sockets::Sockets;
+use crate::types::Wait;
+use bruit_os::clock;
+use bruit_proto::config::{Config, Plaintext};
+use bruit_proto::engine::Question;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::NodeName;
+use bruit_proto::key_memory::KeyVec;
+use bruit_proto::message::{Manner, Read};
+use bruit_proto::outbox::Outbox;
+use bruit_proto::time::Now;
+use bruit_proto::view::MemberState;
+use bruit_proto::wire::envelope::{KEYS_MAX, KEYS_TOPIC, Keyring};
+
+/// Which nodes' keys a call reads or changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyScope {
+    /// The keys of this node only.
+    Here,
+    /// The keys of all members. The call waits for their answers.
+    Everywhere(Wait),
+}
+
+/// Identifies a key without revealing it. The number of a key is the same at all members of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct KeyId(pub u64);
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// The keys of one member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberKeys {
+    pub name: NodeName,
+    /// All keys under which it can open packets.
+    pub opens: Vec<KeyId>,
+    /// The key under which it seals packets; `None` if it sends in clear.
+    pub seals: Option<KeyId>,
+}
+
+/// The keys of all members, this node first, and the members that have not answered.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyReport {
+    pub members: Vec<MemberKeys>,
+    /// Live members that have not answered in time. They may have applied the change all the same.
+    pub silent: Vec<NodeName>,
+}
+
+impl KeyReport {
+    /// True if every live member has answered and can open packets under that key. Then the key can be used.
+    pub fn all_open(&self, key: KeyId) -> bool {
+        self.silent.is_empty() && self.members.iter().all(|member| member.opens.contains(&key))
+    }
+
+    /// True if every live member has answered and seals with that key. Then other keys can be removed.
+    pub fn all_seal(&self, key: KeyId) -> bool {
+        self.silent.is_empty() && self.members.iter().all(|member| member.seals == Some(key))
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Change {
+    Install,
+    Use,
+    Remove,
+}
+
+impl Node {
+    /// Returns the keys that are installed, by number.
+    ///
+    /// With [`KeyScope::Everywhere`] the errors are those of [`Node::query`].
+    pub fn keys(&self, scope: KeyScope) -> Result<KeyReport> {
+        let shared = self.shared();
+        let sockets = shared.sockets()?;
+        match scope {
+            KeyScope::Here => Ok(shared.own_keys(&sockets)),
+            KeyScope::Everywhere(wait) => shared.ask_for_keys(&sockets, &[], wait),
+        }
+    }
+
+    /// Installs a key of 32 bytes: from now on packets under that key are opened. A key that is installed already keeps
+    /// its place.
+    ///
+    /// With [`KeyScope::Everywhere`] all members take over the keys of this node, with the change. A member that is
+    /// away takes them when it returns, as long as other members still open the key that it has. The keys travel
+    /// encrypted under the key in use. If that key has leaked, give the new one to each member by its configuration
+    /// instead. `E_AUTH`: members send in clear, and keys must not be sent in clear.
+    ///
+    /// Errors, after which nothing has changed: `E_INVALID` for another length, `E_LIMIT` for a seventh key, and the
+    /// errors of [`Node::query`]. A node that restarts begins with the keys of its configuration, so write the new key
+    /// there, too.
+    pub fn install_key(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
+        self.shared().change_keys(Change::Install, key, scope)
+    }
+
+    /// Seals with that key from now on, and no longer sends in clear. `E_NOT_FOUND` if it is not installed; otherwise
+    /// as [`Node::install_key`]. Every member should be able to open packets under it before: check
+    /// [`KeyReport::all_open`].
+    pub fn use_key(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
+        self.shared().change_keys(Change::Use, key, scope)
+    }
+
+    /// Refuses packets under that key from now on. `E_STATE` if it is the key that seals; `E_NOT_FOUND` if it is not
+    /// installed here and only this node is meant; otherwise as [`Node::install_key`]. A member that is away and has no
+    /// other key then needs a new configuration.
+    pub fn remove_key(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
+        self.shared().change_keys(Change::Remove, key, scope)
+    }
+}
+
+impl Shared {
+    fn sockets(self: &Arc<Self>) -> Result<Arc<Sockets>> {
+        self.check()?;
+        self.peek(|live| live.sockets.clone()).ok_or_else(|| self.why_not())
+    }
+
+    fn own_keys(&self, sockets: &Sockets) -> KeyReport {
+        let members = vec![read(self.name(), &sockets.envelope().answer_about_keys()).expect("we wrote it")];
+        KeyReport { members, silent: Vec::new() }
+    }
+
+    fn change_keys(self: &Arc<Self>, change: Change, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
+        let sockets = self.sockets()?;
+        let Ok(key) = <[u8; 32]>::try_from(key) else {
+            let text = format!("a key of {} bytes: expected 32; nothing changed", key.len());
+            return Err(Error::new(Code::Invalid, text));
+        };
+        let KeyScope::Everywhere(wait) = scope else {
+            let mut envelope = sockets.envelope_mut();
+            let ring = changed(envelope.keyring(), change, key, false)?;
+            envelope.set_keyring(ring);
+            drop(envelope);
+            return Ok(self.own_keys(&sockets));
+        };
+        let old = sockets.envelope().keyring().clone();
+        if !old.seals() {
+            let text = "members send in clear, and the key must not: install and use it at each member itself; nothing changed";
+            return Err(Error::new(Code::Auth, text));
+        }
+        let mut ring = changed(&old, change, key, true)?;
+        (ring.changed, ring.is_private) = (clock::wall().0.max(old.changed + 1), false);
+        let mut data = ring.changed.to_le_bytes().to_vec();
+        ring.keys.iter().for_each(|key| data.extend_from_slice(key));
+        // The query leaves under the old keys, which all members have.
+        let mut report = self.ask_for_keys(&sockets, &data, wait)?;
+        self.adopt_keys(&sockets, ring);
+        report.members[0] = self.own_keys(&sockets).members.remove(0);
+        Ok(report)
+    }
+
+    fn ask_for_keys(self: &Arc<Self>, sockets: &Sockets, data: &[u8], wait: Wait) -> Result<KeyReport> {
+        let timeout = match wait {
+            // The usual timeout of a query. Each member that gets the query applies the change, and nobody waits for
+            // the answers.
+            Wait::Now => None,
+            Wait::For(time) => Some(time),
+            Wait::Forever => Some(EVER),
+        };
+        let question = Question { topic: KEYS_TOPIC, data, timeout, ..Question::default() };
+        let me = self.name();
+        let view = self.peek(|live| live.engine.view(clock::now())).ok_or_else(|| self.why_not())?;
+        let mut report = self.own_keys(sockets);
+        report.silent = view
+            .members
+            .iter()
+            .filter(|m| matches!(m.state, MemberState::Alive | MemberState::Suspect) && m.name != me)
+            .map(|m| m.name.clone())
+            .collect();
+        if report.silent.is_empty() {
+            return Ok(report);
+        }
+        let query = self.query(&question, wait)?;
+        if wait == Wait::Now {
+            return Ok(report);
+        }
+        for reply in query {
+            let Some(keys) = read(reply.sender().clone(), reply.data()) else { continue };
+            report.silent.retain(|name| *name != keys.name);
+            report.members.push(keys);
+        }
+        Ok(report)
+    }
+
+    /// Another member has newer keys than this node.
+    pub(crate) fn catch_up_keys(self: &Arc<Self>, sockets: &Sockets, ring: Keyring) {
+        let is_new = sockets.envelope_mut().catch_up_keys(ring);
+        self.log_keys(sockets, is_new);
+    }
+
+    /// Applies a change of the cluster's keys. The latest change wins.
+    fn adopt_keys(self: &Arc<Self>, sockets: &Sockets, ring: Keyring) {
+        let is_new = sockets.envelope_mut().adopt_keys(ring);
+        self.log_keys(sockets, is_new);
+    }
+
+    fn log_keys(self: &Arc<Self>, sockets: &Sockets, are_new: bool) {
+        if are_new {
+            let count = sockets.envelope().keyring().keys.len();
+            self.log(level::INFO, "bruit::node", || format!("the cluster has changed its keys: there are {count} now"));
+        }
+    }
+
+    /// Applies the keys of a new configuration. If they equal those of the old configuration, keys that were changed
+    /// otherwise stay.
+    ///
+    /// Both configurations have only fingerprints of their keys. `keys` are those of the new one.
+    pub(super) fn configure_keys(self: &Arc<Self>, old: &Config, new: &Config, keys: KeyVec<[u8; 32]>) {
+        self.keys.lock().clone_from(&keys);
+        if (&old.keys, old.plaintext) == (&new.keys, new.plaintext) {
+            return;
+        }
+        let Some(sockets) = self.peek(|live| live.sockets.clone()) else { return };
+        let mut envelope = sockets.envelope_mut();
+        let mut ring = envelope.keyring().clone();
+        ring.plaintext = new.plaintext;
+        if old.keys != new.keys {
+            ring.keys = keys;
+            if ring.changed > 0 {
+                (ring.changed, ring.is_private) = (clock::wall().0.max(ring.changed + 1), true);
+            }
+        }
+        envelope.set_keyring(ring);
+    }
+
+    /// Called under the lock: answers members that ask for keys, and applies the keys that they send.
+    pub(super) fn answer_about_keys(self: &Arc<Self>, live: &mut Live, now: Now, out: &mut Outbox) {
+        while let Some(place) = out.messages.iter().position(|message| message.body.is_under(KEYS_TOPIC)) {
+            let message = out.messages.remove(place);
+            live.engine.consumed(now, &Read::from(&message), out);
+            let Manner::Query(query) = message.manner else { continue };
+            let sockets = live.sockets.clone();
+            if let Some(ring) = Keyring::in_query(message.body.data()) {
+                self.adopt_keys(&sockets, ring);
+            }
+            let answer = sockets.envelope().answer_about_keys();
+            // An error says that the member that asked is gone.
+            let _ = live.engine.answer_query(now, message.run, query, Ok(&answer), out);
+        }
+    }
+}
+
+/// The ring with that change.
+fn changed(ring: &Keyring, change: Change, key: [u8; 32], is_for_all: bool) -> Result<Keyring> {
+    let mut ring = ring.clone();
+    let place = ring.keys.iter().position(|&other| other == key);
+    let no = |code, text| Err(Error::new(code, text));
+    match (change, place) {
+        (Change::Install, Some(_)) => {}
+        (Change::Install, None) if ring.keys.len() >= KEYS_MAX => {
+            return no(Code::Limit, format!("there are {} keys already: remove one; nothing changed", ring.keys.len()));
+        }
+        (Change::Install, None) => {
+            // The first key of a cluster that sends in clear does not seal yet.
+            if ring.keys.is_empty() {
+                ring.plaintext = Plaintext::Sent;
+            }
+            ring.keys.push(key);
+        }
+        // Allowed, because the call may be a second attempt after some members did not answer.
+        (Change::Remove, None) if is_for_all => {}
+        (_, None) => return no(Code::NotFound, "the key is not installed; nothing changed".into()),
+        (Change::Use, Some(place)) => {
+            ring.keys[..=place].rotate_right(1);
+            if ring.plaintext == Plaintext::Sent {
+                ring.plaintext = Plaintext::Opened;
+            }
+        }
+        (Change::Remove, Some(0)) if ring.seals() => {
+            return no(Code::State, "the key is in use: use another one first; nothing changed".into());
+        }
+        (Change::Remove, Some(place)) => _ = ring.keys.remove(place),
+    }
+    Ok(ring)
+}
+
+/// The keys in the answer of a member: see `Envelope::answer_about_keys`.
+fn read(name: NodeName, told: &[u8]) -> Option<MemberKeys> {
+    let (&seals, ids) = told.split_first()?;
+    let opens: Vec<KeyId> = ids.as_chunks().0.iter().map(|&id| KeyId(u64::from_le_bytes(id))).collect();
+    Some(MemberKeys { name, seals: opens.first().copied().filter(|_| seals == 1), opens })
+}
+
+/// For `fuzz/`: any bytes as the answer of a member about its keys.
+#[cfg(feature = "testing")]
+pub fn fuzz(bytes: &[u8]) {
+    if let Some(keys) = read(NodeName::new("member").expect("it is valid"), bytes) {
+        assert!(keys.seals.is_none_or(|key| keys.opens.contains(&key)));
+    }
+}

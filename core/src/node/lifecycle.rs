@@ -1,0 +1,317 @@
+//! Starting and stopping a node.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::*;
+use std::time::{Duration, Instant as Clock};
+
+use super::agreed::Agreements;
+use super::open::{self, Opened};
+use super::runtime::Threads;
+use super::{Control, Last, Live, Phase, Shared, Started};
+use crate::delivery::logging::level;
+use crate::types::{NodeState, Wait};
+use bruit_os::random::random;
+use bruit_os::{clock, interfaces};
+use bruit_proto::config::exposure;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::NodeName;
+use bruit_proto::view::{Event, EventKind};
+
+/// How long a stop waits for the log sink. Chosen. A handler that blocks until the node stops delays the stop by that much.
+const LOG_FLUSH_MAX: Duration = Duration::from_secs(2);
+
+impl Shared {
+    pub(super) fn start(self: &Arc<Self>) -> Result<()> {
+        self.check()?;
+        {
+            let mut control = self.control.lock();
+            if control.phase != Phase::New {
+                return Err(match control.phase {
+                    Phase::Starting { .. } => Error::new(Code::State, "another thread is starting the node"),
+                    Phase::Live => Error::new(Code::State, "the node is started already"),
+                    _ => Error::new(Code::State, "a stopped node does not start again; make a new one"),
+                });
+            }
+            control.phase = Phase::Starting { stop: false };
+        }
+        self.recall_members();
+        let config = self.config.lock().clone();
+        // Children of a fork must not use the random name that their parent generated.
+        let is_drawn_anew = config.name.is_empty() && std::process::id() != self.maker;
+        let (mut websockets, mut without_data_dir) = (None, None);
+        let name = if is_drawn_anew { automatic_name() } else { Ok(self.first_name.clone()) };
+        let opened = name.and_then(|name| {
+            without_data_dir = self.data_dir.lock_at_start(&config.data_dir)?;
+            let keys = self.keys.lock().clone();
+            let look_up = |host: String, port, done| self.look_up(host, port, done);
+            let opened = open::open(&config, keys, self.adopt, &name, &look_up)?;
+            websockets = self.open_websockets(&config)?;
+            Ok((name, opened))
+        });
+        let begun = self.begin(opened)?;
+        websockets.into_iter().for_each(|listener| self.listen_for_websockets(listener));
+        without_data_dir.into_iter().for_each(|text| self.warn(text));
+        if let Some(why) = begun.open_to_all {
+            let text =
+                format!("{why}: anybody who can reach this node can join the cluster, read messages and forge them");
+            self.tell(&Event::new(EventKind::Warning, 0).text(text.as_str()));
+            self.log(level::WARNING, "bruit::node", || text);
+        }
+        let tls_key = Some(&config.websocket_key).filter(|path| !path.is_empty()).and_then(exposure);
+        for text in config.exposed_key().map(String::from).into_iter().chain(tls_key) {
+            self.log(level::WARNING, "bruit::node", || text);
+        }
+        self.remember_members();
+        self.log(level::INFO, "bruit::node", || format!("{} started at {}", self.name(), begun.address));
+        // An error here means that another thread has stopped the node already.
+        self.update_validation();
+        let _ = self.call(|live, out, now| live.engine.start(now, out));
+        if self.late_listeners.any() {
+            self.begin_histories();
+        }
+        Ok(())
+    }
+
+    /// Finishes the start with the opened sockets, or returns the node to NEW.
+    fn begin(self: &Arc<Self>, opened: Result<(NodeName, Opened)>) -> Result<Begun> {
+        let mut control = self.control.lock();
+        if control.phase == (Phase::Starting { stop: true }) {
+            self.data_dir.release();
+            control.phase = Phase::Stopped;
+            self.changed.notify_all();
+            return Err(Error::new(Code::Canceled, "the node was stopped while it started"));
+        }
+        let begun = opened.and_then(|(name, opened)| {
+            let threads = self.runtime.enter()?;
+            let begun = self.begin_on(&threads, name, opened);
+            match &begun {
+                Ok(_) => control.threads = Some(threads),
+                Err(_) => {
+                    *self.live.lock() = None;
+                    self.born.nowhere();
+                    // The threads have nothing to do, and end by themselves.
+                    self.runtime.leave();
+                }
+            }
+            begun
+        });
+        if begun.is_err() {
+            self.data_dir.unlock();
+        }
+        control.phase = if begun.is_ok() { Phase::Live } else { Phase::New };
+        begun
+    }
+
+    fn begin_on(self: &Arc<Self>, threads: &Arc<Threads>, name: NodeName, opened: Opened) -> Result<Begun> {
+        if !self.is_manual && (self.callbacks.any() || self.log.wants(level::CRITICAL)) {
+            threads.start_dispatcher().map_err(|e| Error::io("cannot start a thread", &e))?;
+        }
+        let Opened { sockets, engine, address, open_to_all } = opened;
+        let sockets = Arc::new(sockets);
+        let mut live = Live {
+            engine,
+            sockets: sockets.clone(),
+            joins: BTreeMap::new(),
+            leavers: Vec::new(),
+            settlers: BTreeMap::new(),
+            askers: BTreeMap::new(),
+            gatherers: BTreeMap::new(),
+            writers: BTreeMap::new(),
+            blocked: None,
+            streams: BTreeMap::new(),
+            agreements: Agreements::default(),
+            armed: None,
+        };
+        self.version.store(live.engine.view_version(), Release);
+        {
+            // Options that were set while the sockets were being opened. Later changes go to the engine directly.
+            let config = self.config.lock();
+            let mut out = self.runtime.outbox(self.datagram_max);
+            let taken = live.engine.configure(clock::now(), config.clone(), &mut out);
+            self.runtime.put_back(out);
+            taken?;
+            *self.live.lock() = Some(live);
+        }
+        self.born.here();
+        let slot = threads.add(self, sockets).map_err(|e| Error::io("cannot watch the sockets", &e))?;
+        self.io.set_slot(slot);
+        let _ = self.started.set(Started { name, address });
+        // The driver may have failed in the meantime; then the state stays FAILED.
+        let (new, running) = (NodeState::New as i32, NodeState::Running as i32);
+        let _ = self.state.compare_exchange(new, running, AcqRel, Acquire);
+        Ok(Begun { address, open_to_all })
+    }
+
+    pub(super) fn stop(self: &Arc<Self>, wait: Wait) -> Result<()> {
+        self.check()?;
+        if self.callbacks.inside() {
+            if wait != Wait::Now {
+                return self.check_outside();
+            }
+            self.work_while_callbacks_run();
+            self.begin_stop();
+            return Err(Error::new(Code::Timeout, "the node stops when this callback has returned"));
+        }
+        let deadline = wait.deadline();
+        self.work_while_callbacks_run();
+        self.await_work(deadline);
+        self.await_warnings(deadline);
+        self.begin_stop();
+        if self.finish_stop(deadline) {
+            Ok(())
+        } else {
+            Err(Error::new(Code::Timeout, "the node is still stopping; stop it again to wait for it"))
+        }
+    }
+
+    /// A stop discards queued log lines, and the last ones may be the only report of lost writes.
+    fn await_warnings(&self, deadline: Option<Clock>) {
+        if !self.is_manual && self.control.lock().phase == Phase::Live {
+            let half = deadline.map(|at| at.saturating_duration_since(Clock::now()) / 2);
+            self.log.await_warnings(half.map_or(LOG_FLUSH_MAX, |half| half.min(LOG_FLUSH_MAX)));
+        }
+    }
+
+    pub(super) fn release(self: &Arc<Self>) {
+        self.work_while_callbacks_run();
+        self.begin_stop();
+        self.callbacks.clear_if_idle();
+    }
+
+    /// From here on the node accepts no new calls. Never blocks.
+    fn begin_stop(self: &Arc<Self>) {
+        // Tells members that wait for an answer of this node. An error says that there is no engine.
+        let _ = self.call(|live, out, now| live.engine.abort(now, out));
+        let threads = {
+            let mut control = self.control.lock();
+            match control.phase {
+                Phase::New => control.phase = Phase::Stopped,
+                Phase::Starting { .. } => control.phase = Phase::Starting { stop: true },
+                Phase::Live => {
+                    control.phase = Phase::Stopping;
+                    self.remove_from_driver(&mut control);
+                    control.ending = self.runtime.leave();
+                }
+                Phase::Stopping | Phase::Stopped => {}
+            }
+            self.set_state(NodeState::Stopped);
+            control.threads.take()
+        };
+        self.close_websockets();
+        self.callbacks.close();
+        // The threads that flush collections and logs keep the directory locked until they are done.
+        self.data_dir.release();
+        self.close_collections();
+        self.meta_watches.close();
+        self.close_logs();
+        self.tools.close();
+        self.inbox.close();
+        self.close_queues();
+        let live = self.live.lock().take();
+        self.end_engine(live);
+        self.remembered.end(self.last.lock().view.as_deref());
+        threads.iter().for_each(|threads| threads.call_all());
+    }
+
+    fn remove_from_driver(self: &Arc<Self>, control: &mut Control) {
+        if let Some(threads) = control.threads.as_ref().filter(|_| !control.removed) {
+            control.removed = true;
+            control.driver_done |= !threads.remove(self);
+        }
+    }
+
+    /// Drops the engine, and keeps its last view and counters, which the application may still read. Threads that wait
+    /// for a completion wake up, because the sending ends are dropped with the engine.
+    fn end_engine(&self, live: Option<Live>) {
+        self.sources.end();
+        let Some(mut live) = live else { return };
+        let now = clock::now();
+        for pipe in std::mem::take(&mut live.streams).into_values() {
+            pipe.end(self.interrupted());
+            pipe.announce();
+        }
+        let _ = catch_unwind(AssertUnwindSafe(|| {
+            let view = live.engine.view(now);
+            *self.last.lock() = Last { view: Some(view), counters: Some(Box::new(live.engine.counters())) };
+            drop(live);
+        }));
+    }
+
+    fn finish_stop(&self, deadline: Option<Clock>) -> bool {
+        let is_written = || self.collections_are_saved(deadline) && self.logs_are_written(deadline);
+        if !self.tools_are_done(deadline)
+            || !self.callbacks.clear(deadline)
+            || !is_written()
+            || !self.remembered.join(deadline)
+        {
+            return false;
+        }
+        let mut control = self.control.lock();
+        while !(control.phase == Phase::Stopped || control.phase == Phase::Stopping && control.driver_done) {
+            match deadline {
+                None => self.changed.wait(&mut control),
+                Some(at) => {
+                    if self.changed.wait_until(&mut control, at).timed_out() {
+                        return false;
+                    }
+                }
+            }
+        }
+        let ending = control.ending.clone();
+        drop(control);
+        if !self.have_websockets_ended(deadline) || !ending.is_none_or(|threads| threads.join(deadline)) {
+            return false;
+        }
+        let mut control = self.control.lock();
+        control.phase = Phase::Stopped;
+        control.ending = None;
+        true
+    }
+
+    /// The driver has closed the node's sockets on its side.
+    pub(crate) fn driver_is_done(&self) {
+        self.control.lock().driver_done = true;
+        self.changed.notify_all();
+    }
+
+    /// The driver thread has ended, or cannot serve this node.
+    pub(crate) fn driver_failed(self: &Arc<Self>, text: &str) {
+        let mut guard = self.live.lock();
+        let live = guard.take();
+        if live.is_some() {
+            self.set_state(NodeState::Failed);
+            drop(guard);
+            self.end_as_failed(live, text.into());
+        }
+    }
+
+    /// The engine panicked under its lock: this node has failed, and other nodes continue.
+    pub(super) fn fail(self: &Arc<Self>, live: Option<Live>, text: &str) {
+        self.end_as_failed(live, format!("a bug in bruit: {text}"));
+    }
+
+    fn end_as_failed(self: &Arc<Self>, live: Option<Live>, text: String) {
+        self.end_engine(live);
+        self.tell(&Event::new(EventKind::Fatal, self.version.load(Acquire)).text(text.as_str()));
+        self.log(level::CRITICAL, "bruit::node", || text);
+        // The application can still read what is queued, but nothing is added.
+        self.inbox.close();
+        self.close_queues();
+        self.with_threads(|threads| threads.call_all());
+        self.remove_from_driver(&mut self.control.lock());
+    }
+}
+
+struct Begun {
+    address: SocketAddr,
+    open_to_all: Option<&'static str>,
+}
+
+/// host-pid-random, so that workers forked from one parent never share a name.
+pub(super) fn automatic_name() -> Result<NodeName> {
+    let [a, b, c, d] = random::<4>()?;
+    NodeName::new(&format!("{}-{}-{a:02x}{b:02x}{c:02x}{d:02x}", interfaces::hostname(), std::process::id()))
+}

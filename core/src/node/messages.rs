@@ -1,0 +1,426 @@
+//! Messages, broadcasts and requests that the application sends, and its answers to the requests of others.
+
+use std::sync::Arc;
+
+use crossbeam_channel::{RecvTimeoutError, Sender, TryRecvError, bounded};
+
+use super::turn::Who;
+use super::{EVER, Live, MessageQueue, MixedQueue, Node, Shared, Wake, receive};
+use crate::delivery::logging::level;
+use crate::delivery::message::{AnswerFn, Message, MessageFn};
+use crate::net::handoff::Awaited;
+use crate::types::{NodeState, Wait};
+use bruit_os::spawn;
+use bruit_proto::engine::{self, AnswerContent, Sending};
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::RunId;
+use bruit_proto::message::{ALL_TOPICS, Body, Manner, ToAll};
+use bruit_proto::outbox::Outbox;
+use bruit_proto::time::{Duration, Now};
+
+/// A message of at least this size is copied only after its size has been checked.
+const LARGE: usize = 64 << 10;
+
+/// Who gets the answer to a request.
+pub(super) enum Asker {
+    Thread(spawn::Id, Sender<Result<Body>>),
+    Handler(AnswerFn),
+}
+
+/// One message for [`Node::submit`].
+#[derive(Clone, Debug)]
+pub struct Parcel<'a> {
+    pub to: To<'a>,
+    pub body: Body,
+    pub how: Sending,
+}
+
+/// The receivers of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum To<'a> {
+    Member(&'a str),
+    /// Each of these members.
+    Members(&'a [&'a str]),
+    /// Live members with this metadata, written as `key` or `key=value`, except this node.
+    Holders(&'a str),
+}
+
+/// The result for one [`Parcel`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Sent {
+    /// The receipt's number, if a receipt was requested.
+    ToMember(Option<u64>),
+    /// One result for each member: in the order of the given list, or in the order of the names.
+    ToMany(Vec<Each>),
+}
+
+/// The result for one of several receivers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Each {
+    pub member: String,
+    /// The receipt's number, if a receipt was requested.
+    pub result: Result<Option<u64>>,
+}
+
+fn submit(live: &mut Live, now: Now, parcel: &Parcel<'_>, out: &mut Outbox) -> Result<Sent> {
+    let Parcel { to, body, how } = parcel;
+    match to {
+        To::Member(name) => live.engine.send(now, name, body.clone(), *how, out).map(Sent::ToMember),
+        To::Members(names) => Ok(submit_each(live, now, names.iter().copied(), parcel, out)),
+        To::Holders(tag) => {
+            let view = live.engine.view(now);
+            let holders = view.with(tag).filter(|member| !member.is_local);
+            Ok(submit_each(live, now, holders.map(|member| &*member.name), parcel, out))
+        }
+    }
+}
+
+fn submit_each<'a>(
+    live: &mut Live,
+    now: Now,
+    names: impl Iterator<Item = &'a str>,
+    parcel: &Parcel<'_>,
+    out: &mut Outbox,
+) -> Sent {
+    let mut each = |name: &str| {
+        let result = live.engine.send(now, name, parcel.body.clone(), parcel.how, out);
+        Each { member: name.into(), result }
+    };
+    Sent::ToMany(names.map(&mut each).collect())
+}
+
+impl Node {
+    /// Sends a message to a member. Without a receipt, success means only that the message is queued. With
+    /// [`Sending::Receipt`] a RECEIPT event with the returned number says that the message has arrived at the other
+    /// node.
+    ///
+    /// Errors, after which nothing is sent: `E_NOT_FOUND`: there is no such member. `E_UNREACHABLE`: it is dead, or has
+    /// left. `E_TOO_BIG`: the message is longer than `max_message`. `E_BUSY`: `send_queue` is full, and was still full
+    /// after `wait`; a WRITABLE event follows. `E_DEADLOCK`: a callback sends to its own node, where only callbacks
+    /// could free space. `E_CANCELED`: the node was stopped in the meantime.
+    pub fn send(&self, to: &str, topic: &str, data: &[u8], how: Sending, wait: Wait) -> Result<Option<u64>> {
+        self.shared().send_to(to, self.copy(topic, data)?, how, wait)
+    }
+
+    /// Copies topic and data for a [`Parcel`]. `E_TOO_BIG` above `max_message`, before anything is copied; `E_INVALID`:
+    /// the topic is not valid; `E_LIMIT`: there is not enough memory.
+    pub fn body(&self, topic: &str, data: &[u8]) -> Result<Body> {
+        let shared = self.shared();
+        shared.check()?;
+        shared.check_message(data)?;
+        Body::new(topic, data)
+    }
+
+    /// [`Node::body`] for a call that sends the message at once. The engine checks the size as well, so only a large
+    /// message is checked before the copy.
+    fn copy(&self, topic: &str, data: &[u8]) -> Result<Body> {
+        if data.len() < LARGE { Body::new(topic, data) } else { self.body(topic, data) }
+    }
+
+    /// Sends a message to all members; each gets it once. Returns its number among this run's broadcasts.
+    ///
+    /// Errors, after which nothing is sent: `E_TOO_BIG`: longer than `max_broadcast`. `E_BUSY`: the queues to the
+    /// neighbours are full of earlier broadcasts, and were still full after `wait`; a WRITABLE event for this node
+    /// itself follows.
+    pub fn broadcast(&self, topic: &str, data: &[u8], how: ToAll, wait: Wait) -> Result<u64> {
+        let shared = self.shared();
+        shared.check()?;
+        shared.check_broadcast(topic.len() + data.len())?;
+        let body = Body::new(topic, data)?;
+        shared.send_patiently(Who::Application, &shared.name(), wait, |live, now, out| {
+            live.engine.broadcast(now, body.clone(), how, out)
+        })
+    }
+
+    /// Broadcasts as [`Node::broadcast`] does, and not to the applications of the members with these names. Those
+    /// members pass the message on all the same, so this keeps nothing secret. Members of versions without exclusions
+    /// deliver it. More errors: `E_INVALID` for a name that cannot be one, and `E_TOO_BIG` for more than 16 KiB of names.
+    pub fn broadcast_except(&self, topic: &str, data: &[u8], how: ToAll, except: &[&str], wait: Wait) -> Result<u64> {
+        let shared = self.shared();
+        shared.check()?;
+        shared.check_broadcast(topic.len() + data.len())?;
+        let body = engine::except(&Body::new(topic, data)?, except)?;
+        shared.send_patiently(Who::Application, &shared.name(), wait, |live, now, out| {
+            live.engine.broadcast(now, body.clone(), how, out)
+        })
+    }
+
+    /// Sends several messages under one lock. Each has a result of its own, as from [`Node::send`] without waiting. A
+    /// message to several members, or to the holders of a tag, has one result for each member.
+    pub fn submit(&self, parcels: &[Parcel<'_>]) -> Result<Vec<Result<Sent>>> {
+        let shared = self.shared();
+        shared.check()?;
+        shared.call(|live, out, now| parcels.iter().map(|parcel| submit(live, now, parcel, out)).collect())
+    }
+
+    /// Sends a request to a member, and waits for the answer. Errors besides those of `send`: `E_TIMEOUT` (the member
+    /// may have acted on the request); `E_NO_HANDLER`, `E_NO_REPLY`, `E_REMOTE` and the codes that the other handler
+    /// returns; `E_UNREACHABLE` as soon as the member is dead or has left; `E_LIMIT` if `max_requests` are waiting
+    /// already; `E_DEADLOCK` for a request to this node itself in a callback; `E_CANCELED` if the node is stopped in
+    /// the meantime.
+    pub fn request(&self, to: &str, topic: &str, data: &[u8], wait: Wait) -> Result<Body> {
+        self.shared().request(to, self.copy(topic, data)?, wait)
+    }
+
+    /// The same without waiting: `f` gets the answer, as a callback does. If the node stops first, `f` is dropped
+    /// without a call. The returned number is for [`Node::cancel`].
+    pub fn request_start(
+        &self,
+        to: &str,
+        topic: &str,
+        data: &[u8],
+        timeout: Option<Duration>,
+        f: Box<dyn FnOnce(Result<Body>) + Send>,
+    ) -> Result<u64> {
+        self.shared().request_start(to, self.copy(topic, data)?, timeout, f)
+    }
+
+    /// Cancels a request or query. The waiting call or callback gets `E_CANCELED`. `E_NOT_FOUND` if the request has
+    /// ended already.
+    pub fn cancel(&self, request: u64) -> Result<()> {
+        let shared = self.shared();
+        shared.check()?;
+        match shared.call(|live, out, _| live.engine.cancel(request, out))? {
+            true => Ok(()),
+            false => Err(Error::new(Code::NotFound, format!("request {request} has ended already"))),
+        }
+    }
+
+    /// Registers a handler for the messages under a topic, or under all topics (`"*"`). Every matching handler runs, in
+    /// the order of registration. The first answer of a handler answers a request. The box is dropped exactly once,
+    /// after its last call has returned; if registering fails, at once.
+    pub fn on_message(&self, topic: &str, f: Box<dyn FnMut(&Message) + Send>) -> Result<u64> {
+        self.shared().on_message(topic, f)
+    }
+
+    /// Creates a separate queue, for one reader, with the messages under a topic or under all topics (`"*"`).
+    pub fn message_queue(&self, topic: &str) -> Result<MessageQueue> {
+        self.shared().message_queue(topic)
+    }
+
+    /// Creates a separate queue, for one reader, with the events of these kinds and with messages under the topics that
+    /// are added to it, in one order.
+    pub fn mixed_queue(&self, mask: u32, capacity: usize) -> Result<MixedQueue> {
+        self.shared().mixed_queue(mask, capacity)
+    }
+}
+
+impl Shared {
+    /// Checks the size before the copy. The engine checks again, with the options that it uses.
+    fn check_message(&self, data: &[u8]) -> Result<()> {
+        let (len, max) = (data.len(), self.config.lock().max_message);
+        self.check_size(len, max, || {
+            format!("a message of {len} bytes: expected at most max_message = {max}; nothing was sent")
+        })
+    }
+
+    /// The same for broadcasts and queries.
+    pub(super) fn check_broadcast(&self, len: usize) -> Result<()> {
+        let max = self.config.lock().max_broadcast;
+        self.check_size(len, max, || {
+            format!("topic and data of {len} bytes: expected at most max_broadcast = {max}; nothing was sent")
+        })
+    }
+
+    fn check_size(&self, len: usize, max: usize, text: impl FnOnce() -> String) -> Result<()> {
+        match self.state() {
+            _ if len <= max => Ok(()),
+            NodeState::Running => Err(Error::new(Code::TooBig, text())),
+            _ => Err(self.why_not()),
+        }
+    }
+
+    fn send_to(self: &Arc<Self>, to: &str, body: Body, how: Sending, wait: Wait) -> Result<Option<u64>> {
+        let send = |wait| {
+            let send = |live: &mut Live, now, out: &mut Outbox| live.engine.send(now, to, body.clone(), how, out);
+            self.send_patiently(Who::Sender, to, wait, send)
+        };
+        match wait != Wait::Now && self.callbacks.inside() {
+            true => self.send_in_callback(to, body.topic(), wait, send),
+            false => send(wait),
+        }
+    }
+
+    /// Tries again as soon as the queue to that member has space; `to` is this node itself for broadcasts.
+    pub(super) fn send_patiently<T>(
+        self: &Arc<Self>,
+        who: Who,
+        to: &str,
+        wait: Wait,
+        mut send: impl FnMut(&mut Live, Now, &mut Outbox) -> Result<T>,
+    ) -> Result<T> {
+        self.check()?;
+        // Most calls need not wait, and so need not read the clock.
+        let mut deadline = None;
+        loop {
+            let mut line = None;
+            let called = self.call_as(who, |live, out, now| {
+                let sent = send(live, now, out);
+                if wait != Wait::Now && is_busy(&sent) {
+                    // Only the engine holds the sending end: if the engine is dropped, the wait ends.
+                    let (tell, told) = bounded(1);
+                    live.writers.entry(to.into()).or_default().push((spawn::current(), tell));
+                    line = Some(told);
+                }
+                sent
+            });
+            // After a wait, the error says that the node was stopped in the meantime, and not that the node cannot be
+            // used.
+            let sent = called.map_err(|error| if deadline.is_some() { self.interrupted() } else { error })?;
+            let Some(told) = line else { return sent };
+            match receive(&told, *deadline.get_or_insert_with(|| wait.deadline())) {
+                Ok(()) => {}
+                Err(RecvTimeoutError::Timeout) => {
+                    // Removes this thread's entries. Otherwise they would accumulate while nothing becomes writable.
+                    let own = spawn::current();
+                    self.peek(|live| {
+                        live.writers.values_mut().for_each(|all| all.retain(|&(thread, _)| thread != own));
+                        live.writers.retain(|_, all| !all.is_empty());
+                    });
+                    return sent;
+                }
+                Err(RecvTimeoutError::Disconnected) => return Err(self.interrupted()),
+            }
+        }
+    }
+
+    fn request(self: &Arc<Self>, to: &str, body: Body, wait: Wait) -> Result<Body> {
+        self.check()?;
+        if to == &*self.name() {
+            self.check_outside()?;
+        }
+        self.wait_for_answer(to, wait, |shared, timeout, asker| shared.ask(to, body, timeout, asker))
+    }
+
+    /// Waits for the answer to a request that `ask` sends.
+    pub(super) fn wait_for_answer(
+        self: &Arc<Self>,
+        to: &str,
+        wait: Wait,
+        ask: impl FnOnce(&Arc<Self>, Option<Duration>, Asker) -> Result<u64>,
+    ) -> Result<Body> {
+        self.check()?;
+        let (deadline, timeout) = match wait {
+            Wait::Now => {
+                return Err(Error::new(
+                    Code::Invalid,
+                    "a request needs a timeout above 0, because its answer takes time; nothing was sent",
+                ));
+            }
+            Wait::For(time) => (wait.deadline(), Some(time.min(EVER))),
+            Wait::Forever => (None, None),
+        };
+        let (tell, told) = bounded(1);
+        let own = spawn::current();
+        let id = ask(self, timeout, Asker::Thread(own, tell))?;
+        let look = |_| match told.try_recv() {
+            Err(TryRecvError::Empty) => None,
+            found => Some(found.map_err(|_| RecvTimeoutError::Disconnected)),
+        };
+        match self.attend(Awaited::Answer(own), deadline, look, || receive(&told, deadline))? {
+            Ok(answer) => answer,
+            Err(RecvTimeoutError::Timeout) => {
+                let _ = self.call(|live, out, _| live.engine.cancel(id, out));
+                // The answer may have arrived just now.
+                told.try_recv().ok().filter(|answer| !is_canceled(answer)).unwrap_or_else(|| {
+                    Err(Error::new(
+                        Code::Timeout,
+                        format!("{to} did not answer in time; it may have acted on the request"),
+                    ))
+                })
+            }
+            Err(RecvTimeoutError::Disconnected) => Err(self.interrupted()),
+        }
+    }
+
+    fn request_start(self: &Arc<Self>, to: &str, body: Body, timeout: Option<Duration>, f: AnswerFn) -> Result<u64> {
+        self.check()?;
+        self.ready_to_call()?;
+        self.ask(to, body, timeout.map(|time| time.min(EVER)), Asker::Handler(f))
+    }
+
+    fn ask(self: &Arc<Self>, to: &str, body: Body, timeout: Option<Duration>, asker: Asker) -> Result<u64> {
+        self.ask_engine(Who::Sender, asker, |live, out, now| live.engine.request(now, to, body, timeout, out))
+    }
+
+    /// `send` returns the number of a request, whose answer `asker` gets.
+    pub(super) fn ask_engine(
+        self: &Arc<Self>,
+        who: Who,
+        asker: Asker,
+        send: impl FnOnce(&mut Live, &mut Outbox, Now) -> Result<u64>,
+    ) -> Result<u64> {
+        self.call_as(who, |live, out, now| {
+            let id = send(live, out, now)?;
+            live.askers.insert(id, asker);
+            Ok(id)
+        })?
+    }
+
+    fn on_message(self: &Arc<Self>, topic: &str, f: MessageFn) -> Result<u64> {
+        self.listen(topic, |from| self.callbacks.listen(topic, from, f))
+    }
+
+    /// `add` registers a handler for items from that number on.
+    pub(super) fn listen(self: &Arc<Self>, topic: &str, add: impl FnOnce(u64) -> Option<u64>) -> Result<u64> {
+        self.check()?;
+        // Refuses an invalid topic.
+        Body::new(topic, &[])?;
+        if self.state() == NodeState::Failed {
+            return Err(self.why_not());
+        }
+        self.warn_of_reserved(topic);
+        let id = add(self.inbox.mark()).ok_or_else(|| self.why_not())?;
+        self.ready_to_call().map(|()| id).inspect_err(|_| _ = self.callbacks.remove(id))
+    }
+
+    /// Warns of topics that will have another meaning in a later version: patterns, and bruit's own topics.
+    pub(super) fn warn_of_reserved(self: &Arc<Self>, topic: &str) {
+        if topic.starts_with("bruit/") || topic != ALL_TOPICS && topic.contains('*') {
+            self.log(level::WARNING, "bruit::node", || {
+                format!("the topic {topic:?} is reserved: later versions refuse '*' inside a topic, and names that begin with \"bruit/\"")
+            });
+        }
+    }
+
+    /// Sends the answer of a message's handler, or its refusal to answer.
+    pub(super) fn answer(self: &Arc<Self>, run: RunId, manner: Manner, said: AnswerContent<'_>) -> Result<()> {
+        self.check()?;
+        if let (Ok(data), Manner::Request { .. }) = (said, manner) {
+            self.check_message(data)?;
+        }
+        let who = if matches!(manner, Manner::Request { .. }) { Who::Sender } else { Who::Application };
+        self.call_as(who, |live, out, now| match manner {
+            Manner::Request { id } => live.engine.reply(now, run, id, said, out),
+            Manner::Query(query) => live.engine.answer_query(now, run, query, said, out),
+            _ => Err(Error::new(Code::State, "this message expects no answer: only requests and queries do")),
+        })?
+    }
+
+    /// Passes the answer to the waiting thread, which is woken after the lock, or queues it for its handler. True: it
+    /// was queued for a handler.
+    pub(super) fn wake_asker(&self, live: &mut Live, id: u64, answer: Result<Body>, wakes: &mut Vec<Wake>) -> bool {
+        match live.askers.remove(&id) {
+            Some(Asker::Thread(thread, waiter)) => wakes.push(Wake::Replied(thread, waiter, answer)),
+            Some(Asker::Handler(f)) => {
+                self.inbox.push_answer(f, answer);
+                return true;
+            }
+            None => {}
+        }
+        false
+    }
+
+    pub(super) fn wake_writers(&self, live: &mut Live, to: &str, wakes: &mut Vec<Wake>) {
+        let waiters = live.writers.remove(to).unwrap_or_default();
+        wakes.extend(waiters.into_iter().map(|(_, waiter)| Wake::Writable(waiter)));
+    }
+}
+
+pub(super) fn is_busy<T>(result: &Result<T>) -> bool {
+    matches!(result, Err(Error { code: Code::Busy, .. }))
+}
+
+fn is_canceled<T>(result: &Result<T>) -> bool {
+    matches!(result, Err(Error { code: Code::Canceled, .. }))
+}

@@ -1,0 +1,374 @@
+//! Changes of metadata, over all members: which member has set which key, or deleted it.
+//!
+//! A watch compares views. Whenever there is a new view, the queue of each watch gets one note, however many views follow before
+//! it is read. The reader then takes the newest view, and looks for members whose metadata differs from what it has reported. So a
+//! slow reader misses no key, needs no more memory, and costs the engine nothing.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{Included, Unbounded};
+use std::sync::atomic::{AtomicBool, Ordering::*};
+use std::sync::{Arc, OnceLock, Weak};
+
+use super::bell::Bell;
+use super::turn::Wake;
+use super::{Node, Shared};
+use crate::delivery::watch::{Note, WatchQueue};
+use crate::types::Wait;
+use bruit_os::clock;
+use bruit_os::lock::Mutex;
+use bruit_proto::crdt::blob::Blob;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::NodeName;
+use bruit_proto::time::Duration;
+use bruit_proto::view::{Member, MemberState, Meta, View, changed_keys};
+
+/// A change of one key of one member's metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MetaChange {
+    pub member: NodeName,
+    pub key: Arc<str>,
+    /// `None`: the key is new.
+    pub before: Option<Arc<[u8]>>,
+    /// `None`: the member has deleted the key, or is dead or has left.
+    pub value: Option<Arc<[u8]>>,
+}
+
+impl Node {
+    /// As [`Node::set_meta`]. The keys that get a value disappear at all members after `life`, unless they are set again
+    /// before. Set them again in good time: an equal value costs no message. [`Node::set_meta`] makes a key permanent.
+    pub fn set_meta_for(&self, changes: &[(&str, Option<&[u8]>)], life: Duration) -> Result<()> {
+        let shared = self.shared();
+        shared.check()?;
+        shared.call(|live, out, now| live.engine.set_meta_for(now, changes, life, out))?
+    }
+
+    /// How long ago this node learned of the value that a key of a member's metadata has. An equal value that is set again is no
+    /// change. A node that has just joined learns all values at once. `E_NOT_FOUND`: the member is not listed, or does not have the
+    /// key.
+    pub fn meta_age(&self, member: &str, key: &str) -> Result<Duration> {
+        let shared = self.shared();
+        shared.check()?;
+        let age =
+            shared.peek(|live| live.engine.meta_age(clock::mono(), member, key)).ok_or_else(|| shared.why_not())?;
+        age.ok_or_else(|| Error::new(Code::NotFound, format!("no member {member:?} with the key {key:?} is listed")))
+    }
+
+    /// Reports the metadata of all live members whose keys begin with a prefix, this node included, and from then on every
+    /// change. A reader that is behind gets the newest value of each key. If a member dies or leaves, its keys are gone.
+    pub fn watch_meta(&self, prefix: &str) -> Result<MetaWatch> {
+        self.watch_meta_of(prefix, Whose::All)
+    }
+
+    /// Reports the same for this node alone. That costs the same in a cluster of any size.
+    pub fn watch_own_meta(&self, prefix: &str) -> Result<MetaWatch> {
+        self.watch_meta_of(prefix, Whose::Own)
+    }
+
+    fn watch_meta_of(&self, prefix: &str, whose: Whose) -> Result<MetaWatch> {
+        let shared = self.shared();
+        shared.check()?;
+        let (bell, ready) = Bell::new();
+        let queue = Arc::new(WatchQueue::new(prefix.as_bytes(), ready));
+        let differences = Mutex::new(Differences::new(shared, &queue, prefix, whose));
+        Ok(MetaWatch { node: shared.clone(), queue, differences, bell })
+    }
+
+    /// Reports the same to a handler, until [`Node::unsubscribe`].
+    pub fn on_meta(&self, prefix: &str, mut f: Box<dyn FnMut(&MetaChange) + Send>) -> Result<u64> {
+        let shared = self.shared();
+        shared.check()?;
+        // The handler needs its own number, which it gets when it is registered.
+        let (number, of) = (Arc::new(OnceLock::new()), Arc::downgrade(shared));
+        let own = number.clone();
+        let ready = move || {
+            if let (Some(node), Some(&number)) = (of.upgrade(), own.get()) {
+                node.queue_watch(number);
+            }
+        };
+        let queue = Arc::new(WatchQueue::new(prefix.as_bytes(), Box::new(ready)));
+        let mut differences = Differences::new(shared, &queue, prefix, Whose::All);
+        let notes = queue.clone();
+        let next = move || {
+            notes.pop();
+            let change = differences.next();
+            if !differences.waiting.is_empty() {
+                notes.push(0, look());
+            }
+            change.iter().for_each(&mut f);
+        };
+        let id = shared.callbacks.watch(0, queue.clone(), Box::new(next)).ok_or_else(|| shared.why_not())?;
+        number.set(id).expect("nobody else sets it");
+        // For the note that came before the handler had its number.
+        queue.announce();
+        shared.ready_to_call().map(|()| id).inspect_err(|_| _ = shared.callbacks.remove(id))
+    }
+}
+
+impl Shared {
+    /// The newest view, or the last one of a node that has stopped.
+    fn current_view(self: &Arc<Self>) -> Option<Arc<View>> {
+        let now = clock::now();
+        self.peek(|live| live.engine.view(now)).or_else(|| self.last.lock().view.clone())
+    }
+}
+
+/// Changes of metadata for one reader, which waits for them on its own thread.
+pub struct MetaWatch {
+    node: Arc<Shared>,
+    queue: Arc<WatchQueue>,
+    differences: Mutex<Differences>,
+    bell: Bell,
+}
+
+impl MetaWatch {
+    pub fn try_next(&self) -> Option<MetaChange> {
+        loop {
+            let next = self.differences.lock().next();
+            if next.is_some() || self.queue.is_closed() {
+                return next;
+            }
+            // After an empty queue the next note calls the reader again.
+            self.queue.pop()?;
+        }
+    }
+
+    /// The next change; `None` at the end of `wait`. `E_CANCELED`: the watch was closed, or the node has stopped.
+    pub fn next(&self, wait: Wait) -> Result<Option<MetaChange>> {
+        self.node.check()?;
+        self.bell.wait(&self.node, &self.queue, wait, || Ok(self.try_next()))
+    }
+
+    /// Calls `f` now, whenever something may have changed after [`MetaWatch::try_next`] has found nothing, and when the watch
+    /// has ended. `f` must not wait.
+    pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
+        self.bell.on_ring(&self.queue, f);
+    }
+
+    /// Ends the watch, and wakes the thread that reads it.
+    pub fn close(&self) {
+        self.queue.close();
+    }
+
+    /// True if the watch was closed, or the node has stopped.
+    pub fn is_closed(&self) -> bool {
+        self.queue.is_closed()
+    }
+}
+
+/// The queues of all watches of a node.
+#[derive(Default)]
+pub(super) struct MetaWatches {
+    queues: Mutex<Vec<Arc<WatchQueue>>>,
+    is_any: AtomicBool,
+}
+
+impl MetaWatches {
+    /// Called under the engine's lock when there is a new view.
+    pub fn note(&self, wakes: &mut Vec<Wake>) {
+        if self.is_any.load(Acquire) {
+            let queues = self.queues.lock();
+            wakes.extend(queues.iter().filter(|queue| queue.push(0, look())).cloned().map(Wake::Watch));
+        }
+    }
+
+    /// Called when the node ends.
+    pub fn close(&self) {
+        let queues = std::mem::take(&mut *self.queues.lock());
+        queues.iter().for_each(|queue| queue.close());
+    }
+}
+
+/// There is a new view.
+fn look() -> Note {
+    Note::Key(Blob::new(b""))
+}
+
+/// As long as this exists, a queue gets a note whenever there is a new view.
+pub(super) struct ViewNotes {
+    node: Weak<Shared>,
+    queue: Arc<WatchQueue>,
+}
+
+impl ViewNotes {
+    /// The first note is for the view that is there already.
+    pub fn new(node: &Arc<Shared>, queue: &Arc<WatchQueue>) -> ViewNotes {
+        {
+            let mut queues = node.meta_watches.queues.lock();
+            queues.push(queue.clone());
+            node.meta_watches.is_any.store(true, Release);
+        }
+        let notes = ViewNotes { node: Arc::downgrade(node), queue: queue.clone() };
+        notes.look_again();
+        notes
+    }
+
+    /// Adds a note although there is no new view. For the reader itself: nobody is called.
+    pub fn look_again(&self) {
+        self.queue.push(0, look());
+    }
+}
+
+impl Drop for ViewNotes {
+    fn drop(&mut self) {
+        if let Some(node) = self.node.upgrade().filter(|node| !node.is_elsewhere()) {
+            let mut queues = node.meta_watches.queues.lock();
+            queues.retain(|queue| !Arc::ptr_eq(queue, &self.queue));
+            node.meta_watches.is_any.store(!queues.is_empty(), Release);
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Whose {
+    All,
+    Own,
+}
+
+/// What one reader has been told, and what comes next.
+struct Differences {
+    notes: ViewNotes,
+    prefix: Arc<str>,
+    whose: Whose,
+    /// Of the last view that was compared.
+    version: u64,
+    /// The metadata of the live members, as it was then.
+    known: BTreeMap<NodeName, Arc<Meta>>,
+    waiting: VecDeque<MetaChange>,
+}
+
+impl Differences {
+    fn new(node: &Arc<Shared>, queue: &Arc<WatchQueue>, prefix: &str, whose: Whose) -> Differences {
+        Differences {
+            notes: ViewNotes::new(node, queue),
+            prefix: prefix.into(),
+            whose,
+            version: 0,
+            known: BTreeMap::new(),
+            waiting: VecDeque::new(),
+        }
+    }
+
+    fn next(&mut self) -> Option<MetaChange> {
+        let node = self.notes.node.upgrade()?;
+        let version = node.version.load(Acquire);
+        if version != self.version {
+            match self.whose {
+                Whose::All => {
+                    if let Some(view) = node.current_view() {
+                        self.version = view.version;
+                        self.compare(&view.members);
+                    }
+                }
+                Whose::Own => {
+                    if let Some(own) = node.peek(|live| live.engine.local()) {
+                        self.version = version;
+                        self.compare(&[Arc::new(own)]);
+                    }
+                }
+            }
+        }
+        self.waiting.pop_front()
+    }
+
+    fn compare(&mut self, members: &[Arc<Member>]) {
+        let nothing = Arc::new(Meta::new());
+        let live = || members.iter().filter(|member| member.state <= MemberState::Suspect);
+        let names: BTreeSet<&NodeName> = live().map(|member| &member.name).collect();
+        let gone: Vec<NodeName> = self.known.keys().filter(|name| !names.contains(name)).cloned().collect();
+        for name in gone {
+            let before = self.known.remove(&name).expect("it was found above");
+            self.add_changes(&name, &before, &nothing);
+        }
+        for member in live() {
+            let before = self.known.get(&member.name).unwrap_or(&nothing).clone();
+            if !Arc::ptr_eq(&before, &member.meta) {
+                self.add_changes(&member.name, &before, &member.meta);
+                self.known.insert(member.name.clone(), member.meta.clone());
+            }
+        }
+    }
+
+    fn add_changes(&mut self, member: &NodeName, before: &Meta, now: &Meta) {
+        let keys = changed_keys(within(before, &self.prefix), within(now, &self.prefix));
+        let changes = keys.map(|key| MetaChange {
+            member: member.clone(),
+            key: key.clone(),
+            before: before.get(key).cloned(),
+            value: now.get(key).cloned(),
+        });
+        self.waiting.extend(changes);
+    }
+}
+
+/// The part of a map whose keys begin with a prefix.
+fn within<'a>(meta: &'a Meta, prefix: &'a str) -> impl Iterator<Item = (&'a Arc<str>, &'a Arc<[u8]>)> {
+    meta.range::<str, _>((Included(prefix), Unbounded)).take_while(move |(key, _)| key.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bruit_proto::id::{Epoch, Incarnation, RunId};
+    use bruit_proto::rng::Rng;
+    use bruit_proto::time::Instant;
+    use bruit_proto::view::{Member, MemberState};
+
+    fn member(rng: &mut Rng, name: &str) -> Arc<Member> {
+        let mut meta = Meta::new();
+        for key in ["a", "b", "b/1", "b/2", "c"] {
+            if rng.chance(1, 2) {
+                meta.insert(key.into(), [rng.below(2) as u8].as_slice().into());
+            }
+        }
+        Arc::new(Member {
+            name: NodeName::new(name).unwrap(),
+            state: [MemberState::Alive, MemberState::Suspect, MemberState::Dead][rng.index(3)],
+            address: "127.0.0.1:1".parse().unwrap(),
+            epoch: Epoch(1),
+            run: RunId::new(1).unwrap(),
+            incarnation: Incarnation(0),
+            since: Instant::ZERO,
+            protocol: 1,
+            app_version: 0,
+            meta: Arc::new(meta),
+            is_local: false,
+            is_neighbour: false,
+        })
+    }
+
+    #[test]
+    fn whoever_applies_the_changes_has_the_metadata_of_all_live_members() {
+        let mut rng = Rng::new(1);
+        let queue = Arc::new(WatchQueue::new(b"", Box::new(|| {})));
+        let mut differences = Differences {
+            notes: ViewNotes { node: Weak::new(), queue },
+            prefix: "b".into(),
+            whose: Whose::All,
+            version: 0,
+            known: BTreeMap::new(),
+            waiting: VecDeque::new(),
+        };
+        let mut copy: BTreeMap<(NodeName, Arc<str>), Arc<[u8]>> = BTreeMap::new();
+        for version in 1..500 {
+            let names = ["x", "y", "z"].into_iter().filter(|_| rng.chance(4, 5)).collect::<Vec<_>>();
+            let members: Vec<Arc<Member>> = names.iter().map(|name| member(&mut rng, name)).collect();
+            let rtt = vec![Duration::ZERO; members.len()];
+            let view = View { version, taken: Instant::ZERO, members: members.into(), rtt, local: 0 };
+            differences.compare(&view.members);
+            for MetaChange { member, key, before, value } in differences.waiting.drain(..) {
+                assert_ne!(before, value);
+                let place = (member, key);
+                let had = match value {
+                    Some(value) => copy.insert(place, value),
+                    None => copy.remove(&place),
+                };
+                assert_eq!(had, before);
+            }
+            let all = view
+                .live()
+                .flat_map(|member| member.meta.iter().map(|(k, v)| ((member.name.clone(), k.clone()), v.clone())));
+            assert_eq!(copy, all.filter(|((_, key), _)| key.starts_with('b')).collect());
+        }
+    }
+}

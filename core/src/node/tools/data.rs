@@ -1,0 +1,201 @@
+//! Answers about maps, logs, locks and agreed keys.
+//!
+//! A map or a log is used where a program has it open. If that is another member, it is asked. A tool opens none itself,
+//! because the program decides about their options, and because data that only a tool has would be gone with it.
+
+use serde_json::{Value, json};
+
+use super::super::agreed::Delegation;
+use super::super::collections::id_of;
+use super::super::event_log::id_of as id_of_log;
+use super::super::{Change, Collection, DataEntry, LogNews, Node};
+use super::job::Job;
+use super::request::Request;
+use crate::types::Wait;
+use bruit_os::clock;
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::crdt::replica::Kind;
+use bruit_proto::engine::Claim;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::time::Duration;
+
+/// How long the voters may take before this node's copy of agreed keys is read as it is.
+const REFRESH: Duration = Duration::from_secs(5);
+
+/// How often a wait looks whether the tool is still there, and a lock whether it is still held.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// How long giving a lock back may take before the tool is told.
+const RELEASE: Duration = Duration::from_secs(5);
+
+pub(super) fn answer(node: &Node, job: &mut Job, request: Request, data: &[u8]) -> Result<()> {
+    let (what, name, id) = match &request {
+        Request::Agreed { name } => return agreed(node, job, name),
+        Request::Lock { name, wait_ms } => return lock(node, job, name, *wait_ms),
+        Request::LogRead { log, .. } | Request::LogAppend { log, .. } => ("log", log, id_of_log(log)),
+        Request::MapGet { map, .. }
+        | Request::MapList { map, .. }
+        | Request::MapPut { map, .. }
+        | Request::MapDelete { map, .. } => ("map", map, id_of(Kind::Map, map)),
+        _ => return Err(Error::new(Code::Unsupported, "no answer for this")),
+    };
+    if !is_open(node, id) {
+        let shared = node.shared();
+        let others = shared.peek(|live| live.engine.replicas(id)).ok_or_else(|| shared.why_not())?;
+        let Some(other) = others.into_iter().find(|other| other.is_live) else {
+            let text = format!("no program has a {what} {name:?} open");
+            return Err(Error::new(Code::NotFound, text));
+        };
+        return shared.relay(job, &other.name, &request, data);
+    }
+    let map = |name: &str| node.collection(Kind::Map, name);
+    match request {
+        Request::MapGet { map: name, key } => match map(&name)?.get(key.as_bytes())? {
+            Some(entry) => put(job, &entry),
+            None => Err(Error::new(Code::NotFound, format!("the map {name:?} has no key {key:?}"))),
+        },
+        Request::MapList { map: name, prefix, follow } => list(job, &map(&name)?, &prefix, follow),
+        Request::MapPut { map: name, key, life_ms } => {
+            map(&name)?.put(key.as_bytes(), data, life_ms.map(Duration::from_millis)).map(drop)
+        }
+        Request::MapDelete { map: name, key } => match map(&name)?.delete(key.as_bytes())? {
+            Some(_) => Ok(()),
+            None => Err(Error::new(Code::NotFound, format!("the map {name:?} has no key {key:?}"))),
+        },
+        Request::LogRead { log, prefix, follow, new } => read_log(node, job, (&log, &prefix), follow, new),
+        Request::LogAppend { log, topic } => {
+            let number = node.log(&log)?.append(&topic, data)?;
+            job.item(&json!({ "number": number }))
+        }
+        _ => unreachable!("the others have returned"),
+    }
+}
+
+fn is_open(node: &Node, id: CollectionId) -> bool {
+    let shared = node.shared();
+    shared.has_collection(id) || shared.open_logs().iter().any(|log| log.id == id)
+}
+
+fn put(job: &mut Job, entry: &DataEntry) -> Result<()> {
+    let key = String::from_utf8_lossy(&entry.key);
+    let item = json!({ "key": key, "version": entry.version, "member": entry.member.as_deref() });
+    job.item_with(&item, entry.value.as_deref().unwrap_or_default())
+}
+
+fn list(job: &mut Job, map: &Collection, prefix: &str, follow: bool) -> Result<()> {
+    if !follow {
+        return map.list(prefix.as_bytes())?.iter().try_for_each(|entry| put(job, entry));
+    }
+    let watch = map.watch(prefix.as_bytes(), None)?;
+    watch.on_ready(job.bell());
+    job.begin()?;
+    while !watch.is_closed() {
+        while let Some(change) = watch.try_next() {
+            match change {
+                Change::Put(entry) => put(job, &entry)?,
+                Change::Gone(key) => job.item(&json!({ "key": String::from_utf8_lossy(&key), "gone": true }))?,
+                Change::Ready => job.item(&json!({ "ready": true }))?,
+                Change::Edit(_) | Change::Gap => {}
+            }
+        }
+        job.flush()?;
+        job.rest(None)?;
+    }
+    Ok(())
+}
+
+fn read_log(node: &Node, job: &mut Job, (name, prefix): (&str, &str), follow: bool, new: bool) -> Result<()> {
+    let log = node.log(name)?;
+    let reader = log.read(prefix, None)?;
+    reader.on_ready(job.bell());
+    job.begin()?;
+    let mut is_new = false;
+    while !reader.is_closed() {
+        while let Some(news) = reader.try_next()? {
+            match news {
+                LogNews::Event(event) if is_new || !new => {
+                    let item = json!({
+                        "topic": String::from_utf8_lossy(&event.topic),
+                        "member": &*event.member,
+                        "created": event.created,
+                    });
+                    job.item_with(&item, &event.data)?;
+                }
+                LogNews::Gap(count) if is_new || !new => job.item(&json!({ "gap": count }))?,
+                LogNews::Ready if !follow => return Ok(()),
+                LogNews::Ready => {
+                    is_new = true;
+                    job.item(&json!({ "ready": true }))?;
+                }
+                _ => {}
+            }
+        }
+        job.flush()?;
+        job.rest(None)?;
+    }
+    if is_new {
+        return Ok(());
+    }
+    let text = format!(
+        "the log {name:?} was closed, or its member stopped, before all events were read; read it again at a member that has it open"
+    );
+    Err(Error::new(Code::State, text))
+}
+
+fn agreed(node: &Node, job: &mut Job, name: &str) -> Result<()> {
+    let keys = node.agreed(name)?;
+    job.begin()?;
+    // The copy has nothing before the first answer of the voters.
+    let fresh = keys.refresh(Wait::For(REFRESH));
+    for entry in keys.list(b"")? {
+        let holders = entry.holders.iter().map(|(name, fence)| (name.to_string(), Value::from(*fence)));
+        let item = json!({
+            "key": String::from_utf8_lossy(&entry.key),
+            "version": entry.version,
+            "member": entry.writer.as_deref(),
+            "holders": Value::Object(holders.collect()),
+            "has_value": entry.value.is_some(),
+        });
+        job.item_with(&item, entry.value.as_deref().unwrap_or_default())?;
+    }
+    fresh
+}
+
+/// The lock is that of `node.lock(name)` in Python: the empty key under this name.
+fn lock(node: &Node, job: &mut Job, name: &str, wait_ms: Option<u64>) -> Result<()> {
+    let until = wait_ms.and_then(|wait| std::time::Instant::now().checked_add(Duration::from_millis(wait)));
+    let claimed = node.agreed(name)?.claim(b"", Claim::default())?;
+    job.begin()?;
+    let fence = patiently(job, until, |wait| claimed.wait(wait))?;
+    let delegation = Delegation::new(claimed)?;
+    patiently(job, None, |wait| delegation.wait(wait))?;
+    // The tool learns of each renewal. So it knows when the lock is lost, also if this program cannot tell it any more.
+    let mut told = None;
+    loop {
+        // An error says that the lock is lost.
+        let end = delegation.extend()?;
+        let left = end.since(clock::mono());
+        if told.replace(end) != Some(end) {
+            let reported = job.item(&json!({ "fence": fence, "lease_ms": left.as_millis() as u64 }));
+            if reported.and_then(|()| job.flush()).is_err() {
+                break;
+            }
+        }
+        if job.rest(Some(LOOK.min(left / 4))).is_err() {
+            break;
+        }
+    }
+    // A tool that is merely gone may have left its command running. The lock then stays taken until the reported lease ends.
+    if job.is_ended() { delegation.end(Wait::For(RELEASE)) } else { Ok(()) }
+}
+
+/// Waits for the voters in slices, as long as the tool is there.
+fn patiently<T>(job: &Job, until: Option<std::time::Instant>, wait: impl Fn(Wait) -> Result<T>) -> Result<T> {
+    loop {
+        let is_late = until.is_some_and(|until| until <= std::time::Instant::now());
+        match wait(Wait::For(LOOK)) {
+            Err(e) if matches!(e.code, Code::Timeout | Code::NoQuorum) && !is_late => job.rest(Some(Duration::ZERO))?,
+            result => return result,
+        }
+    }
+}

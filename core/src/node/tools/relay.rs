@@ -1,0 +1,173 @@
+//! Asks another member for a tool, and passes its answer on unread.
+//!
+//! The member answers this node as it would answer the tool. So a tool that reaches one program reaches all.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant as Clock;
+
+use super::super::Shared;
+use super::job::{Flow, Job};
+use super::request::Request;
+use bruit_os::lock::Mutex;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::RunId;
+use bruit_proto::outbox::{Destination, Via};
+use bruit_proto::time::Duration;
+use bruit_proto::view::MemberState;
+use bruit_proto::wire::tools::{ASK_MAX, Tool, WINDOW};
+
+/// A member begins to answer at once. One that does not is of a version without tools, is stalled, or cannot be reached.
+const FIRST: Duration = Duration::from_secs(10);
+
+/// How often to tell the other member that somebody still reads, and to look whether it lives.
+const SIGN: Duration = Duration::from_secs(2);
+
+/// A question that another member answers.
+pub(super) struct Relayed {
+    of: RunId,
+    /// Wakes the thread that waits for parts.
+    flow: Arc<Flow>,
+    parts: Mutex<Parts>,
+}
+
+/// What has come of the answer, and was not passed on yet. The other member waits beyond `WINDOW`.
+#[derive(Default)]
+struct Parts {
+    bytes: Vec<u8>,
+    /// How many bytes have come in all.
+    come: u64,
+    has_begun: bool,
+    is_over: bool,
+    /// A part is missing, or was dropped.
+    is_broken: bool,
+}
+
+impl Parts {
+    /// Returns false if the part is dropped: an earlier one is missing, or the member has sent more than `WINDOW`.
+    fn add(&mut self, (at, is_last): (u64, bool), bytes: &[u8]) -> bool {
+        self.has_begun = true;
+        self.is_over |= is_last;
+        self.is_broken |= at != self.come || (self.bytes.len() + bytes.len()) as u64 > WINDOW;
+        if !self.is_broken {
+            self.come += bytes.len() as u64;
+            self.bytes.extend_from_slice(bytes);
+        }
+        !self.is_broken
+    }
+}
+
+impl Relayed {
+    pub fn give_up(&self) {
+        self.parts.lock().is_over = true;
+        self.flow.ring();
+    }
+}
+
+impl Shared {
+    pub(super) fn relay(self: &Arc<Self>, job: &mut Job, member: &str, request: &Request, data: &[u8]) -> Result<()> {
+        if matches!(request, Request::Relay { .. }) {
+            return Err(Error::new(Code::Invalid, "the other member cannot relay the question once more"));
+        }
+        let question = serde_json::to_string(request).expect("it was read from such a text");
+        if question.len() + data.len() > ASK_MAX {
+            return Err(Error::new(Code::TooBig, "the question has more than 512 KiB"));
+        }
+        let to = self.reach(member)?;
+        let run = to.run.expect("it is listed with its run");
+        job.begin()?;
+        let relayed = Arc::new(Relayed { of: run, flow: job.flow(), parts: Mutex::default() });
+        let id = {
+            let mut work = self.tools.work.lock();
+            work.last_relayed += 1;
+            let id = work.last_relayed;
+            work.relayed.insert(id, relayed.clone());
+            id
+        };
+        let passed = if self.send_part(to, &Tool::Ask { id, question: &question, data }) {
+            self.pass_on(job, member, (to, id), &relayed)
+        } else {
+            Err(Error::new(Code::Busy, "too much is on its way to other members; try again"))
+        };
+        self.tools.work.lock().relayed.remove(&id);
+        // The end of a lock says that its command has exited, and only the tool knows that.
+        if passed.is_err() && (job.is_ended() || !matches!(request, Request::Lock { .. })) {
+            self.send_part(to, &Tool::End { id });
+        }
+        passed
+    }
+
+    fn reach(self: &Arc<Self>, member: &str) -> Result<Destination> {
+        let view = super::Calls::new(self).members()?;
+        let Some(listed) = view.find(member) else {
+            return Err(Error::new(Code::NotFound, format!("{} lists no member {member:?}", self.name())));
+        };
+        if listed.state >= MemberState::Dead {
+            let text = format!("{member} cannot be asked, because it is {}", listed.state.name());
+            return Err(Error::new(Code::Unreachable, text));
+        }
+        Ok(Destination { addr: listed.address, run: Some(listed.run), via: Via::Stream })
+    }
+
+    fn pass_on(
+        self: &Arc<Self>,
+        job: &mut Job,
+        member: &str,
+        (to, id): (Destination, u64),
+        relayed: &Relayed,
+    ) -> Result<()> {
+        let (begun, mut sign) = (Clock::now(), Clock::now());
+        loop {
+            let (bytes, upto, has_begun, is_over) = {
+                let mut parts = relayed.parts.lock();
+                if parts.is_broken {
+                    return Err(Error::new(Code::Unreachable, format!("a part of the answer of {member} was lost")));
+                }
+                (std::mem::take(&mut parts.bytes), parts.come, parts.has_begun, parts.is_over)
+            };
+            if !bytes.is_empty() {
+                job.pass_on(&bytes)?;
+            }
+            if is_over {
+                return Ok(());
+            }
+            if !bytes.is_empty() || sign.elapsed() >= SIGN {
+                self.send_part(to, &Tool::Read { id, upto });
+                sign = Clock::now();
+                // It may have died meanwhile, and then nothing comes any more.
+                self.reach(member)?;
+            }
+            if !has_begun && begun.elapsed() >= FIRST {
+                let text = format!("{member} does not answer: it is stalled, or its version has no tools");
+                return Err(Error::new(Code::Unsupported, text));
+            }
+            job.rest(Some(if has_begun { SIGN } else { FIRST.saturating_sub(begun.elapsed()) }))?;
+        }
+    }
+
+    pub(super) fn on_relayed_part(&self, from: RunId, id: u64, place: (u64, bool), bytes: &[u8]) {
+        let relayed = self.tools.work.lock().relayed.get(&id).filter(|relayed| relayed.of == from).cloned();
+        let Some(relayed) = relayed else { return };
+        if !relayed.parts.lock().add(place, bytes) {
+            self.tally.tools_refused.fetch_add(1, Relaxed);
+        }
+        relayed.flow.ring();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// While a tool read slowly, the node kept all that the other member sent.
+    #[test]
+    fn a_relayed_answer_beyond_the_window_is_dropped() {
+        let (mut parts, half) = (Parts::default(), vec![7; WINDOW as usize / 2]);
+        assert!(parts.add((0, false), &half) && parts.add((WINDOW / 2, false), &half));
+        // The node passes these on, and so there is room again.
+        parts.bytes.clear();
+        assert!(parts.add((WINDOW, false), &half) && parts.add((WINDOW + WINDOW / 2, false), &half));
+        assert!(!parts.add((2 * WINDOW, false), b"x"));
+        assert!(parts.is_broken && parts.bytes.len() as u64 == WINDOW);
+    }
+}

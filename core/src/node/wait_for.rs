@@ -1,0 +1,49 @@
+//! Waiting until the cluster is as a program needs it: three members are there, or one with some metadata.
+
+use std::sync::Arc;
+
+use super::Node;
+use super::bell::Bell;
+use super::metadata_watch::ViewNotes;
+use crate::delivery::watch::WatchQueue;
+use crate::types::{NodeState, Wait};
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::view::View;
+
+impl Node {
+    /// Returns the first view that fulfils a condition: the present one, or a later one. Views between two calls of `holds` may be
+    /// missed, so it should be a condition that lasts.
+    ///
+    /// `E_TIMEOUT`: no view has fulfilled it; `E_REFUSED`: the same, and other members refuse this node. `E_CANCELED`: the node was stopped in the meantime. `E_STATE`: it was not running.
+    ///
+    /// ```no_run
+    /// # fn f(node: &bruit_core::Node) -> bruit_proto::Result<()> {
+    /// let view = node.wait_for(bruit_core::runtime::Wait::Forever, |view| view.with("role=db").count() >= 2)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn wait_for(&self, wait: Wait, mut holds: impl FnMut(&View) -> bool) -> Result<Arc<View>> {
+        let shared = self.shared();
+        shared.check()?;
+        let (bell, ready) = Bell::new();
+        let queue = Arc::new(WatchQueue::new(b"", ready));
+        let _notes = ViewNotes::new(shared, &queue);
+        // A node that stops later closes the queue.
+        if shared.state() == NodeState::Stopped {
+            return Err(shared.why_not());
+        }
+        let found = bell.wait(shared, &queue, wait, || {
+            // The next view rings only after the queue was found empty.
+            while queue.pop().is_some() {}
+            let view = self.members()?;
+            Ok(holds(&view).then_some(view))
+        })?;
+        match found {
+            Some(view) => Ok(view),
+            // More time would not help.
+            None => Err(match self.refusal()? {
+                Some(text) => Error::new(Code::Refused, text),
+                None => Error::new(Code::Timeout, "no view of the cluster has fulfilled the condition yet"),
+            }),
+        }
+    }
+}

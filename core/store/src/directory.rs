@@ -1,0 +1,151 @@
+//! A directory on a real disk, for one store at a time.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use bruit_os::file_lock::{FileLock, LockError};
+use bruit_os::{durable, spawn};
+use bruit_proto::log::files::{File, Files};
+use bruit_proto::log::store::{StoreError, Stored};
+
+/// How many zeros are written at once.
+const ZEROS: usize = 1 << 20;
+
+pub(crate) struct Directory {
+    path: PathBuf,
+    lock: Lock,
+}
+
+struct OpenFile {
+    file: fs::File,
+    path: PathBuf,
+    lock: Lock,
+}
+
+/// Keeps other stores out. Every change of the directory or its files holds it, so none happens once it is released.
+#[derive(Clone)]
+struct Lock(Arc<RwLock<Option<FileLock>>>);
+
+impl Lock {
+    fn change<T>(&self, what: &str, path: &Path, change: impl FnOnce() -> io::Result<T>) -> Stored<T> {
+        match &*self.0.read().unwrap_or_else(PoisonError::into_inner) {
+            Some(_) => change().map_err(|e| failed(what, path, &e)),
+            None => Err(StoreError(format!("cannot {what} {}: the store is closed", path.display()))),
+        }
+    }
+}
+
+impl Directory {
+    /// Creates the directory if there is none, and locks it.
+    pub fn open(path: &Path) -> Stored<Directory> {
+        let path = std::path::absolute(path).map_err(|e| failed("find", path, &e))?;
+        durable::create_dir_all(&path).map_err(|e| failed("make the directory", &path, &e))?;
+        let lock = FileLock::acquire(&path).map_err(|cause| match cause {
+            LockError::Io(e) => failed("lock", &path, &e),
+            LockError::HeldByOtherProcess | LockError::HeldByThisProcess => StoreError(format!(
+                "{} is in use by another store or process; give each log its own directory",
+                path.display()
+            )),
+        })?;
+        // A process that was killed may have left new names that are not on disk yet.
+        durable::sync_parent(&path.join("lock")).map_err(|e| failed("sync", &path, &e))?;
+        Ok(Directory { path, lock: Lock(Arc::new(RwLock::new(Some(lock)))) })
+    }
+
+    fn file(&self, file: fs::File, path: PathBuf) -> Arc<dyn File> {
+        Arc::new(OpenFile { file, path, lock: self.lock.clone() })
+    }
+}
+
+impl Files for Directory {
+    fn names(&self) -> Stored<Vec<String>> {
+        let all = fs::read_dir(&self.path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let all = all.map_err(|e| failed("list", &self.path, &e))?;
+        Ok(all.into_iter().filter_map(|entry| entry.file_name().into_string().ok()).collect())
+    }
+
+    fn open(&self, name: &str) -> Stored<Option<Arc<dyn File>>> {
+        let path = self.path.join(name);
+        match OpenOptions::new().read(true).write(true).open(&path) {
+            Ok(file) => Ok(Some(self.file(file, path))),
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(failed("open", &path, &e)),
+        }
+    }
+
+    fn create(&self, name: &str, len: u64) -> Stored<Arc<dyn File>> {
+        let path = self.path.join(name);
+        let make = || {
+            let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
+            let zeros = vec![0; ZEROS.min(len as usize)];
+            let mut at = 0;
+            while at < len {
+                let part = &zeros[..zeros.len().min((len - at) as usize)];
+                file.write_all_at(part, at)?;
+                at += part.len() as u64;
+            }
+            file.sync_all()?;
+            durable::sync_parent(&path)?;
+            Ok(file)
+        };
+        // After an error the file is removed, because its room is needed for other things.
+        let file = self.lock.change("make", &path, || make().inspect_err(|_| _ = fs::remove_file(&path)))?;
+        Ok(self.file(file, path))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Stored<()> {
+        let path = self.path.join(from);
+        self.lock.change("rename", &path, || durable::rename(&path, &self.path.join(to)))
+    }
+
+    fn remove(&self, name: &str) -> Stored<()> {
+        let path = self.path.join(name);
+        self.lock.change("remove", &path, || match fs::remove_file(&path) {
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
+            _ => durable::sync_parent(&path),
+        })
+    }
+
+    fn close(&self) {
+        *self.lock.0.write().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    fn aside(&self, work: Box<dyn FnOnce() + Send>) {
+        // Without a thread the work is dropped, and done when its result is needed.
+        let _ = spawn::spawn("bruit-store", work);
+    }
+}
+
+impl File for OpenFile {
+    fn size(&self) -> Stored<u64> {
+        self.file.metadata().map(|about| about.len()).map_err(|e| failed("read", &self.path, &e))
+    }
+
+    fn read_at(&self, at: u64, buf: &mut [u8]) -> Stored<usize> {
+        let mut read = 0;
+        while read < buf.len() {
+            match self.file.read_at(&mut buf[read..], at + read as u64) {
+                Ok(0) => break,
+                Ok(more) => read += more,
+                Err(e) if e.kind() == ErrorKind::Interrupted => {}
+                Err(e) => return Err(failed("read", &self.path, &e)),
+            }
+        }
+        Ok(read)
+    }
+
+    fn write_at(&self, at: u64, bytes: &[u8]) -> Stored<()> {
+        self.lock.change("write", &self.path, || self.file.write_all_at(bytes, at))
+    }
+
+    fn sync(&self) -> Stored<()> {
+        self.file.sync_data().map_err(|e| failed("sync", &self.path, &e))
+    }
+}
+
+fn failed(what: &str, path: &Path, e: &io::Error) -> StoreError {
+    StoreError(format!("cannot {what} {}: {e}", path.display()))
+}

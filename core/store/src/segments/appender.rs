@@ -1,0 +1,179 @@
+//! The end of a file, where records are added. After a crash it is put in order first.
+//!
+//! Each append is one write and one sync, and the next one begins only after that. So everything before the last append is
+//! on disk, and whatever is unreadable there is damage. In the last append it is taken for the work of a crash: the file is
+//! cut at the first unreadable record. When a store is closed it writes a mark, which shows that the last append was
+//! complete, too.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::blocks;
+use super::format::{self, FILE_HEAD, FileHead, Link, RecordHead, Sums};
+use super::index::Index;
+use super::walk::{Item, Walk, find_zeros};
+use bruit_proto::log::files::File;
+use bruit_proto::log::store::Stored;
+
+/// The room of two marks.
+pub(super) const MARKS: u64 = 64;
+
+pub(super) struct Tail {
+    pub file: Arc<dyn File>,
+    head: FileHead,
+    /// Where the next record goes. 0: not even the head of the file is written.
+    pub at: u64,
+    len: u64,
+    /// The link of the position after the last record.
+    pub end: Link,
+    sums: Sums,
+    is_marked: bool,
+    buf: Vec<u8>,
+}
+
+impl Tail {
+    /// The file has only zeros.
+    pub fn new(file: Arc<dyn File>, len: u64, head: FileHead) -> Tail {
+        Tail { file, head, at: 0, len, end: head.before, sums: Sums::default(), is_marked: false, buf: Vec::new() }
+    }
+
+    /// Whether records with this much room fit into the file, with a mark before and behind them.
+    pub fn has_room(&self, room: u64) -> bool {
+        self.at.max(FILE_HEAD) + room + MARKS <= self.len
+    }
+
+    /// Adds records. They are on disk when this returns. Returns where the first one is.
+    pub fn append(&mut self, position: u64, records: &[&[u8]]) -> Stored<u64> {
+        self.buf.clear();
+        let (salt, mut end, mut before) = (self.head.salt, self.end, 0);
+        if self.at == 0 {
+            self.buf.extend(self.head.bytes());
+        } else if end.is_jump(position) {
+            // It belongs to this append, so it counts.
+            format::push_mark(&mut self.buf, salt, end);
+            before = 1;
+        }
+        let first = self.at + self.buf.len() as u64;
+        for (position, record) in (position..).zip(records) {
+            end = format::push(&mut self.buf, salt, end.to(position), before, &mut self.sums, record);
+            before += 1;
+        }
+        self.file.write_at(self.at, &self.buf)?;
+        self.file.sync()?;
+        self.at += self.buf.len() as u64;
+        (self.end, self.is_marked) = (end, false);
+        Ok(first)
+    }
+
+    /// Notes that the last append was complete.
+    pub fn close(&mut self) -> Stored<()> {
+        if self.is_marked || self.at == 0 {
+            return Ok(());
+        }
+        let mut mark = Vec::new();
+        format::push_mark(&mut mark, self.head.salt, self.end);
+        self.file.write_at(self.at, &mark)?;
+        self.file.sync()?;
+        self.at += mark.len() as u64;
+        self.is_marked = true;
+        Ok(())
+    }
+
+    /// Opens the file that was written last. `None` if there is no record in it. `head` is missing if it is damaged.
+    pub fn recover(file: Arc<dyn File>, salt: u32, head: Option<FileHead>) -> Stored<Option<(Tail, FileHead, Index)>> {
+        let len = file.size()?;
+        let dirty = find_zeros(&*file, len)?;
+        let mut survey = Survey::make(&*file, salt, head, len, dirty)?;
+        if let Some(torn) = survey.torn() {
+            survey = Survey::make(&*file, salt, head, torn, torn)?;
+        }
+        let Some(first) = survey.first else { return Ok(None) };
+        let rebuilt = FileHead { salt, first: first.position, before: first.end_before() };
+        let head_or_rebuilt = head.unwrap_or(rebuilt);
+        if !survey.is_marked || dirty > survey.at || head.is_none() {
+            // The process may have ended between write and sync, or after a failed sync. What is read from now on has to be
+            // on disk, so it is written again.
+            let from = if survey.last_append == FILE_HEAD || head.is_none() { 0 } else { survey.last_append };
+            let mut bytes = vec![0; (dirty.max(survey.at) - from) as usize];
+            blocks::read(&*file, from, &mut bytes[..(survey.at - from) as usize])?;
+            if from == 0 {
+                bytes[..FILE_HEAD as usize].copy_from_slice(&head_or_rebuilt.bytes());
+            }
+            file.write_at(from, &bytes)?;
+            file.sync()?;
+        }
+        let Survey { at, end, sums, is_marked, index, .. } = survey;
+        let tail = Tail { file, head: head_or_rebuilt, at, len, end, sums, is_marked, buf: Vec::new() };
+        Ok(Some((tail, head_or_rebuilt, index)))
+    }
+}
+
+/// What is in a file whose end is not known.
+struct Survey {
+    first: Option<Link>,
+    at: u64,
+    end: Link,
+    last_append: u64,
+    /// A hole right before the next record, and the position that was expected there.
+    hole: Option<(u64, u64)>,
+    is_marked: bool,
+    unreadable: Vec<Range<u64>>,
+    sums: Sums,
+    index: Index,
+}
+
+impl Survey {
+    fn make(file: &dyn File, salt: u32, head: Option<FileHead>, limit: u64, zeros: u64) -> Stored<Survey> {
+        let mut survey = Survey {
+            first: None,
+            at: FILE_HEAD,
+            end: head.map_or(Link::START, |head| head.before),
+            last_append: FILE_HEAD,
+            hole: None,
+            is_marked: false,
+            unreadable: Vec::new(),
+            sums: Sums::default(),
+            index: Index::default(),
+        };
+        let next = head.map_or(0, |head| head.first);
+        let walk = Walk { file, salt, at: FILE_HEAD, next, limit, end: None, zeros };
+        walk.run(&mut |item| {
+            match item {
+                Item::Record { at, head, data } => survey.add(at, &head, data.is_some() || head.is_removed),
+                Item::Hole { at, end, lost, .. } => {
+                    lost.iter().for_each(|_| _ = survey.sums.add(0));
+                    survey.hole = Some((at, survey.end.position));
+                    survey.unreadable.push(at..end);
+                }
+            }
+            true
+        })?;
+        Ok(survey)
+    }
+
+    fn add(&mut self, at: u64, head: &RecordHead, is_intact: bool) {
+        self.first.get_or_insert(head.link);
+        match self.hole.take() {
+            _ if head.index == 0 || head.is_mark => self.last_append = at,
+            // The append began somewhere in the hole.
+            Some((hole, next)) if head.link.position.saturating_sub(head.index) >= next => self.last_append = hole,
+            _ => {}
+        }
+        if !head.is_mark {
+            self.sums.add(format::short_sum(head.data_sum));
+        }
+        self.at = at + head.room();
+        self.end = head.next();
+        self.is_marked = head.is_mark;
+        self.index.add(at, head.link.position, head.room(), head.is_removed);
+        if !is_intact {
+            self.unreadable.push(at..self.at);
+        }
+    }
+
+    /// Where the last append becomes unreadable, if records follow there that have to go.
+    fn torn(&self) -> Option<u64> {
+        let torn = self.unreadable.iter().find(|part| part.end > self.last_append)?.start;
+        (torn < self.at).then_some(torn)
+    }
+}

@@ -1,0 +1,55 @@
+//! Reads and writes beside blocks that the disk cannot read any more.
+//!
+//! The bytes of such a block count as zeros, so its records are damaged like others. A disk takes a bad block out of use when it is
+//! written as a whole, which happens when its records are mended.
+
+use bruit_proto::log::files::File;
+use bruit_proto::log::store::Stored;
+
+/// What systems read and write at once.
+const BLOCK: u64 = 4096;
+
+/// As [`File::read_at`]. An error only if not a single block can be read.
+pub(super) fn read(file: &dyn File, at: u64, buf: &mut [u8]) -> Stored<usize> {
+    let error = match file.read_at(at, buf) {
+        Ok(read) => return Ok(read),
+        Err(error) => error,
+    };
+    let (mut done, mut blocks, mut bad) = (0, 0, 0);
+    while done < buf.len() {
+        let left = BLOCK - (at + done as u64) % BLOCK;
+        let end = buf.len().min(done + left as usize);
+        let part = &mut buf[done..end];
+        blocks += 1;
+        match file.read_at(at + done as u64, part) {
+            Ok(read) if read < part.len() => return Ok(done + read),
+            Ok(_) => {}
+            Err(_) => {
+                bad += 1;
+                part.fill(0);
+            }
+        }
+        done = end;
+    }
+    if blocks > 1 && bad == blocks { Err(error) } else { Ok(done) }
+}
+
+/// As [`File::write_at`]. A part of a bad block cannot be written, so the whole block is.
+pub(super) fn write(file: &dyn File, at: u64, bytes: &[u8]) -> Stored<()> {
+    let Err(error) = file.write_at(at, bytes) else { return Ok(()) };
+    let start = at / BLOCK * BLOCK;
+    let end = (at + bytes.len() as u64).next_multiple_of(BLOCK).min(file.size()?);
+    let mut blocks = vec![0; (end - start) as usize];
+    let has_bad_ones = file.read_at(start, &mut blocks).is_err();
+    if !has_bad_ones {
+        return Err(error);
+    }
+    for (n, block) in blocks.chunks_mut(BLOCK as usize).enumerate() {
+        if file.read_at(start + n as u64 * BLOCK, block).is_err() {
+            block.fill(0);
+        }
+    }
+    let from = (at - start) as usize;
+    blocks[from..from + bytes.len()].copy_from_slice(bytes);
+    file.write_at(start, &blocks)
+}

@@ -1,0 +1,361 @@
+//! Records on disk, in files of a directory of their own.
+//!
+//! Records are added to one file, the last segment, until it is full. The next one is prepared meanwhile: its room is taken
+//! and filled with zeros, so that a sync writes data only. Each append is one write and one sync.
+//!
+//! | file | |
+//! |---|---|
+//! | `blocks` | reads and writes beside blocks that the disk cannot read |
+//! | `format` | the bytes of a file |
+//! | `walk` | goes through the records of a file, and finds its way behind damage |
+//! | `open` | finds out what is in a directory |
+//! | `appender` | adds records, and puts the end in order after a crash |
+//! | `index` | where some of a file's records are |
+//! | `segment` | reads a file, and changes single records |
+//! | `values` | small values by name |
+//!
+//! Opening reads the heads of all segments, and the whole last one. Older ones are read when somebody wants their records.
+
+mod appender;
+mod blocks;
+mod format;
+mod index;
+mod open;
+mod segment;
+mod values;
+mod walk;
+
+use std::collections::BTreeSet;
+use std::ops::{Range, RangeInclusive};
+use std::path::Path;
+use std::sync::Arc;
+
+use crossbeam_channel::Receiver;
+
+use self::appender::Tail;
+use self::format::{FILE_HEAD, FileHead, Link};
+use self::segment::{Extent, Segment, Went};
+use self::values::Values;
+use crate::directory::Directory;
+use bruit_os::lock::{Mutex, MutexGuard};
+use bruit_proto::log::files::{File, Files};
+use bruit_proto::log::store::{Found, Store, StoreError, Stored};
+
+/// The length of segments, unless the caller gives another one. Each is twice as long as the one before.
+const SIZES: RangeInclusive<u64> = 1 << 20..=16 << 20;
+
+pub struct Segments {
+    files: Arc<dyn Files>,
+    salt: u32,
+    sizes: RangeInclusive<u64>,
+    /// Locked by the thread that changes records.
+    writing: Mutex<Writing>,
+    /// Locked for moments only, so that reading never waits for the disk of an append.
+    content: Mutex<Content>,
+    values: Values,
+}
+
+struct Writing {
+    tail: Option<Tail>,
+    /// After a failed write or sync the disk may have anything. So nothing is added before the store is opened again.
+    failure: Option<StoreError>,
+    next: Option<Prepared>,
+    number: u64,
+    len: u64,
+}
+
+/// The next segment, which is being made.
+struct Prepared {
+    len: u64,
+    file: Receiver<Stored<Arc<dyn File>>>,
+}
+
+struct Content {
+    segments: Vec<Arc<Segment>>,
+    first: Option<u64>,
+    /// The position after the last record, and how much of the last segment is used.
+    end: Link,
+    used: u64,
+}
+
+impl Segments {
+    /// Opens the store in a directory, or makes a new one. Other files there are left alone.
+    ///
+    /// Nothing is changed if the store is open already, here or in another process, or if a later version of bruit has
+    /// written it.
+    pub fn open(directory: impl AsRef<Path>) -> Stored<Segments> {
+        Segments::open_sized(directory, SIZES)
+    }
+
+    /// The same with other lengths for the shortest and the longest segment, in bytes. A store takes at least the room of one
+    /// segment, and usually that of a second one that is prepared.
+    pub fn open_sized(directory: impl AsRef<Path>, sizes: RangeInclusive<u64>) -> Stored<Segments> {
+        Segments::open_on(Arc::new(Directory::open(directory.as_ref())?), sizes)
+    }
+
+    /// The same on other files.
+    pub fn open_on(files: Arc<dyn Files>, sizes: RangeInclusive<u64>) -> Stored<Segments> {
+        let found = open::open(&files)?;
+        let mut writing = Writing {
+            tail: None,
+            failure: None,
+            next: None,
+            number: found.segments.last().map_or(0, |last| last.number),
+            len: 0,
+        };
+        let mut content = Content { segments: found.segments, first: None, end: Link::START, used: 0 };
+        if let Some((tail, len)) = found.tail {
+            (content.end, content.used) = (tail.end, tail.at);
+            (writing.tail, writing.len) = (Some(tail), len);
+        }
+        let store = Segments {
+            files,
+            salt: found.salt,
+            sizes,
+            writing: Mutex::new(writing),
+            content: Mutex::new(content),
+            values: found.values,
+        };
+        store.find_first()?;
+        Ok(store)
+    }
+
+    /// Unlocks the directory, after a write in progress has finished. Afterwards the store can be read, but not changed.
+    #[doc(hidden)]
+    pub fn close(&self) {
+        let mut writing = self.writing.lock();
+        if let Some(Prepared { file, .. }) = writing.next.take() {
+            let _ = file.recv();
+        }
+        let has_failed = writing.failure.is_some();
+        if let Some(mut tail) = writing.tail.take().filter(|_| !has_failed) {
+            // Without the mark the next opening takes a little longer.
+            let _ = tail.close();
+        }
+        self.files.close();
+    }
+
+    fn content(&self) -> MutexGuard<'_, Content> {
+        self.content.lock()
+    }
+
+    /// Looks for the first record, after it may have been removed.
+    fn find_first(&self) -> Stored<()> {
+        let (mut first, known) = (None, self.content().first);
+        self.read(known.unwrap_or(0), &mut |position, _| {
+            first = Some(position);
+            false
+        })?;
+        self.content().first = first;
+        Ok(())
+    }
+
+    /// Begins a new segment, in which there is room for some records. Nothing has changed after an error.
+    fn turn_over(&self, writing: &mut Writing, at: u64, room: u64) -> Stored<()> {
+        let needed = FILE_HEAD + room + appender::MARKS;
+        let number = writing.number + 1;
+        // Wait in any case: the other thread must not write to a file that has its successor's name.
+        let prepared = writing.next.take().and_then(|next| Some((next.len, next.file.recv().ok()?.ok()?)));
+        let (len, file) = match prepared.filter(|(len, _)| *len >= needed) {
+            Some(prepared) => prepared,
+            None => {
+                let len = self.next_len(writing).max(needed.next_multiple_of(4096));
+                (len, self.files.create(&segment::name(number, 0), len)?)
+            }
+        };
+        let mut content = self.content();
+        let head = FileHead { salt: self.salt, first: at, before: content.end };
+        if let Some(full) = content.segments.last() {
+            let _ = full.end.set(content.end);
+            *full.file.lock() = None;
+        }
+        let segment = Segment::new(number, 0, head);
+        (*segment.file.lock(), *segment.index.lock()) = (Some(file.clone()), Some(index::Index::default()));
+        content.segments.push(Arc::new(segment));
+        content.used = 0;
+        (writing.number, writing.len) = (number, len);
+        writing.tail = Some(Tail::new(file, len, head));
+        Ok(())
+    }
+
+    fn next_len(&self, writing: &Writing) -> u64 {
+        (writing.len * 2).clamp(*self.sizes.start(), *self.sizes.end()).next_multiple_of(4096)
+    }
+
+    /// Makes the next segment on the side, so that no append waits for it.
+    fn prepare(&self, writing: &mut Writing) {
+        let (len, name) = (self.next_len(writing), segment::name(writing.number + 1, 0));
+        let (done, file) = crossbeam_channel::bounded(1);
+        let files = self.files.clone();
+        self.files.aside(Box::new(move || {
+            let made = files.create(&name, len);
+            // Before the result is there: whoever has it may close the store, and open it again.
+            drop(files);
+            let _ = done.send(made);
+        }));
+        writing.next = Some(Prepared { len, file });
+    }
+
+    /// Removes the segments that end before a position.
+    fn remove_segments(&self, before: u64) -> Stored<()> {
+        let mut content = self.content();
+        let is_needed = |pair: &[Arc<Segment>]| {
+            let end = pair[0].end.get().map_or(pair[1].head.first, |end| end.position);
+            end > before
+        };
+        let count = content.segments.windows(2).take_while(|pair| !is_needed(pair)).count();
+        let gone: Vec<Arc<Segment>> = content.segments.drain(..count).collect();
+        drop(content);
+        for segment in gone {
+            segment.leave();
+            self.files.remove(&segment.name())?;
+        }
+        Ok(())
+    }
+
+    /// Frees the room of a segment's removed records.
+    fn shrink(&self, segment: &Arc<Segment>, extent: Extent) -> Stored<()> {
+        let new = Arc::new(segment.shrink(&*self.files, extent)?);
+        for old in self.content().segments.iter_mut().filter(|old| Arc::ptr_eq(old, segment)) {
+            *old = new.clone();
+        }
+        segment.leave();
+        self.files.remove(&segment.name())
+    }
+}
+
+impl Content {
+    /// The segment where reading from a position on begins, how far it can be read, and where the next one begins.
+    fn part(&self, from: u64) -> Option<(Arc<Segment>, Extent, u64)> {
+        if from >= self.end.position {
+            return None;
+        }
+        let mut at = self.segments.partition_point(|segment| segment.head.first <= from).saturating_sub(1);
+        if self.segments.get(at)?.end.get().is_some_and(|end| end.position <= from) {
+            at += 1;
+        }
+        let segment = self.segments.get(at)?.clone();
+        Some(match self.segments.get(at + 1) {
+            Some(next) => {
+                let extent = Extent { limit: None, end: segment.end.get().copied() };
+                (segment, extent, next.head.first)
+            }
+            None => (segment, Extent { limit: Some(self.used), end: Some(self.end) }, self.end.position),
+        })
+    }
+}
+
+impl Store for Segments {
+    fn range(&self) -> Range<u64> {
+        let content = self.content();
+        content.first.unwrap_or(content.end.position)..content.end.position
+    }
+
+    fn append(&self, at: u64, records: &[&[u8]]) -> Stored<()> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let mut writing = self.writing.lock();
+        if let Some(StoreError(failure)) = &writing.failure {
+            let text =
+                format!("an earlier write has failed ({failure}), so nothing is added until the store is opened again");
+            return Err(StoreError(text));
+        }
+        let end = self.content().end.position;
+        if at.checked_add(records.len() as u64).is_none() {
+            return Err(StoreError(format!("there are not {} positions from {at} on", records.len())));
+        }
+        if at < end {
+            return Err(StoreError(format!("position {at} is taken: the next free one is {end}")));
+        }
+        let room = records.iter().map(|record| format::room(record.len())).sum::<u64>();
+        if room > u64::from(u32::MAX) {
+            return Err(StoreError(format!("{room} bytes are too many for one append: expected at most 4 GiB")));
+        }
+        if writing.tail.as_ref().is_none_or(|tail| !tail.has_room(room)) {
+            self.turn_over(&mut writing, at, room)?;
+        }
+        let tail = writing.tail.as_mut().expect("there is one, or a new one was made");
+        let mut place = match tail.append(at, records) {
+            Ok(place) => place,
+            Err(e) => {
+                writing.failure = Some(e.clone());
+                return Err(e);
+            }
+        };
+        let (end, used) = (tail.end, tail.at);
+        let mut content = self.content();
+        if let Some(segment) = content.segments.last() {
+            let mut index = segment.index.lock();
+            let index = index.get_or_insert_default();
+            for (position, record) in (at..).zip(records) {
+                index.add(place, position, format::room(record.len()), false);
+                place += format::room(record.len());
+            }
+        }
+        (content.end, content.used) = (end, used);
+        content.first.get_or_insert(at);
+        drop(content);
+        if writing.next.is_none() && used > writing.len / 2 {
+            self.prepare(&mut writing);
+        }
+        Ok(())
+    }
+
+    fn read(&self, from: u64, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<()> {
+        let mut next = from;
+        loop {
+            let Some((segment, extent, then)) = self.content().part(next) else { return Ok(()) };
+            match segment.read(&*self.files, extent, next, f)? {
+                Went::ToTheEnd => next = then,
+                Went::Stopped => return Ok(()),
+                Went::Nowhere => {}
+            }
+        }
+    }
+
+    fn mend(&self, position: u64, record: &[u8]) -> Stored<bool> {
+        let mut writing = self.writing.lock();
+        let part = self.content().part(position);
+        let Some((segment, extent, _)) = part else { return Ok(false) };
+        segment.mend(&*self.files, extent, position, record, &mut writing.failure)
+    }
+
+    fn cut(&self, before: u64) -> Stored<()> {
+        let _writing = self.writing.lock();
+        self.remove_segments(before)?;
+        self.find_first()
+    }
+
+    fn remove(&self, positions: &[u64]) -> Stored<()> {
+        let mut writing = self.writing.lock();
+        let mut positions: BTreeSet<u64> = positions.iter().copied().collect();
+        while let Some(&first) = positions.first() {
+            let part = self.content().part(first);
+            let Some((segment, extent, then)) = part else { break };
+            let later = positions.split_off(&then);
+            segment.remove(&*self.files, extent, &positions, &mut writing.failure)?;
+            if extent.limit.is_none() && segment.is_mostly_removed() {
+                self.shrink(&segment, extent)?;
+            }
+            positions = later;
+        }
+        self.find_first()?;
+        let first = self.range().start;
+        self.remove_segments(first)
+    }
+
+    fn set(&self, name: &str, value: &[u8]) -> Stored<()> {
+        self.values.set(name, value)
+    }
+
+    fn get(&self, name: &str) -> Stored<Option<Vec<u8>>> {
+        self.values.get(name)
+    }
+}
+
+impl Drop for Segments {
+    fn drop(&mut self) {
+        self.close();
+    }
+}

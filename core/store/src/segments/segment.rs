@@ -1,0 +1,411 @@
+//! One file of records: reading it, and changing single records in it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
+
+use super::blocks;
+use super::format::{self, FAR, FILE_HEAD, FileHead, HEAD, Link, Sums};
+use super::index::Index;
+use super::walk::{Item, Walk};
+use bruit_os::lock::Mutex;
+use bruit_proto::log::files::{File, Files};
+use bruit_proto::log::store::{Found, StoreError, Stored};
+
+pub(super) struct Segment {
+    pub number: u64,
+    /// How often it was written anew without its removed records.
+    pub generation: u32,
+    pub head: FileHead,
+    /// The position after the last record. Not set in the segment that is written, nor where the next file is missing.
+    pub end: OnceLock<Link>,
+    /// Open while records are added.
+    pub file: Mutex<Option<Arc<dyn File>>>,
+    /// Made when it is needed.
+    pub index: Mutex<Option<Index>>,
+    /// Records in holes. Where exactly they belong is known when those behind them are written, or those before them removed.
+    waiting: Mutex<BTreeMap<u64, Change>>,
+    /// Another segment has taken its place, or it was cut.
+    is_gone: AtomicBool,
+}
+
+#[derive(Clone)]
+enum Change {
+    Mended(Vec<u8>),
+    Removed,
+}
+
+/// How far a segment can be read at this moment.
+#[derive(Clone, Copy)]
+pub(super) struct Extent {
+    /// `None`: the whole file.
+    pub limit: Option<u64>,
+    pub end: Option<Link>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Went {
+    ToTheEnd,
+    Stopped,
+    /// The segment is gone. Nothing was read.
+    Nowhere,
+}
+
+impl Segment {
+    pub fn new(number: u64, generation: u32, head: FileHead) -> Segment {
+        Segment {
+            number,
+            generation,
+            head,
+            end: OnceLock::new(),
+            file: Mutex::new(None),
+            index: Mutex::new(None),
+            waiting: Mutex::default(),
+            is_gone: AtomicBool::new(false),
+        }
+    }
+
+    pub fn name(&self) -> String {
+        name(self.number, self.generation)
+    }
+
+    /// Whoever opens the file from now on looks for another segment.
+    pub fn leave(&self) {
+        self.is_gone.store(true, SeqCst);
+    }
+
+    fn open(&self, files: &dyn Files) -> Stored<Option<Arc<dyn File>>> {
+        let open = self.file.lock().clone();
+        let opened = match open {
+            Some(file) => Ok(Some(file)),
+            None => files.open(&self.name()),
+        };
+        if self.is_gone.load(SeqCst) {
+            return Ok(None);
+        }
+        opened?.map(Some).ok_or_else(|| StoreError(format!("{} is missing", self.name())))
+    }
+
+    /// Calls `f` with everything from about a position on, which may begin a little before it.
+    fn walk(&self, file: &dyn File, extent: Extent, from: u64, f: &mut dyn FnMut(Item<'_>) -> bool) -> Stored<bool> {
+        let Extent { limit, end } = extent;
+        let limit = limit.map_or_else(|| file.size(), Ok)?;
+        let mut place = (self.head.first, FILE_HEAD);
+        if from > self.head.first {
+            self.ensure_index(file, extent)?;
+            place = self.index.lock().as_ref().and_then(|index| index.find(from)).unwrap_or(place);
+        }
+        Walk { file, salt: self.head.salt, at: place.1, next: place.0, limit, end, zeros: limit }.run(f)
+    }
+
+    fn ensure_index(&self, file: &dyn File, extent: Extent) -> Stored<()> {
+        if self.index.lock().is_some() {
+            return Ok(());
+        }
+        let mut made = Index::default();
+        self.walk(file, extent, 0, &mut |item| {
+            if let Item::Record { at, head, .. } = item {
+                made.add(at, head.link.position, head.room(), head.is_removed);
+            }
+            true
+        })?;
+        self.index.lock().get_or_insert(made);
+        Ok(())
+    }
+
+    /// Whether a file without the removed records would be at most half as long.
+    pub fn is_mostly_removed(&self) -> bool {
+        self.index.lock().as_ref().is_some_and(|index| index.removed > index.live)
+    }
+
+    /// Calls `f` with the records from a position on, until it returns false.
+    pub fn read(
+        &self,
+        files: &dyn Files,
+        extent: Extent,
+        from: u64,
+        f: &mut dyn FnMut(u64, Found<'_>) -> bool,
+    ) -> Stored<Went> {
+        let Some(file) = self.open(files)? else { return Ok(Went::Nowhere) };
+        let is_over = self.walk(&*file, extent, from, &mut |item| match item {
+            Item::Record { head, .. } if head.is_removed || head.link.position < from => true,
+            Item::Record { head, data, .. } => f(head.link.position, data.map_or(Found::Damaged, Found::Record)),
+            Item::Hole { lost, .. } => lost.into_iter().filter(|&position| position >= from).all(|position| {
+                let change = self.waiting.lock().get(&position).cloned();
+                match change {
+                    None => f(position, Found::Damaged),
+                    Some(Change::Mended(data)) => f(position, Found::Record(&data)),
+                    Some(Change::Removed) => true,
+                }
+            }),
+        })?;
+        Ok(if is_over { Went::ToTheEnd } else { Went::Stopped })
+    }
+
+    /// Writes a damaged record again. Returns false if these are not its bytes, or if nobody can tell. `failure` is set if the
+    /// disk has failed.
+    pub fn mend(
+        &self,
+        files: &dyn Files,
+        extent: Extent,
+        position: u64,
+        data: &[u8],
+        failure: &mut Option<StoreError>,
+    ) -> Stored<bool> {
+        let Some(file) = self.open(files)? else { return Ok(false) };
+        let sum = format::short_sum(crc32fast::hash(data));
+        // Where to write it; the hole in which it was; how many records further there is one that knows it.
+        let (mut place, mut hole, mut steps) = (None, None, 0);
+        self.walk(&*file, extent, position, &mut |item| match item {
+            Item::Record { head, .. } if head.is_mark => true,
+            Item::Record { head, .. } if hole.is_some() => {
+                steps -= 1;
+                if steps == 0 && head.far != sum {
+                    hole = None;
+                }
+                steps > 0
+            }
+            Item::Record { at, head, data: old } => {
+                let is_it = head.link.position == position && old.is_none() && !head.is_removed;
+                if is_it && head.len as usize == data.len() && head.data_sum == crc32fast::hash(data) {
+                    place = Some((at + HEAD as u64, data.to_vec()));
+                }
+                head.link.position < position
+            }
+            Item::Hole { .. } if hole.is_some() => {
+                hole = None;
+                false
+            }
+            Item::Hole { at, end, lost, after } => {
+                let Some(behind) = lost.iter().rev().position(|&lost| lost == position) else {
+                    return lost.last().is_none_or(|&last| last < position);
+                };
+                if let Some(after) = after.filter(|_| behind < FAR) {
+                    let is_known = behind == 0 && after.sum == sum;
+                    steps = if is_known { 0 } else { FAR - behind };
+                    hole = Some((at, end, lost, after));
+                }
+                steps > 0
+            }
+        })?;
+        if let Some(place) = place {
+            return write(&*file, &[place], failure).map(|()| true);
+        }
+        let Some((at, end, lost, after)) = hole.filter(|_| steps == 0) else { return Ok(false) };
+        let mut waiting = self.waiting.lock();
+        if matches!(waiting.get(&position), Some(Change::Removed)) || format::room(data.len()) > end - at {
+            return Ok(false);
+        }
+        waiting.insert(position, Change::Mended(data.to_vec()));
+        let (writes, placed) = self.place(at..end, &lost, after, &waiting);
+        drop(waiting);
+        if !writes.is_empty() {
+            write(&*file, &writes, failure)?;
+        }
+        self.forget(&placed);
+        Ok(true)
+    }
+
+    /// Places changed records in a hole, from its end on: there it is known where they were.
+    fn place(
+        &self,
+        hole: Range<u64>,
+        lost: &[u64],
+        mut after: Link,
+        waiting: &BTreeMap<u64, Change>,
+    ) -> (Vec<(u64, Vec<u8>)>, Vec<u64>) {
+        let (mut end, mut writes, mut placed) = (hole.end, Vec::new(), Vec::new());
+        for (earlier, &position) in lost.iter().enumerate().rev() {
+            let Some(change) = waiting.get(&position) else { break };
+            after = after.before(position, &lost[..earlier]);
+            let mut buf = Vec::new();
+            match change {
+                Change::Mended(data) => {
+                    format::push(&mut buf, self.head.salt, after, 0, &mut Sums::default(), data);
+                }
+                Change::Removed => _ = format::push_removed(&mut buf, self.head.salt, after),
+            }
+            if buf.len() as u64 > end - hole.start {
+                break;
+            }
+            end -= buf.len() as u64;
+            writes.push((end, buf));
+            placed.push(position);
+        }
+        (writes, placed)
+    }
+
+    /// These changes are on disk.
+    fn forget(&self, placed: &[u64]) {
+        let mut waiting = self.waiting.lock();
+        placed.iter().for_each(|position| _ = waiting.remove(position));
+    }
+
+    /// Removes records. On disk when it returns, but for those in a hole that have damaged ones around them.
+    pub fn remove(
+        &self,
+        files: &dyn Files,
+        extent: Extent,
+        positions: &BTreeSet<u64>,
+        failure: &mut Option<StoreError>,
+    ) -> Stored<()> {
+        let Some(file) = self.open(files)? else { return Ok(()) };
+        let (Some(&first), Some(&last)) = (positions.first(), positions.last()) else { return Ok(()) };
+        self.ensure_index(&*file, extent)?;
+        let (mut writes, mut placed, mut room) = (Vec::new(), Vec::new(), 0);
+        let mut link = if first <= self.head.first { self.head.before } else { Link::START };
+        self.walk(&*file, extent, first, &mut |item| {
+            match item {
+                Item::Record { at, head, .. } => {
+                    link = head.next();
+                    if !head.is_removed && positions.contains(&head.link.position) {
+                        writes.push((at, head.removed(self.head.salt)));
+                        room += head.room();
+                    }
+                }
+                Item::Hole { at, end, lost, after } => {
+                    let mut waiting = self.waiting.lock();
+                    let removed = lost.iter().filter(|position| positions.contains(position));
+                    waiting.extend(removed.map(|&position| (position, Change::Removed)));
+                    let is_removed = |position: &&u64| matches!(waiting.get(position), Some(Change::Removed));
+                    let count = lost.iter().take_while(is_removed).count();
+                    let mut start = at;
+                    if count > 0 && end - at >= format::room(0) {
+                        // Without the others in the hole all of its room is theirs.
+                        let room = if count == lost.len() { end - at } else { format::room(0) };
+                        let head = format::removed_head(self.head.salt, link.to(lost[count - 1]), room);
+                        writes.push((at, head));
+                        placed.extend(&lost[..count]);
+                        start += room;
+                    }
+                    if let Some(after) = after {
+                        let (more, positions) = self.place(start..end, &lost[count..], after, &waiting);
+                        writes.extend(more);
+                        placed.extend(positions);
+                    }
+                }
+            }
+            link.position <= last
+        })?;
+        if !writes.is_empty() {
+            write(&*file, &writes, failure)?;
+        }
+        self.forget(&placed);
+        if let Some(index) = &mut *self.index.lock() {
+            index.remove(room);
+        }
+        Ok(())
+    }
+
+    /// Writes a new file without the removed records.
+    pub fn shrink(&self, files: &dyn Files, extent: Extent) -> Stored<Segment> {
+        let file = self.open(files)?.ok_or_else(|| StoreError(format!("{} is gone", self.name())))?;
+        let (salt, mut index, mut first) = (self.head.salt, Index::default(), None);
+        let mut buf = vec![0; FILE_HEAD as usize];
+        // The neighbours of a hole say which records it had. So these stay when they are removed, without their data.
+        let (mut end, mut is_behind_hole, mut removed) = (self.head.before, false, None);
+        let (mut copied, mut sums) = (Ok(()), Sums::default());
+        self.walk(&*file, extent, 0, &mut |item| {
+            match item {
+                Item::Record { head, .. } if head.is_mark => {}
+                Item::Record { head, .. } if head.is_removed && !is_behind_hole => removed = Some(head.link.position),
+                Item::Record { head, data, at: old } => {
+                    let link = if is_behind_hole { head.link } else { go_to(head.link.position, end, salt, &mut buf) };
+                    let at = buf.len();
+                    first.get_or_insert(head.link.position);
+                    end = match data {
+                        _ if head.is_removed => format::push_removed(&mut buf, salt, link),
+                        Some(data) => format::push(&mut buf, salt, link, 0, &mut sums, data),
+                        None => {
+                            copied = copy(&*file, old, head.room(), &mut buf);
+                            head.next()
+                        }
+                    };
+                    (removed, is_behind_hole) = (None, false);
+                    index.add(at as u64, head.link.position, (buf.len() - at) as u64, head.is_removed);
+                }
+                Item::Hole { lost, .. } if lost.is_empty() => {}
+                Item::Hole { at: old, end: to, .. } => {
+                    if let Some(position) = removed.take() {
+                        let link = go_to(position, end, salt, &mut buf);
+                        format::push_removed(&mut buf, salt, link);
+                        first.get_or_insert(position);
+                    }
+                    first.get_or_insert(self.head.first);
+                    copied = copy(&*file, old, to - old, &mut buf);
+                    is_behind_hole = true;
+                }
+            }
+            copied.is_ok()
+        })?;
+        copied?;
+        if let Some(end) = if is_behind_hole { extent.end } else { Some(end) } {
+            format::push_mark(&mut buf, salt, end);
+        }
+        let head = FileHead { first: first.unwrap_or(self.head.first), ..self.head };
+        buf.splice(..FILE_HEAD as usize, head.bytes());
+        let new = Segment::new(self.number, self.generation + 1, head);
+        let half_made = format!("{}.new", self.name());
+        let made = files.create(&half_made, buf.len() as u64)?;
+        made.write_at(0, &buf)?;
+        made.sync()?;
+        files.rename(&half_made, &new.name())?;
+        *new.waiting.lock() = self.waiting.lock().clone();
+        *new.index.lock() = Some(index);
+        self.end.get().map(|&end| new.end.set(end));
+        Ok(new)
+    }
+}
+
+/// The head of a file whose own one is damaged, as its first record tells. `None`: there are no records.
+pub(super) fn find_head(files: &dyn Files, segment: &Segment) -> Stored<Option<FileHead>> {
+    let Some(file) = segment.open(files)? else { return Ok(None) };
+    let mut found = None;
+    segment.walk(&*file, Extent { limit: None, end: None }, 0, &mut |item| match item {
+        Item::Record { head, .. } => {
+            let (first, before) = (head.link.position, head.link.end_before());
+            found = Some(FileHead { first, before, ..segment.head });
+            false
+        }
+        Item::Hole { .. } => true,
+    })?;
+    Ok(found)
+}
+
+pub(super) fn name(number: u64, generation: u32) -> String {
+    match generation {
+        0 => format!("segment-{number:08}"),
+        _ => format!("segment-{number:08}.{generation}"),
+    }
+}
+
+/// The number and the generation in the name of a file.
+pub(super) fn parse_name(text: &str) -> Option<(u64, u32)> {
+    let rest = text.strip_prefix("segment-")?;
+    let (number, generation) = rest.split_once('.').unwrap_or((rest, "0"));
+    let found = (number.parse().ok()?, generation.parse().ok()?);
+    (name(found.0, found.1) == text).then_some(found)
+}
+
+fn write(file: &dyn File, writes: &[(u64, Vec<u8>)], failure: &mut Option<StoreError>) -> Stored<()> {
+    let written = writes.iter().try_for_each(|(at, bytes)| blocks::write(file, *at, bytes)).and_then(|()| file.sync());
+    if let Err(e) = &written {
+        *failure = Some(e.clone());
+    }
+    written
+}
+
+/// The link of the next record behind `end`, with a mark before it if it needs one.
+fn go_to(position: u64, end: Link, salt: u32, buf: &mut Vec<u8>) -> Link {
+    if end.is_jump(position) {
+        format::push_mark(buf, salt, end);
+    }
+    end.to(position)
+}
+
+fn copy(file: &dyn File, at: u64, len: u64, buf: &mut Vec<u8>) -> Stored<()> {
+    let start = buf.len();
+    buf.resize(start + len as usize, 0);
+    blocks::read(file, at, &mut buf[start..]).map(drop)
+}

@@ -1,0 +1,210 @@
+//! Small values by name, in a file of their own.
+//!
+//! Each change is written as two equal records, the first of them at an even position. So one damaged place in the file costs
+//! nothing. All values are in memory, too. When the file is full or damaged, those in memory are written to a new one, which then
+//! takes its place.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::appender::Tail;
+use super::format::{self, FILE_HEAD, FileHead, Link};
+use super::walk::{Item, Walk};
+use bruit_os::lock::Mutex;
+use bruit_proto::log::files::Files;
+use bruit_proto::log::store::{StoreError, Stored};
+
+pub(super) const NAME: &str = "values";
+const HALF_MADE: &str = "values.new";
+
+/// The length of the file: at least this, and this many times what is in it.
+const LEAST: u64 = 16 << 10;
+const SPARE: u64 = 4;
+
+/// The longest value. All of them are in memory.
+const VALUE_MAX: usize = 16 << 20;
+
+/// Stands for records that could not be read any more. No name is so long.
+const LOST: [u8; 2] = [0xff; 2];
+
+pub(super) struct Values {
+    files: Arc<dyn Files>,
+    salt: u32,
+    writing: Mutex<Writing>,
+    known: Mutex<Known>,
+}
+
+struct Writing {
+    tail: Tail,
+    failure: Option<StoreError>,
+}
+
+#[derive(Clone, Default)]
+struct Known {
+    /// The values, and the positions of their records. Empty: forgotten.
+    values: BTreeMap<String, (u64, Vec<u8>)>,
+    /// The last record that cannot be read. It may have had any name, so older values may be out of date.
+    damage: Option<u64>,
+}
+
+impl Values {
+    /// `head` is missing if it is damaged, or if there is no file yet.
+    pub fn open(files: Arc<dyn Files>, salt: u32, head: Option<FileHead>) -> Stored<Values> {
+        let mut known = Known::default();
+        let recovered = match files.open(NAME)? {
+            Some(file) => Tail::recover(file, salt, head)?,
+            None => None,
+        };
+        let tail = match recovered {
+            Some((tail, found, _)) => {
+                let walk = Walk {
+                    file: &*tail.file,
+                    salt,
+                    at: FILE_HEAD,
+                    next: found.first,
+                    limit: tail.at,
+                    end: Some(tail.end),
+                    zeros: tail.at,
+                };
+                let mut unreadable = BTreeSet::new();
+                walk.run(&mut |item| {
+                    match item {
+                        Item::Record { head, .. } if head.is_mark => {}
+                        Item::Record { head, data, .. } => match data.and_then(decode) {
+                            Some(record) => known.take(head.link.position, record),
+                            None => _ = unreadable.insert(head.link.position),
+                        },
+                        Item::Hole { at: FILE_HEAD, after: Some(after), .. } if head.is_none() => {
+                            // Nobody knows where the file began. Three in a row have both records of a change.
+                            unreadable.extend(after.position.saturating_sub(3)..after.position);
+                        }
+                        Item::Hole { lost, .. } => unreadable.extend(lost),
+                    }
+                    true
+                })?;
+                let both = unreadable.iter().rfind(|&position| unreadable.contains(&(position ^ 1)));
+                known.damage = known.damage.max(both.copied());
+                if unreadable.is_empty() && tail.end.position % 2 == 0 {
+                    tail
+                } else {
+                    write_all(&*files, salt, tail.end, &mut known)?
+                }
+            }
+            None => write_all(&*files, salt, Link::START, &mut known)?,
+        };
+        Ok(Values { files, salt, writing: Mutex::new(Writing { tail, failure: None }), known: Mutex::new(known) })
+    }
+
+    pub fn set(&self, name: &str, value: &[u8]) -> Stored<()> {
+        let mut writing = self.writing.lock();
+        let Writing { tail, failure } = &mut *writing;
+        if let Some(StoreError(failure)) = failure {
+            return Err(StoreError(format!("an earlier write has failed ({failure}); {name:?} is unchanged")));
+        }
+        let record = encode(name, value)?;
+        let position = tail.end.position;
+        if tail.has_room(2 * format::room(record.len())) {
+            if let Err(e) = tail.append(position, &[&record, &record]) {
+                *failure = Some(e.clone());
+                return Err(e);
+            }
+            self.known.lock().take(position, Record::Value(name, value));
+            return Ok(());
+        }
+        let mut known = self.known.lock().clone();
+        known.take(position, Record::Value(name, value));
+        *tail = write_all(&*self.files, self.salt, tail.end, &mut known)?;
+        *self.known.lock() = known;
+        Ok(())
+    }
+
+    pub fn get(&self, name: &str) -> Stored<Option<Vec<u8>>> {
+        let known = self.known.lock();
+        let found = known.values.get(name);
+        let at = found.map_or(0, |(position, _)| position + 1);
+        if known.damage.is_some_and(|damage| damage >= at) {
+            return Err(StoreError(format!(
+                "a damaged record in the file {NAME:?} may be the newest value of {name:?}"
+            )));
+        }
+        Ok(found.map(|(_, value)| value.clone()).filter(|value| !value.is_empty()))
+    }
+}
+
+impl Drop for Values {
+    fn drop(&mut self) {
+        let mut writing = self.writing.lock();
+        if writing.failure.is_none() {
+            let _ = writing.tail.close();
+        }
+    }
+}
+
+enum Record<'a> {
+    Value(&'a str, &'a [u8]),
+    /// A record that could not be read any more was here.
+    Lost,
+}
+
+impl Known {
+    fn take(&mut self, position: u64, record: Record<'_>) {
+        match record {
+            Record::Lost => self.damage = Some(position),
+            Record::Value(name, value) => _ = self.values.insert(name.into(), (position, value.into())),
+        }
+    }
+}
+
+/// Writes a new file, and puts it in the place of the old one. The old one stays if this fails.
+fn write_all(files: &dyn Files, salt: u32, end: Link, known: &mut Known) -> Stored<Tail> {
+    let Known { values, damage } = std::mem::take(known);
+    // In their old order, so that it stays known which values are newer than the damaged record.
+    let mut records: Vec<(u64, Vec<u8>)> = Vec::new();
+    for (name, (position, value)) in values {
+        if !value.is_empty() || damage.is_some() {
+            records.push((position, encode(&name, &value)?));
+        }
+    }
+    if let Some(position) = damage {
+        records.push((position, LOST.to_vec()));
+    }
+    records.sort();
+    let records: Vec<&[u8]> = records.iter().flat_map(|(_, record)| [&record[..]; 2]).collect();
+    let room = records.iter().map(|record| format::room(record.len())).sum::<u64>();
+    let len = (room * SPARE).next_multiple_of(4096).max(LEAST);
+    let first = end.position.next_multiple_of(2);
+    let head = FileHead { salt, first, before: end };
+    let mut tail = Tail::new(files.create(HALF_MADE, len)?, len, head);
+    tail.append(first, &records)?;
+    if records.is_empty() {
+        tail.close()?;
+    }
+    files.rename(HALF_MADE, NAME)?;
+    for (position, record) in (first..).zip(records) {
+        known.take(position, decode(record).expect("it was encoded here"));
+    }
+    Ok(tail)
+}
+
+/// The length of the name (2 bytes), the name, the value.
+fn encode(name: &str, value: &[u8]) -> Stored<Vec<u8>> {
+    let len = u16::try_from(name.len()).ok().filter(|_| value.len() <= VALUE_MAX);
+    let Some(len) = len else {
+        let text = format!(
+            "a value of {} bytes with a name of {}: expected at most {VALUE_MAX} and 65535",
+            value.len(),
+            name.len()
+        );
+        return Err(StoreError(text));
+    };
+    Ok([&len.to_le_bytes(), name.as_bytes(), value].concat())
+}
+
+fn decode(record: &[u8]) -> Option<Record<'_>> {
+    if record == LOST {
+        return Some(Record::Lost);
+    }
+    let (len, rest) = record.split_first_chunk::<2>()?;
+    let (name, value) = rest.split_at_checked(u16::from_le_bytes(*len).into())?;
+    Some(Record::Value(std::str::from_utf8(name).ok()?, value))
+}
