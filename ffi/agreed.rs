@@ -1,4 +1,4 @@
-//! Agreed keys as a handle of C has them: a majority decides every change, and the handle knows what it holds.
+//! The state behind a `BRUIT_DATA_AGREED` handle: consensus-backed keys, and the locks that the handle holds.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -17,7 +17,7 @@ use crate::entry::{
     BRUIT_ENTRY_GONE, BRUIT_ENTRY_PUT, BRUIT_ENTRY_READY, BRUIT_IS_HELD, BRUIT_IS_OLD, BRUIT_IS_OWN, Entry, Parts,
 };
 
-/// How long a claim that does not wait for other claims waits for the voters. They need a moment to answer.
+/// How long a try-lock waits for the voters to respond.
 const ASKING: Wait = Wait::For(Duration::from_secs(5));
 
 /// Decides whether this member may lead.
@@ -26,12 +26,12 @@ pub type MayLead = Box<dyn FnMut(&Member) -> bool + Send>;
 pub struct Agreed {
     node: Node,
     keys: AgreedKeys,
-    /// How long a call without a timeout waits for the voters: the option `quorum_lease`.
+    /// The timeout of calls that take none: the option `quorum_lease`.
     patience: Wait,
     claims: Arc<Claims>,
 }
 
-/// What one handle holds, and what it waits for. Its elections use it as well.
+/// The locks that one handle holds or is waiting for. Shared with its elections.
 struct Claims {
     /// This node.
     me: NodeName,
@@ -43,11 +43,11 @@ struct Claims {
 
 #[derive(Default)]
 struct Open {
-    /// By fence.
+    /// Keyed by fencing token.
     held: BTreeMap<u64, Held>,
     /// Claims of threads that wait.
     waiting: Vec<Arc<Claimed>>,
-    /// Subscriptions of watches and elections, each with a mark that goes when the program ends it.
+    /// Watch and election subscriptions, each with a marker that is dropped when the program unsubscribes.
     handlers: Vec<(u64, Weak<()>)>,
 }
 
@@ -59,7 +59,7 @@ struct Held {
 impl Agreed {
     pub fn open(node: Node, name: &str) -> Result<Agreed> {
         let keys = node.agreed(name)?;
-        // The first read makes a copy. So a program learns here, and not later, that this node cannot have one.
+        // The first read creates the local replica, so any failure to do so surfaces here.
         keys.get(b"")?;
         let mut config = Config::new();
         config.set("quorum_lease", &node.get("quorum_lease")?)?;
@@ -69,7 +69,7 @@ impl Agreed {
         Ok(Agreed { node, keys, patience, claims })
     }
 
-    /// Gives back what this handle holds, and ends what it waits for.
+    /// Releases this handle's locks and cancels its waits.
     pub fn close(&self) -> Result<()> {
         let Some(open) = self.claims.lock()?.take() else { return Ok(()) };
         // Errors say that the node has stopped, or that the program has ended a handler itself.
@@ -90,7 +90,7 @@ impl Agreed {
             self.refresh(self.patience)?;
             let Some(there) = self.keys.get(key)?.filter(|entry| entry.value.is_some()) else { return Ok(false) };
             match self.write(&[AgreedWrite::new(key, None).if_version(Some(there.version))]) {
-                // Another member was faster, so there may be nothing any more.
+                // Lost the race to another writer, which may have deleted the key.
                 Err(e) if e.code == Code::Changed => {}
                 written => return written.map(|_| true),
             }
@@ -126,7 +126,7 @@ impl Agreed {
         self.keep(self.keys.on_change(prefix, Box::new(f))?, runs)
     }
 
-    /// Notes a handler, which ends with this handle.
+    /// Records a subscription, to cancel it when the handle closes.
     fn keep(&self, handler: u64, runs: Weak<()>) -> Result<u64> {
         if let Some(open) = &mut *self.claims.lock()? {
             open.handlers.retain(|(_, runs)| runs.strong_count() > 0);
@@ -139,7 +139,7 @@ impl Agreed {
 
     // --- claims ---
 
-    /// Returns the fence.
+    /// Returns the fencing token.
     pub fn claim(&self, key: &[u8], permits: u32, priority: u32, wait: Wait) -> Result<u64> {
         let waits = wait != Wait::Now;
         let claimed = Arc::new(self.keys.claim(key, Claim { permits, priority, waits })?);
@@ -149,13 +149,14 @@ impl Agreed {
         let open = claims.as_mut().ok_or_else(closed)?;
         open.waiting.retain(|waiting| !Arc::ptr_eq(waiting, &claimed));
         let fence = granted?;
-        // Those that nobody has asked about since they were lost.
+        // Prune lost locks that the program never checked.
         open.held.retain(|_, held| !is_over(&held.claimed.check()));
         open.held.insert(fence, Held { key: key.into(), claimed });
         Ok(fence)
     }
 
-    /// `E_LOST` once is `E_LOST` for ever: the program may have stopped its work already. `E_BUSY`: it is being handed over.
+    /// `E_LOST` is final, because the program may already have stopped its work. `E_BUSY` means a handover is
+    /// pending.
     pub fn check(&self, key: &[u8], fence: u64) -> Result<()> {
         let mut claims = self.claims.lock()?;
         let checked = find(&claims, key, fence)?.check();
@@ -169,7 +170,8 @@ impl Agreed {
         let held = {
             let mut claims = self.claims.lock()?;
             if Arc::strong_count(find(&claims, key, fence)?) > 1 {
-                let text = "an election has it, which bruit_node_unsubscribe() ends, or another thread hands it over";
+                let text =
+                    "the lock belongs to an election (resign with bruit_node_unsubscribe()) or is being handed over";
                 return Err(Error::new(Code::Busy, text));
             }
             claims.as_mut().and_then(|open| open.held.remove(&fence))
@@ -187,8 +189,7 @@ impl Agreed {
         Ok(())
     }
 
-    /// Stands for election, and only while `may_lead` allows it. `report` gets an entry whenever another member leads, or nobody.
-    /// Returns the subscription.
+    /// Runs for leader while `may_lead` allows it, and reports every change of leader. Returns the subscription.
     pub fn stand(
         &self,
         key: &[u8],
@@ -221,7 +222,7 @@ impl Agreed {
     }
 }
 
-/// What an election puts among the claims of its handle, so that the program can check it. It goes with the election.
+/// Registers an election's lock with its handle, so that the program can check it. Dropped with the election.
 struct Lead {
     claims: Arc<Claims>,
     fence: u64,
@@ -272,11 +273,11 @@ impl Claims {
     }
 
     fn lock(&self) -> Result<MutexGuard<'_, Option<Open>>> {
-        // In a child the lock may be held for ever by a thread that does not exist there.
+        // After a fork, the mutex may be held forever by a thread that does not exist in the child.
         if self.born.elsewhere() {
             return Err(Error::new(
                 Code::Forked,
-                "the node was started by another process; make a new node in the child",
+                "the node was started by another process: create a new node in the forked child",
             ));
         }
         Ok(self.open.lock().unwrap_or_else(PoisonError::into_inner))
@@ -297,9 +298,9 @@ fn signed(fence: u64) -> i64 {
 }
 
 fn lost() -> Error {
-    Error::new(Code::Lost, "this handle does not hold the key with that fence, or not any more; nothing changed")
+    Error::new(Code::Lost, "this handle does not currently hold the lock with that fencing token; nothing changed")
 }
 
 fn closed() -> Error {
-    Error::new(Code::Canceled, "the handle was closed meanwhile; it holds nothing")
+    Error::new(Code::Canceled, "the handle was closed during the call and holds no locks")
 }

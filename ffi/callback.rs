@@ -1,4 +1,4 @@
-//! A callback that C registers: a function, its user data, and the function that frees the data.
+//! Ownership of the user data that C registers with a callback.
 
 use std::ffi::c_void;
 use std::sync::Arc;
@@ -8,9 +8,8 @@ use bruit_core::error::Result;
 
 use crate::error::Running;
 
-/// Frees the user data of a callback. bruit calls it exactly once, on any thread, after the last call of the callback
-/// has returned and when no further call can follow. If the registration failed, bruit does not call it, and the data
-/// is still yours.
+/// The destructor for a callback's user data. bruit calls it exactly once, on any thread, after the callback has
+/// returned for the last time. If registration fails, bruit does not call it and you still own the data.
 pub type bruit_free_fn = Option<unsafe extern "C" fn(user: *mut c_void)>;
 
 /// User data, which is freed when this value is dropped.
@@ -26,7 +25,7 @@ unsafe impl Send for User {}
 // SAFETY: as above.
 unsafe impl Sync for User {}
 
-/// The registration is under way. If it fails, the data stays with the caller.
+/// Registration is in progress. If it fails, the caller still owns the data.
 const OFFERED: u8 = 0;
 /// The data is ours to free.
 const TAKEN: u8 = 1;

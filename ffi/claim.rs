@@ -1,4 +1,4 @@
-//! Locks and elections: a majority lets one member at a time hold a key.
+//! Locks, semaphores, leader election and voter reconfiguration.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use crate::filled::{Filled, filled, up_to};
 use crate::members::{Shown, bruit_member};
 use crate::node::{bruit_node, node_of};
 
-/// Takes a lock: this handle holds the key until bruit_data_release(), bruit_data_close(), or until the node was cut
-/// off from the voters for as long as the option "quorum_lease" says. Those that wait get the key in the order in which
-/// they came. A second claim waits as well, also if this handle holds the key.
+/// Acquires a distributed lock. This handle holds it until bruit_data_release() or bruit_data_close(), or until the
+/// lease expires because the node has been cut off from the voters for the option "quorum_lease". Waiters are served
+/// in FIFO order. The lock is not reentrant: a second claim waits even if this handle holds the key.
 ///
 ///     uint64_t fence;
 ///     if (bruit_data_claim(jobs, "nightly", BRUIT_TEXT, 5000, &fence) == BRUIT_OK) {
@@ -23,17 +23,22 @@ use crate::node::{bruit_node, node_of};
 ///         bruit_data_release(jobs, "nightly", BRUIT_TEXT, fence, 1000);
 ///     }
 ///
-/// \param data of the kind BRUIT_DATA_AGREED.
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \param timeout_ms 0 = do not wait for other claims. The voters are asked all the same, for at most 5 seconds.
-/// \param fence receives a number that is higher than that of every earlier holder. Pass it on with each write to
-///         whatever the lock protects, and let that refuse lower numbers than it has seen. A process can be stopped for
-///         any time, also between bruit_data_check() and its next line.
-/// \return BRUIT_OK; BRUIT_E_TIMEOUT: others hold the key; BRUIT_E_BUSY: the same with a timeout of 0, or the voters
-///         have just begun, and grant nothing for one lease; BRUIT_E_NO_QUORUM: no majority of the voters has answered;
-///         BRUIT_E_LIMIT: this node has 1,024 claims; BRUIT_E_UNSUPPORTED: another kind of collection; BRUIT_E_STATE:
-///         the node does not run; BRUIT_E_CANCELED: it was stopped, or the handle closed meanwhile. After an error this
-///         call holds and claims nothing.
+/// Pass the fencing token with every write to the protected resource, and make the resource reject tokens lower than
+/// the highest that it has seen. A process can be paused for arbitrarily long, even right after bruit_data_check().
+///
+/// \param data a BRUIT_DATA_AGREED collection.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \param timeout_ms 0 is a try-lock: it does not wait for other holders, but blocks up to 5 seconds for the voters.
+/// \param fence receives the fencing token, which is higher than that of every earlier holder.
+/// \return BRUIT_OK, or an error, after which this call neither holds nor waits for the lock:
+///         - BRUIT_E_TIMEOUT: the lock is held.
+///         - BRUIT_E_BUSY: the lock is held and `timeout_ms` is 0, or the voters have just started and grant nothing
+///           for one lease.
+///         - BRUIT_E_NO_QUORUM: no majority of the voters responded.
+///         - BRUIT_E_LIMIT: this node already has 1,024 claims.
+///         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
+///         - BRUIT_E_STATE: the node is not running.
+///         - BRUIT_E_CANCELED: the node stopped or the handle was closed during the call.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_claim(
     data: *mut bruit_data,
@@ -43,18 +48,18 @@ pub unsafe extern "C" fn bruit_data_claim(
     fence: *mut u64,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
         let (key, fence) = unsafe { (bytes_or_text("key", key, key_len)?, Out::new("fence", fence)?) };
         fence.put(with_agreed(data, |keys| keys.claim(key, 1, 0, wait(timeout_ms)?))?);
         Ok(0)
     })
 }
 
-/// As bruit_data_claim(), for a semaphore, or with a priority.
+/// Like bruit_data_claim(), for a semaphore or with a priority.
 ///
-/// \param permits how many claims of the key may be granted at a time, at least 1. All members pass the same number.
-/// \param priority of the claims that wait, the highest gets the key next, and among equals the one that came first.
-/// \return as bruit_data_claim(); BRUIT_E_INVALID also if other claims of the key have another number of permits.
+/// \param permits the number of concurrent holders, at least 1. Every member must pass the same number.
+/// \param priority the waiter with the highest priority goes first; ties are FIFO.
+/// \return as for bruit_data_claim(), or BRUIT_E_INVALID if other claims on the key use different `permits`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_claim_with(
     data: *mut bruit_data,
@@ -66,20 +71,21 @@ pub unsafe extern "C" fn bruit_data_claim_with(
     fence: *mut u64,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
         let (key, fence) = unsafe { (bytes_or_text("key", key, key_len)?, Out::new("fence", fence)?) };
         fence.put(with_agreed(data, |keys| keys.claim(key, permits, priority, wait(timeout_ms)?))?);
         Ok(0)
     })
 }
 
-/// Asks whether this handle still holds a key, as far as this node knows. It takes nanoseconds, and needs no network.
+/// Checks whether this handle still holds a lock, as far as this node knows. The check is cheap and local.
 ///
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \param fence the number from bruit_data_claim().
-/// \return BRUIT_OK; BRUIT_E_LOST: the lease has run out, for example because the process was stopped, or the key was
-///         given back. The claim is over then, and another member may hold the key. BRUIT_E_BUSY: the key is being
-///         handed over, and the voters have not answered yet. Stop your work, and ask again to learn who has it.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \param fence the fencing token from bruit_data_claim().
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_LOST: the lock was released or its lease expired, for example because the process was paused.
+///           This is final, and another member may hold the lock.
+///         - BRUIT_E_BUSY: a handover is waiting for the voters. Stop working, and check again for the outcome.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_check(
     data: *const bruit_data,
@@ -88,20 +94,22 @@ pub unsafe extern "C" fn bruit_data_check(
     fence: u64,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL, or that many bytes, or a text, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
         let key = unsafe { bytes_or_text("key", key, key_len) }?;
         with_agreed(data, |keys| keys.check(key, fence)).map(|()| 0)
     })
 }
 
-/// Gives a key back. The first that waits for it gets it.
+/// Releases a lock, which passes to the next waiter.
 ///
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \param fence the number from bruit_data_claim().
-/// \param timeout_ms how long to wait until others can have the key. 0 = do not wait.
-/// \return BRUIT_OK; BRUIT_E_LOST: the handle did not hold it any more; BRUIT_E_TIMEOUT, BRUIT_E_NO_QUORUM: the handle
-///         holds it no more, and others get it as soon as the voters can be reached, or when the lease has run out;
-///         BRUIT_E_BUSY: another thread is in bruit_data_hand_over() with the same fence, and nothing has changed.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \param fence the fencing token from bruit_data_claim().
+/// \param timeout_ms how long to wait until the lock is available to others. 0 does not block.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_LOST: this handle no longer held the lock.
+///         - BRUIT_E_TIMEOUT, BRUIT_E_NO_QUORUM: this handle no longer holds the lock. Others get it once the voters
+///           are reachable or the lease expires.
+///         - BRUIT_E_BUSY: another thread is in bruit_data_hand_over() with this token. Nothing changed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_release(
     data: *mut bruit_data,
@@ -111,23 +119,24 @@ pub unsafe extern "C" fn bruit_data_release(
     timeout_ms: c_int,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL, or that many bytes, or a text, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
         let key = unsafe { bytes_or_text("key", key, key_len) }?;
         with_agreed(data, |keys| keys.release(key, fence, wait(timeout_ms)?)).map(|()| 0)
     })
 }
 
-/// Gives a key to a member that waits for it, before all others that wait.
+/// Transfers a lock to a specific waiting member, ahead of other waiters. From this call on, bruit_data_check()
+/// returns BRUIT_E_BUSY until the voters respond, and then BRUIT_E_LOST, or BRUIT_OK if they rejected the transfer.
 ///
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \param fence the number from bruit_data_claim().
-/// \param member the name of the member.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \param fence the fencing token from bruit_data_claim().
+/// \param member the new holder's name.
 /// \param timeout_ms how long to wait for the voters.
-/// \return BRUIT_OK: this handle does not hold the key any more; BRUIT_E_NOT_FOUND: the member does not wait for the
-///         key, and this handle still holds it; BRUIT_E_LOST: it did not hold it any more; BRUIT_E_TIMEOUT,
-///         BRUIT_E_NO_QUORUM: it may be handed over later. From this call on, bruit_data_check() returns BRUIT_E_BUSY
-///         until the voters have answered, then BRUIT_E_LOST, or BRUIT_OK if they have refused. BRUIT_E_BUSY: another
-///         thread hands it over.
+/// \return BRUIT_OK once this handle no longer holds the lock, or:
+///         - BRUIT_E_NOT_FOUND: the member is not waiting for the lock. This handle still holds it.
+///         - BRUIT_E_LOST: this handle no longer held the lock.
+///         - BRUIT_E_TIMEOUT, BRUIT_E_NO_QUORUM: the transfer may still happen.
+///         - BRUIT_E_BUSY: another thread is already transferring it.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_hand_over(
     data: *mut bruit_data,
@@ -138,14 +147,14 @@ pub unsafe extern "C" fn bruit_data_hand_over(
     timeout_ms: c_int,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or a text, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or a string, as the caller promises.
         let (key, member) = unsafe { (bytes_or_text("key", key, key_len)?, text("member", member)?) };
         with_agreed(data, |keys| keys.hand_over(key, fence, member, wait(timeout_ms)?)).map(|()| 0)
     })
 }
 
-/// Stands for election: claims a key in the background, and reports who holds it, the leader. If this node loses the
-/// lead, it stands again. The members that stand have to agree on the key only.
+/// Enters a leader election: claims a key in the background and reports its holder as the leader. If this node loses
+/// leadership, it becomes a candidate again. Candidates need only agree on the key.
 ///
 ///     void on_leader(const bruit_entry *entry, void *user) {
 ///         if (entry->flags & BRUIT_IS_OWN)
@@ -154,18 +163,21 @@ pub unsafe extern "C" fn bruit_data_hand_over(
 ///             stop_working();
 ///     }
 ///
-/// \param data of the kind BRUIT_DATA_AGREED.
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \param callback required. It gets a BRUIT_ENTRY_PUT whenever another member leads: `member` is its name and `number`
-///         its fence, as for bruit_data_claim(). With BRUIT_IS_OWN this node leads, and bruit_data_check() takes that
-///         fence. It gets a BRUIT_ENTRY_GONE if nobody leads, or if this node has lost the lead and does not know who
-///         has it now. The rules are those of bruit_event_fn.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(), which gives the lead back. May be NULL: then
-///         bruit_data_close() does.
-/// \return BRUIT_OK; BRUIT_E_LIMIT: this node has 1,024 claims; BRUIT_E_UNSUPPORTED: another kind of collection;
-///         BRUIT_E_STATE: the node does not run. After an error this node does not stand.
+/// On each change of leader, the callback receives BRUIT_ENTRY_PUT with the leader's name in `member` and its
+/// fencing token in `number`. With BRUIT_IS_OWN, this node leads and can pass that token to bruit_data_check().
+/// BRUIT_ENTRY_GONE means that there is no leader, or that this node lost leadership and does not know its
+/// successor.
+///
+/// \param data a BRUIT_DATA_AGREED collection.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \param callback required. The rules of bruit_event_fn apply.
+/// \param user, free_fn as for bruit_node_on_event().
+/// \param subscription receives an ID for bruit_node_unsubscribe(), which resigns, as does bruit_data_close(). May
+///         be NULL.
+/// \return BRUIT_OK, or an error, after which this node is not a candidate:
+///         - BRUIT_E_LIMIT: this node already has 1,024 claims.
+///         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_stand(
     data: *mut bruit_data,
@@ -177,7 +189,7 @@ pub unsafe extern "C" fn bruit_data_stand(
     subscription: *mut u64,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
         let (key, subscription) = unsafe { (bytes_or_text("key", key, key_len)?, Out::optional(subscription)) };
         let stand = |report| with_agreed(data, |keys| keys.stand(key, 0, None, report));
         let id = report_to(callback, user, free_fn, stand)?;
@@ -186,11 +198,11 @@ pub unsafe extern "C" fn bruit_data_stand(
     })
 }
 
-/// As bruit_data_stand(), with a priority.
+/// Like bruit_data_stand(), with a priority.
 ///
-/// \param priority when the lead is free, the candidate with the highest one gets it. One that leads already keeps the
-///         lead.
-/// \return as bruit_data_stand().
+/// \param priority when there is no leader, the candidate with the highest priority wins. It never preempts a
+///         leader.
+/// \return as for bruit_data_stand().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_stand_with(
     data: *mut bruit_data,
@@ -203,7 +215,7 @@ pub unsafe extern "C" fn bruit_data_stand_with(
     subscription: *mut u64,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
         let (key, subscription) = unsafe { (bytes_or_text("key", key, key_len)?, Out::optional(subscription)) };
         let stand = |report| with_agreed(data, |keys| keys.stand(key, priority, None, report));
         let id = report_to(callback, user, free_fn, stand)?;
@@ -212,22 +224,22 @@ pub unsafe extern "C" fn bruit_data_stand_with(
     })
 }
 
-/// Decides whether this member may lead: 1 for yes, any other number for no. `member` is valid during the call. The rules are those
-/// of bruit_event_fn.
+/// Decides whether this member is eligible to lead: return 1 for yes and anything else for no. `member` is valid
+/// only during the call. The rules of bruit_event_fn apply.
 pub type bruit_may_lead_fn = Option<unsafe extern "C" fn(member: *const bruit_member, user: *mut c_void) -> c_int>;
 
-/// When a member stands for election. Set it to zeros, then set `size`, before you fill it in.
+/// The conditions for bruit_data_stand_if(). Zero-initialize it and set `size` before you fill it in.
 #[repr(C)]
 pub struct bruit_candidacy {
-    /** sizeof(bruit_candidacy). */
+    /// sizeof(bruit_candidacy).
     pub size: u32,
-    /** When the lead is free, the candidate with the highest one gets it. */
+    /// As for bruit_data_stand_with().
     pub priority: u32,
-    /** This member stands only while it has all of this metadata: each "key", "key=value", or "key*=part of the value". */
+    /// Filters that this member's metadata must all match: "key", "key=value" or "key*=substring".
     pub tags: *const *const c_char,
-    /** How many texts `tags` has. */
+    /// The number of strings in `tags`.
     pub tag_count: usize,
-    /** A member that has the tags is asked as well. NULL: the tags are enough. */
+    /// An additional check, called if the tags match. May be NULL.
     pub may_lead: bruit_may_lead_fn,
 }
 
@@ -237,8 +249,8 @@ unsafe impl Filled for bruit_candidacy {
     const LEAST: usize = up_to!(bruit_candidacy, may_lead);
 }
 
-/// As bruit_data_stand(), but this member stands only while a condition holds. All members can make the same call, and their
-/// metadata says which of them may lead:
+/// Like bruit_data_stand(), but this member is a candidate only while a condition holds. Every member can make the
+/// same call and let its metadata determine whether it is eligible:
 ///
 ///     static const char *const tags[] = {"role=db"};
 ///     bruit_candidacy databases;
@@ -248,13 +260,13 @@ unsafe impl Filled for bruit_candidacy {
 ///     databases.tag_count = 1;
 ///     bruit_data_stand_if(keys, "writer", BRUIT_TEXT, &databases, on_leader, NULL, NULL, NULL);
 ///
-/// The condition is checked in this call, and again after each change of this member's metadata. If the leader may not lead
-/// any more, its callback gets a BRUIT_ENTRY_GONE. The lead is given back when the callback has returned, so stop your work
-/// there. The callback also learns who leads while this member does not stand.
+/// The condition is evaluated in this call and after every change to this member's metadata. A leader that becomes
+/// ineligible receives BRUIT_ENTRY_GONE and resigns when the callback returns, so stop your work there. An
+/// ineligible member is still told who leads.
 ///
-/// \param candidacy the condition, and the priority. It is copied.
-/// \param callback as for bruit_data_stand(). `candidacy->may_lead` gets the same `user`.
-/// \return as bruit_data_stand(); BRUIT_E_INVALID: a text is no tag.
+/// \param candidacy the condition and priority, copied.
+/// \param callback as for bruit_data_stand(). `candidacy->may_lead` receives the same `user`.
+/// \return as for bruit_data_stand(), or BRUIT_E_INVALID if a tag is malformed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_stand_if(
     data: *mut bruit_data,
@@ -267,9 +279,9 @@ pub unsafe extern "C" fn bruit_data_stand_if(
     subscription: *mut u64,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
         let (key, subscription) = unsafe { (bytes_or_text("key", key, key_len)?, Out::optional(subscription)) };
-        // SAFETY: NULL or an element with that many texts, as the caller promises.
+        // SAFETY: NULL or an element with that many strings, as the caller promises.
         let (candidacy, tags) = unsafe {
             let candidacy = filled("candidacy", candidacy)?;
             let tags = texts("candidacy.tags", candidacy.tags, candidacy.tag_count)?;
@@ -295,22 +307,19 @@ pub unsafe extern "C" fn bruit_data_stand_if(
     })
 }
 
-/// Asks whether this node votes, and has what the others have decided. After a restart that takes a moment: wait for it
-/// before you restart the next voter.
+/// Tests whether this node is a voter that has caught up with the others. In a rolling restart, wait for this before
+/// you restart the next voter.
 ///
-/// \return 1; 0: not yet, or the option "quorum" does not name this node; BRUIT_E_STATE: the node does not run.
+/// \return 1 if it is, 0 if it is catching up or is not a voter, or BRUIT_E_STATE if the node is not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_is_ready_voter(node: *const bruit_node) -> c_int {
     guard(|| node_of(node)?.is_ready_voter().map(c_int::from))
 }
 
-/// Reads who votes: the members that the option "quorum" names, or those that bruit_node_set_voters() has put in their
-/// place.
+/// Lists the current voters: those in the option "quorum", unless bruit_node_set_voters() has replaced them.
 ///
-/// \param buf receives the names with a NUL, such as "a,b,c"; "" if nobody votes. May be NULL if `cap` is 0, to ask for the
-///         size.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_BUFFER; BRUIT_E_STATE: the node does not run.
+/// \param buf, cap, len a string buffer for the names, such as "a,b,c", or "" if there are none.
+/// \return BRUIT_OK, BRUIT_E_BUFFER, or BRUIT_E_STATE if the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_voters(
     node: *const bruit_node,
@@ -325,14 +334,17 @@ pub unsafe extern "C" fn bruit_node_voters(
     })
 }
 
-/// Changes who votes: from now on these members, and no others. Locks and keys stay. The call returns when the new
-/// voters have what the old ones know, and decide without them. Change the option "quorum" as well: it counts if all
-/// members restart together.
+/// Reconfigures the quorum to exactly these voters, preserving locks and keys. It blocks until the new voters have
+/// caught up and no longer depend on the old ones. Also update the option "quorum", which takes effect if every
+/// member restarts at once.
 ///
-/// \param names 1 to 9 names, such as "a,b,d".
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: a new voter is no live member; BRUIT_E_INVALID: a bad list; BRUIT_E_STATE: the
-///         node does not run, or nobody votes yet. Nothing changed then. BRUIT_E_NO_QUORUM, BRUIT_E_TIMEOUT: it may be done
-///         later. BRUIT_E_CHANGED: the voters have lost their majority meanwhile, and the change with it.
+/// \param names 1 to 9 comma-separated names, such as "a,b,d".
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_NOT_FOUND: a new voter is not a live member. Nothing changed.
+///         - BRUIT_E_INVALID: the list is malformed. Nothing changed.
+///         - BRUIT_E_STATE: the node is not running, or there are no voters yet. Nothing changed.
+///         - BRUIT_E_NO_QUORUM, BRUIT_E_TIMEOUT: the change may still take effect.
+///         - BRUIT_E_CHANGED: the voters lost their majority during the call, and the change with it.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_set_voters(
     node: *mut bruit_node,
@@ -340,22 +352,24 @@ pub unsafe extern "C" fn bruit_node_set_voters(
     timeout_ms: c_int,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         let names = unsafe { text("names", names) }?;
         node_of(node)?.set_voters(&list(names), wait(timeout_ms)?).map(|()| 0)
     })
 }
 
-/// Begins anew with these voters, because a majority of the old ones is lost for good. All locks are lost. Keys stay if one
-/// of the new voters has them, and are marked as old.
+/// Forces a new quorum after a majority of the voters is permanently lost. All locks are lost. Keys that one of the
+/// new voters has survive, marked BRUIT_IS_OLD.
 ///
-/// Switch the old voters off first. If they are only cut off from this node, both groups grant locks until they meet, and
-/// only fences help.
+/// Shut down the old voters first. If they are merely partitioned from this node, you get split brain: both groups
+/// grant locks until they meet, and only fencing tokens can protect your resources.
 ///
-/// \param names 1 to 9 names, such as "a,d,e", that of this node among them.
-/// \return BRUIT_OK; BRUIT_E_STATE: the voters have a majority, and bruit_node_set_voters() can change them, or the node
-///         does not run; BRUIT_E_NOT_FOUND, BRUIT_E_INVALID: as there. Nothing changed then. BRUIT_E_TIMEOUT: not all of them
-///         have agreed. They may do so within a minute.
+/// \param names 1 to 9 comma-separated names, such as "a,d,e", including this node's.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_STATE: the voters still have a majority (use bruit_node_set_voters()), or the node is not
+///           running. Nothing changed.
+///         - BRUIT_E_NOT_FOUND, BRUIT_E_INVALID: as for bruit_node_set_voters(). Nothing changed.
+///         - BRUIT_E_TIMEOUT: not all the new voters have agreed. They may still do so within a minute.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_reset_voters(
     node: *mut bruit_node,
@@ -363,13 +377,13 @@ pub unsafe extern "C" fn bruit_node_reset_voters(
     timeout_ms: c_int,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         let names = unsafe { text("names", names) }?;
         node_of(node)?.reset_voters(&list(names), wait(timeout_ms)?).map(|()| 0)
     })
 }
 
-/// Names as the option "quorum" has them.
+/// Splits a list in the format of the option "quorum".
 fn list(names: &str) -> Vec<&str> {
     names.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()
 }

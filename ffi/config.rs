@@ -1,4 +1,4 @@
-//! Configuration: options by name, and the few settings that are not text.
+//! Configuration: string options, and the settings that need their own functions.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::io;
@@ -15,90 +15,86 @@ use crate::error::{Running, guard, guard_ptr};
 use crate::handle::Slab;
 use crate::runtime::{bruit_runtime, runtime_of};
 
-/// bruit_option_desc.kind: any text.
+/// bruit_option_desc.kind: any string.
 pub const BRUIT_OPTION_TEXT: u32 = 1;
 /// "true" or "false".
 pub const BRUIT_OPTION_BOOL: u32 = 2;
-/// A whole number.
+/// An integer.
 pub const BRUIT_OPTION_COUNT: u32 = 3;
-/// A number of bytes: "65536", "64KiB", "1MiB".
+/// A size in bytes: "65536", "64KiB", "1MiB".
 pub const BRUIT_OPTION_SIZE: u32 = 4;
-/// A time with its unit: "200ms", "1.5s", "2m", "1h".
+/// A duration with a unit: "200ms", "1.5s", "2m", "1h".
 pub const BRUIT_OPTION_DURATION: u32 = 5;
 /// A decimal number: "1.5".
 pub const BRUIT_OPTION_RATIO: u32 = 6;
-/// One of a few words; see `choices`.
+/// One of the words in `choices`.
 pub const BRUIT_OPTION_CHOICE: u32 = 7;
 
-/// A bit of bruit_option_desc.flags: bruit_node_set() can change the option while the node runs.
+/// bruit_option_desc.flags: bruit_node_set() can change the option on a running node.
 pub const BRUIT_OPTION_LIVE: u32 = 1;
 
-/// Log levels, with the numbers of syslog: an operation failed.
+/// Log level, numbered as in syslog: an operation failed.
 pub const BRUIT_LEVEL_ERROR: c_int = 3;
 /// A condition that may need attention.
 pub const BRUIT_LEVEL_WARNING: c_int = 4;
-/// A normal but rare event.
+/// A normal but infrequent event.
 pub const BRUIT_LEVEL_NOTICE: c_int = 5;
-/// A normal event.
+/// A routine event.
 pub const BRUIT_LEVEL_INFO: c_int = 6;
-/// Details for finding faults.
+/// Debugging detail.
 pub const BRUIT_LEVEL_DEBUG: c_int = 7;
-/// Every frame that is sent or received.
+/// Every frame sent or received.
 pub const BRUIT_LEVEL_TRACE: c_int = 8;
 
-/// The size of a cluster key, in bytes.
+/// The length of a cluster key in bytes.
 pub const BRUIT_KEY_LEN: usize = 32;
 
-/// The settings of a node. bruit_node_new() copies them, so a configuration can be changed, used again and freed at any
-/// time. Several threads may use it.
-///
-/// The pointer is a token, not an address. Calls with NULL, a freed configuration or garbage return BRUIT_E_HANDLE.
+/// A handle to a node configuration. It is thread-safe. bruit_node_new() copies it, so you can modify, reuse or free
+/// it at any time.
 pub struct bruit_config;
 
-/// The description of an option. No pointer is NULL. A text that does not apply is "".
+/// Describes an option. No pointer is NULL; a string that does not apply is "".
 #[repr(C)]
 pub struct bruit_option_desc {
-    /** sizeof(bruit_option_desc). An element of an array: this struct never grows. */
+    /// sizeof(bruit_option_desc). Used in arrays, so it never grows.
     pub size: u32,
-    /** One of BRUIT_OPTION_TEXT, … */
+    /// The value's type: BRUIT_OPTION_TEXT to BRUIT_OPTION_CHOICE.
     pub kind: u32,
-    /** Bits: BRUIT_OPTION_LIVE. */
+    /// 0 or BRUIT_OPTION_LIVE.
     pub flags: u32,
-    /** 0. */
+    /// Reserved; always 0.
     pub reserved: u32,
-    /** The name that bruit_config_set() takes. */
+    /// The name to pass to bruit_config_set().
     pub key: *const c_char,
-    /** The unit of its numbers. */
+    /// The unit of a numeric value.
     pub unit: *const c_char,
-    /** Default in profile "lan", which is the default profile. */
+    /// The default in the "lan" profile, which is the default profile.
     pub lan: *const c_char,
-    /** Default in profile "wan". */
+    /// The default in the "wan" profile.
     pub wan: *const c_char,
-    /** Default in profile "local". */
+    /// The default in the "local" profile.
     pub local: *const c_char,
-    /** Smallest and largest value. */
+    /// The minimum and maximum.
     pub bounds: *const c_char,
-    /** The allowed words, separated by blanks (BRUIT_OPTION_CHOICE). */
+    /// For BRUIT_OPTION_CHOICE, the allowed values, separated by spaces.
     pub choices: *const c_char,
-    /** Where the default comes from. */
+    /// The origin of the default.
     pub source: *const c_char,
-    /** What the option does. */
+    /// What the option does.
     pub doc: *const c_char,
-    /** Its chapter in the documentation. */
+    /// The option's section in the configuration reference.
     pub group: *const c_char,
 }
 
-/// Receives one line of the log. `target` is the part of bruit that wrote the line. Both texts are valid during the
-/// call only.
+/// Receives one log line. `target` names the component that logged it. Both strings are valid only during the call.
 ///
-/// For each node the callback gets one line at a time. It runs on bruit's dispatcher thread, in bruit_node_dispatch(),
-/// or in the call of the application that caused the line. The protocol never waits for it. The callback may make the
-/// same calls as a bruit_event_fn. Lines that arrive faster than it takes them are dropped and counted.
+/// Each node delivers one line at a time: on the dispatcher thread, inside bruit_node_dispatch(), or inside the call
+/// that caused the line. The protocol never blocks on this callback; if it falls behind, lines are dropped and
+/// counted. It may make the same calls as a bruit_event_fn.
 pub type bruit_log_fn =
     Option<unsafe extern "C" fn(level: c_int, target: *const c_char, text: *const c_char, user: *mut c_void)>;
 
-/// Makes a configuration with the defaults of profile "lan". docs/reference/configuration.md and bruit_option_descs() list the
-/// options.
+/// Creates a configuration with the defaults of the "lan" profile.
 ///
 /// \param out receives the configuration. Free it with bruit_config_free().
 /// \return BRUIT_OK.
@@ -112,19 +108,18 @@ pub unsafe extern "C" fn bruit_config_new(out: *mut *mut bruit_config) -> c_int 
     })
 }
 
-/// Frees a configuration. Nodes that were made from it keep running.
+/// Frees a configuration. Nodes created from it are unaffected.
 ///
-/// \return BRUIT_OK; BRUIT_E_HANDLE.
+/// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_config_free(config: *mut bruit_config) -> c_int {
     guard(|| CONFIGS.remove(config.addr()).map(|_| 0))
 }
 
-/// Copies a configuration. The copies share the log callback and the adopted descriptors, which are freed with the last
-/// copy.
+/// Copies a configuration. Copies share the log callback and adopted sockets, which are freed with the last copy.
 ///
 /// \param out receives the copy. Free it with bruit_config_free().
-/// \return BRUIT_OK; BRUIT_E_HANDLE.
+/// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_config_dup(config: *const bruit_config, out: *mut *mut bruit_config) -> c_int {
     guard(|| {
@@ -136,11 +131,13 @@ pub unsafe extern "C" fn bruit_config_dup(config: *const bruit_config, out: *mut
     })
 }
 
-/// Sets one option: bruit_config_set(config, "probe_interval", "200ms"). If the call fails, nothing changes.
+/// Sets an option, as in bruit_config_set(config, "probe_interval", "200ms"). On error, nothing changes.
 ///
-/// \param key the name of an option: see bruit_option_descs().
-/// \param value with its unit: "200ms", "1.5s", "64KiB", "true".
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such option; BRUIT_E_INVALID: bruit_last_error() says what was expected.
+/// \param key the option's name. bruit_option_descs() lists them.
+/// \param value the value, with its unit: "200ms", "1.5s", "64KiB", "true".
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_NOT_FOUND: no such option.
+///         - BRUIT_E_INVALID: the value is invalid. bruit_last_error() says what was expected.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_config_set(
     config: *mut bruit_config,
@@ -148,32 +145,34 @@ pub unsafe extern "C" fn bruit_config_set(
     value: *const c_char,
 ) -> c_int {
     change(config, |settings| {
-        // SAFETY: NULL or texts, as the caller promises.
+        // SAFETY: NULL or strings, as the caller promises.
         let (key, value) = unsafe { (text("key", key)?, text("value", value)?) };
         settings.config.set(key, value)
     })
 }
 
-/// Sets options from a file with lines `key = value`. A `#` begins a comment. If the call fails, nothing changes.
+/// Loads options from a file of `key = value` lines, in which `#` starts a comment. On error, nothing changes, and
+/// bruit_last_error() names the file and line.
 ///
-/// \return BRUIT_OK; BRUIT_E_IO: the file cannot be read; BRUIT_E_TOO_BIG: the file is larger than 1 MiB;
-///         BRUIT_E_INVALID: the file is not UTF-8; and the errors of bruit_config_set(). bruit_last_error() names the
-///         file and the line.
+/// \return BRUIT_OK, the errors of bruit_config_set(), or:
+///         - BRUIT_E_IO: the file cannot be read.
+///         - BRUIT_E_TOO_BIG: the file exceeds 1 MiB.
+///         - BRUIT_E_INVALID: the file is not UTF-8.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_config_load(config: *mut bruit_config, path: *const c_char) -> c_int {
     change(config, |settings| {
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         settings.config.load_file(unsafe { text("path", path) }?)
     })
 }
 
-/// Reads an option. Three more names can be read: "seeds" gives the addresses and "meta" the keys of the metadata, both
-/// joined by ", ", and "meta.KEY" gives one value of the metadata. Cluster keys cannot be read.
+/// Reads an option. `key` can also be "seeds" for the seed addresses or "meta" for the metadata keys, both joined by
+/// ", ", or "meta.KEY" for one metadata value. Cluster keys cannot be read back.
 ///
-/// \param buf receives the value with a NUL. May be NULL if `cap` is 0, to ask for the size.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such option; BRUIT_E_BUFFER; BRUIT_E_INVALID: the value of the metadata is
-///         not UTF-8.
+/// \param buf, cap, len a string buffer for the value.
+/// \return BRUIT_OK, BRUIT_E_BUFFER, or:
+///         - BRUIT_E_NOT_FOUND: no such option.
+///         - BRUIT_E_INVALID: the metadata value is not UTF-8.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_config_get(
     config: *const bruit_config,
@@ -184,14 +183,14 @@ pub unsafe extern "C" fn bruit_config_get(
 ) -> c_int {
     guard(|| {
         let settings = settings_of(config)?;
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         let value = settings.config.get(unsafe { text("key", key) }?)?;
         // SAFETY: NULL or `cap` bytes, NULL or valid, as the caller promises.
         unsafe { put_text(&value, buf, cap, len) }
     })
 }
 
-/// All options. The table is never freed.
+/// Returns the static table of all options.
 ///
 /// \param count receives the number of elements. Required.
 /// \return the table, or NULL if `count` is NULL.
@@ -201,27 +200,30 @@ pub unsafe extern "C" fn bruit_option_descs(count: *mut usize) -> *const bruit_o
     guard_ptr(|| unsafe { table(&OPTIONS.0, count) })
 }
 
-/// Adds a seed: a member that the node contacts when it starts, and again whenever it is alone, or a way to find members.
+/// Adds a seed: an address, or a discovery source, that the node contacts at startup and whenever it is alone. Host
+/// names and discovery sources are resolved again on every attempt. See docs/operations/network.md.
 ///
-/// \param address "host:port", "10.0.0.7:18946" or "[fd00::7]:18946". Without a port, the default port is used. ":7000"
-///         is port 7000 of this machine. A host name stands for all of its addresses, and is resolved again at each
-///         attempt. Other forms find addresses, at each attempt again (docs/operations/network.md): "srv+_name._proto.domain" by
-///         DNS service records, "mdns+name" on this link, "file:PATH" in a file, "exec:COMMAND" by a command.
-/// \return BRUIT_OK; BRUIT_E_ADDRESS.
+/// \param address one of:
+///         - "host:port", "10.0.0.7:18946" or "[fd00::7]:18946". The port is optional, and a host name expands to
+///           all its addresses. ":7000" is port 7000 on this machine.
+///         - "srv+_name._proto.domain": DNS SRV records.
+///         - "mdns+name": multicast DNS on the local link.
+///         - "file:PATH": the addresses in a file.
+///         - "exec:COMMAND": the addresses that a command prints.
+/// \return BRUIT_OK or BRUIT_E_ADDRESS.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_config_add_seed(config: *mut bruit_config, address: *const c_char) -> c_int {
     change(config, |settings| {
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         settings.config.add_seed(unsafe { text("address", address) }?)
     })
 }
 
-/// Adds a cluster key. The node seals what it sends with the first key, and opens what it receives with any of them.
-/// Without a key nothing is encrypted, and only loopback addresses are allowed unless the option "insecure_plaintext"
-/// is true.
+/// Adds a cluster key. The node encrypts with the first key and decrypts with any of them. Without a key, traffic is
+/// unencrypted, and only loopback addresses are allowed unless the option "insecure_plaintext" is true.
 ///
-/// \param key BRUIT_KEY_LEN bytes from a cryptographic random number generator.
-/// \return BRUIT_OK; BRUIT_E_INVALID: `len` is not BRUIT_KEY_LEN.
+/// \param key BRUIT_KEY_LEN bytes from a cryptographically secure random number generator.
+/// \return BRUIT_OK, or BRUIT_E_INVALID if `len` is not BRUIT_KEY_LEN.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_config_add_key(config: *mut bruit_config, key: *const c_void, len: usize) -> c_int {
     change(config, |settings| {
@@ -230,20 +232,21 @@ pub unsafe extern "C" fn bruit_config_add_key(config: *mut bruit_config, key: *c
     })
 }
 
-/// Says which members may read and write some topics of the event logs that are opened with this configuration, by
-/// bruit_data_open(). Topics without a rule are for all members. All members need the same rules.
+/// Adds an access control rule for event logs that bruit_data_open() opens with this configuration. Topics without a
+/// rule are open to every member. All members must use the same rules.
 ///
 ///     bruit_config_add_rule(config, "salary", "hr-*,boss", "hr-*");
 ///     bruit_data_open(node, BRUIT_DATA_LOG, "staff", config, &log);
 ///
-/// A member gets an event that it may not read without its data, and its readers pass over it. docs/guides/event-log.md says what the
-/// rules do not protect from.
+/// A member without read access receives the event without its payload, and its readers skip it.
+/// docs/guides/event-log.md lists what rules do not protect against.
 ///
-/// \param topic the rule is for all topics that begin with it. Of several rules that fit, the one with the longest topic
-///         counts. A rule for the same topic is replaced.
-/// \param readers, writers names of members with commas between them. A name that ends with '*' stands for all that begin
-///         like it, so "*" stands for all members, and "" for none.
-/// \return BRUIT_OK; BRUIT_E_INVALID: a malformed topic or name; BRUIT_E_LIMIT: more than 1,024 rules.
+/// \param topic a topic prefix. The longest matching prefix wins. A rule with the same prefix is replaced.
+/// \param readers, writers comma-separated member names. A trailing '*' matches any suffix, so "*" allows every
+///         member. "" allows none.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_INVALID: a topic or name is malformed.
+///         - BRUIT_E_LIMIT: there would be more than 1,024 rules.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_config_add_rule(
     config: *mut bruit_config,
@@ -252,18 +255,18 @@ pub unsafe extern "C" fn bruit_config_add_rule(
     writers: *const c_char,
 ) -> c_int {
     change(config, |settings| {
-        // SAFETY: NULL or texts, as the caller promises.
+        // SAFETY: NULL or strings, as the caller promises.
         let [topic, readers, writers] =
             unsafe { [text("topic", topic)?, text("readers", readers)?, text("writers", writers)?] };
         settings.rules.limit(topic, readers, writers)
     })
 }
 
-/// Sets a key of the metadata that the node starts with. bruit_node_new() checks the size of all metadata together.
+/// Sets a key of the node's initial metadata. bruit_node_new() checks the total size.
 ///
-/// \param key 1 to 255 bytes of text without control characters and without '='.
-/// \param value any bytes, copied. NULL deletes the key, whatever `len` is.
-/// \return BRUIT_OK; BRUIT_E_INVALID: a malformed key.
+/// \param key 1 to 255 bytes, without control characters or '='.
+/// \param value arbitrary bytes. NULL deletes the key, regardless of `len`.
+/// \return BRUIT_OK, or BRUIT_E_INVALID if the key is malformed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_config_set_meta(
     config: *mut bruit_config,
@@ -272,21 +275,21 @@ pub unsafe extern "C" fn bruit_config_set_meta(
     len: usize,
 ) -> c_int {
     change(config, |settings| {
-        // SAFETY: NULL or a text, NULL or `len` bytes, as the caller promises.
+        // SAFETY: NULL or a string, NULL or `len` bytes, as the caller promises.
         let (key, value) = unsafe { (text("key", key)?, meta_value(value, len)?) };
         settings.config.set_meta(key, value)
     })
 }
 
-/// Uses sockets that are already bound, instead of binding the option "bind". This serves socket activation, dropped
-/// privileges and hot restarts.
+/// Uses sockets that you have already bound instead of the option "bind": for socket activation, dropping privileges
+/// or hot restarts.
 ///
-/// bruit duplicates the descriptors. Yours stay yours, and you may close them at any time. The duplicates keep the port
-/// bound until the configuration, its copies, and all of its nodes that were never started are freed.
+/// bruit duplicates the descriptors, so you still own yours and can close them at any time. The duplicates keep the
+/// port bound until you have freed the configuration, its copies, and any of its nodes that were never started.
 ///
 /// \param udp_fd a bound UDP socket, or -1 for none.
 /// \param tcp_fd a listening TCP socket on the same port, or -1 for none.
-/// \return BRUIT_OK; BRUIT_E_INVALID: not a socket of that kind.
+/// \return BRUIT_OK, or BRUIT_E_INVALID if a descriptor is not a socket of the right type.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_config_adopt_sockets(config: *mut bruit_config, udp_fd: c_int, tcp_fd: c_int) -> c_int {
     change(config, |settings| {
@@ -297,12 +300,10 @@ pub extern "C" fn bruit_config_adopt_sockets(config: *mut bruit_config, udp_fd: 
     })
 }
 
-/// Lets the nodes of this configuration share the threads of a runtime. Without a runtime, each node has its own
-/// threads.
+/// Makes nodes created from this configuration share a runtime's threads. By default each node has its own.
 ///
-/// \param runtime stays alive as long as the configuration and its nodes. bruit_runtime_free() may be called at any
-///         time.
-/// \return BRUIT_OK; BRUIT_E_HANDLE.
+/// \param runtime kept alive by the configuration and its nodes, so you can call bruit_runtime_free() at any time.
+/// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_config_set_runtime(config: *mut bruit_config, runtime: *mut bruit_runtime) -> c_int {
     change(config, |settings| {
@@ -311,15 +312,15 @@ pub extern "C" fn bruit_config_set_runtime(config: *mut bruit_config, runtime: *
     })
 }
 
-/// Sends the log of this configuration's nodes to a callback. Without a callback the nodes log nothing: bruit never
-/// writes to stdout or stderr.
+/// Sets the log callback for nodes created from this configuration. Without one they log nothing: bruit never writes
+/// to stdout or stderr.
 ///
-/// \param max_level the most detailed level that the callback gets, BRUIT_LEVEL_*: 0 to 8.
-/// \param callback replaces the callback that was set before. NULL turns the log off.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user` when this configuration, its copies and all of its nodes are gone or have another
-///         callback. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_INVALID: the level is out of range.
+/// \param max_level the most verbose BRUIT_LEVEL_* to deliver, 0 to 8.
+/// \param callback replaces the previous callback. NULL disables logging.
+/// \param user passed to the callback. May be NULL.
+/// \param free_fn frees `user` once this configuration, its copies and its nodes have all been freed or given
+///         another callback. May be NULL.
+/// \return BRUIT_OK, or BRUIT_E_INVALID if the level is out of range.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_config_on_log(
     config: *mut bruit_config,
@@ -346,7 +347,7 @@ pub extern "C" fn bruit_config_on_log(
     })
 }
 
-/// All settings that a node is made from.
+/// Everything needed to create a node.
 #[derive(Clone, Default)]
 pub struct Settings {
     pub config: WipedConfig,
@@ -404,10 +405,10 @@ fn edit(config: *mut bruit_config, f: impl FnOnce(&mut Settings) -> Result<()>) 
     Ok(())
 }
 
-/// NULL deletes the key, whatever the length: a missing value has no length.
+/// NULL deletes the key, regardless of `len`.
 ///
 /// # Safety
-/// `value` is NULL or has `len` bytes, which stay as they are for `'a`.
+/// `value` is NULL or points to `len` bytes that are not modified during `'a`.
 pub unsafe fn meta_value<'a>(value: *const c_void, len: usize) -> Result<Option<&'a [u8]>> {
     if value.is_null() {
         return Ok(None);
@@ -421,7 +422,7 @@ fn adopt(what: &str, fd: RawFd, kind: c_int) -> Result<Option<Arc<OwnedFd>>> {
         return Ok(None);
     }
     if fd < 0 {
-        return Err(invalid(format!("{what} is {fd}: expected a descriptor, or -1 for none")));
+        return Err(invalid(format!("{what} is {fd}: expected a file descriptor, or -1 for none")));
     }
     let refused = |e: io::Error| Error {
         errno: e.raw_os_error().unwrap_or(0),
@@ -436,7 +437,7 @@ fn adopt(what: &str, fd: RawFd, kind: c_int) -> Result<Option<Arc<OwnedFd>>> {
     }
     if found != kind {
         let expected = if kind == libc::SOCK_DGRAM { "a UDP" } else { "a TCP" };
-        return Err(invalid(format!("{what} is {fd}, a socket of another kind: expected {expected} socket")));
+        return Err(invalid(format!("{what} is {fd}, a socket of the wrong type: expected {expected} socket")));
     }
     // SAFETY: getsockopt found a socket there, and the caller keeps it open during the call.
     let own = unsafe { BorrowedFd::borrow_raw(fd) }.try_clone_to_owned().map_err(refused)?;
@@ -445,7 +446,7 @@ fn adopt(what: &str, fd: RawFd, kind: c_int) -> Result<Option<Arc<OwnedFd>>> {
 
 struct Options(Vec<bruit_option_desc>);
 
-// SAFETY: the pointers lead to text that never changes and is never freed.
+// SAFETY: the pointers point to text that never changes and is never freed.
 unsafe impl Send for Options {}
 // SAFETY: as above.
 unsafe impl Sync for Options {}

@@ -1,4 +1,4 @@
-//! Converts C's pointers into Rust's types. Every argument is checked here, once.
+//! Validates C arguments and converts them to Rust types. Every argument is checked once, here.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::fmt::Display;
@@ -9,32 +9,32 @@ use std::time::Duration;
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::Wait;
 
-/// `BRUIT_TEXT`, which is declared with the functions that accept it. They use this file, so it does not import theirs.
+/// The value of `BRUIT_TEXT`. Repeated here so that this module does not depend on `data`, which depends on it.
 const UP_TO_NUL: usize = usize::MAX;
 
 pub fn invalid(text: impl Into<String>) -> Error {
     Error::new(Code::Invalid, text)
 }
 
-/// A NUL-terminated UTF-8 text; required.
+/// A required NUL-terminated UTF-8 string.
 ///
 /// # Safety
-/// `text` is NULL or NUL-terminated, and stays as it is for `'a`.
+/// `text` is NULL or NUL-terminated, and is not modified during `'a`.
 pub unsafe fn text<'a>(what: impl Display, text: *const c_char) -> Result<&'a str> {
     if text.is_null() {
-        return Err(invalid(format!("{what} is NULL: expected a text")));
+        return Err(invalid(format!("{what} is NULL: expected a string")));
     }
     // SAFETY: not NULL, the rest is the caller's promise.
     unsafe { CStr::from_ptr(text) }.to_str().map_err(|e| {
         let valid = e.valid_up_to();
-        invalid(format!("{what} is not UTF-8 after its first {valid} bytes: expected UTF-8, which ASCII is as well"))
+        invalid(format!("{what} is not UTF-8: expected a valid byte sequence at offset {valid}"))
     })
 }
 
-/// `count` texts. NULL is allowed if there are none.
+/// An array of `count` strings. NULL is allowed if `count` is 0.
 ///
 /// # Safety
-/// `first` is NULL or leads to `count` texts as `text` wants them.
+/// `first` is NULL or points to `count` pointers that are valid for `text`.
 pub unsafe fn texts<'a>(what: &str, first: *const *const c_char, count: usize) -> Result<Vec<&'a str>> {
     // SAFETY: as promised by the caller.
     let all = unsafe { array(what, first, count) }?;
@@ -42,13 +42,13 @@ pub unsafe fn texts<'a>(what: &str, first: *const *const c_char, count: usize) -
     all.iter().enumerate().map(|(n, &one)| unsafe { text(format_args!("{what}[{n}]"), one) }).collect()
 }
 
-/// Any bytes. NULL is allowed if there are none.
+/// A byte slice. NULL is allowed if `len` is 0.
 ///
 /// # Safety
-/// `data` is NULL or has `len` bytes, which stay as they are for `'a`.
+/// `data` is NULL or points to `len` bytes that are not modified during `'a`.
 pub unsafe fn bytes<'a>(what: &str, data: *const c_void, len: usize) -> Result<&'a [u8]> {
-    // No bytes at a real address. At the address of `&[]` is no memory, and comparing it with vector instructions takes some
-    // processors hundreds of cycles.
+    // Return an empty slice at a mapped address. `&[]` dangles, and comparing at an unmapped address with vector
+    // instructions costs some processors hundreds of cycles.
     static NONE: [u8; 1] = [0];
     if len == 0 {
         return Ok(&NONE[..0]);
@@ -57,41 +57,43 @@ pub unsafe fn bytes<'a>(what: &str, data: *const c_void, len: usize) -> Result<&
     unsafe { array(what, data.cast::<u8>(), len) }
 }
 
-/// Any bytes, or with `BRUIT_TEXT` as their length a text up to its NUL.
+/// A byte slice or, if `len` is `BRUIT_TEXT`, a string without its NUL.
 ///
 /// # Safety
-/// As for `bytes`; or `data` is NULL or a text that stays as it is for `'a`.
+/// As for `bytes`, or with `BRUIT_TEXT` as for `text`.
 pub unsafe fn bytes_or_text<'a>(what: &str, data: *const c_void, len: usize) -> Result<&'a [u8]> {
     if len != UP_TO_NUL {
         // SAFETY: as promised by the caller.
         return unsafe { bytes(what, data, len) };
     }
     if data.is_null() {
-        return Err(invalid(format!("{what} is NULL: expected a text, because its length is BRUIT_TEXT")));
+        return Err(invalid(format!("{what} is NULL: expected a string, because its length is BRUIT_TEXT")));
     }
     // SAFETY: not NULL, the rest is the caller's promise.
     Ok(unsafe { CStr::from_ptr(data.cast()) }.to_bytes())
 }
 
-/// `count` elements. NULL is allowed if there are none.
+/// An array of `count` elements. NULL is allowed if `count` is 0.
 ///
 /// # Safety
-/// `first` is NULL or leads to `count` elements, which stay as they are for `'a`.
+/// `first` is NULL or points to `count` elements that are not modified during `'a`.
 pub unsafe fn array<'a, T>(what: &str, first: *const T, count: usize) -> Result<&'a [T]> {
     if count == 0 {
         return Ok(&[]);
     }
     if first.is_null() {
-        return Err(invalid(format!("{what} is NULL: expected {count} of them, or a length of 0")));
+        return Err(invalid(format!("{what} is NULL: expected an array of length {count}, or a length of 0")));
     }
     if count > isize::MAX as usize / size_of::<T>().max(1) {
-        return Err(invalid(format!("{what} has a length of {count}: expected one that memory can hold")));
+        return Err(invalid(format!(
+            "{what} has length {count}, which exceeds the address space: expected a smaller length"
+        )));
     }
     // SAFETY: not NULL and within bounds; the rest is the caller's promise.
     Ok(unsafe { slice::from_raw_parts(first, count) })
 }
 
-/// A checked place for a required result. `Out::put` writes it at the end, when nothing can fail any more.
+/// A validated out-parameter. Call `Out::put` last, once nothing else can fail.
 pub struct Out<T>(*mut T);
 
 impl<T> Out<T> {
@@ -99,12 +101,12 @@ impl<T> Out<T> {
     /// `place` is NULL or valid for a write until `put`.
     pub unsafe fn new(what: &str, place: *mut T) -> Result<Out<T>> {
         if place.is_null() {
-            return Err(invalid(format!("{what} is NULL: expected the address of a variable for the result")));
+            return Err(invalid(format!("{what} is NULL: expected a pointer to store the result in")));
         }
         Ok(Out(place))
     }
 
-    /// A place that may be NULL. Then the caller does not want the value.
+    /// An out-parameter that is NULL if the caller does not want the value.
     ///
     /// # Safety
     /// As for `new`.
@@ -116,7 +118,7 @@ impl<T> Out<T> {
         self.put_with(|| value);
     }
 
-    /// Makes the value only if the caller wants it.
+    /// Computes the value only if the caller wants it.
     pub fn put_with(self, value: impl FnOnce() -> T) {
         if !self.0.is_null() {
             // SAFETY: promised when this value was made.
@@ -125,13 +127,13 @@ impl<T> Out<T> {
     }
 }
 
-/// Copies `text` and a NUL to `buf`. `len` receives the length without the NUL or, with `E_BUFFER`, the size that `buf`
-/// needs.
+/// Copies `text` and a NUL to `buf`. `len` receives the length without the NUL or, on `E_BUFFER`, the required size.
 ///
-/// # Safety `buf` is NULL or has `cap` bytes; `len` is NULL or valid.
+/// # Safety
+/// `buf` is NULL or points to `cap` bytes; `len` is NULL or valid.
 pub unsafe fn put_text(text: &str, buf: *mut c_char, cap: usize, len: *mut usize) -> Result<c_int> {
     if buf.is_null() && cap > 0 {
-        return Err(invalid(format!("buf is NULL: expected {cap} bytes, or cap = 0 to ask for the size")));
+        return Err(invalid(format!("buf is NULL: expected {cap} bytes, or cap = 0 to query the size")));
     }
     let needed = text.len() + 1;
     // SAFETY: promised by the caller.
@@ -164,7 +166,7 @@ pub fn function<F>(callback: Option<F>) -> Result<F> {
     callback.ok_or_else(|| invalid("callback is NULL: expected a function"))
 }
 
-/// Checks that `flags` has none but the named bits.
+/// Rejects any bit of `flags` other than the named ones.
 macro_rules! check_flags {
     ($flags:expr, $($known:ident)|+) => {
         crate::convert::known_bits($flags, 0 $(| $known)+, stringify!($($known),+))
@@ -175,18 +177,18 @@ pub(crate) use check_flags;
 pub fn known_bits(flags: u32, known: u32, names: &str) -> Result<()> {
     match flags & !known {
         0 => Ok(()),
-        unknown => Err(invalid(format!("flags has unknown bits {unknown:#x}: expected 0 or bits of {names}"))),
+        unknown => Err(invalid(format!("flags has unknown bits {unknown:#x}: expected 0 or any of {names}"))),
     }
 }
 
-/// Converts a timeout: 0 does not wait, -1 waits for ever.
+/// Converts a timeout: 0 does not block, and -1 blocks indefinitely.
 pub fn wait(timeout_ms: c_int) -> Result<Wait> {
     match timeout_ms {
         0 => Ok(Wait::Now),
         -1 => Ok(Wait::Forever),
         ms => match u64::try_from(ms) {
             Ok(ms) => Ok(Wait::For(Duration::from_millis(ms))),
-            Err(_) => Err(invalid(format!("timeout_ms is {ms}: expected 0, a positive number, or -1 for ever"))),
+            Err(_) => Err(invalid(format!("timeout_ms is {ms}: expected 0, a positive number, or -1 for no timeout"))),
         },
     }
 }
@@ -196,7 +198,7 @@ pub fn count(n: usize) -> c_int {
     c_int::try_from(n).unwrap_or(c_int::MAX)
 }
 
-/// A text for C. A NUL inside, which only a peer can have sent, becomes a question mark.
+/// Converts to a C string. An interior NUL, which can only come from a peer, becomes a question mark.
 pub fn c_string(text: &str) -> CString {
     CString::new(text).unwrap_or_else(|_| CString::new(text.replace('\0', "?")).expect("no NUL is left"))
 }

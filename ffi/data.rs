@@ -1,4 +1,4 @@
-//! Collections: maps, sets, counters, event logs and agreed keys that all members share by name.
+//! The `bruit_data` handle, and the operations common to maps, sets, counters, event logs and agreed keys.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::sync::Arc;
@@ -20,51 +20,50 @@ use crate::filled::{Filled, FilledArray, up_to};
 use crate::handle::Slab;
 use crate::node::{bruit_node, node_of};
 
-/// As a length, for the functions bruit_data_*(): the data is a text, and ends at its NUL.
+/// Pass as a length, where a function documents it, to mean that the data is a NUL-terminated string.
 pub const BRUIT_TEXT: usize = -1isize as usize;
 
-/// A kind of collection: keys with values. If members write a key at the same time, the later write wins.
+/// Collection kind: a last-writer-wins map.
 pub const BRUIT_DATA_MAP: u32 = 1;
-/// Elements without values. If one member adds an element while another one deletes it, it stays.
+/// An add-wins set: an element survives a delete that is concurrent with its addition.
 pub const BRUIT_DATA_SET: u32 = 2;
-/// Keys with numbers, to which members add. No addition is lost, also if its member dies. With the option "window" it is
-/// a rate: a number has only what was added in this time.
+/// A map of counters. No increment is lost, even if the member that made it dies. With the option "window", it
+/// counts only the increments within that sliding window.
 pub const BRUIT_DATA_COUNTER: u32 = 3;
-/// Events, each with a topic. Every member that has the log open gets every event once, and never before an event that
-/// its writer had read. docs/guides/event-log.md has more.
+/// A replicated event log with topics. Every member that has it open receives each event once, in causal order:
+/// never before an event that its writer had read. See docs/guides/event-log.md.
 pub const BRUIT_DATA_LOG: u32 = 4;
-/// Keys with values that a majority of the voters (the option "quorum") decides about: each write is final when the
-/// call returns, a value can be replaced only if nobody else has changed it (BRUIT_WRITE_IF), and a member can hold a
-/// key alone (bruit_data_claim()). Without a majority nothing changes. docs/guides/locks.md has more.
+/// A key-value store that the voters (option "quorum") replicate with Raft. A write is committed when the call
+/// returns. It supports compare-and-swap (BRUIT_WRITE_IF) and locks (bruit_data_claim()). Writes need a majority of
+/// the voters. See docs/guides/locks.md.
 pub const BRUIT_DATA_AGREED: u32 = 5;
-/// A text that members edit together, with the functions bruit_text_*(). It has no keys.
+/// A collaboratively edited text. It has no keys; use the bruit_text_*() functions.
 pub const BRUIT_DATA_TEXT: u32 = 6;
 
-/// bruit_write.flags: deletes the key.
+/// bruit_write.flags: delete the key.
 pub const BRUIT_WRITE_DELETE: u32 = 1;
-/// bruit_write.flags, with BRUIT_WRITE_DELETE: deletes all keys that begin with `key`. This is also for counters: what this
-/// node sees goes. If another member adds to a number at the same time, all that this member has added there stays.
+/// bruit_write.flags, with BRUIT_WRITE_DELETE: delete every key that starts with `key`. On counters, this removes
+/// what this node has observed; a member that increments concurrently keeps its whole contribution to that key.
 pub const BRUIT_WRITE_PREFIX: u32 = 8;
-/// bruit_write.flags, with BRUIT_DATA_AGREED: writes only if the key still has `version`. Of several members that try
-/// it at the same time one succeeds.
+/// bruit_write.flags, for BRUIT_DATA_AGREED: compare-and-swap. Write only if the key still has `version`. If several
+/// members race, one succeeds.
 pub const BRUIT_WRITE_IF: u32 = 2;
-/// bruit_write.flags: writes only if the key still has `version` in this node's copy. This is no lock: if another
-/// member writes the key at the same time, both calls succeed, and the later write wins.
+/// bruit_write.flags: write only if the key still has `version` in the local replica. This gives no mutual
+/// exclusion: concurrent writes on different members both succeed, and the last writer wins.
 pub const BRUIT_WRITE_IF_LOCAL: u32 = 4;
 
-/// bruit_data_wait(): until more than half of the members that have the collection open have the write, this node
-/// included, as far as it knows them.
+/// bruit_data_wait(): wait for a majority of the replica set, counting this node.
 pub const BRUIT_MAJORITY: c_int = -1;
-/// bruit_data_wait(): until all members that have the collection open have the write, as far as this node knows them.
+/// bruit_data_wait(): wait for the whole replica set.
 pub const BRUIT_ALL: c_int = -2;
 
-/// A collection that members share: a map, a set, a counter, an event log or agreed keys. Each member has a copy of it,
-/// so reading needs no network. A write is in this node's copy when the call returns, and reaches the others at once
-/// afterwards. With BRUIT_DATA_AGREED a write is decided when the call returns, and copies follow.
+/// A handle to a replicated collection of any BRUIT_DATA_* kind. Every member that opens it holds a replica, so
+/// reads are local. A write is in the local replica when the call returns, and replicates asynchronously. With
+/// BRUIT_DATA_AGREED, a write is instead committed when the call returns, and the replicas follow.
 ///
-/// The functions are the same for all kinds. With BRUIT_DATA_LOG the key is the topic of an event, and the value is its
-/// data: bruit_data_put() adds an event, and bruit_data_on_entry() or bruit_data_follow() reads events. A call that a
-/// kind does not have returns BRUIT_E_UNSUPPORTED.
+/// All kinds use the same functions; an operation that a kind lacks returns BRUIT_E_UNSUPPORTED. In an event log,
+/// the key is the topic and the value is the payload: bruit_data_put() appends, and bruit_data_on_entry() or
+/// bruit_data_follow() reads.
 ///
 ///     bruit_data *flags;
 ///     const bruit_entry *entry;
@@ -76,30 +75,29 @@ pub const BRUIT_ALL: c_int = -2;
 ///     }
 ///     bruit_data_close(flags);
 ///
-/// The pointer is a token, not an address. Calls with NULL, a closed collection or garbage return BRUIT_E_HANDLE. The
-/// handle may outlive its node. Then the copy can still be read, and writing returns BRUIT_E_STATE.
+/// The handle may outlive its node. You can then still read the replica, but writes return BRUIT_E_STATE.
 pub struct bruit_data;
 
-/// One write of several. Set it to zeros, then set `size`, before you fill it in.
+/// One write in a bruit_data_write() batch. Zero-initialize it and set `size` before you fill it in.
 #[repr(C)]
 pub struct bruit_write {
-    /** sizeof(bruit_write). */
+    /// sizeof(bruit_write).
     pub size: u32,
-    /** Bits BRUIT_WRITE_*. */
+    /// BRUIT_WRITE_* flags.
     pub flags: u32,
-    /** The key, the element of a set, or the topic of an event. */
+    /// The key, set element or event topic.
     pub key: *const c_void,
-    /** BRUIT_DATA_MAP, BRUIT_DATA_AGREED: the value. BRUIT_DATA_LOG: the data of the event. */
+    /// The value for a map or agreed key, or an event's payload.
     pub value: *const c_void,
-    /** Bytes of `key`, or BRUIT_TEXT. */
+    /// The length of `key` in bytes, or BRUIT_TEXT.
     pub key_len: usize,
-    /** Bytes of `value`, or BRUIT_TEXT. */
+    /// The length of `value` in bytes, or BRUIT_TEXT.
     pub len: usize,
-    /** BRUIT_DATA_COUNTER: is added. */
+    /// For a counter, the amount to add.
     pub number: i64,
-    /** With BRUIT_WRITE_IF or BRUIT_WRITE_IF_LOCAL: the version that the key must have; 0: it must not be there. */
+    /// With BRUIT_WRITE_IF or BRUIT_WRITE_IF_LOCAL, the expected version. 0 requires the key to be absent.
     pub version: u64,
-    /** The value or element expires after this time; 0: never. */
+    /// The TTL of the value or element. 0 never expires.
     pub ttl_ms: u64,
 }
 
@@ -109,30 +107,38 @@ unsafe impl Filled for bruit_write {
     const LEAST: usize = up_to!(bruit_write, ttl_ms);
 }
 
-/// Receives the entries of a collection, and its changes. `entry` is valid during the call only, unless
-/// bruit_entry_ref() keeps it. The rules are those of bruit_event_fn.
+/// Receives an entry or change, which is valid only during the call unless you retain it with bruit_entry_ref(). The
+/// rules of bruit_event_fn apply.
 pub type bruit_entry_fn = Option<unsafe extern "C" fn(entry: *const bruit_entry, user: *mut c_void)>;
 
-/// Opens a collection. Members that open the same kind under the same name share it. What the others have arrives in
-/// the background.
+/// Opens a collection. Members that open the same kind and name share it, and existing data arrives in the
+/// background. On error, nothing is opened and no file changes.
 ///
-/// \param kind BRUIT_DATA_MAP, BRUIT_DATA_SET, BRUIT_DATA_COUNTER, BRUIT_DATA_LOG, BRUIT_DATA_AGREED or BRUIT_DATA_TEXT.
-/// \param name 1 to 255 bytes without control characters.
-/// \param config its options "collection_bytes" and "collection_own_bytes" limit the memory of this collection. NULL: those of the
-///         node. If this node has the collection open already, those of the first opening stay. With the option "window" a counter
-///         has only what was added in this time, as rate limits need it: each addition counts for at least the window, and
-///         for at most a tenth of it longer. Counters with different windows count for themselves, also if they have the
-///         same name. BRUIT_DATA_LOG: "keep_time", "keep_bytes", "keep_events", "keep_of_topic" and "keep_of_member" say which events stay, and
-///         with "one_order" all members get them in the same order. bruit_config_add_rule() says who reads and writes which topics.
-///         Other options have no meaning here. BRUIT_DATA_AGREED has no options here.
+/// Only these settings of `config` apply, and none of them to BRUIT_DATA_AGREED. If the collection is already open
+/// on this node, it keeps the settings that it was first opened with.
+///
+/// - "collection_bytes" and "collection_own_bytes" limit the collection's memory.
+/// - "window" turns a counter into a sliding window for rate limiting. Each increment counts for at least the window
+///   and at most 10% longer. Counters with the same name but different windows are separate.
+/// - "keep_time", "keep_bytes", "keep_events", "keep_of_topic" and "keep_of_member" set a log's retention.
+/// - "one_order" gives a log total order.
+/// - bruit_config_add_rule() sets a log's access rules.
+///
+/// \param kind one of BRUIT_DATA_*.
+/// \param name 1 to 255 bytes, without control characters.
+/// \param config the settings above, or NULL to use the node's.
 /// \param out receives the collection. Close it with bruit_data_close().
-/// \return BRUIT_OK; BRUIT_E_STATE: the node does not run, or has the name open as another kind; BRUIT_E_UNSUPPORTED:
-///         membership = partial; BRUIT_E_INVALID: a malformed name, an unknown kind, a window for no counter, or the
-///         option "max_message" is below 1 MiB; BRUIT_E_LIMIT: this node has 1,024 collections open, or agreed keys under 32 names. With
-///         BRUIT_DATA_AGREED also BRUIT_E_STATE: the option "quorum" names no voters. With the option "data_dir" also
-///         BRUIT_E_IO; BRUIT_E_BUSY: another node uses that directory; BRUIT_E_CORRUPT: the file there is of something
-///         else; BRUIT_E_UNSUPPORTED: a later version of bruit wrote the file. After an error nothing is open, and no
-///         file has changed.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_STATE: the node is not running, the name is open as another kind, or the kind is
+///           BRUIT_DATA_AGREED and the option "quorum" names no voters.
+///         - BRUIT_E_UNSUPPORTED: the node has membership = partial, or a later version of bruit wrote the file in
+///           "data_dir".
+///         - BRUIT_E_INVALID: the name is malformed, the kind is unknown, "window" is set for a kind other than a
+///           counter, or the option "max_message" is below 1 MiB.
+///         - BRUIT_E_LIMIT: this node already has 1,024 collections open, or 32 of the kind BRUIT_DATA_AGREED.
+///         - BRUIT_E_IO: "data_dir" cannot be read or written.
+///         - BRUIT_E_BUSY: another node is using "data_dir".
+///         - BRUIT_E_CORRUPT: the file in "data_dir" holds something else.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_open(
     node: *mut bruit_node,
@@ -143,7 +149,7 @@ pub unsafe extern "C" fn bruit_data_open(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, NULL or valid, as the caller promises.
+        // SAFETY: NULL or a string, NULL or valid, as the caller promises.
         let (name, out) = unsafe { (text("name", name)?, Out::new("out", out)?) };
         let settings = if config.is_null() { None } else { Some(settings_of(config)?) };
         let (options, rules) = settings.map(|settings| (settings.config, settings.rules)).unzip();
@@ -160,14 +166,15 @@ pub unsafe extern "C" fn bruit_data_open(
     })
 }
 
-/// Closes a collection at this node. The call does not wait for other members: this node's writes are handed over in
-/// the background, and a WARNING event says if no replica takes them. Callbacks that were
-/// subscribed with this handle end as by bruit_node_unsubscribe(), which waits for a call that another thread is
-/// making. If another thread waits in bruit_data_wait() with this handle, it gets BRUIT_E_CANCELED. What the handle
-/// holds by bruit_data_claim() is given back, and a thread that waits in that function gets BRUIT_E_CANCELED.
+/// Closes a collection on this node without waiting for other members. This node's writes are handed over in the
+/// background, and BRUIT_EVENT_WARNING reports if no replica takes them.
 ///
-/// \return BRUIT_OK; BRUIT_E_HANDLE; BRUIT_E_IO: the handle is closed, but its file in "data_dir" lacks the latest
-///         changes, and bruit_last_error() names it.
+/// Closing releases the handle's locks and cancels its subscriptions. Like bruit_node_unsubscribe(), it blocks while
+/// one of their callbacks is running on another thread. Threads blocked on this handle in bruit_data_wait() or
+/// bruit_data_claim() get BRUIT_E_CANCELED.
+///
+/// \return BRUIT_OK, BRUIT_E_HANDLE, or BRUIT_E_IO if the handle was closed but the final flush of its file in
+///         "data_dir" failed. bruit_last_error() names the file.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_data_close(data: *mut bruit_data) -> c_int {
     guard(|| {
@@ -182,23 +189,28 @@ pub extern "C" fn bruit_data_close(data: *mut bruit_data) -> c_int {
     })
 }
 
-/// Writes a value into a map, adds an element to a set, or adds an event to a log.
+/// Sets a key of a map or agreed collection, adds an element to a set, or appends an event to a log.
 ///
-/// With BRUIT_DATA_LOG the event is in the store of this node when the call returns. BRUIT_E_IO: the store has failed.
-/// bruit_last_error() says what became of the event, and nothing is added any more until the log is opened again.
+/// With BRUIT_DATA_LOG, the event is in this node's store when the call returns. With BRUIT_DATA_AGREED, this
+/// function, bruit_data_write() and bruit_data_delete() block until the voters commit, at most for the option
+/// "quorum_lease".
 ///
-/// With BRUIT_DATA_AGREED this call, bruit_data_write() and bruit_data_delete() wait for the voters, at most as long as
-/// the option "quorum_lease" says. BRUIT_E_NO_QUORUM: no majority of the voters has answered; BRUIT_E_TIMEOUT: they
-/// have not decided in time. After both the write may still be made later.
-///
-/// \param key at most 4 KiB. BRUIT_DATA_AGREED: 1 KiB with the name of the collection, and 16 KiB with the values of
-///         one call. BRUIT_DATA_LOG: a topic, which is a text of at most 64 bytes without control characters.
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \param value at most 256 KiB. For a set NULL, with a `len` of 0.
-/// \param len bytes of `value`, or BRUIT_TEXT.
-/// \return BRUIT_OK; BRUIT_E_TOO_BIG; BRUIT_E_LIMIT: the write needs more memory than the option "collection_bytes" or
-///         "collection_own_bytes" allows; BRUIT_E_UNSUPPORTED: a set has no values, and a counter has bruit_data_add();
-///         BRUIT_E_STATE: the node does not run. After an error nothing has changed.
+/// \param key at most 4 KiB. BRUIT_DATA_AGREED: at most 1 KiB including the collection's name, and 16 KiB for all
+///         the keys and values of one call. BRUIT_DATA_LOG: a topic, at most 64 bytes of UTF-8 without control
+///         characters.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \param value at most 256 KiB. For a set, NULL with a `len` of 0.
+/// \param len the length of `value` in bytes, or BRUIT_TEXT.
+/// \return BRUIT_OK, or an error. Unless noted, an error changes nothing:
+///         - BRUIT_E_TOO_BIG: the key or value is too large.
+///         - BRUIT_E_LIMIT: the write would exceed the option "collection_bytes" or "collection_own_bytes".
+///         - BRUIT_E_UNSUPPORTED: a value was given for a set, or the collection is a counter (use
+///           bruit_data_add()).
+///         - BRUIT_E_STATE: the node is not running.
+///         - BRUIT_E_IO (logs): the store failed. bruit_last_error() says what became of the event. Appends fail
+///           until the log is reopened.
+///         - BRUIT_E_NO_QUORUM, BRUIT_E_TIMEOUT (agreed keys): no majority of the voters responded, or they did not
+///           commit in time. The write may still commit later.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_put(
     data: *mut bruit_data,
@@ -209,7 +221,7 @@ pub unsafe extern "C" fn bruit_data_put(
 ) -> c_int {
     guard(|| {
         let shared = shared_of(data)?;
-        // SAFETY: NULL, or that many bytes, or texts, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or strings, as the caller promises.
         let (key, value) = unsafe { (bytes_or_text("key", key, key_len)?, bytes_or_text("value", value, len)?) };
         match &*shared {
             Shared::Gossiped(set) if set.kind() == CollectionKind::Set && value.is_empty() => set.insert(key, None),
@@ -221,14 +233,15 @@ pub unsafe extern "C" fn bruit_data_put(
     })
 }
 
-/// Adds to a number of a counter, which begins at 0.
+/// Adds to a counter. Every key starts at 0. On error, nothing changes.
 ///
-/// \param key at most 4 KiB. One counter can have many numbers; "" is a key as well.
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \param number may be negative.
-/// \return BRUIT_OK; BRUIT_E_LIMIT: all that this node has added would exceed 64 bits, or as for bruit_data_put();
-///         BRUIT_E_UNSUPPORTED: not a counter; BRUIT_E_TOO_BIG, BRUIT_E_STATE: as for bruit_data_put(). After an error
-///         nothing has changed.
+/// \param key at most 4 KiB. A counter can have many keys, including "".
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \param number the amount, which may be negative.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_LIMIT: this node's contribution would overflow 64 bits, or as for bruit_data_put().
+///         - BRUIT_E_UNSUPPORTED: the collection is not a counter.
+///         - BRUIT_E_TOO_BIG, BRUIT_E_STATE: as for bruit_data_put().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_add(
     data: *mut bruit_data,
@@ -238,23 +251,25 @@ pub unsafe extern "C" fn bruit_data_add(
 ) -> c_int {
     guard(|| {
         let shared = shared_of(data)?;
-        // SAFETY: NULL, or that many bytes, or a text, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
         let key = unsafe { bytes_or_text("key", key, key_len) }?;
         shared.gossiped("numbers to add to")?.add(key, number).map(|_| 0)
     })
 }
 
-/// Deletes a key of a map, or an element of a set. A value that another member writes at the same time stays. With
-/// BRUIT_DATA_AGREED it deletes the value, and a member that holds the key goes on holding it.
+/// Deletes a key of a map or an element of a set. A concurrent write by another member survives. With
+/// BRUIT_DATA_AGREED, this deletes the value but does not release the key's lock.
 ///
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \return 1; 0: there was no such key; BRUIT_E_UNSUPPORTED: a counter, whose numbers can only be added to, or a log;
-///         BRUIT_E_STATE: the node does not run. After an error nothing has changed.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \return 1 if the key was deleted, 0 if it did not exist, or:
+///         - BRUIT_E_UNSUPPORTED: the collection is a counter or a log. Nothing changed.
+///         - BRUIT_E_STATE: the node is not running. Nothing changed.
+///         - BRUIT_E_NO_QUORUM, BRUIT_E_TIMEOUT: as for bruit_data_put().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_delete(data: *mut bruit_data, key: *const c_void, key_len: usize) -> c_int {
     guard(|| {
         let shared = shared_of(data)?;
-        // SAFETY: NULL, or that many bytes, or a text, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
         let key = unsafe { bytes_or_text("key", key, key_len) }?;
         match &*shared {
             Shared::Gossiped(collection) => collection.delete(key).map(|deleted| deleted.is_some().into()),
@@ -264,14 +279,11 @@ pub unsafe extern "C" fn bruit_data_delete(data: *mut bruit_data, key: *const c_
     })
 }
 
-/// Makes several writes at once: all of them, or none. No call on this node sees only a part of them. Another member
-/// may, for a moment. To add many events to a log like this is much faster than one after another.
+/// Applies a batch of writes atomically on this node: all succeed or none does, and no local call sees a partial
+/// batch. Another member may briefly see part of a batch, except in a log. Batching is much faster than appending
+/// events to a log one by one.
 ///
-/// A map whose values are sets, counters or maps is one collection of the inner kind. A key has two parts with a NUL byte
-/// between them: "ann\0apple". So bruit_data_list() reads one value by its prefix "ann\0", and BRUIT_WRITE_PREFIX deletes
-/// it. Should the first part have bytes of the values 0 or 1, write 1 1 and 1 2 instead of them.
-///
-/// This replaces a value only if it is still the one that was read here, and lets the new one expire after a minute:
+/// This example replaces a value only if it is unchanged locally, and gives the new value a TTL of one minute:
 ///
 ///     bruit_write write = {0};
 ///     write.size = sizeof write;
@@ -282,11 +294,16 @@ pub unsafe extern "C" fn bruit_data_delete(data: *mut bruit_data, key: *const c_
 ///     write.ttl_ms = 60000;
 ///     rc = bruit_data_write(data, &write, 1, NULL);
 ///
-/// \param writes are applied in their order. Versions are compared before the first of them is applied.
-/// \param ticket receives a number for bruit_data_wait(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_CHANGED: with BRUIT_WRITE_IF or BRUIT_WRITE_IF_LOCAL, a key has another version; and the
-///         errors of bruit_data_put(), bruit_data_add() and bruit_data_delete(). After an error nothing has changed,
-///         and bruit_last_error() names the write.
+/// A nested collection (a map of sets, counters or maps) is one collection of the inner kind, whose keys join the
+/// outer and inner key with a NUL: "ann\0apple". List one nested value with bruit_data_list() and the prefix
+/// "ann\0", and delete it with BRUIT_WRITE_PREFIX. In the outer key, escape byte 0 as the bytes 1 1, and byte 1 as 1
+/// 2.
+///
+/// \param writes applied in order. All versions are compared before the first write is applied.
+/// \param ticket receives a ticket for bruit_data_wait(). May be NULL.
+/// \return BRUIT_OK, the errors of bruit_data_put(), bruit_data_add() and bruit_data_delete(), or BRUIT_E_CHANGED if
+///         a conditional write found another version. An error changes nothing, except as noted for
+///         bruit_data_put(), and bruit_last_error() names the failed write.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_write(
     data: *mut bruit_data,
@@ -310,22 +327,28 @@ pub unsafe extern "C" fn bruit_data_write(
     })
 }
 
-/// Waits until other members have a write, and all writes that this node made before it.
+/// Blocks until other members have acknowledged a write and all of this node's earlier writes. For a CRDT, an
+/// acknowledgement means that the write is in the member's memory, not necessarily on its disk.
 ///
 ///     bruit_data_put(data, "color", BRUIT_TEXT, "red", BRUIT_TEXT);
 ///     if (bruit_data_wait(data, 0, BRUIT_MAJORITY, 1000) == BRUIT_OK)
-///         puts("color is red, even if this machine breaks now");
+///         puts("a majority of the replicas has the write");
 ///
-/// With BRUIT_DATA_AGREED a write needs no wait. There this call brings this node's copy up to date: afterwards it
-/// contains all that was decided before the call, whoever has written it. `copies` has to be BRUIT_MAJORITY.
+/// With BRUIT_DATA_AGREED, writes are already committed, and this function is a read barrier instead: afterwards the
+/// local replica contains every write, by any member, that was committed before the call. `copies` must be
+/// BRUIT_MAJORITY.
 ///
-/// \param ticket the number that bruit_data_write() returned; 0: all that this node has written so far.
-/// \param copies how many other members must have it, or BRUIT_MAJORITY or BRUIT_ALL. These two count over the replica
-///         set, which includes members that are down, and which a node whose seeds have not answered does not know.
-/// \param timeout_ms 0 = only check, -1 = for ever.
-/// \return BRUIT_OK; BRUIT_E_TIMEOUT: fewer members have confirmed it so far, and more may have it; BRUIT_E_CANCELED:
-///         the collection was closed or the node was stopped meanwhile; BRUIT_E_INVALID: there is no such write;
-///         BRUIT_E_STATE: the node does not run; BRUIT_E_NO_QUORUM: no majority of the voters has answered.
+/// \param ticket a ticket from bruit_data_write(), or 0 for everything that this node has written so far.
+/// \param copies the number of other members that must acknowledge, BRUIT_MAJORITY or BRUIT_ALL. The last two count
+///         over the replica set, which includes members that are down. A node does not know that set until its seeds
+///         have responded.
+/// \param timeout_ms 0 polls; -1 blocks indefinitely.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_TIMEOUT: too few members have acknowledged so far, although more may have the write.
+///         - BRUIT_E_CANCELED: the collection was closed or the node stopped during the call.
+///         - BRUIT_E_INVALID: the ticket is unknown.
+///         - BRUIT_E_STATE: the node is not running.
+///         - BRUIT_E_NO_QUORUM: no majority of the voters responded.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_data_wait(data: *mut bruit_data, ticket: u64, copies: c_int, timeout_ms: c_int) -> c_int {
     guard(|| {
@@ -333,18 +356,18 @@ pub extern "C" fn bruit_data_wait(data: *mut bruit_data, ticket: u64, copies: c_
             (Shared::Gossiped(collection), copies) => collection.wait(ticket, copies, wait(timeout_ms)?),
             (Shared::Log(log), copies) => log.wait(ticket, copies, wait(timeout_ms)?),
             (Shared::Agreed(keys), Copies::Majority) => keys.refresh(wait(timeout_ms)?),
-            _ => Err(invalid(format!("copies is {copies}: expected BRUIT_MAJORITY, which decides about agreed keys"))),
+            _ => Err(invalid(format!("copies is {copies}: expected BRUIT_MAJORITY for BRUIT_DATA_AGREED"))),
         }
         .map(|()| 0)
     })
 }
 
-/// Reads a key from this node's copy. This takes about 100 nanoseconds.
+/// Reads a key from the local replica. With BRUIT_DATA_AGREED, a locked key exists even if it has no value.
 ///
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \param out receives the entry. Release it with bruit_entry_unref(). May be NULL, to ask whether the key is there.
-/// \return 1; 0: there is no such key, and `out` is not written. With BRUIT_DATA_AGREED a key that a member holds is
-///         there, also without a value. BRUIT_E_UNSUPPORTED: a log, which bruit_data_on_entry() reads.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \param out receives the entry. Release it with bruit_entry_unref(). May be NULL to test for existence.
+/// \return 1 if the key exists, 0 if not (`out` is untouched), or BRUIT_E_UNSUPPORTED for a log (use
+///         bruit_data_on_entry()).
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_get(
     data: *const bruit_data,
@@ -354,7 +377,7 @@ pub unsafe extern "C" fn bruit_data_get(
 ) -> c_int {
     guard(|| {
         let shared = shared_of(data)?;
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
         let (key, out) = unsafe { (bytes_or_text("key", key, key_len)?, Out::optional(out)) };
         let found = match &*shared {
             Shared::Gossiped(collection) => collection.read(key, |view| out.put_with(|| Entry::put(&view).give()))?,
@@ -365,7 +388,7 @@ pub unsafe extern "C" fn bruit_data_get(
     })
 }
 
-/// Reads all keys that begin with a prefix from this node's copy, in the order of their bytes.
+/// Lists the local replica's entries whose keys start with a prefix, in bytewise order.
 ///
 ///     bruit_entries *users;
 ///     bruit_data_list(data, "user/", BRUIT_TEXT, &users);
@@ -373,10 +396,10 @@ pub unsafe extern "C" fn bruit_data_get(
 ///         puts(bruit_entries_at(users, n)->key);
 ///     bruit_entries_free(users);
 ///
-/// \param prefix NULL with a `prefix_len` of 0: all keys.
-/// \param prefix_len bytes of `prefix`, or BRUIT_TEXT.
+/// \param prefix NULL with a `prefix_len` of 0 matches every key.
+/// \param prefix_len the length of `prefix` in bytes, or BRUIT_TEXT.
 /// \param out receives the entries. Free them with bruit_entries_free().
-/// \return BRUIT_OK, also if there are none; BRUIT_E_UNSUPPORTED: a log, which bruit_data_on_entry() reads.
+/// \return BRUIT_OK, even if nothing matches, or BRUIT_E_UNSUPPORTED for a log (use bruit_data_on_entry()).
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_list(
     data: *const bruit_data,
@@ -386,7 +409,7 @@ pub unsafe extern "C" fn bruit_data_list(
 ) -> c_int {
     guard(|| {
         let shared = shared_of(data)?;
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
         let (prefix, out) = unsafe { (bytes_or_text("prefix", prefix, prefix_len)?, Out::new("out", out)?) };
         out.put(bruit_entries::give(match &*shared {
             Shared::Gossiped(collection) => collection.read_all(prefix, |view| Entry::put(&view))?,
@@ -397,14 +420,13 @@ pub unsafe extern "C" fn bruit_data_list(
     })
 }
 
-/// Reads all values that members wrote to one key at the same time, the latest first. bruit_data_get() returns only
-/// that one. A program can merge them, and write the result: that replaces them all. For a counter these are the parts
-/// that members have added.
+/// Lists a key's siblings: the values that members wrote concurrently, latest first. bruit_data_get() returns only
+/// the latest. To resolve the conflict, merge them and write the result, which replaces them all. For a counter,
+/// this lists each member's contribution.
 ///
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
 /// \param out receives the values. Free them with bruit_entries_free().
-/// \return BRUIT_OK, also if there are none; BRUIT_E_UNSUPPORTED: a log, or BRUIT_DATA_AGREED, where a key has one
-///         value.
+/// \return BRUIT_OK, even if there are none, or BRUIT_E_UNSUPPORTED for a log or BRUIT_DATA_AGREED.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_siblings(
     data: *const bruit_data,
@@ -414,7 +436,7 @@ pub unsafe extern "C" fn bruit_data_siblings(
 ) -> c_int {
     guard(|| {
         let shared = shared_of(data)?;
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
         let (key, out) = unsafe { (bytes_or_text("key", key, key_len)?, Out::new("out", out)?) };
         let siblings = shared.gossiped("siblings")?.siblings(key)?;
         out.put(bruit_entries::give(siblings.iter().map(|one| Entry::put(&one.view())).collect()));
@@ -422,9 +444,9 @@ pub unsafe extern "C" fn bruit_data_siblings(
     })
 }
 
-/// Watches a collection: reports the keys that are there, then BRUIT_ENTRY_READY, and from then on every change. The
-/// writes of this node are reported as well. If a key changes several times before the callback gets to it, it is
-/// reported once, with its latest value. Of a log, every event is reported once, in the order of this node's copy.
+/// Watches a collection. It reports the existing entries, then BRUIT_ENTRY_READY, then every change, including this
+/// node's own. Changes to one key that the callback has not yet seen are coalesced into the latest. A log reports
+/// every event once, in the order of the local replica.
 ///
 ///     void on_entry(const bruit_entry *entry, void *user) {
 ///         if (entry->kind == BRUIT_ENTRY_PUT)
@@ -433,18 +455,17 @@ pub unsafe extern "C" fn bruit_data_siblings(
 ///             printf("%s is gone\n", (const char *)entry->key);
 ///     }
 ///
-/// \param prefix report only keys, or topics, that begin with it. NULL with a `prefix_len` of 0: all.
-/// \param prefix_len bytes of `prefix`, or BRUIT_TEXT.
-/// \param from 0, or the `position` of an entry that an earlier callback received: then only what has changed since is
-///         reported, and the last change before may be reported again. A position is known for the last 4,096 changes,
-///         and as long as this node has the collection open. Otherwise the first entry is a BRUIT_ENTRY_GAP.
-///         BRUIT_DATA_LOG: a position is known as long as the store keeps the event before it, also after a restart. It
-///         has no meaning at other members. BRUIT_DATA_AGREED has no positions.
+/// To resume, pass an entry's `position` as `from`. Only later changes are reported, although the last one before
+/// them may repeat. A position is valid for the last 4,096 changes, while the collection stays open on this node;
+/// otherwise the first entry is BRUIT_ENTRY_GAP. In a log, a position is valid while the store retains the event
+/// before it, even across restarts, but only on this member. BRUIT_DATA_AGREED has no positions.
+///
+/// \param prefix report only keys or topics with this prefix. NULL with a `prefix_len` of 0 matches all.
+/// \param prefix_len the length of `prefix` in bytes, or BRUIT_TEXT.
+/// \param from a position to resume from, or 0 to start with the existing entries.
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node does not run.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_on_entry(
     data: *mut bruit_data,
@@ -458,7 +479,7 @@ pub unsafe extern "C" fn bruit_data_on_entry(
 ) -> c_int {
     guard(|| {
         let shared = shared_of(data)?;
-        // SAFETY: NULL, or that many bytes, or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
         let (prefix, subscription) =
             unsafe { (bytes_or_text("prefix", prefix, prefix_len)?, Out::optional(subscription)) };
         let id = report_to(callback, user, free_fn, |report| match &*shared {
@@ -502,7 +523,7 @@ pub fn reporter(
 
 static SHARED: Slab<Shared> = Slab::new(5, "data", "bruit_data_open()");
 
-/// What a handle stands for.
+/// The collection behind a handle.
 pub enum Shared {
     Gossiped(Collection),
     Log(EventLog),
@@ -529,7 +550,7 @@ fn shared_of(data: *const bruit_data) -> Result<Arc<Shared>> {
     SHARED.get(data.addr())
 }
 
-/// Calls `f` with a collection that gossip replicates. The other kinds have no such `what`.
+/// Calls `f` with a CRDT. For other kinds, fails with an error that names `what` they lack.
 pub fn with_gossiped<T>(data: *const bruit_data, what: &str, f: impl FnOnce(&Collection) -> Result<T>) -> Result<T> {
     f(shared_of(data)?.gossiped(what)?)
 }
@@ -539,13 +560,13 @@ pub fn with_agreed<T>(data: *const bruit_data, f: impl FnOnce(&Agreed) -> Result
     match &*shared_of(data)? {
         Shared::Agreed(keys) => f(keys),
         _ => {
-            let text = "only a majority can say who holds a key: expected a collection of the kind BRUIT_DATA_AGREED";
+            let text = "locks and elections need consensus: expected a BRUIT_DATA_AGREED collection";
             Err(Error::new(Code::Unsupported, text))
         }
     }
 }
 
-/// Calls `f` with what a handle stands for.
+/// Calls `f` with the collection behind a handle.
 pub fn with_shared<T>(data: *const bruit_data, f: impl FnOnce(&Shared) -> Result<T>) -> Result<T> {
     f(&*shared_of(data)?)
 }
@@ -555,7 +576,7 @@ pub fn with_log<T>(data: *const bruit_data, f: impl FnOnce(&EventLog) -> Result<
     match &*shared_of(data)? {
         Shared::Log(log) => f(log),
         _ => {
-            let text = "only event logs have readers with names: expected a collection of the kind BRUIT_DATA_LOG";
+            let text = "this operation needs an event log: expected a BRUIT_DATA_LOG collection";
             Err(Error::new(Code::Unsupported, text))
         }
     }
@@ -588,15 +609,16 @@ fn copies_of(copies: c_int) -> Result<Copies> {
     }
 }
 
-/// Converts all writes, or says which one is wrong. What `f` returns leads to the caller's memory, not to the copy that
-/// it gets.
+/// Converts a batch, naming the first invalid write. The results borrow from the caller's memory, not from the copy
+/// that `f` receives.
 fn convert<T>(writes: &FilledArray<'_, bruit_write>, f: impl Fn(&bruit_write) -> Result<T>) -> Result<Vec<T>> {
     let name = |n: usize, e: Error| Error { text: format!("writes[{n}]: {}", e.text), ..e };
     let of = |n: usize| f(&writes.get(n)?).map_err(|e| if writes.len() == 1 { e } else { name(n, e) });
     (0..writes.len()).map(of).collect()
 }
 
-/// # Safety Its pointers are NULL or lead to texts or bytes that do not change during `'a`.
+/// # Safety
+/// The pointers in `write` are NULL or point to strings or bytes that are not modified during `'a`.
 unsafe fn agreed_write_of<'a>(write: &bruit_write) -> Result<AgreedWrite<'a>> {
     let &bruit_write { flags, number, version, ttl_ms, .. } = write;
     check_flags!(flags, BRUIT_WRITE_DELETE | BRUIT_WRITE_IF)?;
@@ -604,26 +626,27 @@ unsafe fn agreed_write_of<'a>(write: &bruit_write) -> Result<AgreedWrite<'a>> {
     let (key, value) =
         unsafe { (bytes_or_text("key", write.key, write.key_len)?, bytes_or_text("value", write.value, write.len)?) };
     let (deletes, is_conditional) = (flags & BRUIT_WRITE_DELETE != 0, flags & BRUIT_WRITE_IF != 0);
-    // An argument without an effect is a mistake of the caller.
+    // Reject fields that would be ignored: they indicate a caller's bug.
     if number != 0 || ttl_ms != 0 {
         return Err(invalid(format!(
-            "number is {number}, ttl_ms is {ttl_ms}: expected 0, because agreed keys have neither"
+            "number is {number}, ttl_ms is {ttl_ms}: expected 0, because agreed keys support neither"
         )));
     }
     if deletes && !value.is_empty() {
         return Err(invalid(format!("len is {}: expected 0, because this write deletes the key", value.len())));
     }
     if version != 0 && !is_conditional {
-        return Err(invalid(format!("version is {version}: expected 0, or the flag BRUIT_WRITE_IF as well")));
+        return Err(invalid(format!("version is {version}: expected 0, unless flags includes BRUIT_WRITE_IF")));
     }
     Ok(AgreedWrite::new(key, (!deletes).then_some(value)).if_version(is_conditional.then_some(version)))
 }
 
-/// # Safety Its pointers are NULL or lead to texts or bytes that do not change during `'a`.
+/// # Safety
+/// As for `agreed_write_of`.
 unsafe fn write_of<'a>(kind: CollectionKind, write: &bruit_write) -> Result<Write<'a>> {
     let &bruit_write { flags, number, version, ttl_ms, .. } = write;
     if flags & BRUIT_WRITE_IF != 0 {
-        let text = "BRUIT_WRITE_IF needs a majority: expected the kind BRUIT_DATA_AGREED, or BRUIT_WRITE_IF_LOCAL";
+        let text = "BRUIT_WRITE_IF needs consensus: expected a BRUIT_DATA_AGREED collection, or BRUIT_WRITE_IF_LOCAL";
         return Err(Error::new(Code::Unsupported, text));
     }
     check_flags!(flags, BRUIT_WRITE_DELETE | BRUIT_WRITE_PREFIX | BRUIT_WRITE_IF_LOCAL)?;
@@ -642,16 +665,16 @@ unsafe fn write_of<'a>(kind: CollectionKind, write: &bruit_write) -> Result<Writ
         CollectionKind::Counter if value.is_empty() => Operation::Add(number),
         _ => Operation::Put(value),
     };
-    // An argument without an effect is a mistake of the caller.
+    // Reject fields that would be ignored: they indicate a caller's bug.
     if number != 0 && !matches!(operation, Operation::Add(_)) {
-        return Err(invalid(format!("number is {number}: expected 0, because this write adds nothing to a counter")));
+        return Err(invalid(format!("number is {number}: expected 0, because this write is not a counter increment")));
     }
     if !value.is_empty() && flags & BRUIT_WRITE_DELETE != 0 {
         return Err(invalid(format!("len is {}: expected 0, because this write deletes the key", value.len())));
     }
     let is_conditional = flags & BRUIT_WRITE_IF_LOCAL != 0;
     if version != 0 && !is_conditional {
-        return Err(invalid(format!("version is {version}: expected 0, or the flag BRUIT_WRITE_IF_LOCAL as well")));
+        return Err(invalid(format!("version is {version}: expected 0, unless flags includes BRUIT_WRITE_IF_LOCAL")));
     }
     let mut converted = Write::new(key, operation);
     converted.life = (ttl_ms > 0).then(|| Duration::from_millis(ttl_ms));
@@ -659,20 +682,20 @@ unsafe fn write_of<'a>(kind: CollectionKind, write: &bruit_write) -> Result<Writ
     Ok(converted)
 }
 
-/// An event to be added, with its topic.
+/// The topic and payload of an event to append.
 ///
 /// # Safety
-/// The pointers of `write` are NULL or lead to texts or bytes that do not change during `'a`.
+/// As for `agreed_write_of`.
 unsafe fn event_of<'a>(write: &bruit_write) -> Result<(&'a str, &'a [u8])> {
     let &bruit_write { flags, number, version, ttl_ms, .. } = write;
     check_flags!(flags, BRUIT_WRITE_DELETE | BRUIT_WRITE_IF | BRUIT_WRITE_IF_LOCAL)?;
     if flags != 0 {
         return Err(unsupported("keys to delete or to compare: expected flags of 0"));
     }
-    // An argument without an effect is a mistake of the caller.
+    // Reject fields that would be ignored: they indicate a caller's bug.
     if number != 0 || version != 0 || ttl_ms != 0 {
         let text = format!(
-            "number is {number}, version is {version}, ttl_ms is {ttl_ms}: expected 0, because events have none"
+            "number is {number}, version is {version}, ttl_ms is {ttl_ms}: expected 0, because events support none"
         );
         return Err(invalid(text));
     }

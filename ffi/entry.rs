@@ -1,5 +1,5 @@
-//! Entries of collections in the form that C reads. Each one is a single piece of memory that counts its references,
-//! whether it was read, listed or watched.
+//! The C representation of collection entries. Each entry is one reference-counted allocation, whether it comes from a
+//! read, a listing or a watch.
 
 use std::alloc::{self, Layout};
 use std::ffi::{c_char, c_void};
@@ -13,68 +13,68 @@ use bruit_core::runtime::{Blob, Change, EntryView};
 use crate::convert::invalid;
 use crate::error::{guard, guard_or, guard_ptr};
 
-/// bruit_entry.kind: the key has this value now.
+/// bruit_entry.kind: the key has this value.
 pub const BRUIT_ENTRY_PUT: u32 = 1;
-/// bruit_data_on_entry(): the key was deleted, or its value has expired.
+/// bruit_data_on_entry(): the key was deleted or has expired.
 pub const BRUIT_ENTRY_GONE: u32 = 2;
-/// bruit_data_on_entry(): all that was there has been reported, with what the other members had. From now on changes
-/// are reported. There is no key.
+/// bruit_data_on_entry(): the initial contents, including what other members had, have been reported, and changes
+/// follow. It has no key.
 pub const BRUIT_ENTRY_READY: u32 = 3;
-/// bruit_data_on_entry(): it is not known any more what has changed since the position `from`. Forget what earlier
-/// calls reported: all that is there follows. There is no key. With BRUIT_DATA_LOG: events are missing at this place.
-/// `number` says how many; 0: this is unknown.
+/// bruit_data_on_entry(): the changes since position `from` are no longer known. Discard your state; the full
+/// contents follow. In an event log: `number` events are missing here, or an unknown number if it is 0. It has no
+/// key.
 pub const BRUIT_ENTRY_GAP: u32 = 4;
 
-/// A bit of bruit_entry.flags: this node wrote the value. With BRUIT_IS_HELD: this handle holds the key.
+/// bruit_entry.flags: this node wrote the value. With BRUIT_IS_HELD: this handle holds the lock.
 pub const BRUIT_IS_OWN: u32 = 1;
-/// BRUIT_DATA_AGREED: `member` holds the key, by bruit_data_claim(). `number` is its fence.
+/// BRUIT_DATA_AGREED: `member` holds the key's lock (bruit_data_claim()), and `number` is its fencing token.
 pub const BRUIT_IS_HELD: u32 = 2;
-/// BRUIT_DATA_AGREED: the value was written before a majority of the voters was lost. Later writes may have been lost
-/// with them.
+/// BRUIT_DATA_AGREED: the value predates the loss of a majority of the voters, so later writes may have been lost.
 pub const BRUIT_IS_OLD: u32 = 4;
 
-/// One key of a collection, or one event of a log. It never changes, and may outlive the collection and the node.
+/// An entry of a collection or an event of a log. It is immutable and may outlive its collection and node.
 #[repr(C)]
 pub struct bruit_entry {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** BRUIT_ENTRY_*. */
+    /// One of BRUIT_ENTRY_*.
     pub kind: u32,
-    /** Bits BRUIT_IS_*. */
+    /// BRUIT_IS_* flags.
     pub flags: u32,
-    /** Always BRUIT_OK. */
+    /// Always BRUIT_OK.
     pub status: i32,
-    /** The key, the element of a set, or the topic of an event. A NUL follows it, which `key_len` does not count. Never NULL. */
+    /// The key, set element or event topic, followed by a NUL that `key_len` excludes. Never NULL.
     pub key: *const c_void,
-    /** The value, the data of an event, or "". A NUL follows it, which `len` does not count. Never NULL. */
+    /// The value, event payload or "", followed by a NUL that `len` excludes. Never NULL.
     pub value: *const c_void,
-    /** Bytes of `key`. */
+    /// The length of `key` in bytes.
     pub key_len: usize,
-    /** Bytes of `value`. */
+    /// The length of `value` in bytes.
     pub len: usize,
-    /** The member that wrote the value, or one that added to the counter; "" if unknown. BRUIT_IS_HELD: the holder. */
+    /// The value's writer, one of a counter's contributors, or "" if unknown. With BRUIT_IS_HELD, the holder.
     pub member: *const c_char,
-    /** BRUIT_DATA_COUNTER: the sum of all that members have added. With BRUIT_IS_HELD: the fence of the holder. BRUIT_ENTRY_GAP: how many events are missing. */
+    /// A counter's total. With BRUIT_IS_HELD, the fencing token. For BRUIT_ENTRY_GAP, the number of missing events.
     pub number: i64,
-    /** The version of the value, the same at all members. A later write has a higher one. BRUIT_DATA_LOG: the event's number among those of its `writer`. */
+    /// The value's version, which is the same on every member and higher for later writes. In a log, the event's
+    /// sequence number within its `writer`.
     pub version: u64,
-    /** In a callback: from here a later bruit_data_on_entry() goes on. 0 stands for the beginning. */
+    /// In a callback, the cursor from which a later bruit_data_on_entry() resumes. 0 is the beginning.
     pub position: u64,
-    /** BRUIT_DATA_LOG: a random number of the member's copy that wrote the event. With `version` it names the event: the same at all members, and never used twice. Otherwise 0. */
+    /// In a log, the random ID of the replica that wrote the event; otherwise 0. With `version` it forms the event's
+    /// ID, which is the same on every member and never reused.
     pub writer: u64,
-    /** BRUIT_DATA_LOG: when the event was written, in milliseconds since 1970, by the clock of its member. Otherwise 0. */
+    /// In a log, when the event was written, in Unix milliseconds on the writer's clock; otherwise 0.
     pub created_ms: u64,
 }
 
-/// The entries of a collection at one moment. A snapshot never changes. Several threads may use it at once, and it may
-/// outlive its node.
+/// An immutable snapshot of a collection's entries. It is thread-safe and may outlive its node.
 pub struct bruit_entries {
     entries: Box<[Entry]>,
 }
 
-/// Keeps an entry until bruit_entry_unref(), without a copy.
+/// Retains an entry, without copying it, until bruit_entry_unref().
 ///
-/// \return the same entry; NULL for NULL.
+/// \return `entry`, which may be NULL.
 #[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_entry_ref(entry: *const bruit_entry) -> *const bruit_entry {
@@ -86,8 +86,8 @@ pub unsafe extern "C" fn bruit_entry_ref(entry: *const bruit_entry) -> *const br
     entry
 }
 
-/// Releases an entry that bruit_data_get() or bruit_entry_ref() returned. NULL is allowed. Releasing an entry too often
-/// is undefined.
+/// Releases an entry from bruit_data_get(), bruit_text_read() or bruit_entry_ref(). NULL is a no-op. Releasing more
+/// references than you hold is undefined behavior.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_entry_unref(entry: *const bruit_entry) {
     if let Some(place) = NonNull::new(entry.cast_mut()) {
@@ -96,16 +96,15 @@ pub unsafe extern "C" fn bruit_entry_unref(entry: *const bruit_entry) {
     }
 }
 
-/// How many entries a snapshot has; 0 for NULL.
+/// Returns the number of entries in a snapshot; 0 for NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_entries_len(entries: *const bruit_entries) -> usize {
     // SAFETY: NULL or a snapshot, as the caller promises.
     guard_or(0, || Ok(unsafe { snapshot(entries) }?.len()))
 }
 
-/// The entry at `index`. It belongs to the snapshot: bruit_entry_ref() keeps it for longer.
-///
-/// \return the entry; NULL if `index` is not less than bruit_entries_len().
+/// Returns the entry at `index`, or NULL if `index` is out of range. The entry is borrowed from the snapshot; retain
+/// it with bruit_entry_ref().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_entries_at(entries: *const bruit_entries, index: usize) -> *const bruit_entry {
     guard_ptr(|| {
@@ -118,8 +117,8 @@ pub unsafe extern "C" fn bruit_entries_at(entries: *const bruit_entries, index: 
     })
 }
 
-/// Frees a snapshot, and the entries that bruit_entry_ref() does not keep. NULL is allowed. Freeing a snapshot twice is
-/// undefined.
+/// Frees a snapshot and those of its entries that you have not retained. NULL is a no-op. A double free is undefined
+/// behavior.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_entries_free(entries: *mut bruit_entries) {
     guard(|| {
@@ -134,7 +133,9 @@ pub unsafe extern "C" fn bruit_entries_free(entries: *mut bruit_entries) {
 unsafe fn snapshot<'a>(entries: *const bruit_entries) -> Result<&'a [Entry]> {
     // SAFETY: NULL or a snapshot that is not freed meanwhile, as the caller promises.
     let entries = unsafe { entries.as_ref() };
-    entries.map(|all| &*all.entries).ok_or_else(|| invalid("entries is NULL: expected what bruit_data_list() gave"))
+    entries
+        .map(|all| &*all.entries)
+        .ok_or_else(|| invalid("entries is NULL: expected a snapshot from bruit_data_list()"))
 }
 
 impl bruit_entries {
@@ -146,15 +147,14 @@ impl bruit_entries {
 /// A reference to an entry.
 pub struct Entry(NonNull<Held>);
 
-/// Values up to this size are copied. Sharing one takes as long as copying about that many bytes. The shortest ones must be
-/// copied, because they lie in their `Blob` and move with it.
+/// Values up to this size are copied, which costs about as much as sharing them. The shortest must be copied,
+/// because they are stored inline in their `Blob` and move with it.
 const COPIED_MAX: usize = 256;
 
-/// What is at the address of an entry. The texts follow it, each with a NUL: the key, a short value, and the member's
-/// name.
+/// The header of an entry's allocation. The key, a short value and the member's name follow it, each NUL-terminated.
 #[repr(C)]
 struct Held {
-    /// First, so that its address is that of the whole.
+    /// Must be first, so that a pointer to it is a pointer to the whole struct.
     shown: bruit_entry,
     refs: AtomicUsize,
     /// Keeps a long value, which `shown.value` points to. A short one is copied and follows the key.
@@ -163,7 +163,7 @@ struct Held {
     layout: Layout,
 }
 
-// SAFETY: an entry never changes after it was made, and owns what its pointers lead to.
+// SAFETY: an entry never changes after it was made, and owns what its pointers point to.
 unsafe impl Send for Entry {}
 // SAFETY: as above.
 unsafe impl Sync for Entry {}
@@ -195,7 +195,7 @@ impl Entry {
             Change::Put(entry) => Entry::with_value(&entry.view(), position),
             Change::Gone(key) => Entry::bare(BRUIT_ENTRY_GONE, key, position),
             Change::Ready => Entry::bare(BRUIT_ENTRY_READY, &[], position),
-            // Core has no other, and a later one would mean that something was missed.
+            // The core has no other variants. Treat a future one as a gap.
             _ => Entry::bare(BRUIT_ENTRY_GAP, &[], position),
         }
     }
@@ -262,7 +262,7 @@ impl Entry {
         self.0.as_ptr().cast()
     }
 
-    /// Gives this reference to the application.
+    /// Transfers this reference to the application.
     pub fn give(self) -> *const bruit_entry {
         mem::ManuallyDrop::new(self).as_ptr()
     }

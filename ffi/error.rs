@@ -1,4 +1,4 @@
-//! Errors at the C border: the codes and their table, the last error of each thread, and the guard around every call.
+//! Error codes, the thread-local last error, and the guard that keeps panics from unwinding into C.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -15,88 +15,88 @@ use crate::convert::c_string;
 pub const BRUIT_OK: c_int = 0;
 /// An argument is NULL, out of range or malformed.
 pub const BRUIT_E_INVALID: c_int = -1;
-/// The handle is NULL, was not made by bruit, or was freed.
+/// The handle is NULL, already freed, or not a bruit handle.
 pub const BRUIT_E_HANDLE: c_int = -2;
-/// The call is not possible in this state.
+/// The operation is not allowed in the current state.
 pub const BRUIT_E_STATE: c_int = -3;
-/// The call was made in a callback of the same node, where it would wait for itself.
+/// The call would deadlock, because it was made from a callback of the same node.
 pub const BRUIT_E_DEADLOCK: c_int = -4;
-/// The node was started by another process. A forked child cannot use it.
+/// Another process started the node, so this forked child cannot use it.
 pub const BRUIT_E_FORKED: c_int = -5;
-/// Not finished in time. The work may go on, or may have been done: the comment of each function says which.
+/// The operation timed out. It may continue or may have taken effect; each function documents which.
 pub const BRUIT_E_TIMEOUT: c_int = -6;
-/// The buffer is too small. The size that it needs was written.
+/// The buffer is too small. The function has stored the required size.
 pub const BRUIT_E_BUFFER: c_int = -7;
-/// Larger than the limit.
+/// The data exceeds a size limit.
 pub const BRUIT_E_TOO_BIG: c_int = -8;
 /// No such member, option, key, subscription or other object.
 pub const BRUIT_E_NOT_FOUND: c_int = -9;
-/// The text is not an address, or the name does not resolve.
+/// The address is malformed, or its host name does not resolve.
 pub const BRUIT_E_ADDRESS: c_int = -10;
-/// The operating system refused the call. bruit_last_errno() returns its error number.
+/// A system call failed. bruit_last_errno() returns its errno.
 pub const BRUIT_E_IO: c_int = -11;
-/// A key is missing or wrong.
+/// A cryptographic key is missing or wrong.
 pub const BRUIT_E_AUTH: c_int = -12;
-/// There is no room, or another thread is in the same call. Try again.
+/// A queue is full, or another thread is in the same call. Retry later.
 pub const BRUIT_E_BUSY: c_int = -13;
-/// The cluster refused this node.
+/// The cluster rejected this node.
 pub const BRUIT_E_REFUSED: c_int = -14;
-/// Too few members can be reached.
+/// A quorum is unreachable.
 pub const BRUIT_E_NO_QUORUM: c_int = -15;
-/// Stored data is damaged.
+/// Stored data is corrupt.
 pub const BRUIT_E_CORRUPT: c_int = -16;
-/// The node has failed and must be freed.
+/// The node has failed. Free it.
 pub const BRUIT_E_FAILED: c_int = -17;
-/// A bug in bruit. The node is unusable, but the process is not harmed.
+/// bruit caught an internal bug. The node is unusable, but the rest of the process is unaffected.
 pub const BRUIT_E_PANIC: c_int = -18;
-/// The other member has no handler for the topic.
+/// The remote member has no handler for the topic.
 pub const BRUIT_E_NO_HANDLER: c_int = -19;
 /// The member is dead or has left.
 pub const BRUIT_E_UNREACHABLE: c_int = -20;
-/// Canceled by the caller.
+/// The operation was canceled.
 pub const BRUIT_E_CANCELED: c_int = -21;
-/// The handler at the other member failed.
+/// The remote handler failed.
 pub const BRUIT_E_REMOTE: c_int = -22;
-/// The handler at the other member did not reply.
+/// The remote handler finished without replying.
 pub const BRUIT_E_NO_REPLY: c_int = -23;
-/// A configured limit is reached.
+/// A configured limit has been reached.
 pub const BRUIT_E_LIMIT: c_int = -24;
-/// This object, this version of bruit, or the version of the other member does not support the call.
+/// The object, this version of bruit or the remote member's version does not support the operation.
 pub const BRUIT_E_UNSUPPORTED: c_int = -25;
-/// The value has changed and is not what the caller expected.
+/// A conditional operation failed, because the value has changed.
 pub const BRUIT_E_CHANGED: c_int = -26;
-/// What the caller held is over: the lease of a lock has run out, or the lock was given back.
+/// The lock is no longer held: its lease expired, or it was released.
 pub const BRUIT_E_LOST: c_int = -27;
-/// This number and all numbers below it belong to the application, for its own errors beside those of bruit. No
-/// function of bruit returns or accepts them.
+/// This code and all lower ones are reserved for your application's own errors. No bruit function returns or accepts
+/// them.
 pub const BRUIT_E_APPLICATION: c_int = -1000;
 
-/// One error code, for programs and language bindings that list them all.
+/// Describes an error code. See bruit_err_descs().
 #[repr(C)]
 pub struct bruit_err_desc {
-    /** sizeof(bruit_err_desc). An element of an array: this struct never grows. */
+    /// sizeof(bruit_err_desc). Used in arrays, so it never grows.
     pub size: u32,
-    /** BRUIT_OK or BRUIT_E_*. */
+    /// BRUIT_OK or a BRUIT_E_* code.
     pub code: i32,
-    /** "E_TIMEOUT" */
+    /// The symbolic name, such as "E_TIMEOUT".
     pub name: *const c_char,
-    /** The text that bruit_strerror() returns. */
+    /// The description that bruit_strerror() returns.
     pub text: *const c_char,
 }
 
-/// The meaning of an error code, in English. Never NULL, never freed. Other numbers give "unknown error code".
+/// Returns an English description of an error code as a static string, or "unknown error code". Never NULL.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_strerror(code: c_int) -> *const c_char {
     described(code).map_or(c"unknown error code".as_ptr(), |desc| desc.text)
 }
 
-/// The name of an error code: "E_TIMEOUT", "OK". Never NULL, never freed. Other numbers give "E_UNKNOWN".
+/// Returns the name of an error code as a static string, such as "E_TIMEOUT" or "OK", or "E_UNKNOWN". Never NULL.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_err_name(code: c_int) -> *const c_char {
     described(code).map_or(c"E_UNKNOWN".as_ptr(), |desc| desc.name)
 }
 
-/// All error codes, BRUIT_OK first. The table is never freed.
+/// Returns the static table of all error codes, starting with BRUIT_OK.
 ///
 /// \param count receives the number of elements. Required.
 /// \return the table, or NULL if `count` is NULL.
@@ -106,24 +106,23 @@ pub unsafe extern "C" fn bruit_err_descs(count: *mut usize) -> *const bruit_err_
     guard_ptr(|| unsafe { crate::convert::table(&TABLE.0, count) })
 }
 
-/// The text of the last call that failed on this thread. It says what the code alone does not: the value that was
-/// given, and what was expected.
+/// Returns the message of the last failed call on this thread. Unlike bruit_strerror(), it gives the specifics, such
+/// as the offending value and what was expected.
 ///
-/// Each thread has one buffer for this text, which stays valid until the thread ends. The next call that fails on this
-/// thread overwrites the text. A call that succeeds leaves it unchanged. Therefore this prints the right text, in
-/// whatever order the compiler evaluates the two calls:
+/// The message is in a thread-local buffer that stays valid until the thread exits. The next failure on this thread
+/// overwrites it; successful calls leave it unchanged. So this works in either evaluation order:
 ///
 ///     printf("%d %s", bruit_node_start(node), bruit_last_error());
 ///
-/// \return the text, never NULL; "" if no call has failed. At most 4,095 bytes: a longer text loses its middle.
+/// \return the message, or "" if no call has failed. Never NULL. A message longer than 4,095 bytes is truncated in
+///         the middle.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_error() -> *const c_char {
-    // A thread that is ending has no last error any more.
+    // Thread-local storage is gone while the thread exits.
     LAST.try_with(|last| last.text.as_ptr().cast()).unwrap_or(c"".as_ptr())
 }
 
-/// The error number of the operating system (`errno`) for the last call that failed on this thread, or 0. It tells
-/// EADDRINUSE from EACCES.
+/// Returns the errno of the last failed call on this thread, such as EADDRINUSE or EACCES, or 0 if it had none.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_errno() -> c_int {
     LAST.try_with(|last| last.errno.get()).unwrap_or(0)
@@ -164,11 +163,11 @@ fn panic_text(payload: &(dyn Any + Send)) -> &str {
     match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
         (Some(text), _) => text,
         (_, Some(text)) => text,
-        _ => "no text",
+        _ => "no message",
     }
 }
 
-/// Size of a thread's error text, with its NUL. Nearly all texts have fewer than 200 bytes.
+/// The size of the per-thread message buffer, including the NUL. Most messages are under 200 bytes.
 const TEXT_SIZE: usize = 4096;
 
 /// A thread's last error. The application may read the text at any time while the thread lives, so the buffer neither
@@ -181,14 +180,14 @@ struct Last {
 impl Last {
     fn keep(&self, error: &Error) {
         let text = shortened(&error.text);
-        // In C a text ends at its first NUL. Only a peer can have sent one.
+        // An interior NUL would truncate the C string. It can only come from a peer.
         let bytes = text.bytes().map(|byte| if byte == 0 { b'?' } else { byte });
         self.text.iter().zip(bytes.chain([0])).for_each(|(place, byte)| place.set(byte));
         self.errno.set(error.errno);
     }
 }
 
-/// Keeps the beginning and the end of a text that is too long, because the end says what was expected.
+/// Truncates an overlong message in the middle, because its end says what was expected.
 fn shortened(text: &str) -> Cow<'_, str> {
     if text.len() < TEXT_SIZE {
         return text.into();
@@ -216,7 +215,7 @@ thread_local! {
 }
 
 pub fn remember(error: &Error) {
-    // A thread that is ending keeps no last error.
+    // Thread-local storage is gone while the thread exits.
     let _ = LAST.try_with(|last| last.keep(error));
 }
 
@@ -244,8 +243,8 @@ impl Drop for Running {
     }
 }
 
-/// The standard panic hook prints every panic to the host's stderr. Our own panics are not printed: they become an
-/// error with their text, or a FATAL event. All other panics go to the hook that was set before.
+/// Installs a panic hook that keeps bruit's own panics off the host's stderr; they surface as errors or FATAL events
+/// instead. All other panics go to the previous hook.
 fn quiet_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -271,7 +270,7 @@ fn panic_is_ours() -> bool {
 
 struct Table(Vec<bruit_err_desc>);
 
-// SAFETY: the pointers lead to text that never changes and is never freed.
+// SAFETY: the pointers point to text that never changes and is never freed.
 unsafe impl Send for Table {}
 // SAFETY: as above.
 unsafe impl Sync for Table {}
@@ -292,8 +291,8 @@ fn described(code: c_int) -> Option<&'static bruit_err_desc> {
     TABLE.0.iter().find(|desc| desc.code == code)
 }
 
-/// Separates the errors of a call that closes something. The outer one refused the call, so the handle stays valid. The inner one is
-/// a failed last flush, after which the handle has to be freed.
+/// Splits the result of a close. The outer error means that the call was rejected and the handle is still valid. The
+/// inner one means that the final flush failed, and the handle must still be freed.
 pub(crate) fn unless_refused(closed: Result<()>) -> Result<Result<()>> {
     match closed {
         Err(error) if error.code != Code::Io => Err(error),

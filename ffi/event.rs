@@ -1,4 +1,4 @@
-//! Events: their kinds, and how an application receives them.
+//! Event kinds, subscriptions and manual dispatch.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
@@ -12,109 +12,110 @@ use crate::error::{Running, guard};
 use crate::members::{Shown, bruit_member};
 use crate::node::{Handle, bruit_node, handle_of, node_of};
 
-/// A new name is in the list of members, and the member is alive. With membership = partial: the member is a neighbour
-/// of this node now.
+/// A new member joined and is alive. With membership = partial: the member became a neighbour of this node.
 pub const BRUIT_EVENT_JOIN: u32 = 1;
-/// A member's metadata or address changed. `changed` says which.
+/// A member's metadata or address changed; `changed` says which.
 pub const BRUIT_EVENT_UPDATE: u32 = 2;
-/// A member does not answer. It is suspected until it refutes the suspicion or is considered dead.
+/// A member is not responding. It stays suspect until it refutes the suspicion or is declared dead.
 pub const BRUIT_EVENT_SUSPECT: u32 = 4;
-/// A member refuted a suspicion, or is back: after it was considered dead, or as a new run with a higher epoch (then
-/// `changed` has BRUIT_CHANGED_EPOCH).
+/// A member refuted a suspicion, came back after being declared dead, or restarted with a higher epoch (`changed`
+/// then includes BRUIT_CHANGED_EPOCH).
 pub const BRUIT_EVENT_ALIVE: u32 = 8;
-/// A suspected member did not refute the suspicion in time, and is considered dead. With membership = partial: a
-/// neighbour of this node does not answer.
+/// A suspect did not refute the suspicion in time and was declared dead. With membership = partial: a neighbour
+/// stopped responding.
 pub const BRUIT_EVENT_DEAD: u32 = 16;
 /// A member left gracefully.
 pub const BRUIT_EVENT_LEFT: u32 = 32;
-/// A member that was dead or had left is no longer listed (options "forget_dead", "forget_left"). With membership =
-/// partial also: a member is alive, but no longer a neighbour of this node.
+/// A dead or departed member was removed from the list (options "forget_dead" and "forget_left"). With membership =
+/// partial, also: a live member is no longer a neighbour.
 pub const BRUIT_EVENT_FORGOTTEN: u32 = 64;
-/// Another run with a higher epoch has this node's name. This node no longer announces itself.
+/// Another instance with a higher epoch has taken this node's name. This node stops announcing itself.
 pub const BRUIT_EVENT_CONFLICT: u32 = 128;
-/// The first view is complete. This node has applied the member table of a seed, or every seed has failed once, and no
-/// new member appeared for three gossip intervals.
+/// The initial member list is complete: this node has applied a seed's member table, or every seed has failed once,
+/// and no new member has appeared for three gossip intervals.
 pub const BRUIT_EVENT_SETTLED: u32 = 256;
-/// A join ended. `count` contacts answered.
+/// A join finished. `count` is the number of addresses that responded.
 pub const BRUIT_EVENT_JOINED: u32 = 512;
-/// Other members know that this node left, or the time for telling them is over (then `status` is BRUIT_E_TIMEOUT).
+/// Leaving finished: other members know, or time ran out and `status` is BRUIT_E_TIMEOUT.
 pub const BRUIT_EVENT_LEAVE_DONE: u32 = 1024;
-/// The inbox was full. `count` items were dropped.
+/// The inbox overflowed, and `count` items were dropped.
 pub const BRUIT_EVENT_OVERFLOW: u32 = 2048;
-/// Something is wrong around this node, and `text` says what. If `status` is BRUIT_E_REFUSED, a member refused this
-/// node.
+/// A problem needs attention; `text` describes it. If `status` is BRUIT_E_REFUSED, a member rejected this node.
 pub const BRUIT_EVENT_WARNING: u32 = 4096;
-/// The node has failed because of a bug in bruit. `text` says why. Calls that need the node return BRUIT_E_FAILED:
-/// bruit_node_join(), _leave(), _set(), _set_meta(), _on_event() and _members(). Calls that only read its state,
-/// receive its last events or end it work as always.
+/// The node failed because of a bug in bruit; `text` says why. Calls that need a working node now return
+/// BRUIT_E_FAILED: bruit_node_join(), _leave(), _set(), _set_meta(), _on_event() and _members(). You can still read
+/// its state, receive its remaining events and shut it down.
 pub const BRUIT_EVENT_FATAL: u32 = 8192;
-/// If `status` is BRUIT_OK, `member` has the message that was sent with BRUIT_RECEIPT and this `id`. Otherwise the
-/// message is not confirmed, and `status` says why. It may still have arrived.
+/// The outcome of message `id`, which was sent with BRUIT_RECEIPT. If `status` is BRUIT_OK, `member` received it.
+/// Otherwise `status` says why delivery is unconfirmed; the message may still have arrived.
 pub const BRUIT_EVENT_RECEIPT: u32 = 16384;
-/// After BRUIT_E_BUSY, there is room for messages to the member again.
+/// The send queue to `member` has room again after BRUIT_E_BUSY.
 pub const BRUIT_EVENT_WRITABLE: u32 = 32768;
-/// This node missed `count` broadcasts of `member`, and no member keeps them any more. `id` is the sequence number of
-/// the first.
+/// This node missed `count` broadcasts from `member`, and no member retains them. `id` is the sequence number of the
+/// first.
 pub const BRUIT_EVENT_GAP: u32 = 65536;
-/// A mask for all kinds, with those of later versions: ignore a kind that you do not know.
-/// `BRUIT_EVENT_ALL & ~BRUIT_EVENT_UPDATE` is every kind but one.
+/// A mask for every kind, including those of later versions: ignore kinds that you do not recognize. To exclude one,
+/// write `BRUIT_EVENT_ALL & ~BRUIT_EVENT_UPDATE`.
 pub const BRUIT_EVENT_ALL: u32 = 0xFFFF_FFFF;
 
-/// Bits of bruit_event.changed: the member's state differs from `before`.
+/// bruit_event.changed: the member's state differs from `before`.
 pub const BRUIT_CHANGED_STATE: u32 = 1;
-/// The metadata differs.
+/// The metadata changed.
 pub const BRUIT_CHANGED_META: u32 = 2;
-/// The address differs.
+/// The address changed.
 pub const BRUIT_CHANGED_ADDRESS: u32 = 4;
-/// The member is another run of the same name.
+/// The member is a new instance under the same name.
 pub const BRUIT_CHANGED_EPOCH: u32 = 8;
-/// The member refuted a suspicion or another claim about it.
+/// The member raised its incarnation number to refute a suspicion or another claim about it.
 pub const BRUIT_CHANGED_INCARNATION: u32 = 16;
 
-/// One event. Fields that do not apply are 0 or NULL.
+/// An event. Fields that do not apply are 0 or NULL.
 ///
-/// Events about one member arrive in order. They are about other members, except BRUIT_EVENT_CONFLICT, _LEAVE_DONE and
-/// _FATAL, which are about this node. Membership events are never lost. If the application falls behind, the events
-/// about one member are merged, and `changed` and `before` then cover all of them.
+/// Events concern other members, except BRUIT_EVENT_CONFLICT, _LEAVE_DONE and _FATAL, which concern this node.
+/// Events about one member arrive in order. Membership events are never dropped: if your application falls behind,
+/// bruit coalesces each member's events, and `changed` and `before` span all of them.
 #[repr(C)]
 pub struct bruit_event {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** One of BRUIT_EVENT_*. */
+    /// One of BRUIT_EVENT_*.
     pub kind: u32,
-    /** Bits BRUIT_CHANGED_*: how `member` differs from `before`. */
+    /// BRUIT_CHANGED_* flags: how `member` differs from `before`.
     pub changed: u32,
-    /** Bits; none are defined yet. */
+    /// No flags are defined yet.
     pub flags: u32,
-    /** The version of the view that contains this event, to compare with bruit_members_view(). */
+    /// The version of the member list that includes this event. Compare it with bruit_members_view().
     pub view: u64,
-    /** The member as it is now. */
+    /// The member after the event.
     pub member: *const bruit_member,
-    /** The member as it was; NULL for BRUIT_EVENT_JOIN. */
+    /// The member before the event; NULL for BRUIT_EVENT_JOIN.
     pub before: *const bruit_member,
-    /// JOINED: the number of the bruit_node_join() call on this node, in the order in which the calls began. RECEIPT: the
-    /// number that bruit_node_submit() gave. GAP: the sequence number of the first broadcast that was missed. Others: 0.
+    /// JOINED: the sequence number of the bruit_node_join() call, in the order in which this node's calls started.
+    /// RECEIPT: the ID from bruit_node_submit(). GAP: the sequence number of the first missed broadcast.
     pub id: u64,
-    /** A number (JOINED, OVERFLOW, GAP): see the kinds. */
+    /// A count, for JOINED, OVERFLOW and GAP.
     pub count: u64,
-    /** BRUIT_OK or an error code. */
+    /// BRUIT_OK or an error code.
     pub status: i32,
-    /** An explanation for people. */
+    /// A human-readable description.
     pub text: *const c_char,
 }
 
-/// Receives events. `event` and everything that it points to are valid during the call only.
+/// Receives an event. `event` and everything that it points to are valid only during the call.
 ///
-/// bruit makes one call at a time for each node. In dispatch mode "thread" the call comes on the dispatcher thread of
-/// the runtime, in mode "manual" on the thread that calls bruit_node_dispatch(). bruit holds no lock during the call.
+/// Each node runs one callback at a time: on the runtime's dispatcher thread in dispatch mode "thread", and inside
+/// bruit_node_dispatch() in mode "manual". bruit holds no locks during the call. A callback must not exit by a C++
+/// exception or longjmp().
 ///
-/// A callback may call every function, but not wait for itself. For its own node these calls return BRUIT_E_DEADLOCK:
-/// bruit_node_free(), bruit_node_dispatch(), bruit_node_wait(), bruit_node_stop() with a timeout, bruit_node_request()
-/// to the node itself, and bruit_node_send() to the node itself with BRUIT_WAIT if its queue is full. A C++ exception
-/// or a longjmp must not leave the callback.
+/// A callback may call any function. Calls on its own node that would wait for the callback return BRUIT_E_DEADLOCK:
+///
+/// - bruit_node_free(), bruit_node_dispatch() and bruit_node_wait()
+/// - bruit_node_stop() with a nonzero timeout
+/// - bruit_node_request() to the node itself
+/// - bruit_node_send() to the node itself with BRUIT_WAIT, when its queue is full
 pub type bruit_event_fn = Option<unsafe extern "C" fn(event: *const bruit_event, user: *mut c_void)>;
 
-/// The name of a kind of event: "JOIN". Never NULL, never freed. Other numbers give "UNKNOWN".
+/// Returns the name of an event kind as a static string, such as "JOIN", or "UNKNOWN". Never NULL.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_event_name(kind: u32) -> *const c_char {
     match kind {
@@ -140,17 +141,16 @@ pub extern "C" fn bruit_event_name(kind: u32) -> *const c_char {
     .as_ptr()
 }
 
-/// Subscribes to events. A callback that is subscribed before bruit_node_start() receives every event from the first
-/// one on. A later callback receives the events from then on, and a snapshot shows the state before them.
+/// Subscribes to events. Subscribe before bruit_node_start() to receive every event. A later subscription receives
+/// only subsequent events; take a snapshot for the state before them.
 ///
-/// \param mask the wanted kinds: BRUIT_EVENT_* or'ed together, or BRUIT_EVENT_ALL with or without some of them. At
-///         least one kind. Unknown bits are BRUIT_E_INVALID, unless the mask has the highest bit, as BRUIT_EVENT_ALL
-///         has.
+/// \param mask one or more BRUIT_EVENT_* bits. Unknown bits cause BRUIT_E_INVALID unless the top bit is set, as it
+///         is in BRUIT_EVENT_ALL.
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param user passed to the callback. May be NULL.
+/// \param free_fn the destructor for `user`; see bruit_free_fn. May be NULL.
+/// \param subscription receives an ID for bruit_node_unsubscribe(). May be NULL.
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is stopped.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_on_event(
     node: *mut bruit_node,
@@ -182,72 +182,78 @@ pub unsafe extern "C" fn bruit_node_on_event(
     })
 }
 
-/// Ends a subscription. When this returns, its callback is not running and will not run again: the function waits for a
-/// call that another thread is making. Inside the callback itself the function returns at once, and the current call is
-/// the last.
+/// Cancels a subscription. If its callback is running on another thread, this blocks until the callback returns, and
+/// it never runs again. From inside the callback, this returns immediately and the current call is the last.
 ///
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: there is no such subscription, or it has ended.
+/// \return BRUIT_OK, or BRUIT_E_NOT_FOUND if the subscription does not exist or has already ended.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_unsubscribe(node: *mut bruit_node, subscription: u64) -> c_int {
     guard(|| node_of(node)?.unsubscribe(subscription).map(|()| 0))
 }
 
-/// Returns a descriptor for poll, epoll and event loops, for a node in dispatch mode "manual". It is readable while
-/// events wait (level-triggered). Call bruit_node_dispatch() when it is readable. Never read, write or close it. The
-/// descriptor stays the same from before bruit_node_start() until the node is freed.
+/// Returns a file descriptor for poll(), epoll or an event loop, in dispatch mode "manual". It is readable while
+/// events are pending (level-triggered); call bruit_node_dispatch() then. Never read, write or close it. It stays
+/// the same from before bruit_node_start() until the node is freed.
 ///
-/// \return the descriptor; BRUIT_E_STATE: the node is in mode "thread".
+/// \return the descriptor, or BRUIT_E_STATE in mode "thread".
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_event_fd(node: *const bruit_node) -> c_int {
     guard(|| node_of(node)?.event_fd())
 }
 
-/// Runs the callbacks for waiting events on the calling thread, for a node in dispatch mode "manual". Never waits.
+/// Runs the callbacks for pending events on the calling thread, in dispatch mode "manual". It never waits for
+/// events.
 ///
-/// \param max takes at most this many events; 0 or less: the events that waited when the call began.
-/// \return how many events were taken; BRUIT_E_BUSY: another thread is in this call; BRUIT_E_STATE: the node is in mode
-///         "thread"; BRUIT_E_DEADLOCK: called in a callback of this node.
+/// \param max the maximum number of events to process. 0 or less processes those that are pending at the start.
+/// \return the number of events processed, or:
+///         - BRUIT_E_BUSY: another thread is dispatching.
+///         - BRUIT_E_STATE: the node is in mode "thread".
+///         - BRUIT_E_DEADLOCK: called from one of this node's callbacks.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_dispatch(node: *mut bruit_node, max: c_int) -> c_int {
     guard(|| handle_of(node)?.dispatch(max).map(count))
 }
 
-/// Waits for an event, for programs without an event loop and a node in dispatch mode "manual".
+/// Blocks until there is something to dispatch. Use it in dispatch mode "manual" if you have no event loop.
 ///
-/// \param timeout_ms 0 = only check, -1 = for ever.
-/// \return 1: events are waiting, or lines for the log callback, which bruit_node_dispatch() delivers as well but does
-///         not count; 0: after the timeout, after bruit_node_wakeup(), or after a signal handler has run on this
-///         thread, whatever the flags of the handler; BRUIT_E_STATE: the node is stopped and has no events, or is in
-///         mode "thread"; BRUIT_E_DEADLOCK: called in a callback of this node.
+/// \param timeout_ms 0 polls; -1 blocks indefinitely.
+/// \return one of:
+///         - 1: events are pending, or log lines, which bruit_node_dispatch() delivers but does not count.
+///         - 0: the timeout expired, bruit_node_wakeup() was called, or a signal handler ran on this thread, even
+///           with SA_RESTART.
+///         - BRUIT_E_STATE: the node is in mode "thread", or is stopped with no events left.
+///         - BRUIT_E_DEADLOCK: called from one of this node's callbacks.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_wait(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
     guard(|| node_of(node)?.wait(wait(timeout_ms)?).map(c_int::from))
 }
 
-/// Ends the bruit_node_wait() of another thread, or the next one if no thread is waiting. It also makes the event
-/// descriptor readable until the next bruit_node_dispatch(). In either mode it ends a bruit_node_recv() as well.
+/// Interrupts bruit_node_wait() on another thread or, if no thread is waiting, the next such call. It also makes the
+/// event descriptor readable until the next bruit_node_dispatch(), and interrupts bruit_node_recv() in either
+/// dispatch mode.
 ///
-/// It is the only function that a signal handler may call. Therefore it leaves bruit_last_error() unchanged, even if it
-/// fails. A handler of SIGTERM with `stop = 1; bruit_node_wakeup(node);` ends this loop, whenever the signal arrives:
+/// This is the only async-signal-safe function, so it never sets bruit_last_error(). A SIGTERM handler that runs
+/// `stop = 1; bruit_node_wakeup(node);` ends this loop without a race:
 ///
 ///     while (!stop) {
 ///         bruit_node_wait(node, -1);
 ///         bruit_node_dispatch(node, 0);
 ///     }
 ///
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is in mode "thread", and bruit_node_recv() was never called for it.
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is in mode "thread" and bruit_node_recv() was never called on it.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_wakeup(node: *mut bruit_node) -> c_int {
     Handle::wakeup(node)
 }
 
-/// Takes one event without a callback, for a node in dispatch mode "manual". Without any subscription it returns events
-/// of all kinds. With subscriptions it returns only the kinds that one of them asks for. The callbacks do not run for
-/// an event that this function takes: use either this function or bruit_node_dispatch().
+/// Dequeues one event without running callbacks, in dispatch mode "manual". Use either this function or
+/// bruit_node_dispatch(), because callbacks never see a dequeued event. If the node has subscriptions, only the
+/// kinds that they select are returned; otherwise all are.
 ///
-/// \param out receives the event. Free it with bruit_event_free(). It may outlive the node.
-/// \return 1 with an event; 0 if no event waits (`out` is not written); BRUIT_E_STATE: the node is in mode "thread";
-///         BRUIT_E_BUSY: another thread is in bruit_node_dispatch().
+/// \param out receives the event, which may outlive the node. Free it with bruit_event_free().
+/// \return 1, 0 if no event is pending (`out` is untouched), or:
+///         - BRUIT_E_STATE: the node is in mode "thread".
+///         - BRUIT_E_BUSY: another thread is in bruit_node_dispatch().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_next_event(node: *mut bruit_node, out: *mut *const bruit_event) -> c_int {
     guard(|| {
@@ -260,8 +266,8 @@ pub unsafe extern "C" fn bruit_node_next_event(node: *mut bruit_node, out: *mut 
     })
 }
 
-/// Frees an event of bruit_node_next_event(), with its members. Do not use it for an event that a callback received.
-/// NULL is allowed. Freeing an event twice is undefined.
+/// Frees an event from bruit_node_next_event(), including its members. Never pass an event that a callback received.
+/// NULL is a no-op. A double free is undefined behavior.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_event_free(event: *const bruit_event) {
     guard(|| {
@@ -273,10 +279,10 @@ pub unsafe extern "C" fn bruit_event_free(event: *const bruit_event) {
     });
 }
 
-/// An event in the form that C reads.
+/// An event's C representation, and the storage behind its pointers.
 #[repr(C)]
 struct ShownEvent {
-    /// First, so that its address is the address of the whole struct.
+    /// Must be first, so that a pointer to it is a pointer to the whole struct.
     event: bruit_event,
     _member: Option<Arc<Shown>>,
     _before: Option<Arc<Shown>>,
@@ -313,7 +319,7 @@ fn kinds(mask: u32) -> bruit_core::error::Result<u32> {
     let all = EventKind::ALL.iter().fold(0, |all, kind| all | kind.bit());
     let (known, unknown) = (mask & all, mask & !all);
     if mask == 0 {
-        return Err(invalid("mask is 0: expected bits BRUIT_EVENT_*, or BRUIT_EVENT_ALL"));
+        return Err(invalid("mask is 0: expected BRUIT_EVENT_* bits or BRUIT_EVENT_ALL"));
     }
     if known == 0 || (unknown != 0 && mask & AND_LATER_KINDS == 0) {
         return Err(invalid(format!("mask has unknown bits {unknown:#x}: expected BRUIT_EVENT_* or BRUIT_EVENT_ALL")));

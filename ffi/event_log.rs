@@ -1,4 +1,4 @@
-//! Event logs: readers with names, and which of two events came first.
+//! Event logs: durable readers and causal comparison.
 
 use std::cmp::Ordering;
 use std::ffi::{c_char, c_int, c_void};
@@ -14,18 +14,17 @@ use crate::entry::bruit_entry;
 use crate::error::guard;
 use crate::events::on_event;
 
-/// bruit_data_compare(): both are the same event.
+/// bruit_data_compare(), bruit_clock_compare(): the two are the same.
 pub const BRUIT_SAME: c_int = 0;
-/// The member that wrote `other` had `event` then.
+/// The first happened before the second.
 pub const BRUIT_BEFORE: c_int = 1;
-/// The member that wrote `event` had `other` then.
+/// The second happened before the first.
 pub const BRUIT_AFTER: c_int = 2;
-/// Neither writer had the other event.
+/// The two are concurrent.
 pub const BRUIT_CONCURRENT: c_int = 3;
 
-/// Reads a log as a reader with a name, which goes on after the last event for which bruit_data_done() was called.
-/// Otherwise this is bruit_data_on_entry(). The place is kept beside the events of this node, so it survives a restart
-/// if they do.
+/// Like bruit_data_on_entry(), but for a named, durable reader that resumes at the offset last committed with
+/// bruit_data_done(). The offset is stored with this node's events, so it survives a restart if they do.
 ///
 ///     void on_order(const bruit_entry *event, void *log) {
 ///         if (event->kind == BRUIT_ENTRY_PUT) {
@@ -36,16 +35,15 @@ pub const BRUIT_CONCURRENT: c_int = 3;
 ///
 ///     bruit_data_follow(log, "billing", "paid", BRUIT_TEXT, on_order, log, NULL, NULL);
 ///
-/// \param data of the kind BRUIT_DATA_LOG.
-/// \param reader 1 to 255 bytes without control characters. A new name begins with the first event that is kept.
-/// \param topic report only events whose topic begins with it. NULL with a `topic_len` of 0: all events.
-/// \param topic_len bytes of `topic`, or BRUIT_TEXT.
-/// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_UNSUPPORTED: another kind of collection; BRUIT_E_STATE: the node does not run; BRUIT_E_IO:
-///         the place cannot be read. After an error nothing is reported.
+/// \param reader 1 to 255 bytes, without control characters. A new reader starts at the oldest retained event.
+/// \param topic report only topics with this prefix. NULL with a `topic_len` of 0 matches all.
+/// \param topic_len the length of `topic` in bytes, or BRUIT_TEXT.
+/// \param callback required. It is never called if this function fails.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_UNSUPPORTED: the collection is not a log.
+///         - BRUIT_E_STATE: the node is not running.
+///         - BRUIT_E_IO: the offset cannot be read.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_follow(
     data: *mut bruit_data,
@@ -58,7 +56,7 @@ pub unsafe extern "C" fn bruit_data_follow(
     subscription: *mut u64,
 ) -> c_int {
     guard(|| {
-        // SAFETY: texts, or that many bytes, or NULL, and NULL or valid, as the caller promises.
+        // SAFETY: strings, or that many bytes, or NULL, and NULL or valid, as the caller promises.
         let (reader, topic, subscription) = unsafe {
             (text("reader", reader)?, bytes_or_text("topic", topic, topic_len)?, Out::optional(subscription))
         };
@@ -71,30 +69,36 @@ pub unsafe extern "C" fn bruit_data_follow(
     })
 }
 
-/// Says that a reader has handled all events before a position. bruit_data_follow() goes on there. The position is
-/// stored within a second, and when the log is closed. After a crash the reader may get the events of that second
-/// again: `writer` and `version` of an event tell whether it was there already.
+/// Commits a reader's offset, from which bruit_data_follow() resumes. The offset is persisted within a second, and
+/// when the log closes. After a crash, that second's events may be redelivered; deduplicate them by `writer` and
+/// `version`.
 ///
-/// \param data of the kind BRUIT_DATA_LOG.
-/// \param reader the name of the reader.
-/// \param position the `position` of the last event that was handled.
-/// \return BRUIT_OK; BRUIT_E_UNSUPPORTED: another kind of collection; BRUIT_E_STATE: the node does not run.
+/// \param reader the reader's name.
+/// \param position the `position` of the last event that you processed.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_UNSUPPORTED: the collection is not a log.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_done(data: *mut bruit_data, reader: *const c_char, position: u64) -> c_int {
     guard(|| {
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         let reader = unsafe { text("reader", reader) }?;
         with_log(data, |log| log.done(reader, Place::from(position))).map(|()| 0)
     })
 }
 
-/// Tells which of two events of a log came first, wherever they were written. Their order in a log, and the clocks of
-/// members, do not say that.
+/// Compares two events of a log by causality (happened-before), wherever they were written. Neither their order in
+/// the log nor their timestamps tell you this.
 ///
-/// \param data of the kind BRUIT_DATA_LOG.
-/// \param event, other of the kind BRUIT_ENTRY_PUT. The log has to keep both.
-/// \return BRUIT_BEFORE, BRUIT_AFTER, BRUIT_SAME or BRUIT_CONCURRENT; BRUIT_E_NOT_FOUND: the log does not keep one of them
-///         any more; BRUIT_E_UNSUPPORTED: another kind of collection; BRUIT_E_IO: the store has failed.
+/// \param event, other entries of the kind BRUIT_ENTRY_PUT that the log still retains.
+/// \return one of:
+///         - BRUIT_BEFORE: the writer of `other` already had `event`.
+///         - BRUIT_AFTER: the writer of `event` already had `other`.
+///         - BRUIT_SAME: they are the same event.
+///         - BRUIT_CONCURRENT: neither writer had the other's event.
+///         - BRUIT_E_NOT_FOUND: one of them is no longer retained.
+///         - BRUIT_E_UNSUPPORTED: the collection is not a log.
+///         - BRUIT_E_IO: the store failed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_compare(
     data: *const bruit_data,
@@ -120,7 +124,7 @@ unsafe fn dot_of(what: &str, entry: *const bruit_entry) -> Result<Dot> {
     let entry = unsafe { entry.as_ref() }.ok_or_else(|| invalid(format!("{what} is NULL: expected an event")))?;
     let writer = Writer::new(entry.writer).ok_or_else(|| {
         let kind = entry.kind;
-        invalid(format!("{what} is no event of a log, and has the kind {kind}: expected a BRUIT_ENTRY_PUT of a log"))
+        invalid(format!("{what} (kind {kind}) is not a log event: expected a BRUIT_ENTRY_PUT from a log"))
     })?;
     Ok(Dot { writer, seq: entry.version })
 }

@@ -1,4 +1,4 @@
-//! Event logs as the functions for all collections need them.
+//! Adapts event logs to the generic `bruit_data_*` functions.
 
 use std::str;
 
@@ -8,7 +8,7 @@ use bruit_core::runtime::{EventLog, LogEvent, LogNews, Place};
 use crate::convert::invalid;
 use crate::entry::{BRUIT_ENTRY_GAP, BRUIT_ENTRY_PUT, BRUIT_ENTRY_READY, BRUIT_IS_OWN, Entry, Parts};
 
-/// What a log does not have.
+/// The error for an operation that logs do not support.
 pub fn unsupported(what: &str) -> Error {
     Error::new(Code::Unsupported, format!("BRUIT_DATA_LOG has no {what}; nothing changed"))
 }
@@ -16,16 +16,16 @@ pub fn unsupported(what: &str) -> Error {
 pub fn topic_text(key: &[u8]) -> Result<&str> {
     str::from_utf8(key).map_err(|e| {
         let valid = e.valid_up_to();
-        invalid(format!("the topic is not UTF-8 after its first {valid} bytes: expected UTF-8, which ASCII is as well"))
+        invalid(format!("the topic is not UTF-8: expected a valid byte sequence at offset {valid}"))
     })
 }
 
-/// Reports events, and the place after each.
+/// Reports each event with the position after it.
 pub fn on_event(log: &EventLog, topic: &[u8], from: Option<Place>, report: Box<dyn Fn(Entry) + Send>) -> Result<u64> {
     log.on_event(topic_text(topic)?, from, Box::new(move |news, place| report(entry_of(&news, place))))
 }
 
-/// An event, with the place after it.
+/// An event and the position after it.
 pub fn event_entry(event: &LogEvent, position: u64) -> Entry {
     Entry::new(&Parts {
         kind: BRUIT_ENTRY_PUT,
@@ -50,7 +50,7 @@ fn entry_of(news: &LogNews, place: Place) -> Entry {
             let number = i64::try_from(count.unwrap_or(0)).unwrap_or(i64::MAX);
             Entry::new(&Parts { kind: BRUIT_ENTRY_GAP, number, position, ..Parts::default() })
         }
-        // Core has no other, and a later one would mean that something was missed.
+        // The core has no other variants. Treat a future one as a gap.
         _ => Entry::bare(BRUIT_ENTRY_GAP, &[], position),
     }
 }

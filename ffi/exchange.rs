@@ -1,4 +1,4 @@
-//! Comparing with another member at once, and observing what happens in an event log.
+//! On-demand anti-entropy for collections and logs, and tracing of log activity.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr;
@@ -14,38 +14,38 @@ use crate::error::{Running, guard};
 use crate::events::{event_entry, topic_text};
 use crate::filled::{Filled, FilledArray, up_to};
 
-/// bruit_data_choose_by(): any member. This is the default.
+/// bruit_data_choose_by(): a random member. This is the default.
 pub const BRUIT_CHOOSE_ANY: u32 = 0;
-/// One member after the other, in the order of their names.
+/// Round-robin, in name order.
 pub const BRUIT_CHOOSE_ROBIN: u32 = 1;
-/// The member with which nothing was exchanged for the longest time.
+/// The member least recently synced with.
 pub const BRUIT_CHOOSE_OLDEST: u32 = 2;
-/// Mostly the member that has answered best. Each of the others gets its turn as well.
+/// Usually the most reliable member, although every other gets a turn.
 pub const BRUIT_CHOOSE_RELIABLE: u32 = 3;
 
-/// bruit_activity.kind, and a bit for bruit_data_on_activity(): this node has added an event.
+/// bruit_activity.kind, and a bit for bruit_data_on_activity(): this node appended an event.
 pub const BRUIT_ACTIVITY_CREATED: u32 = 1;
-/// An event has come from another member, and is in the store now.
+/// An event arrived from another member and was stored.
 pub const BRUIT_ACTIVITY_RECEIVED: u32 = 2;
-/// This node has exchanged events with another member, in the background or by bruit_data_exchange().
+/// This node exchanged events with a member, in the background or through bruit_data_exchange().
 pub const BRUIT_ACTIVITY_EXCHANGED: u32 = 4;
-/// The callback was too slow, and has missed `missed` of these. It is reported whatever the bits say.
+/// The callback fell behind and missed `missed` reports. This is reported regardless of the mask.
 pub const BRUIT_ACTIVITY_MISSED: u32 = 8;
 
-/// What two members have exchanged. Before bruit_data_exchange() set its `size`.
+/// The result of an anti-entropy exchange. Set `size` before calling bruit_data_exchange().
 #[repr(C)]
 pub struct bruit_exchange {
-    /** sizeof(bruit_exchange). */
+    /// sizeof(bruit_exchange).
     pub size: u32,
-    /** 0. */
+    /// Reserved; always 0.
     pub reserved: u32,
-    /** How many events, or entries of a collection, have come from the other member and were new here. */
+    /// The number of new events or entries received from the peer.
     pub received: u64,
-    /** How many have gone to it. In the background a collection may also send entries that the other member has. */
+    /// The number sent to the peer. In the background, a collection may also send entries that the peer already has.
     pub sent: u64,
-    /** How long it took, in nanoseconds. */
+    /// The duration in nanoseconds.
     pub took_ns: u64,
-    /** The name of the other member. */
+    /// The peer's name.
     pub member: [c_char; 256],
 }
 
@@ -55,48 +55,52 @@ unsafe impl Filled for bruit_exchange {
     const LEAST: usize = up_to!(bruit_exchange, member);
 }
 
-/// What has happened in an event log. Valid during the callback that receives it.
+/// A report from bruit_data_on_activity(). It is valid only during its callback.
 #[repr(C)]
 pub struct bruit_activity {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** One of BRUIT_ACTIVITY_*. */
+    /// One of BRUIT_ACTIVITY_*.
     pub kind: u32,
-    /** BRUIT_ACTIVITY_EXCHANGED: BRUIT_OK, or why it has ended early. Otherwise BRUIT_OK. */
+    /// EXCHANGED: BRUIT_OK, or the error that ended it early. Otherwise BRUIT_OK.
     pub status: i32,
-    /** 0. */
+    /// Reserved; always 0.
     pub reserved: u32,
-    /** BRUIT_ACTIVITY_CREATED, _RECEIVED: the event, which has no `position`. bruit_entry_ref() keeps it. Otherwise NULL. */
+    /// CREATED, RECEIVED: the event, without a `position`. Retain it with bruit_entry_ref(). Otherwise NULL.
     pub event: *const bruit_entry,
-    /** BRUIT_ACTIVITY_RECEIVED: the member that sent the event: its writer, or one that was asked for missing events. BRUIT_ACTIVITY_EXCHANGED: the other member. Otherwise "". */
+    /// RECEIVED: the sender, which is the event's writer or a member asked for missing events. EXCHANGED: the peer.
+    /// Otherwise "".
     pub member: *const c_char,
-    /** BRUIT_ACTIVITY_EXCHANGED: what was exchanged. Otherwise NULL. */
+    /// EXCHANGED: the result. Otherwise NULL.
     pub exchange: *const bruit_exchange,
-    /** BRUIT_ACTIVITY_RECEIVED: when the event was stored, in milliseconds since 1970, by the clock of this node. Otherwise 0. */
+    /// RECEIVED: when the event was stored, in Unix milliseconds on this node's clock. Otherwise 0.
     pub at_ms: u64,
-    /** BRUIT_ACTIVITY_MISSED: how many. Otherwise 0. */
+    /// MISSED: the number of reports missed. Otherwise 0.
     pub missed: u64,
 }
 
-/// Receives what happens in a log. The rules are those of bruit_event_fn.
+/// Receives a report of log activity. The rules of bruit_event_fn apply.
 pub type bruit_activity_fn = Option<unsafe extern "C" fn(activity: *const bruit_activity, user: *mut c_void)>;
 
-/// Compares a collection or a log with one other member now. Afterwards each of the two has what the other one had. Members
-/// do this by themselves as well, soon after each change and in each `sync_interval`.
+/// Syncs a collection or log with one member now, so that each has what the other had. Members also do this
+/// automatically, soon after each change and every "sync_interval".
 ///
 ///     bruit_exchange done = {0};
 ///     done.size = sizeof done;
 ///     if (bruit_data_exchange(orders, "b", 5000, &done) == BRUIT_OK)
-///         printf("%llu events came from %s\n", (unsigned long long)done.received, done.member);
+///         printf("received %llu events from %s\n", (unsigned long long)done.received, done.member);
 ///
-/// \param data all kinds but BRUIT_DATA_AGREED.
-/// \param member the name of the other member. NULL: one is chosen, as bruit_data_choose_by() says.
-/// \param timeout_ms how long to wait for the result. With 0 the exchange begins, and the call returns BRUIT_E_TIMEOUT.
+/// \param member the peer's name, or NULL to pick one as set by bruit_data_choose_by().
+/// \param timeout_ms how long to wait for the result. 0 starts the exchange and returns BRUIT_E_TIMEOUT.
 /// \param out receives the result. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such member has it open, as far as this node knows; BRUIT_E_UNREACHABLE: the
-///         member is gone; BRUIT_E_TIMEOUT: the member does not answer, or the time is over, and what is missing comes in
-///         the background; BRUIT_E_BUSY: 64 exchanges are under way; BRUIT_E_CANCELED: the handle was closed meanwhile;
-///         BRUIT_E_UNSUPPORTED: BRUIT_DATA_AGREED; BRUIT_E_STATE: the node does not run.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_NOT_FOUND: as far as this node knows, no such member has the collection open.
+///         - BRUIT_E_UNREACHABLE: the member is gone.
+///         - BRUIT_E_TIMEOUT: the member did not respond, or time ran out. The rest arrives in the background.
+///         - BRUIT_E_BUSY: 64 exchanges are already in progress.
+///         - BRUIT_E_CANCELED: the handle was closed during the call.
+///         - BRUIT_E_UNSUPPORTED: the collection is BRUIT_DATA_AGREED.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_exchange(
     data: *mut bruit_data,
@@ -105,7 +109,7 @@ pub unsafe extern "C" fn bruit_data_exchange(
     out: *mut bruit_exchange,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL or a string, and NULL or valid, as the caller promises.
         let (member, places) = unsafe {
             let member = if member.is_null() { None } else { Some(text("member", member)?) };
             (member, FilledArray::new("out", out, usize::from(!out.is_null()))?)
@@ -125,13 +129,14 @@ pub unsafe extern "C" fn bruit_data_exchange(
     })
 }
 
-/// Says how this node chooses the members with which it compares a collection or a log, from now on: by itself, and in
-/// bruit_data_exchange() without a name. Other members have a choice of their own.
+/// Sets how this node picks peers for a collection or log, both for background anti-entropy and for
+/// bruit_data_exchange() without a name. It does not affect other members.
 ///
-/// \param data all kinds but BRUIT_DATA_AGREED.
-/// \param choice BRUIT_CHOOSE_ANY, _ROBIN, _OLDEST or _RELIABLE.
-/// \return BRUIT_OK; BRUIT_E_INVALID: another number; BRUIT_E_UNSUPPORTED: BRUIT_DATA_AGREED; BRUIT_E_STATE: the node does
-///         not run.
+/// \param choice one of BRUIT_CHOOSE_*.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_INVALID: `choice` is unknown.
+///         - BRUIT_E_UNSUPPORTED: the collection is BRUIT_DATA_AGREED.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_data_choose_by(data: *mut bruit_data, choice: u32) -> c_int {
     guard(|| {
@@ -151,24 +156,23 @@ pub extern "C" fn bruit_data_choose_by(data: *mut bruit_data, choice: u32) -> c_
     })
 }
 
-/// Reports what happens in a log from now on: which events this node adds, which events come from whom, and what members
-/// exchange. Unlike bruit_data_on_entry() it reports nothing that is there already, and a slow callback may miss something.
+/// Traces a log's appends, incoming events and exchanges from now on. Unlike bruit_data_on_entry(), it does not
+/// replay existing events, and a slow callback may miss reports.
 ///
 ///     void on_activity(const bruit_activity *activity, void *user) {
 ///         if (activity->kind == BRUIT_ACTIVITY_RECEIVED)
 ///             printf("%s came from %s\n", (const char *)activity->event->key, activity->member);
 ///     }
 ///
-/// \param data of the kind BRUIT_DATA_LOG.
-/// \param kinds bits BRUIT_ACTIVITY_CREATED, _RECEIVED and _EXCHANGED. 0: all.
-/// \param topic only events whose topic begins with it. NULL with a `topic_len` of 0: all events.
-/// \param topic_len bytes of `topic`, or BRUIT_TEXT.
-/// \param member only events that this member wrote, and exchanges with it. NULL: all.
+/// \param kinds any of BRUIT_ACTIVITY_CREATED, _RECEIVED and _EXCHANGED, or 0 for all.
+/// \param topic report only topics with this prefix. NULL with a `topic_len` of 0 matches all.
+/// \param topic_len the length of `topic` in bytes, or BRUIT_TEXT.
+/// \param member report only this member's events and the exchanges with it. NULL matches all.
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_UNSUPPORTED: another kind of collection; BRUIT_E_STATE: the node does not run.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_UNSUPPORTED: the collection is not a log.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_on_activity(
     data: *mut bruit_data,
@@ -190,7 +194,7 @@ pub unsafe extern "C" fn bruit_data_on_activity(
         filter.created = kinds & BRUIT_ACTIVITY_CREATED != 0;
         filter.received = kinds & BRUIT_ACTIVITY_RECEIVED != 0;
         filter.exchanged = kinds & BRUIT_ACTIVITY_EXCHANGED != 0;
-        // SAFETY: NULL, or texts, or that many bytes, and NULL or valid, as the caller promises.
+        // SAFETY: NULL, or strings, or that many bytes, and NULL or valid, as the caller promises.
         let subscription = unsafe {
             filter.topic = topic_text(bytes_or_text("topic", topic, topic_len)?)?.into();
             filter.member = if member.is_null() { String::new() } else { text("member", member)?.into() };
@@ -214,7 +218,7 @@ pub unsafe extern "C" fn bruit_data_on_activity(
 }
 
 fn agreed() -> Error {
-    let text = "the voters keep agreed keys alike: expected another kind of collection; nothing was exchanged";
+    let text = "BRUIT_DATA_AGREED is replicated by Raft, not anti-entropy: expected another kind of collection";
     Error::new(Code::Unsupported, text)
 }
 
@@ -233,7 +237,7 @@ fn exchange_of(done: &Exchange) -> bruit_exchange {
     }
 }
 
-/// Calls `f` with an activity in the form that C reads.
+/// Calls `f` with the activity's C representation.
 fn report(activity: &Activity, f: impl FnOnce(*const bruit_activity)) {
     let mut shown = bruit_activity {
         size: size_of::<bruit_activity>() as u32,
@@ -246,7 +250,7 @@ fn report(activity: &Activity, f: impl FnOnce(*const bruit_activity)) {
         at_ms: 0,
         missed: 0,
     };
-    // They live until the call is over.
+    // These must outlive the call.
     let (entry, exchange, member);
     match activity {
         Activity::Created(event) => {
@@ -265,7 +269,7 @@ fn report(activity: &Activity, f: impl FnOnce(*const bruit_activity)) {
             shown.status = error.as_ref().map_or(0, |error| error.code as i32);
         }
         Activity::Missed(count) => shown.missed = *count,
-        // Core has no other.
+        // The core has no other variants.
         _ => return,
     }
     f(&raw const shown);

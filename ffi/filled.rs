@@ -1,9 +1,8 @@
-//! Structs that the caller fills and that grow with later versions. A program may have been compiled with an earlier
-//! version of a struct, which is shorter than ours, or with a later version, which is longer. The field `size` tells
-//! which.
+//! Size-prefixed structs that the caller allocates. A program compiled against another version may pass a shorter or a
+//! longer struct than ours, and its `size` field says which.
 //!
-//! A field that the program does not have reads as 0. A field that this library does not have must be 0 in the program.
-//! Otherwise the caller would wait for an effect that never comes.
+//! Fields that the program lacks read as 0. Fields that this library lacks must be 0, so that a request for a newer
+//! feature fails instead of being silently ignored.
 
 use std::marker::PhantomData;
 use std::mem::MaybeUninit;
@@ -17,7 +16,7 @@ use crate::convert::invalid;
 /// The type is `repr(C)`, begins with `size: u32`, and is valid where all its bytes are 0.
 pub unsafe trait Filled {
     const NAME: &'static str;
-    /// The size in the first version that had the struct. It always stays the minimum.
+    /// The struct's size in the version that introduced it, and so the permanent minimum.
     const LEAST: usize;
     /// What a `size` of 0 means.
     const DEFAULT_SIZE: usize = 0;
@@ -34,7 +33,7 @@ macro_rules! up_to {
 }
 pub(crate) use up_to;
 
-/// An array of such structs in the caller's memory. The `size` of the first element is the distance between elements.
+/// An array of such structs in the caller's memory. The first element's `size` is the stride.
 pub struct FilledArray<'a, T> {
     name: &'static str,
     first: *mut T,
@@ -48,7 +47,7 @@ impl<'a, T: Filled> FilledArray<'a, T> {
     /// `first` is NULL or leads to `count` elements, which stay as they are for `'a`.
     pub unsafe fn new(name: &'static str, first: *const T, count: usize) -> Result<FilledArray<'a, T>> {
         if first.is_null() && count > 0 {
-            return Err(invalid(format!("{name} is NULL: expected {count} of them, or a length of 0")));
+            return Err(invalid(format!("{name} is NULL: expected an array of length {count}, or a length of 0")));
         }
         // `get` refuses a first element whose size makes no sense.
         // SAFETY: not NULL, and the size is its first field.
@@ -56,10 +55,14 @@ impl<'a, T: Filled> FilledArray<'a, T> {
         let stride = stated.max(T::LEAST);
         if stride % align_of::<T>() != 0 {
             let (name, least) = (T::NAME, T::LEAST);
-            return Err(invalid(format!("{name}.size is {stated}: expected sizeof({name}), which is {least} or more")));
+            return Err(invalid(format!(
+                "{name}.size is {stated}: expected sizeof({name}), which is at least {least}"
+            )));
         }
         if count > isize::MAX as usize / stride {
-            return Err(invalid(format!("{name} has a length of {count}: expected one that memory can hold")));
+            return Err(invalid(format!(
+                "{name} has length {count}, which exceeds the address space: expected a smaller length"
+            )));
         }
         Ok(FilledArray { name, first: first.cast_mut(), count, stride, caller: PhantomData })
     }
@@ -74,26 +77,27 @@ impl<'a, T: Filled> FilledArray<'a, T> {
         self.first.wrapping_byte_add(index * self.stride)
     }
 
-    /// Checks the size that the first element gives.
+    /// Validates the first element's `size`.
     pub fn check_size(&self) -> Result<()> {
         if self.count == 0 { Ok(()) } else { self.size(0).map(drop) }
     }
 
-    /// The size that an element gives for itself.
+    /// An element's declared size.
     fn size(&self, index: usize) -> Result<usize> {
         // SAFETY: within the array, which `new` was promised.
         let size = stated_size::<T>(unsafe { self.place(index).cast::<u32>().read() });
         if size < T::LEAST {
             let (name, least) = (T::NAME, T::LEAST);
-            return Err(invalid(format!("{name}.size is {size}: expected sizeof({name}), which is {least} or more")));
+            return Err(invalid(format!("{name}.size is {size}: expected sizeof({name}), which is at least {least}")));
         }
         Ok(size)
     }
 
-    /// Writes an element: as much of `value` as the element has room for, and 0 into fields that this library does not
-    /// have. The `size` of the element stays the distance between elements, so that the caller can use the array again.
+    /// Writes as much of `value` as fits into an element, and zeroes the fields that this library lacks. The
+    /// element's `size` remains the stride, so the caller can reuse the array.
     ///
-    /// # Safety The caller allows writes to the array.
+    /// # Safety
+    /// The array is writable.
     pub unsafe fn put(&self, index: usize, value: T) {
         let (value, place, size) = (&raw const value, self.place(index), self.stride.min(size_of::<T>()));
         // SAFETY: the element has `stride` bytes, and the value has `size`. The first field is the size.
@@ -104,7 +108,7 @@ impl<'a, T: Filled> FilledArray<'a, T> {
         }
     }
 
-    /// A copy of an element, with the length that it has in this library.
+    /// Copies an element into this library's version of the struct.
     pub fn get(&self, index: usize) -> Result<T> {
         let (place, size) = (self.place(index).cast::<u8>(), self.size(index)?);
         if size != self.stride {
@@ -120,7 +124,7 @@ impl<'a, T: Filled> FilledArray<'a, T> {
             if unsafe { place.add(at).read() } != 0 {
                 let name = T::NAME;
                 return Err(invalid(format!(
-                    "{name} has a value at byte {at}, in a field of a later version: expected 0, because this library is bruit {}",
+                    "{name} has a nonzero byte at offset {at}, in a field of a later version: expected 0 with bruit {}",
                     env!("CARGO_PKG_VERSION")
                 )));
             }
@@ -215,7 +219,7 @@ mod tests {
 
     #[test]
     fn an_element_of_another_size_is_refused() {
-        for (size, why) in [(0, "which is 8 or more"), (4, "which is 8 or more"), (16, "expected 8, as in all[0]")] {
+        for (size, why) in [(0, "which is at least 8"), (4, "which is at least 8"), (16, "expected 8, as in all[0]")] {
             let all = read(2, [first(8, 1), first(size, 2)]);
             let text = &all[1].as_ref().unwrap_err().text;
             assert!(all[0].is_ok() && text.contains(why), "{text}");

@@ -1,4 +1,4 @@
-//! Functions of the application that find addresses.
+//! Application callbacks for seed discovery and name resolution.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::net::IpAddr;
@@ -12,37 +12,35 @@ use crate::convert::{invalid, text};
 use crate::error::{Running, bruit_err_name, guard};
 use crate::node::{bruit_node, node_of};
 
-/// What a bruit_search_fn is asked to find. Valid during the callback that receives it.
+/// A lookup request for a bruit_search_fn. It is valid only during its callback.
 #[repr(C)]
 pub struct bruit_search {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** 0. */
+    /// Reserved; always 0.
     pub reserved: u32,
-    /** The name whose addresses are wanted. "" for seeds. */
+    /// The host name to resolve, or "" when listing seeds.
     pub host: *const c_char,
 }
 
-/// Finds addresses, and passes each to bruit_search_add(). Returns BRUIT_OK, or an error code if it has failed: then no
-/// address is used, and bruit logs the code, and asks again later.
+/// Looks up addresses and passes each to bruit_search_add(). It runs on its own thread, concurrently with other
+/// callbacks, so it may block. It may make the same calls as a bruit_event_fn.
 ///
-/// It may take its time, because it runs on a thread of its own, beside other callbacks. It may make the same calls as a
-/// bruit_event_fn.
+/// \return BRUIT_OK, or an error code. On error, bruit discards the addresses, logs the code and retries later.
 pub type bruit_search_fn = Option<unsafe extern "C" fn(search: *const bruit_search, user: *mut c_void) -> c_int>;
 
 type SearchFn = unsafe extern "C" fn(search: *const bruit_search, user: *mut c_void) -> c_int;
 
-/// Asks the application for seeds, besides those of the configuration. bruit does so whenever it contacts seeds: at the
-/// start, again and again while the node is alone, and now and then in a healthy cluster, to find a part that was lost.
-/// So the callback can read a registry that changes.
+/// Sets a callback that supplies seeds in addition to the configured ones, for example from a service registry.
+/// bruit calls it whenever it contacts seeds: at startup, repeatedly while the node is alone, and occasionally in a
+/// healthy cluster to heal partitions.
 ///
-/// It is not called again while a call runs. The node contacts at most 64 of the addresses, and others the next time. An
-/// answer that comes later than the option "join_timeout" is still used, but bruit_node_settled() does not wait for it.
+/// Calls never overlap. The node contacts at most 64 of the addresses, and different ones next time. A result that
+/// takes longer than the option "join_timeout" is still used, but bruit_node_settled() does not wait for it.
 ///
-/// \param callback replaces the one that was set before. NULL: none.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node has left or is stopped.
+/// \param callback replaces the previous callback. NULL removes it.
+/// \param user, free_fn as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node has left or is stopped.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_on_seeds(
     node: *mut bruit_node,
@@ -60,16 +58,15 @@ pub extern "C" fn bruit_node_on_seeds(
     })
 }
 
-/// Resolves host names by a callback, and not by the system. bruit asks for the names in "bind", "advertise", seeds and
-/// bruit_node_join(), each time that it needs them. `search->host` has the name. "localhost" and numeric addresses need no
-/// resolver. At most 16 calls run at a time.
+/// Replaces the system resolver with a callback. bruit calls it, with the name in `search->host`, each time it needs
+/// a host name from "bind", "advertise", a seed or bruit_node_join(). "localhost" and numeric addresses bypass it.
+/// If the callback fails or adds no address, the name does not resolve.
 ///
-/// A callback that fails, or adds no address, says that the name does not resolve.
+/// Up to 16 calls run concurrently, so `user` must be thread-safe.
 ///
-/// \param callback replaces the one that was set before. NULL: the system resolves names again.
-/// \param user handed to the callback. May be NULL. Several threads may use it at a time.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param callback replaces the previous callback. NULL restores the system resolver.
+/// \param user, free_fn as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is stopped.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_on_resolve(
     node: *mut bruit_node,
@@ -91,18 +88,18 @@ pub extern "C" fn bruit_node_on_resolve(
     })
 }
 
-/// Adds an address to the answer of a bruit_search_fn.
+/// Adds an address to the result of a bruit_search_fn.
 ///
-/// \param search the one that the callback received.
-/// \param address for seeds: as bruit_config_add_seed() takes it. For a host name: an IP address alone. Copied.
-/// \return BRUIT_OK; BRUIT_E_ADDRESS: it is malformed. The other addresses are still used.
+/// \param search the pointer that the callback received.
+/// \param address for seeds, as for bruit_config_add_seed(). For a host name, a bare IP address.
+/// \return BRUIT_OK, or BRUIT_E_ADDRESS if it is malformed. Other addresses are still used.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_search_add(search: *const bruit_search, address: *const c_char) -> c_int {
     guard(|| {
         if search.is_null() {
-            return Err(invalid("search is NULL: expected the one that the callback was given"));
+            return Err(invalid("search is NULL: expected the pointer that the callback received"));
         }
-        // SAFETY: made by bruit, as the caller promises, and so the first field of a `Search`. NULL or a text.
+        // SAFETY: made by bruit, as the caller promises, and so the first field of a `Search`. NULL or a string.
         let (search, address) = unsafe { (&*search.cast::<Search>(), text("address", address)?) };
         if search.is_for_seeds {
             config::contact(address)?;
@@ -116,10 +113,10 @@ pub unsafe extern "C" fn bruit_search_add(search: *const bruit_search, address: 
     })
 }
 
-/// A question in the form that C reads, and the answer so far.
+/// A lookup's C representation, and its results so far.
 #[repr(C)]
 struct Search {
-    /// First, so that its address is the address of the whole struct.
+    /// Must be first, so that a pointer to it is a pointer to the whole struct.
     shown: bruit_search,
     is_for_seeds: bool,
     found: Mutex<Vec<String>>,

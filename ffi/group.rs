@@ -1,4 +1,4 @@
-//! The members with some tags, and who has joined and left since the last look. core's `view::group` compares the views.
+//! Groups: the members that match a filter, and the changes between snapshots. The core's `Group` computes the diff.
 
 use std::collections::BTreeMap;
 use std::ffi::{c_char, c_int, c_void};
@@ -13,44 +13,42 @@ use crate::convert::{Out, count, function, invalid, texts};
 use crate::error::{Running, guard, guard_or, guard_ptr};
 use crate::members::{Shown, bruit_member, bruit_members, view_of};
 
-/// bruit_group_change.kind: the member is in the group now. A restarted member has left, and then joined.
+/// bruit_group_change.kind: the member joined the group. A restart is reported as LEFT, then JOINED.
 pub const BRUIT_GROUP_JOINED: u32 = 1;
-/// The member is not in the group any more: it died or left, or its metadata has changed. `member` says which.
+/// The member left the group, because it died, left the cluster or changed its metadata; `member` shows which.
 pub const BRUIT_GROUP_LEFT: u32 = 2;
-/// The metadata or the address of a member of the group has changed.
+/// A group member's metadata or address changed.
 pub const BRUIT_GROUP_UPDATED: u32 = 3;
 
-/// The members that have some tags, as of the last bruit_group_update(), with a pointer of the application for each.
-///
-/// Make a group with bruit_group_new() and free it with bruit_group_free(). Several threads may use it at once.
+/// The members that matched a filter at the last bruit_group_update(), each with a user pointer. Create one with
+/// bruit_group_new() and free it with bruit_group_free(). It is thread-safe.
 pub struct bruit_group {
     state: Mutex<State>,
 }
 
-/// One change of a group. Valid during the callback that receives it.
+/// A change to a group. It is valid only during its callback.
 #[repr(C)]
 pub struct bruit_group_change {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** BRUIT_GROUP_JOINED, _LEFT or _UPDATED. */
+    /// One of BRUIT_GROUP_*.
     pub kind: u32,
-    /** The member, without `state_age_ms` and `rtt_us`. */
+    /// The member. Its `state_age_ms` and `rtt_us` are 0.
     pub member: *const bruit_member,
-    /// A pointer that the group keeps for the member until it has left: `*change->data = connect_to(change->member)`.
-    /// NULL at first. bruit never reads what it points to.
+    /// A slot for your own pointer, kept until the member leaves the group: `*change->data =
+    /// connect_to(change->member)`. It starts as NULL, and bruit never dereferences your pointer.
     pub data: *mut *mut c_void,
 }
 
-/// Receives the changes of a group.
+/// Receives a change to a group, inside bruit_group_update().
 pub type bruit_group_fn = Option<unsafe extern "C" fn(change: *const bruit_group_change, user: *mut c_void)>;
 
-/// Makes a group, which is empty until the first bruit_group_update().
+/// Creates a group, which is empty until the first bruit_group_update().
 ///
-/// \param tags the members have all of these: each "key", "key=value", or "key*=part of the value". May be NULL if
-///         `tag_count` is 0: all members.
-/// \param states the members are in one of these states: bits `1 << BRUIT_MEMBER_ALIVE` and so on. 0: alive or
-///         suspected.
-/// \param out receives the group.
+/// \param tags filters that a member must all match: "key", "key=value" or "key*=substring". With a `tag_count` of
+///         0, `tags` may be NULL and every member matches.
+/// \param states a mask of the states to match, such as `1 << BRUIT_MEMBER_ALIVE`. 0 matches alive and suspect.
+/// \param out receives the group. Free it with bruit_group_free().
 /// \return BRUIT_OK.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_group_new(
@@ -60,7 +58,7 @@ pub unsafe extern "C" fn bruit_group_new(
     out: *mut *mut bruit_group,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL or that many texts, NULL or valid, as the caller promises.
+        // SAFETY: NULL or that many strings, NULL or valid, as the caller promises.
         let (tags, out) = unsafe { (texts("tags", tags, tag_count)?, Out::new("out", out)?) };
         let mut filter = Filter::new(&tags)?;
         if states != 0 {
@@ -72,8 +70,8 @@ pub unsafe extern "C" fn bruit_group_new(
     })
 }
 
-/// Frees a group and its members, but not what their `data` points to. NULL is allowed. Freeing a group twice is
-/// undefined.
+/// Frees a group and its members, but not what your `data` pointers refer to. NULL is a no-op. A double free is
+/// undefined behavior.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_group_free(group: *mut bruit_group) {
     guard(|| {
@@ -85,8 +83,8 @@ pub unsafe extern "C" fn bruit_group_free(group: *mut bruit_group) {
     });
 }
 
-/// Takes the members of a snapshot that match, and reports what has changed since the last call: first the members that
-/// left. The first call reports all members as joined. Each change is reported once, however many events it took.
+/// Updates a group from a snapshot and reports the differences, departures first. The first call reports every
+/// member as joined. Each change is reported once, however many events it spanned.
 ///
 ///     void on_event(const bruit_event *event, void *group) {
 ///         bruit_members *members;
@@ -96,13 +94,14 @@ pub unsafe extern "C" fn bruit_group_free(group: *mut bruit_group) {
 ///         }
 ///     }
 ///
-/// Call it after the subscription to events as well, and after a change of this node's own metadata: no event reports
-/// that.
+/// Also call it right after you subscribe to events, and after you change this node's own metadata, which raises no
+/// event.
 ///
-/// \param members a snapshot. One that is older than that of an earlier call changes nothing.
-/// \param callback called for each change, on this thread. It may use the group.
-/// \param user handed to the callback. May be NULL.
-/// \return how many changes there were; BRUIT_E_BUSY: another call of this function runs, and may miss these changes.
+/// \param members a snapshot. One that is older than a previous call's is ignored.
+/// \param callback called on this thread for each change. It may use the group.
+/// \param user passed to the callback. May be NULL.
+/// \return the number of changes, or BRUIT_E_BUSY if another update is in progress, which may not include these
+///         changes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_group_update(
     group: *mut bruit_group,
@@ -131,17 +130,17 @@ pub unsafe extern "C" fn bruit_group_update(
     })
 }
 
-/// How many members a group has; 0 for NULL.
+/// Returns the number of members in a group; 0 for NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_group_len(group: *const bruit_group) -> usize {
     // SAFETY: NULL or a group, as the caller promises.
     guard_or(0, || Ok(unsafe { group_of(group) }?.lock().entries.len()))
 }
 
-/// A member of a group, in the order of names. It belongs to the group until the next bruit_group_update().
+/// Returns the group member at `index` in name order. It is valid until the next bruit_group_update().
 ///
-/// \param data receives the application's pointer for the member. May be NULL.
-/// \return the member; NULL if `index` is not less than bruit_group_len().
+/// \param data receives your pointer for the member. May be NULL.
+/// \return the member, or NULL if `index` is out of range.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_group_at(
     group: *const bruit_group,
@@ -155,7 +154,7 @@ pub unsafe extern "C" fn bruit_group_at(
             let len = state.entries.len();
             return Err(Error::new(
                 Code::NotFound,
-                format!("index is {index}: expected one below {len}, which is how many members the group has"),
+                format!("index is {index}: expected one below {len}, the number of members in the group"),
             ));
         };
         data.put(entry.data.load(Ordering::Acquire));
@@ -188,7 +187,10 @@ impl State {
     /// Takes a view, and returns the changes to report. No other update may begin until they are reported.
     fn begin(&mut self, view: &View) -> Result<Vec<(u32, Entry)>> {
         if self.is_updating {
-            return Err(Error::new(Code::Busy, "another call is reporting changes of this group; nothing changed"));
+            return Err(Error::new(
+                Code::Busy,
+                "another bruit_group_update() is in progress on this group; nothing changed",
+            ));
         }
         self.is_updating = true;
         let changes = self.group.update(view);
@@ -232,7 +234,7 @@ fn members_states(bits: u32) -> Result<Vec<MemberState>> {
     let known = all.iter().fold(0, |known, &state| known | 1 << state as u32);
     if bits & !known != 0 {
         return Err(invalid(format!(
-            "states has unknown bits {:#x}: expected 0 or bits 1 << BRUIT_MEMBER_*",
+            "states has unknown bits {:#x}: expected 0 or a mask of 1 << BRUIT_MEMBER_*",
             bits & !known
         )));
     }
@@ -241,5 +243,5 @@ fn members_states(bits: u32) -> Result<Vec<MemberState>> {
 
 unsafe fn group_of<'a>(group: *const bruit_group) -> Result<&'a bruit_group> {
     // SAFETY: NULL or a group that is not freed meanwhile, as the caller promises.
-    unsafe { group.as_ref() }.ok_or_else(|| invalid("group is NULL: expected one that bruit_group_new() gave"))
+    unsafe { group.as_ref() }.ok_or_else(|| invalid("group is NULL: expected a group from bruit_group_new()"))
 }

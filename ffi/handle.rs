@@ -1,10 +1,10 @@
-//! Handles that cannot dangle. The `bruit_node *` that C gets is not an address but a token: the number of a slot and
-//! the generation of that slot. Each call looks the token up and never dereferences it. So NULL, garbage, a second free
-//! and a use after free are error codes.
+//! Generational handles. A `bruit_node *` is not an address but a token that encodes a slot and its generation. Calls
+//! look the token up and never dereference it, so NULL, garbage, a double free and a use after free all become error
+//! codes.
 //!
-//! A lookup takes no lock, because a child process may have been forked while another thread held that lock. The state
-//! of a slot is one word, `generation | phase | readers`. A thread that finds the right generation in phase LIVE counts
-//! itself as a reader, clones the `Arc`, and counts itself out again.
+//! Lookups are lock-free, because the process may have forked while another thread held a lock. A slot's state is one
+//! word, `generation | phase | readers`. A thread that finds the right generation in phase LIVE increments `readers`,
+//! clones the `Arc`, and decrements `readers`.
 
 use std::cell::UnsafeCell;
 use std::ptr;
@@ -15,8 +15,8 @@ use bruit_core::error::{Code, Error, Result};
 
 const CHUNK: usize = 64;
 const CHUNKS: usize = 1024;
-/// The most objects of one kind. Beyond that, `insert` returns `E_LIMIT`. Slots are reused, but their chunks are never
-/// freed.
+/// The maximum number of objects of one kind, beyond which `insert` returns `E_LIMIT`. Slots are reused, but chunks
+/// are never freed.
 const SLOTS_MAX: usize = CHUNK * CHUNKS;
 
 // The bits of a token, from the lowest: 1 (so that a token is no aligned address) | kind | slot | generation.
@@ -47,12 +47,12 @@ type Chunk<T> = [Slot<T>; CHUNK];
 /// All live objects of one kind.
 pub struct Slab<T> {
     kind: usize,
-    /// The name that parameters of this kind have.
+    /// The parameter name, for error messages.
     name: &'static str,
-    /// The functions that make objects of this kind.
+    /// The functions that create these handles, for error messages.
     makers: &'static str,
     chunks: [AtomicPtr<Chunk<T>>; CHUNKS],
-    /// The slot at which the search for a free one begins.
+    /// Where the search for a free slot starts.
     hint: AtomicUsize,
 }
 
@@ -87,7 +87,10 @@ impl<T> Slab<T> {
             self.hint.store((index + 1) % SLOTS_MAX, Ordering::Relaxed);
             return Ok(self.token(index, state >> 32));
         }
-        Err(Error::new(Code::Limit, format!("{SLOTS_MAX} handles like {} exist already: free some first", self.name)))
+        Err(Error::new(
+            Code::Limit,
+            format!("the limit of {SLOTS_MAX} {} handles has been reached: free some first", self.name),
+        ))
     }
 
     /// `E_HANDLE` unless `token` is one of this slab and was not removed.
@@ -95,7 +98,7 @@ impl<T> Slab<T> {
         self.look(token).ok_or_else(|| self.unknown(token))
     }
 
-    /// The same for signal handlers: it takes no lock and allocates nothing.
+    /// Like `get`, but async-signal-safe: it neither locks nor allocates.
     pub fn look(&self, token: usize) -> Option<Arc<T>> {
         let (slot, generation) = self.find(token)?;
         let mut state = slot.state.load(Ordering::Relaxed);
@@ -115,7 +118,7 @@ impl<T> Slab<T> {
         value
     }
 
-    /// Makes the token invalid. If several threads remove one token, one of them gets the value.
+    /// Invalidates the token. If several threads race to remove it, one of them gets the value.
     pub fn remove(&self, token: usize) -> Result<Arc<T>> {
         let (slot, generation) = self.find(token).ok_or_else(|| self.unknown(token))?;
         let mut state = slot.state.load(Ordering::Relaxed);
@@ -129,8 +132,8 @@ impl<T> Slab<T> {
                 Err(now) => state = now,
             }
         }
-        // A reader stays only while it clones an Arc. A fork can cut off a reader in the middle, and in the child that
-        // reader would stay for ever. Then the slot is given up, which leaks one reference.
+        // A reader holds the slot only while it clones an Arc, but a fork can strand one in the child forever. In that
+        // case abandon the slot, which leaks one reference.
         for _ in 0..10_000 {
             if slot.state.load(Ordering::Acquire) & READERS == 0 {
                 // SAFETY: the slot is BUSY and has no readers, so only this thread uses it.

@@ -1,4 +1,5 @@
-//! Stamps for an application's own data. A clock is a number of the caller's, so it needs no memory of its own.
+//! Hybrid logical clocks for the application's own data. A clock is an integer that the caller owns, so it needs no
+//! handle.
 
 use std::ffi::c_int;
 
@@ -7,27 +8,28 @@ use bruit_core::runtime::HybridClock;
 use crate::convert::{Out, invalid};
 use crate::error::guard;
 
-/// Makes a stamp that orders what happens at several members: a hybrid logical clock.
+/// Generates a hybrid logical clock (HLC) timestamp, to order events across members.
 ///
-/// A stamp is near the time of day, and above every stamp that its clock has made or seen. So an answer has a higher stamp than
-/// its question, also if the clocks of the two machines differ. Stamps of different members can be equal: let their names
-/// decide then. stamp >> 16 is the time in milliseconds since 1970.
+/// A timestamp stays close to wall-clock time and exceeds every timestamp that its clock has issued or seen. A reply
+/// therefore sorts after its request, despite clock skew. Different members can issue equal timestamps; break ties
+/// by name. `stamp >> 16` is Unix time in milliseconds.
 ///
 ///     static uint64_t clock;
 ///     uint64_t stamp;
-///     bruit_clock_stamp(&clock, 0, &stamp); // send it along
+///     bruit_clock_stamp(&clock, 0, &stamp); // attach it to your message
 ///
-/// \param clock 0 at first, and the last stamp afterwards. Threads may share it.
-/// \param seen a stamp that another member has sent, or 0. The new one is above it.
-/// \param stamp receives the stamp.
-/// \return BRUIT_OK; BRUIT_E_INVALID: `seen` is more than a minute ahead of this machine's clock, and nothing has changed.
+/// \param clock the clock's state: initialize it to 0; it then holds the last timestamp. Threads may share it.
+/// \param seen a timestamp received from another member, or 0. The result exceeds it.
+/// \param stamp receives the timestamp.
+/// \return BRUIT_OK, or BRUIT_E_INVALID if `seen` is more than a minute ahead of this machine's clock. On error,
+///         nothing changes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_clock_stamp(clock: *mut u64, seen: u64, stamp: *mut u64) -> c_int {
     guard(|| {
         // SAFETY: NULL or valid, as the caller promises.
         let stamp = unsafe { Out::new("stamp", stamp) }?;
         if clock.is_null() {
-            return Err(invalid("clock is NULL: expected the address of a variable that is 0 at first"));
+            return Err(invalid("clock is NULL: expected a pointer to a uint64_t initialized to 0"));
         }
         // SAFETY: a HybridClock is an atomic u64, and all threads change this one by this function.
         let clock = unsafe { &*clock.cast::<HybridClock>() };

@@ -1,4 +1,4 @@
-//! What a node knows of its dealings with single members, and what its gossip does.
+//! Per-member statistics and gossip tracing.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
@@ -12,32 +12,35 @@ use crate::error::{Running, guard};
 use crate::filled::{Filled, FilledArray, up_to};
 use crate::node::{bruit_node, node_of};
 
-/// What a node knows of its dealings with a member: see bruit_node_about(). Set `size` before the call. The counts begin
-/// anew when the member restarts. They contain requests, replies and answers, and what shared collections and event logs
-/// exchange. Byte streams count with their bytes only.
+/// This node's statistics about one member, from bruit_node_about(). Set `size` before the call.
+///
+/// The counts reset when the member restarts. They include requests, replies, query answers, and the replication
+/// traffic of collections and event logs. Byte streams count only toward the byte totals.
 #[repr(C)]
 pub struct bruit_about {
-    /** sizeof(bruit_about). */
+    /// sizeof(bruit_about).
     pub size: u32,
-    /** From 100 down to 0. A ping without a direct answer in time takes 5, and each answer adds 1. With detector = phi, silences and heartbeats count instead. */
+    /// A score from 0 to 100. A ping without a timely direct response subtracts 5, and each response adds 1. With
+    /// detector = phi, silences and heartbeats count instead.
     pub reliability: u32,
-    /** How many milliseconds ago the last packet of the member arrived, within a quarter of a second. -1: none has arrived since the member is listed. */
+    /// Milliseconds since the member's last packet, accurate to 250 ms, or -1 if none has arrived since it was
+    /// listed.
     pub heard_ms: i64,
-    /** The smoothed round-trip time in microseconds; 0 if unknown. */
+    /// The smoothed round-trip time in microseconds, or 0 if unknown.
     pub rtt_us: u64,
-    /** How suspicious the member's silence is. -1 unless detector = phi. */
+    /// The phi accrual suspicion level, or -1 unless detector = phi.
     pub phi: f64,
-    /** Messages to the member. */
+    /// Messages sent to the member.
     pub messages_sent: u64,
-    /** The size of their topics and data. */
+    /// The size of their topics and payloads.
     pub bytes_sent: u64,
-    /** Messages from the member. */
+    /// Messages received from the member.
     pub messages_received: u64,
-    /** The size of their topics and data. */
+    /// The size of their topics and payloads.
     pub bytes_received: u64,
-    /** Messages that the member has not acknowledged yet. Those in datagrams never wait. */
+    /// Messages that the member has not yet acknowledged. Datagrams are never queued.
     pub messages_queued: u64,
-    /** The size of their topics and data. */
+    /// The size of their topics and payloads.
     pub bytes_queued: u64,
 }
 
@@ -47,15 +50,17 @@ unsafe impl Filled for bruit_about {
     const LEAST: usize = up_to!(bruit_about, bytes_queued);
 }
 
-/// Reads when a member was last heard, how reliable it is, and how much was exchanged with it.
+/// Gets a member's last-heard time, reliability score and traffic counts.
 ///
 ///     bruit_about about = {sizeof about};
 ///     if (bruit_node_about(node, "b", &about) == BRUIT_OK)
-///         printf("%d of 100, %llu bytes wait\n", (int)about.reliability, (unsigned long long)about.bytes_queued);
+///         printf("score %d, %llu bytes queued\n", (int)about.reliability, (unsigned long long)about.bytes_queued);
 ///
 /// \param member the name of a member in any state.
-/// \param out receives the numbers. Required.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such member; BRUIT_E_STATE: the node does not run.
+/// \param out receives the statistics. Required.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_NOT_FOUND: no such member.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_about(
     node: *const bruit_node,
@@ -64,7 +69,7 @@ pub unsafe extern "C" fn bruit_node_about(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, NULL or valid, as the caller promises.
+        // SAFETY: NULL or a string, NULL or valid, as the caller promises.
         let (member, place) = unsafe { (text("member", member)?, FilledArray::new("out", out, 1)?) };
         place.check_size()?;
         let about = node.about(member)?;
@@ -90,61 +95,58 @@ fn shown(about: &About) -> bruit_about {
     }
 }
 
-/// bruit_gossip.kind: a round. This node has sent news of members to some others. News also travels in other packets,
-/// without a round.
+/// bruit_gossip.kind: this node sent a gossip round of membership updates. Updates piggybacked on other packets are
+/// not reported.
 pub const BRUIT_GOSSIP_ROUND: u32 = 1;
-/// This node has compared its members and their metadata with another member, and the two have exchanged what differed.
-/// Members do this by themselves, and in bruit_node_sync().
+/// This node reconciled membership and metadata with a peer, by periodic anti-entropy or bruit_node_sync().
 pub const BRUIT_GOSSIP_EXCHANGE: u32 = 2;
-/// The callback was too slow, and has missed `count` of these.
+/// The callback fell behind and missed `count` reports.
 pub const BRUIT_GOSSIP_MISSED: u32 = 3;
 
-/// What the gossip of a node has done: see bruit_node_on_gossip(). Valid during the callback that receives it. Fields that
-/// do not apply are 0.
+/// A report from bruit_node_on_gossip(). It is valid only during its callback. Fields that do not apply are 0.
 #[repr(C)]
 pub struct bruit_gossip {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** One of BRUIT_GOSSIP_*. */
+    /// One of BRUIT_GOSSIP_*.
     pub kind: u32,
-    /** The names of the members that the news went to, or of the one that this node has exchanged with. */
+    /// The names of the round's recipients, or of the exchange's peer.
     pub members: *const *const c_char,
-    /** How many names there are. */
+    /// The number of names in `members`.
     pub member_count: usize,
-    /** BRUIT_GOSSIP_ROUND: how many pieces of news went to them, over all packets. _EXCHANGE: how many members this node knew better than the other one. */
+    /// ROUND: the number of updates sent, over all packets. EXCHANGE: the number of members for which this node had
+    /// newer state than the peer.
     pub sent: u64,
-    /** BRUIT_GOSSIP_EXCHANGE: how many changes of members and their metadata this node has learned, also from others in that time. */
+    /// EXCHANGE: the number of membership and metadata changes that this node learned meanwhile, from any member.
     pub received: u64,
-    /** BRUIT_GOSSIP_EXCHANGE: how many broadcasts arrived that this node had missed. */
+    /// EXCHANGE: the number of missed broadcasts recovered.
     pub broadcasts: u64,
-    /** BRUIT_GOSSIP_ROUND: the size of the packets. */
+    /// ROUND: the total size of the packets.
     pub bytes: u64,
-    /** BRUIT_GOSSIP_EXCHANGE: how many microseconds it took. */
+    /// EXCHANGE: the duration in microseconds.
     pub took_us: u64,
-    /** BRUIT_GOSSIP_MISSED: how many. */
+    /// MISSED: the number of reports missed.
     pub count: u64,
-    /** BRUIT_GOSSIP_EXCHANGE: BRUIT_OK, or why it has ended early: BRUIT_E_TIMEOUT, BRUIT_E_UNREACHABLE. */
+    /// EXCHANGE: BRUIT_OK, or BRUIT_E_TIMEOUT or BRUIT_E_UNREACHABLE if it ended early.
     pub status: i32,
-    /** 0. */
+    /// Reserved; always 0.
     pub reserved: u32,
 }
 
-/// Receives what the gossip of a node does. The rules are those of bruit_event_fn.
+/// Receives a gossip report. The rules of bruit_event_fn apply.
 pub type bruit_gossip_fn = Option<unsafe extern "C" fn(gossip: *const bruit_gossip, user: *mut c_void)>;
 
-/// Reports from now on which members this node sends news to, and what it exchanges with whom. Nothing is reported, or
-/// costs anything, without a callback. With one, each exchange takes up to three pings more.
+/// Traces this node's gossip rounds and anti-entropy exchanges from now on. Tracing costs nothing without a
+/// subscriber; with one, each exchange takes up to three extra pings.
 ///
 ///     void on_gossip(const bruit_gossip *gossip, void *user) {
 ///         if (gossip->kind == BRUIT_GOSSIP_EXCHANGE)
-///             printf("%s: %d changes came\n", gossip->members[0], (int)gossip->received);
+///             printf("%s: received %d changes\n", gossip->members[0], (int)gossip->received);
 ///     }
 ///
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is stopped.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_on_gossip(
     node: *mut bruit_node,
@@ -173,7 +175,7 @@ pub unsafe extern "C" fn bruit_node_on_gossip(
     })
 }
 
-/// Calls `f` with an event in the form that C reads.
+/// Calls `f` with the event's C representation.
 fn report(event: &GossipEvent, f: impl FnOnce(*const bruit_gossip)) {
     let mut shown = bruit_gossip {
         size: size_of::<bruit_gossip>() as u32,
@@ -204,7 +206,7 @@ fn report(event: &GossipEvent, f: impl FnOnce(*const bruit_gossip)) {
             (shown.kind, shown.count) = (BRUIT_GOSSIP_MISSED, *count);
             Vec::new()
         }
-        // Core has no other.
+        // The core has no other variants.
         _ => return,
     };
     let members: Vec<*const c_char> = names.iter().map(|name| name.as_ptr()).collect();

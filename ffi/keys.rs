@@ -1,4 +1,4 @@
-//! The cluster keys of a running cluster.
+//! Key rotation in a running cluster.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
@@ -10,60 +10,62 @@ use crate::convert::{Out, bytes, c_string, check_flags, count, invalid, wait};
 use crate::error::{guard, guard_or, guard_ptr};
 use crate::node::{bruit_node, node_of};
 
-/// A bit of `flags`: the call concerns the keys of all members, and not only those of this node.
+/// Apply the operation to every member's keyring, not only this node's.
 pub const BRUIT_KEYS_EVERYWHERE: u32 = 1;
 
-/// The keys that members report. Free it with bruit_keys_free(). Several threads may use it at once, and it may outlive
-/// its node.
+/// A report of each member's keyring. Free it with bruit_keys_free(). It is thread-safe and may outlive its node.
 pub struct bruit_keys {
     members: Box<[bruit_member_keys]>,
     /// Keeps the names and numbers that `members` points to.
     _held: Vec<(CString, Box<[u64]>)>,
 }
 
-// SAFETY: it never changes after it was made, and it owns what its pointers lead to.
+// SAFETY: it never changes after it was made, and it owns what its pointers point to.
 unsafe impl Send for bruit_keys {}
 // SAFETY: as above.
 unsafe impl Sync for bruit_keys {}
 
-/// The keys of one member. A number stands for each key. It is the same at all members of a cluster and reveals nothing
+/// One member's keyring. Keys appear as fingerprints, which are the same throughout the cluster and reveal nothing
 /// about the key.
 #[repr(C)]
 pub struct bruit_member_keys {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** 1, or 0 if the member did not answer in time. It may have made the change all the same. */
+    /// 1 if the member responded in time. If 0, it may still have applied the change.
     pub answered: u32,
-    /** The name of the member. */
+    /// The member's name.
     pub name: *const c_char,
-    /** The numbers of the keys that the member opens packets with. */
+    /// The fingerprints of the keys that the member decrypts with.
     pub keys: *const u64,
-    /** How many numbers `keys` has. */
+    /// The number of elements in `keys`.
     pub count: usize,
-    /** The number of the key that the member seals packets with. 0: it sends in clear, or did not answer. */
+    /// The fingerprint of the key that the member encrypts with, or 0 if it sends plaintext or did not respond.
     pub seals: u64,
 }
 
-/// Opens packets with one more key from now on.
+/// Adds a key to those that the node accepts for decryption. On error, nothing changes.
 ///
-/// Change the key of a cluster in three steps. Install the new key everywhere, then use it everywhere with
-/// bruit_keys_use(), then remove the old key everywhere with bruit_keys_remove(). Begin each step only after the call
-/// before it has returned 0.
+/// To rotate the cluster key, install the new key everywhere, switch to it everywhere with bruit_keys_use(), and
+/// remove the old key everywhere with bruit_keys_remove(). Start each step only after the previous call has returned
+/// 0.
 ///
-/// With BRUIT_KEYS_EVERYWHERE all members take over the keys of this node, with this change. A member that is away
-/// takes them over when it is back, as long as the others still open packets with the key that it has.
+/// With BRUIT_KEYS_EVERYWHERE, every member adopts this node's keyring, including this change. An offline member
+/// adopts it on its return, provided that the others still accept its key.
 ///
-/// The keys travel sealed with the key that is in use. If that key has leaked, give the new key to each member in its
-/// configuration instead. A restarted node begins with the keys of its configuration, so write the new key there as
-/// well.
+/// Keys are sent encrypted with the current key, so if that key is compromised, distribute the new one through each
+/// member's configuration instead. In any case, add it to the configuration, because a restarted node starts with
+/// its configured keys.
 ///
 /// \param key 32 random bytes.
 /// \param flags 0 or BRUIT_KEYS_EVERYWHERE.
-/// \param timeout_ms how long to wait for the other members: 0 = not at all, -1 = for ever.
-/// \param out receives the keys that the members report. Free them with bruit_keys_free(). May be NULL.
-/// \return how many members did not answer; BRUIT_E_LIMIT: there are six keys already; BRUIT_E_AUTH: members send in
-///         clear, which must not carry keys, so install the key at each of them; BRUIT_E_STATE: not running, or
-///         membership = partial; BRUIT_E_BUSY: too much data is on its way. After an error nothing has changed.
+/// \param timeout_ms how long to wait for other members. 0 does not block; -1 blocks indefinitely.
+/// \param out receives the members' keyrings. Free them with bruit_keys_free(). May be NULL.
+/// \return the number of members that did not respond, or:
+///         - BRUIT_E_LIMIT: six keys are already installed.
+///         - BRUIT_E_AUTH: members are sending plaintext, which must not carry keys. Install the key on each member
+///           instead.
+///         - BRUIT_E_STATE: the node is not running, or has membership = partial.
+///         - BRUIT_E_BUSY: too much data is in flight.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_keys_install(
     node: *mut bruit_node,
@@ -77,8 +79,9 @@ pub unsafe extern "C" fn bruit_keys_install(
     unsafe { change(node, (key, len), flags, timeout_ms, out, Node::install_key) }
 }
 
-/// Seals packets with an installed key from now on. Parameters and results are those of bruit_keys_install(). In
-/// addition, BRUIT_E_NOT_FOUND: the key is not installed.
+/// Switches encryption to an installed key. The parameters are those of bruit_keys_install().
+///
+/// \return as for bruit_keys_install(), or BRUIT_E_NOT_FOUND if the key is not installed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_keys_use(
     node: *mut bruit_node,
@@ -92,8 +95,11 @@ pub unsafe extern "C" fn bruit_keys_use(
     unsafe { change(node, (key, len), flags, timeout_ms, out, Node::use_key) }
 }
 
-/// Refuses packets that are sealed with a key from now on. Parameters and results are those of bruit_keys_install(). In
-/// addition, BRUIT_E_NOT_FOUND: the key is not installed; BRUIT_E_STATE: the key is in use.
+/// Removes a key, so that packets encrypted with it are rejected. The parameters are those of bruit_keys_install().
+///
+/// \return as for bruit_keys_install(), or:
+///         - BRUIT_E_NOT_FOUND: the key is not installed.
+///         - BRUIT_E_STATE: the key is in use for encryption.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_keys_remove(
     node: *mut bruit_node,
@@ -107,9 +113,7 @@ pub unsafe extern "C" fn bruit_keys_remove(
     unsafe { change(node, (key, len), flags, timeout_ms, out, Node::remove_key) }
 }
 
-/// Lists the installed keys. Parameters and results are those of bruit_keys_install().
-///
-/// \param out receives the keys that the members report. Required.
+/// Lists the installed keys. The parameters and results are those of bruit_keys_install(), but `out` is required.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_keys_list(
     node: *mut bruit_node,
@@ -128,16 +132,15 @@ pub unsafe extern "C" fn bruit_keys_list(
     })
 }
 
-/// How many members are in the report, with this node and those that did not answer; 0 for NULL.
+/// Returns the number of members in a report, including this node and those that did not respond; 0 for NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_keys_len(keys: *const bruit_keys) -> usize {
     // SAFETY: as the caller promises.
     guard_or(0, || Ok(unsafe { given(keys) }?.members.len()))
 }
 
-/// The keys of one member, by its index. Index 0 is this node.
-///
-/// \return the keys, which belong to `keys`; NULL beyond the last member.
+/// Returns the keyring at `index`, borrowed from the report, or NULL if `index` is out of range. Index 0 is this
+/// node.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_keys_at(keys: *const bruit_keys, index: usize) -> *const bruit_member_keys {
     guard_ptr(|| {
@@ -148,7 +151,7 @@ pub unsafe extern "C" fn bruit_keys_at(keys: *const bruit_keys, index: usize) ->
     })
 }
 
-/// Frees a report. NULL is allowed. Freeing a report twice is undefined.
+/// Frees a report. NULL is a no-op. A double free is undefined behavior.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_keys_free(keys: *mut bruit_keys) {
     guard(|| {
@@ -160,7 +163,8 @@ pub unsafe extern "C" fn bruit_keys_free(keys: *mut bruit_keys) {
     });
 }
 
-/// # Safety The pointers are as `bruit_keys_install` expects them.
+/// # Safety
+/// As for `bruit_keys_install`.
 unsafe fn change(
     node: *mut bruit_node,
     (key, len): (*const c_void, usize),

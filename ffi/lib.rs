@@ -1,59 +1,94 @@
-//! The C interface of bruit. `include/bruit.h` is generated from these files, so comments on exported items are written
-//! for readers of C.
+//! bruit's C API. `build.rs` generates `include/bruit.h` from these files, so comments on exported items address C
+//! programmers.
 //!
-//! Each function takes the same four steps: check the arguments (`convert`), look up handles (`handle`), call core,
-//! report the result (`error`). No protocol and no policy lives here.
+//! Every function takes the same four steps: validate the arguments (`convert`), look up handles (`handle`), call the
+//! core, and report the result (`error`). This crate contains no protocol logic and no policy.
 
 #![allow(non_camel_case_types, reason = "C names")]
-#![allow(clippy::missing_safety_doc, reason = "the comment of each function says what its C callers must ensure")]
+#![allow(clippy::missing_safety_doc, reason = "each function's comment states its contract for C callers")]
 
 mod convert;
 mod filled;
 mod handle;
 
-// The modules stand in the order of the header. The blank lines keep rustfmt from sorting them.
+// Each `# Title` comment below opens a section of the header, which holds the items of the modules that follow it.
+// A section can use only its own C types and those of earlier sections. Blank lines stop rustfmt from sorting.
+
+// # Version and errors
 mod version;
 
 mod error;
 
+// # Configuration
+//
+// Set options by name on a bruit_config, then create nodes from it. docs/reference/configuration.md lists the options.
 mod callback;
 
 mod config;
 
 mod runtime;
 
+// # Node lifecycle
+//
+// Create, start, reconfigure and shut down a node. A graceful shutdown is bruit_node_leave(), then bruit_node_free().
 mod node;
 
-mod event;
-
-mod message;
-
-mod query;
-
-mod stream;
-
-mod ping_and_sync;
-
-mod insight;
-
+// # Membership
+//
+// Snapshots of the member list, and admission control. See docs/guides/membership.md.
 mod members;
-
-mod metadata;
 
 mod membership;
 
-mod finding;
+// # Events and dispatch
+//
+// Subscribe to membership events, and run callbacks from your own event loop. See docs/reference/threading.md.
+mod event;
 
-mod transport;
+// # Member metadata
+//
+// Each member gossips a small map of its own. Set it with bruit_node_set_meta() and read it with bruit_member_meta();
+// this section adds TTLs, watches and typed values.
+mod metadata;
 
+// # Groups and consistent hashing
+//
+// Track the members that match a tag, and assign keys to them. See docs/guides/groups.md.
 mod group;
 
 mod ring;
 
+// # Messages, requests, broadcasts and queries
+//
+// Point-to-point messages, request/reply, publish/subscribe and scatter-gather. See docs/guides/messaging.md and
+// docs/guides/broadcasts.md.
+mod message;
+
+mod query;
+
+// # Byte streams
+//
+// Bidirectional, flow-controlled streams between two members. See docs/guides/streams.md.
+mod stream;
+
+// # Custom discovery and transports
+//
+// Supply seeds, name resolution, connections or packet delivery yourself. See docs/operations/transports.md.
+mod finding;
+
+mod transport;
+
+// # Encryption keys and identities
+//
+// Rotate the cluster key without downtime, and certify member identities. See docs/operations/security.md.
 mod keys;
 
 mod identity;
 
+// # Collections and CRDTs
+//
+// Replicated maps, sets and counters (CRDTs), event logs and linearizable keys all use one handle type, bruit_data. See
+// docs/guides/crdts.md and docs/guides/consistency.md.
 mod entry;
 
 mod agreed;
@@ -62,22 +97,54 @@ mod events;
 
 mod data;
 
+// # Collaborative text
+//
+// A sequence CRDT, opened as BRUIT_DATA_TEXT. Text is UTF-8. Offsets and counts are in Unicode code points
+// ("characters"), not bytes.
+mod text;
+
+// # Event logs and custom stores
+//
+// Durable readers, causal comparison and pluggable storage for BRUIT_DATA_LOG. Append with bruit_data_put() or
+// bruit_data_write(). See docs/guides/event-log.md.
 mod event_log;
 
+mod store;
+
+// # Anti-entropy and log activity
+//
+// Trigger and observe the exchanges that bring replicas of a collection or log up to date.
 mod exchange;
 
+// # Locks and leader election
+//
+// Leases with fencing tokens on the keys of a BRUIT_DATA_AGREED collection. The voters, a Raft group that the option
+// "quorum" names, grant them. See docs/guides/locks.md.
+mod claim;
+
+// # Logical clocks
+//
+// Vector clocks and hybrid logical clocks for your own data. These functions need no node.
+//
+// A vector clock counts the known events of each participant. It is a JSON string such as {"a":3,"b":1}, in the same
+// format in every language; "" is an empty clock. A participant counts its own events with bruit_clock_increment(),
+// attaches its clock to what it sends, and merges every clock that it receives into its own.
 mod vector_clock;
 
 mod hybrid_clock;
 
-mod store;
-
-mod text;
-
-mod claim;
-
+// # Metrics and diagnostics
+//
+// Counters, Prometheus metrics, per-member statistics and gossip tracing. See docs/operations/monitoring.md.
 mod stats;
 
+mod ping_and_sync;
+
+mod insight;
+
+// # Fault injection
+//
+// Simulate network partitions between the nodes of one process, to test your application.
 mod testing;
 
 pub use {

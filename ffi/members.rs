@@ -1,6 +1,6 @@
-//! Views of the cluster. A snapshot holds the view of core, which all callers share until the next change. The form
-//! that C reads (texts with a NUL) is made on first use, for one run of members at a time. So taking a snapshot costs
-//! no more than core's view.
+//! Snapshots of the member list. A snapshot holds the core's view, which all callers share until the next change. The C
+//! representation, with its NUL-terminated strings, is built lazily in chunks, so a snapshot costs no more than the
+//! view.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::ops::Bound;
@@ -15,37 +15,34 @@ use crate::convert::{Out, invalid, put_text, text, texts};
 use crate::error::{guard, guard_or, guard_ptr};
 use crate::node::{bruit_node, node_of};
 
-/// bruit_member.state: the member answers. There are these four states, and no version will add one.
+/// bruit_member.state: the member is responding. No version will add to these four states.
 pub const BRUIT_MEMBER_ALIVE: u32 = 1;
-/// The member did not answer a probe, and may still refute the suspicion.
+/// The member failed a probe, but can still refute the suspicion.
 pub const BRUIT_MEMBER_SUSPECT: u32 = 2;
-/// The member did not refute the suspicion in time, and is considered dead.
+/// The member did not refute the suspicion in time and was declared dead.
 pub const BRUIT_MEMBER_DEAD: u32 = 3;
 /// The member left gracefully.
 pub const BRUIT_MEMBER_LEFT: u32 = 4;
 
-/// A bit of bruit_member.flags: the member is this node itself.
+/// bruit_member.flags: the member is this node.
 pub const BRUIT_MEMBER_LOCAL: u32 = 1;
-/// A bit of bruit_member.flags: the member is a neighbour of this node in the overlay.
+/// bruit_member.flags: the member is one of this node's neighbours in the overlay.
 pub const BRUIT_MEMBER_NEIGHBOUR: u32 = 2;
 
-/// Longest node name, in bytes, without the NUL.
+/// The maximum length of a member's name in bytes, excluding the NUL.
 pub const BRUIT_NAME_MAX: usize = 255;
 
-/// All members at one moment. A snapshot never changes and is sorted by name. Snapshots of the same view share their
-/// data.
-///
-/// Take a snapshot with bruit_node_members() and free it with bruit_members_free(). Several threads may use it at once,
-/// and it may outlive its node.
+/// An immutable snapshot of the member list, sorted by name. Get one from bruit_node_members() and free it with
+/// bruit_members_free(). It is thread-safe and may outlive its node. Snapshots of the same version share their data.
 pub struct bruit_members {
     view: Arc<View>,
-    /// One place for every `RUN` members.
+    /// One lazily converted chunk per `RUN` members.
     runs: Box<[OnceLock<Box<[Shown]>>]>,
     /// The node lists its neighbours only: `membership = partial`.
     is_partial: bool,
 }
 
-/// Private data of bruit behind a bruit_member.
+/// Private storage behind a bruit_member.
 pub struct bruit_member_data {
     /// Name, address and IP, each with a NUL.
     text: Box<[u8]>,
@@ -53,41 +50,41 @@ pub struct bruit_member_data {
     meta_shown: OnceLock<ShownMeta>,
 }
 
-/// One member as it was when the snapshot or event was made. It belongs to that snapshot or event and is freed with it.
+/// A member as of a snapshot or event, which owns it and frees it.
 #[repr(C)]
 pub struct bruit_member {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** BRUIT_MEMBER_ALIVE, _SUSPECT, _DEAD or _LEFT. */
+    /// One of BRUIT_MEMBER_ALIVE, _SUSPECT, _DEAD and _LEFT.
     pub state: u32,
-    /** Bits: BRUIT_MEMBER_LOCAL, BRUIT_MEMBER_NEIGHBOUR. */
+    /// Any of BRUIT_MEMBER_LOCAL and BRUIT_MEMBER_NEIGHBOUR.
     pub flags: u32,
-    /** UDP and TCP port. 0 if the address has none, which can happen in later versions only. */
+    /// The UDP and TCP port. Later versions may report 0 for an address without one.
     pub port: u32,
-    /** Unique in the cluster; 1 to BRUIT_NAME_MAX bytes of UTF-8. */
+    /// The name, unique in the cluster: 1 to BRUIT_NAME_MAX bytes of UTF-8.
     pub name: *const c_char,
-    /// The address that others reach the member at: "10.0.0.7:18946", "[fd00::7]:18946". Later versions may have other
-    /// forms. `ip` and `port` are its parts.
+    /// The advertised address, such as "10.0.0.7:18946" or "[fd00::7]:18946". Later versions may add other forms.
+    /// `ip` and `port` hold its parts.
     pub address: *const c_char,
-    /** The IP address alone: "10.0.0.7", "fd00::7"; "" if the address has none. */
+    /// The IP address, such as "10.0.0.7" or "fd00::7", or "" if the address has none.
     pub ip: *const c_char,
-    /** Distinguishes the runs of one name. A later run has a higher epoch. */
+    /// Orders the instances that have used this name: a restarted member has a higher epoch.
     pub epoch: u64,
-    /** How many suspicions the member refuted in this run. */
+    /// The SWIM incarnation number: how many suspicions this instance has refuted.
     pub incarnation: u64,
-    /** How long the member has been in `state`, by this node's clock; 0 in events. */
+    /// The time spent in `state`, on this node's clock; 0 in events.
     pub state_age_ms: u64,
-    /** Smoothed round-trip time of probes; 0 if unknown, as in events. */
+    /// The smoothed round-trip time of probes; 0 if unknown, and in events.
     pub rtt_us: u64,
-    /** The version of bruit's protocol that the member speaks. */
+    /// The member's wire protocol version.
     pub protocol: u32,
-    /** The member's option "app_version". */
+    /// The value of the member's option "app_version".
     pub app_version: u32,
-    /** For bruit_member_meta() and similar functions. */
+    /// Private. Used by bruit_member_meta() and related functions.
     pub data: *const bruit_member_data,
 }
 
-/// The name of a member's state: "ALIVE". Never NULL, never freed. Other numbers give "UNKNOWN".
+/// Returns the name of a member state as a static string, such as "ALIVE", or "UNKNOWN". Never NULL.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_member_state_name(state: u32) -> *const c_char {
     match state {
@@ -100,14 +97,14 @@ pub extern "C" fn bruit_member_state_name(state: u32) -> *const c_char {
     .as_ptr()
 }
 
-/// Takes a snapshot of all members: this node, the members that are alive or suspected, and the members that are dead
-/// or have left until they are forgotten.
+/// Takes a snapshot of the member list. It includes this node, and dead and departed members until they are
+/// forgotten.
 ///
-/// The first snapshot after a change, or after one second, takes time in proportion to the number of members. Further
-/// snapshots until then share its data and take constant time.
+/// The first snapshot after a change, or after a second has passed, takes time linear in the number of members.
+/// Others share its data and take constant time.
 ///
 /// \param out receives the snapshot. Free it with bruit_members_free().
-/// \return BRUIT_OK; BRUIT_E_STATE: the node was never started.
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node was never started.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_members(node: *const bruit_node, out: *mut *mut bruit_members) -> c_int {
     guard(|| {
@@ -120,7 +117,7 @@ pub unsafe extern "C" fn bruit_node_members(node: *const bruit_node, out: *mut *
     })
 }
 
-/// Frees a snapshot and all of its members. NULL is allowed. Freeing a snapshot twice is undefined.
+/// Frees a snapshot and its members. NULL is a no-op. A double free is undefined behavior.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_members_free(members: *mut bruit_members) {
     guard(|| {
@@ -132,27 +129,26 @@ pub unsafe extern "C" fn bruit_members_free(members: *mut bruit_members) {
     });
 }
 
-/// The version of the current view. Every change that an event reports increases it. A snapshot already contains an
-/// event if the event's `view` is not greater than the version of the snapshot.
+/// Returns the current version of the member list, which increases with every change that an event reports. A
+/// snapshot includes an event if the event's `view` is at most the snapshot's version.
 ///
-/// \return the version; 0 before the node was started, or if the call failed (see bruit_last_error()).
+/// \return the version, or 0 before the node starts or on error (see bruit_last_error()).
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_view(node: *const bruit_node) -> u64 {
     guard_or(0, || Ok(node_of(node)?.view()))
 }
 
-/// How many members a snapshot has, with this node and the members that are dead or have left; 0 for NULL.
+/// Returns the number of members in a snapshot, including this node and dead and departed members; 0 for NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_members_len(members: *const bruit_members) -> usize {
     // SAFETY: NULL or a snapshot, as the caller promises.
     guard_or(0, || Ok(unsafe { snapshot(members) }?.view.members.len()))
 }
 
-/// Writes all members of a snapshot as JSON: {"view": 7, "local": "a", "members": [{"name": "a", "state": "alive", ...}]}.
+/// Serializes a snapshot as JSON: {"view": 7, "local": "a", "members": [{"name": "a", "state": "alive", ...}]}.
 ///
-/// \param buf receives the text with a NUL. May be NULL if `cap` is 0, to ask for the size.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_BUFFER.
+/// \param buf, cap, len a string buffer for the JSON.
+/// \return BRUIT_OK or BRUIT_E_BUFFER.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_members_json(
     members: *const bruit_members,
@@ -169,14 +165,14 @@ pub unsafe extern "C" fn bruit_members_json(
     })
 }
 
-/// The version of a snapshot, to compare with bruit_event.view; 0 for NULL.
+/// Returns a snapshot's version, for comparison with bruit_event.view; 0 for NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_members_view(members: *const bruit_members) -> u64 {
     // SAFETY: NULL or a snapshot, as the caller promises.
     guard_or(0, || Ok(unsafe { snapshot(members) }?.view.version))
 }
 
-/// This node, as a member of the snapshot; NULL for NULL.
+/// Returns this node's entry in a snapshot; NULL for NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_members_local(members: *const bruit_members) -> *const bruit_member {
     guard_ptr(|| {
@@ -186,7 +182,7 @@ pub unsafe extern "C" fn bruit_members_local(members: *const bruit_members) -> *
     })
 }
 
-/// The member at `index`, in the order of names. NULL if `index` is not less than bruit_members_len().
+/// Returns the member at `index` in name order, or NULL if `index` is out of range.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_members_at(members: *const bruit_members, index: usize) -> *const bruit_member {
     guard_ptr(|| {
@@ -196,32 +192,31 @@ pub unsafe extern "C" fn bruit_members_at(members: *const bruit_members, index: 
         if index >= len {
             return Err(Error::new(
                 Code::NotFound,
-                format!("index is {index}: expected one below {len}, which is how many members the snapshot has"),
+                format!("index is {index}: expected one below {len}, the number of members in the snapshot"),
             ));
         }
         Ok(members.show(index))
     })
 }
 
-/// The member with this name, in any state; NULL if there is none.
+/// Returns the member with this name, in any state, or NULL if there is none.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_members_find(members: *const bruit_members, name: *const c_char) -> *const bruit_member {
     guard_ptr(|| {
-        // SAFETY: NULL or a snapshot, NULL or a text, as the caller promises.
+        // SAFETY: NULL or a snapshot, NULL or a string, as the caller promises.
         let (members, name) = unsafe { (snapshot(members)?, text("name", name)?) };
         match members.view.position(name) {
             Some(index) => Ok(members.show(index)),
-            None => Err(Error::new(Code::NotFound, format!("no member has the name {name:?}"))),
+            None => Err(Error::new(Code::NotFound, format!("the snapshot has no member named {name:?}"))),
         }
     })
 }
 
-/// Finds the members with a tag, among those that are alive or suspected, in the order of names.
+/// Finds the alive and suspect members that match a tag, in name order.
 ///
-/// \param key_or_key_value "role" finds the members that have this key, and "role=db" those that have it with this
-///         value.
-/// \param out receives up to `cap` members, which belong to the snapshot. May be NULL if `cap` is 0.
-/// \return how many members match, which may be more than `cap`; 0 also if the call failed (see bruit_last_error()).
+/// \param key_or_key_value "role" matches members that have this metadata key; "role=db" also requires the value.
+/// \param out receives up to `cap` members, borrowed from the snapshot. May be NULL if `cap` is 0.
+/// \return the number of matches, which may exceed `cap`, or 0 on error (see bruit_last_error()).
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_members_with(
     members: *const bruit_members,
@@ -230,11 +225,11 @@ pub unsafe extern "C" fn bruit_members_with(
     cap: usize,
 ) -> usize {
     guard_or(0, || {
-        // SAFETY: NULL or a snapshot, NULL or a text, as the caller promises.
+        // SAFETY: NULL or a snapshot, NULL or a string, as the caller promises.
         let (members, tag) = unsafe { (snapshot(members)?, text("key_or_key_value", key_or_key_value)?) };
         if out.is_null() && cap > 0 {
             return Err(invalid(format!(
-                "out is NULL: expected room for {cap} members, or cap = 0 to ask for their number"
+                "out is NULL: expected room for {cap} members, or cap = 0 to query the count"
             )));
         }
         let mut found = 0;
@@ -251,13 +246,13 @@ pub unsafe extern "C" fn bruit_members_with(
     })
 }
 
-/// Chooses different random members, this node not among them: candidates for a request, or for work. A suspected member
-/// comes only if there are too few others.
+/// Samples distinct random members other than this node, for example to balance load. It picks suspect members only
+/// if there are too few live ones.
 ///
-/// \param tags the members have all of these: each "key", "key=value", or "key*=part of the value". May be NULL if
-///         `tag_count` is 0: all members.
-/// \param out receives up to `cap` members, which belong to the snapshot. May be NULL if `cap` is 0.
-/// \return how many there are in `out`; 0 also if the call failed (see bruit_last_error()).
+/// \param tags filters that a member must all match: "key", "key=value" or "key*=substring". With a `tag_count` of
+///         0, `tags` may be NULL and every member matches.
+/// \param out receives up to `cap` members, borrowed from the snapshot. May be NULL if `cap` is 0.
+/// \return the number of members stored in `out`, or 0 on error (see bruit_last_error()).
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_members_random(
     members: *const bruit_members,
@@ -267,7 +262,7 @@ pub unsafe extern "C" fn bruit_members_random(
     cap: usize,
 ) -> usize {
     guard_or(0, || {
-        // SAFETY: NULL or a snapshot, NULL or that many texts, as the caller promises.
+        // SAFETY: NULL or a snapshot, NULL or that many strings, as the caller promises.
         let (members, tags) = unsafe { (snapshot(members)?, texts("tags", tags, tag_count)?) };
         if out.is_null() && cap > 0 {
             return Err(invalid(format!("out is NULL: expected room for {cap} members")));
@@ -281,12 +276,12 @@ pub unsafe extern "C" fn bruit_members_random(
     })
 }
 
-/// Reads one value of a member's metadata.
+/// Looks up a key in a member's metadata.
 ///
-/// \param value receives the value, which belongs to the member. A NUL follows it, which `len` does not count, so that
-///         a text can be used as it is. May be NULL.
-/// \param len receives the length of the value in bytes. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: the member does not have the key.
+/// \param value receives the value, borrowed from the member. It is followed by a NUL that `len` excludes, so you
+///         can use it as a string. May be NULL.
+/// \param len receives the value's length in bytes. May be NULL.
+/// \return BRUIT_OK, or BRUIT_E_NOT_FOUND if the member has no such key.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_member_meta(
     member: *const bruit_member,
@@ -295,10 +290,10 @@ pub unsafe extern "C" fn bruit_member_meta(
     len: *mut usize,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL or a member, NULL or a text, as the caller promises.
+        // SAFETY: NULL or a member, NULL or a string, as the caller promises.
         let (meta, key) = unsafe { (meta_of(member)?, text("key", key)?) };
         let Some(entry) = meta.find(key) else {
-            return Err(Error::new(Code::NotFound, format!("the member has no key {key:?}")));
+            return Err(Error::new(Code::NotFound, format!("the member has no metadata key {key:?}")));
         };
         // SAFETY: NULL or valid, as the caller promises.
         let (value, len) = unsafe { (Out::optional(value), Out::optional(len)) };
@@ -308,19 +303,19 @@ pub unsafe extern "C" fn bruit_member_meta(
     })
 }
 
-/// How many keys a member's metadata has; 0 for NULL.
+/// Returns the number of keys in a member's metadata; 0 for NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_member_meta_len(member: *const bruit_member) -> usize {
     // SAFETY: NULL or a member, as the caller promises.
     guard_or(0, || Ok(unsafe { meta_of(member) }?.entries.len()))
 }
 
-/// Reads a member's metadata by index, in the order of keys.
+/// Reads a member's metadata by index, in key order.
 ///
 /// \param index less than bruit_member_meta_len().
-/// \param key receives the key. May be NULL.
-/// \param value, len as in bruit_member_meta().
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: `index` is too large.
+/// \param key receives the key, borrowed from the member. May be NULL.
+/// \param value, len as for bruit_member_meta().
+/// \return BRUIT_OK, or BRUIT_E_NOT_FOUND if `index` is out of range.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_member_meta_at(
     member: *const bruit_member,
@@ -336,7 +331,7 @@ pub unsafe extern "C" fn bruit_member_meta_at(
             let len = meta.entries.len();
             return Err(Error::new(
                 Code::NotFound,
-                format!("index is {index}: expected one below {len}, which is how many keys the member has"),
+                format!("index is {index}: expected one below {len}, the number of metadata keys"),
             ));
         };
         // SAFETY: NULL or valid, as the caller promises.
@@ -348,7 +343,7 @@ pub unsafe extern "C" fn bruit_member_meta_at(
     })
 }
 
-/// The next key after `after` whose value differs between two members; NULL after the last one. The text belongs to one of them.
+/// The first key after `after` whose value differs between two members, borrowed from one of them, or NULL.
 ///
 /// # Safety
 /// Both are members that are not freed while the result is used.
@@ -365,14 +360,14 @@ pub unsafe fn next_changed_key(
     Ok(shown.unwrap_or(ptr::null()))
 }
 
-/// A member in the form that C reads. `shown` points into `data`, which does not move when this value moves.
+/// A member's C representation. `shown` points into `_data`, which stays put when this value moves.
 pub struct Shown {
     pub shown: bruit_member,
     /// Keeps alive what `shown` points to.
     _data: Arc<bruit_member_data>,
 }
 
-// SAFETY: the pointers lead into `_data`, which never changes apart from its OnceLock.
+// SAFETY: the pointers point into `_data`, which never changes apart from its OnceLock.
 unsafe impl Send for Shown {}
 // SAFETY: as above.
 unsafe impl Sync for Shown {}
@@ -409,7 +404,7 @@ fn flags(member: &Member) -> u32 {
     bit(member.is_local, BRUIT_MEMBER_LOCAL) | bit(member.is_neighbour, BRUIT_MEMBER_NEIGHBOUR)
 }
 
-/// How many members are converted for C at once. It is a guess between one allocation for each member and one for all.
+/// The number of members converted at a time: an unmeasured compromise between one allocation each and one for all.
 const RUN: usize = 32;
 
 impl bruit_members {
@@ -435,8 +430,7 @@ impl bruit_members {
 
 unsafe fn snapshot<'a>(members: *const bruit_members) -> Result<&'a bruit_members> {
     // SAFETY: NULL or a snapshot that is not freed meanwhile, as the caller promises.
-    unsafe { members.as_ref() }
-        .ok_or_else(|| invalid("members is NULL: expected a snapshot that bruit_node_members() gave"))
+    unsafe { members.as_ref() }.ok_or_else(|| invalid("members is NULL: expected a snapshot from bruit_node_members()"))
 }
 
 /// The view behind a snapshot.
@@ -456,7 +450,7 @@ pub unsafe fn whole_view_of<'a>(members: *const bruit_members) -> Result<&'a Vie
     // SAFETY: as promised by the caller.
     let members = unsafe { snapshot(members) }?;
     if members.is_partial {
-        let text = "the node has membership = partial and lists its neighbours only: members would not agree";
+        let text = "a ring needs the full member list, but the node has membership = partial";
         return Err(Error::new(Code::Unsupported, text));
     }
     Ok(&members.view)
@@ -521,9 +515,9 @@ unsafe fn meta_of<'a>(member: *const bruit_member) -> Result<&'a ShownMeta> {
 unsafe fn data_of<'a>(member: *const bruit_member) -> Result<&'a bruit_member_data> {
     // SAFETY: NULL or a member whose snapshot or event is not freed meanwhile, as the caller promises.
     let data = unsafe { member.as_ref() }
-        .ok_or_else(|| invalid("member is NULL: expected one of a snapshot or an event"))?
+        .ok_or_else(|| invalid("member is NULL: expected a member from a snapshot or event"))?
         .data;
     // SAFETY: set by `Shown::new`; NULL if the caller made up a member.
     unsafe { data.as_ref() }
-        .ok_or_else(|| invalid("member was not made by bruit: expected a member of a snapshot or an event"))
+        .ok_or_else(|| invalid("member was not created by bruit: expected a member from a snapshot or event"))
 }

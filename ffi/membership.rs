@@ -1,4 +1,4 @@
-//! Members that come and go by the application's decision: settled, refused, forgotten.
+//! Membership control: waiting for the initial member list, admitting joiners and forgetting members.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::sync::{Mutex, PoisonError};
@@ -11,62 +11,62 @@ use crate::error::{Running, guard};
 use crate::members::{Shown, bruit_member};
 use crate::node::{bruit_node, node_of};
 
-/// Waits until the first view of the cluster is complete. Then bruit_node_members() lists all members.
-/// BRUIT_EVENT_SETTLED reports the same moment. Call it after bruit_node_start(). If no seed answers, the node settles
-/// alone after the option "join_timeout", and a BRUIT_EVENT_WARNING names the seeds.
+/// Blocks until the initial member list is complete, which BRUIT_EVENT_SETTLED also reports. Call it after
+/// bruit_node_start(); bruit_node_members() then lists every member. If no seed responds within the option
+/// "join_timeout", the node settles alone and a BRUIT_EVENT_WARNING names the seeds.
 ///
-/// \param timeout_ms 0 = only check, -1 = for ever.
-/// \return BRUIT_OK; BRUIT_E_TIMEOUT: the view is not complete yet; BRUIT_E_REFUSED: the cluster refused this node,
-///         bruit_last_error() says why, and the node keeps trying; BRUIT_E_CANCELED: the node left or was stopped
-///         meanwhile; BRUIT_E_STATE: not running.
+/// \param timeout_ms 0 polls; -1 blocks indefinitely.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_TIMEOUT: the list is not complete yet.
+///         - BRUIT_E_REFUSED: the cluster rejected this node, which keeps retrying. bruit_last_error() gives the
+///           reason.
+///         - BRUIT_E_CANCELED: the node left or stopped during the call.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_settled(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
     guard(|| node_of(node)?.settled(wait(timeout_ms)?).map(|()| 0))
 }
 
-/// Removes a member that is dead or has left from the lists of all members at once, instead of after the options
-/// "forget_dead" and "forget_left". Every member reports BRUIT_EVENT_FORGOTTEN. A member of the same name may join
-/// again. With membership = partial only this node's list changes.
+/// Removes a dead or departed member from every member's list now, instead of after the option "forget_dead" or
+/// "forget_left". Every member reports BRUIT_EVENT_FORGOTTEN. The name can join again later. With membership =
+/// partial, only this node's list changes.
 ///
-/// \param member the name of the member.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such member; BRUIT_E_STATE: the member is alive or suspected, or this node
-///         is not running.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_NOT_FOUND: no such member.
+///         - BRUIT_E_STATE: the member is alive or suspect, or this node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_forget(node: *mut bruit_node, member: *const c_char) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         node.forget(unsafe { text("member", member) }?).map(|()| 0)
     })
 }
 
-/// A member that wants to join the cluster. Valid during the callback that receives it.
+/// A node that is asking to join. It is valid only during its callback.
 #[repr(C)]
 pub struct bruit_joiner {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** 0. */
+    /// Reserved; always 0.
     pub reserved: u32,
-    /** The member as it describes itself: its name, its address, its metadata. */
+    /// The name, address and metadata that the joiner claims.
     pub member: *const bruit_member,
 }
 
-/// Decides about a joiner: 1 accepts it, and any other number refuses it. The rules are those of bruit_event_fn.
+/// Decides whether to admit a joiner: return 1 to accept it and anything else to reject it. The rules of
+/// bruit_event_fn apply.
 pub type bruit_join_fn = Option<unsafe extern "C" fn(joiner: *const bruit_joiner, user: *mut c_void) -> c_int>;
 
-/// Asks the application about each member that wants to join the cluster through this node. If there are several
-/// callbacks, all must accept.
+/// Registers an admission callback for nodes that join through this one. If there are several, all must accept.
 ///
-/// A joiner is a member that this node does not list. The callback is therefore called for a restarted member, but not
-/// for a member that is back after a partition. This node also lists joiners that another member accepted, without
-/// calling the callback. So register the callback at every member that is a seed of others. After
-/// bruit_node_unsubscribe() joiners that still wait are accepted.
+/// A joiner is any node that this one does not list, so the callback sees a restarted member but not one that
+/// returns from a partition. It is not consulted about joiners that another member admitted, so register it on every
+/// seed. bruit_node_unsubscribe() accepts any joiners that are still pending.
 ///
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is stopped.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_on_join(
     node: *mut bruit_node,
@@ -94,20 +94,20 @@ pub unsafe extern "C" fn bruit_node_on_join(
     })
 }
 
-/// Sets the reason for refusing a joiner. The joiner gets the reason from bruit_last_error() after bruit_node_join() or
-/// bruit_node_settled(), and in a BRUIT_EVENT_WARNING. This function never returns 1, so a callback can end with
-/// `return bruit_joiner_refuse(joiner, "the cluster is full");`.
+/// Sets the reason for rejecting a joiner. The joiner sees it in bruit_last_error() after bruit_node_join() or
+/// bruit_node_settled(), and in a BRUIT_EVENT_WARNING. This never returns 1, so a callback can end with `return
+/// bruit_joiner_refuse(joiner, "the cluster is full");`.
 ///
-/// \param joiner the joiner that the callback received.
-/// \param reason copied. Its first 88 bytes are sent.
+/// \param joiner the pointer that the callback received.
+/// \param reason truncated to 88 bytes.
 /// \return BRUIT_OK.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_joiner_refuse(joiner: *const bruit_joiner, reason: *const c_char) -> c_int {
     guard(|| {
         if joiner.is_null() {
-            return Err(invalid("joiner is NULL: expected the one that the callback was given"));
+            return Err(invalid("joiner is NULL: expected the pointer that the callback received"));
         }
-        // SAFETY: made by bruit, as the caller promises, and so the first field of a `ShownJoiner`. NULL or a text.
+        // SAFETY: made by bruit, as the caller promises, and so the first field of a `ShownJoiner`. NULL or a string.
         let (shown, reason) = unsafe { (&*joiner.cast::<ShownJoiner>(), text("reason", reason)?) };
         // A panic elsewhere cannot leave this text half-written.
         *shown.reason.lock().unwrap_or_else(PoisonError::into_inner) = reason.into();
@@ -115,10 +115,10 @@ pub unsafe extern "C" fn bruit_joiner_refuse(joiner: *const bruit_joiner, reason
     })
 }
 
-/// A joiner in the form that C reads, and the reason for refusing it.
+/// A joiner's C representation, and the reason for rejecting it.
 #[repr(C)]
 struct ShownJoiner {
-    /// First, so that its address is the address of the whole struct.
+    /// Must be first, so that a pointer to it is a pointer to the whole struct.
     joiner: bruit_joiner,
     reason: Mutex<String>,
     _member: Box<Shown>,

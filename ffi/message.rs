@@ -1,4 +1,4 @@
-//! Messages, requests and broadcasts: sending them, receiving them, and replying to them.
+//! Sending, receiving and replying to messages, requests and broadcasts.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::mem::MaybeUninit;
@@ -18,100 +18,96 @@ use crate::error::{Running, guard, remember};
 use crate::filled::{Filled, FilledArray, filled, up_to};
 use crate::node::{bruit_node, handle_of, node_of};
 
-/// Longest topic, in bytes, without the NUL. It will always be 64.
+/// The maximum length of a topic in bytes, excluding the NUL. It will never change.
 ///
-/// "*" alone stands for all topics. Do not use '*' in the name of a topic, and do not use names that begin with
-/// "bruit/": later versions may give them a meaning.
+/// "*" matches every topic. Topics that contain '*' or start with "bruit/" are reserved for later versions.
 pub const BRUIT_TOPIC_MAX: usize = 64;
 
-/// bruit_node_send(): the message is delivered once and in order, and sent again if a connection breaks. Without this
-/// flag the message is one datagram, which may be lost.
+/// bruit_node_send(): deliver once and in order, retransmitting if a connection breaks. Without this flag the
+/// message is a single best-effort datagram.
 pub const BRUIT_RELIABLE: u32 = 1;
-/// Reliable, and BRUIT_EVENT_RECEIPT reports that the member has the message.
+/// Like BRUIT_RELIABLE, and BRUIT_EVENT_RECEIPT confirms delivery.
 pub const BRUIT_RECEIPT: u32 = 2;
-/// The call waits while a queue is full, instead of returning BRUIT_E_BUSY.
+/// Block while a queue is full instead of returning BRUIT_E_BUSY.
 pub const BRUIT_WAIT: u32 = 4;
 
-/// bruit_node_broadcast(): this node's own callbacks receive the message as well.
+/// bruit_node_broadcast(): also deliver to this node's own callbacks.
 pub const BRUIT_LOOPBACK: u32 = 8;
-/// bruit_node_broadcast(): delivered in the order in which this node sent them, per topic. BRUIT_EVENT_GAP reports what
-/// was lost.
+/// bruit_node_broadcast(): deliver in FIFO order per sender and topic. BRUIT_EVENT_GAP reports losses.
 pub const BRUIT_ORDERED: u32 = 16;
 
-/// bruit_node_on_message_with(): the callback first receives the broadcasts that the cluster still keeps.
+/// bruit_node_on_message_with(): first replay the broadcasts that the cluster still retains.
 pub const BRUIT_HISTORY: u32 = 64;
 
-/// A bruit_validate_fn returns it to accept a broadcast for this node only: it is delivered here, and neither passed on
-/// nor kept for other members.
+/// A bruit_validate_fn result: deliver the broadcast locally, but neither forward it nor retain it for others.
 pub const BRUIT_VALIDATE_HERE: c_int = 2;
 
-/// bruit_message.flags: the sender waits for a reply, which bruit_message_reply() sends.
+/// bruit_message.flags: the sender expects a reply. See bruit_message_reply().
 pub const BRUIT_MESSAGE_REQUEST: u32 = 1;
 /// The message was delivered once and in order.
 pub const BRUIT_MESSAGE_RELIABLE: u32 = 2;
-/// The message was sent to all members.
+/// The message is a broadcast.
 pub const BRUIT_MESSAGE_BROADCAST: u32 = 4;
-/// The message is a query to many members. It has BRUIT_MESSAGE_REQUEST as well. The sender gathers the answers for a
-/// short time.
+/// The message is a query to many members, whose sender collects answers for a limited time. BRUIT_MESSAGE_REQUEST
+/// is also set.
 pub const BRUIT_MESSAGE_QUERY: u32 = 8;
 
-/// A message from a member, or the reply to a request. Valid during the callback that receives it. bruit_message_ref()
-/// keeps it for longer.
+/// A received message or reply. It is valid only during its callback, unless you retain it with bruit_message_ref().
 #[repr(C)]
 pub struct bruit_message {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** Bits BRUIT_MESSAGE_*. */
+    /// BRUIT_MESSAGE_* flags.
     pub flags: u32,
-    /** The name of the member that sent it. */
+    /// The sender's name.
     pub sender: *const c_char,
-    /** The sender's epoch, as in bruit_member; 0 for a reply. */
+    /// The sender's epoch, as in bruit_member; 0 for a reply.
     pub epoch: u64,
-    /** The topic; "" for a reply. */
+    /// The topic; "" for a reply.
     pub topic: *const c_char,
-    /** The contents. */
+    /// The payload.
     pub data: *const c_void,
-    /** Bytes of `data`. */
+    /// The length of `data` in bytes.
     pub len: usize,
-    /** The number that the sender's call returned: of a broadcast, a request or a receipt; 0 if it returned none. */
+    /// The broadcast, request or receipt ID that the sender's call returned, or 0 if it returned none.
     pub number: u64,
-    /** When a broadcast or a query was sent, in milliseconds since 1970 by this machine's clock; 0 for others. */
+    /// When a broadcast or query was sent, in Unix milliseconds on this machine's clock; otherwise 0.
     pub sent_ms: u64,
-    /** When the message arrived here. 0 for a reply. */
+    /// When the message arrived, in Unix milliseconds; 0 for a reply.
     pub received_ms: u64,
 }
 
-/// A message to send. Set it to zeros, then set `size`, before you fill it in.
+/// An outgoing message. Zero-initialize it and set `size` before you fill it in.
 #[repr(C)]
 pub struct bruit_out {
-    /** sizeof(bruit_out). */
+    /// sizeof(bruit_out).
     pub size: u32,
-    /** Bits BRUIT_RELIABLE, BRUIT_RECEIPT. */
+    /// Any of BRUIT_RELIABLE and BRUIT_RECEIPT.
     pub flags: u32,
-    /** The name of the only receiver. Set exactly one of `member`, `tag` and `members`. */
+    /// The name of a single recipient. Set exactly one of `member`, `tag` and `members`.
     pub member: *const c_char,
-    /** "key" or "key=value": send to all other members that are alive and have this metadata. */
+    /// "key" or "key=value": send to every other live member with this metadata.
     pub tag: *const c_char,
-    /** The names of several receivers. */
+    /// The names of several recipients.
     pub members: *const *const c_char,
-    /** How many names `members` has. */
+    /// The number of names in `members`.
     pub member_count: usize,
-    /** Receives BRUIT_OK or an error for each of `members`. Needs room for `member_count`. May be NULL. */
+    /// An array of `member_count` that receives BRUIT_OK or an error for each of `members`. May be NULL.
     pub statuses: *mut c_int,
-    /** Receives the number of each receipt, with BRUIT_RECEIPT. Needs room for `member_count`. May be NULL. */
+    /// An array of `member_count` that receives the receipt IDs, with BRUIT_RECEIPT. May be NULL.
     pub ids: *mut u64,
-    /** At most BRUIT_TOPIC_MAX bytes; NULL is "", the default topic. */
+    /// At most BRUIT_TOPIC_MAX bytes. NULL selects the default topic, "".
     pub topic: *const c_char,
-    /** The contents. */
+    /// The payload.
     pub data: *const c_void,
-    /** Bytes of `data`. */
+    /// The length of `data` in bytes.
     pub len: usize,
-    /** bruit_node_request_start(): how long to wait for the reply; -1 = for ever. */
+    /// For bruit_node_request_start(), the reply timeout; -1 for none.
     pub timeout_ms: c_int,
-    /// Receives BRUIT_OK or an error. With `tag` or `members`: for how many members the message is queued, or an error if it
-    /// is queued for none.
+    /// Receives BRUIT_OK or an error. With `tag` or `members`, it receives the number of members for which the
+    /// message was queued, or an error if it was queued for none.
     pub status: c_int,
-    /** Receives the number of the receipt, with BRUIT_RECEIPT. */
+    /// Receives the receipt ID, with BRUIT_RECEIPT.
     pub id: u64,
 }
 
@@ -121,30 +117,34 @@ unsafe impl Filled for bruit_out {
     const LEAST: usize = up_to!(bruit_out, id);
 }
 
-/// Receives messages. `message` is valid during the call only, unless bruit_message_ref() keeps it. The rules are those
-/// of bruit_event_fn.
+/// Receives a message, which is valid only during the call unless you retain it with bruit_message_ref(). The rules
+/// of bruit_event_fn apply.
 pub type bruit_message_fn = Option<unsafe extern "C" fn(message: *const bruit_message, user: *mut c_void)>;
 
-/// Receives the reply to a request. If `status` is BRUIT_OK, `reply` is the reply. Otherwise `reply` is NULL, `status`
-/// is the error, and `text` explains it. The rules are those of bruit_event_fn. If the node stops first, the callback
-/// is not called, but `user` is freed all the same. So only the bruit_free_fn tells for certain that a request is over.
+/// Receives the outcome of a request: either BRUIT_OK and the `reply`, or an error in `status`, its message in
+/// `text`, and a NULL `reply`. The rules of bruit_event_fn apply.
+///
+/// If the node stops first, the callback is not called, but `user` is still freed. The bruit_free_fn is therefore
+/// the only reliable signal that a request has ended.
 pub type bruit_reply_fn =
     Option<unsafe extern "C" fn(status: c_int, reply: *const bruit_message, text: *const c_char, user: *mut c_void)>;
 
-/// Validates a broadcast before this node passes it on: 1 accepts it, BRUIT_VALIDATE_HERE accepts it for this node only,
-/// and 0 rejects it. Negative numbers reject it as well, so that the callback can return an error code of bruit. Return
-/// no other number: it is treated as 1.
-/// The rules are those of bruit_message_fn.
+/// Validates a broadcast before this node forwards it. The rules of bruit_event_fn apply.
+///
+/// \return 1 to accept it, BRUIT_VALIDATE_HERE to accept it on this node only, or 0 or a negative number, such as an
+///         error code, to reject it. Other values are reserved and treated as 1.
 pub type bruit_validate_fn = Option<unsafe extern "C" fn(message: *const bruit_message, user: *mut c_void) -> c_int>;
 
-/// Sends a message to all members. Each member that is alive receives it once. If a member missed broadcasts that no
-/// member keeps any more, it gets a BRUIT_EVENT_GAP.
+/// Broadcasts a message. Every live member receives it once. A member that missed broadcasts which are no longer
+/// retained gets BRUIT_EVENT_GAP. On error, nothing is sent.
 ///
-/// \param topic at most BRUIT_TOPIC_MAX bytes. NULL is "", the default topic.
-/// \param flags bits BRUIT_LOOPBACK, BRUIT_ORDERED, BRUIT_WAIT.
-/// \return BRUIT_OK; BRUIT_E_TOO_BIG: larger than the option "max_broadcast"; BRUIT_E_BUSY: earlier broadcasts fill the
-///         queues to the neighbours, and a BRUIT_EVENT_WRITABLE about this node follows when there is room;
-///         BRUIT_E_STATE: not running. After an error nothing was sent.
+/// \param topic at most BRUIT_TOPIC_MAX bytes. NULL selects the default topic, "".
+/// \param flags any of BRUIT_LOOPBACK, BRUIT_ORDERED and BRUIT_WAIT.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_TOO_BIG: the message exceeds the option "max_broadcast".
+///         - BRUIT_E_BUSY: the queues to this node's neighbours are full. A BRUIT_EVENT_WRITABLE about this node
+///           follows when there is room.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_broadcast(
     node: *mut bruit_node,
@@ -155,20 +155,19 @@ pub unsafe extern "C" fn bruit_node_broadcast(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, NULL or `len` bytes, as the caller promises.
+        // SAFETY: NULL or a string, NULL or `len` bytes, as the caller promises.
         let (topic, data) = unsafe { (topic_of(topic)?, bytes("data", data, len)?) };
         check_flags!(flags, BRUIT_LOOPBACK | BRUIT_ORDERED | BRUIT_WAIT)?;
         node.broadcast(topic, data, to_all(flags), patience(flags)).map(|_| 0)
     })
 }
 
-/// Sends a message to all members as bruit_node_broadcast() does, and returns its number.
+/// Like bruit_node_broadcast(), but can exclude members and returns the broadcast's ID.
 ///
-/// \param except the names of members whose applications do not receive the message. They pass it on all the same, so
-///        this keeps nothing secret. May be NULL if `except_count` is 0.
-/// \param except_count how many names `except` has.
-/// \param number receives the number of the broadcast: bruit_message.number at the receivers. May be NULL.
-/// \return as for bruit_node_broadcast(); BRUIT_E_TOO_BIG: also if the names have more than 16 KiB.
+/// \param except the names of members that do not deliver the message to their application. They still relay it, so
+///         this provides no confidentiality. May be NULL if `except_count` is 0.
+/// \param number receives the ID that recipients see in bruit_message.number. May be NULL.
+/// \return as for bruit_node_broadcast(). BRUIT_E_TOO_BIG also if the names exceed 16 KiB.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_broadcast_with(
     node: *mut bruit_node,
@@ -182,9 +181,9 @@ pub unsafe extern "C" fn bruit_node_broadcast_with(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, NULL or `len` bytes, as the caller promises.
+        // SAFETY: NULL or a string, NULL or `len` bytes, as the caller promises.
         let (topic, data) = unsafe { (topic_of(topic)?, bytes("data", data, len)?) };
-        // SAFETY: NULL or `except_count` texts, NULL or valid, as the caller promises.
+        // SAFETY: NULL or `except_count` strings, NULL or valid, as the caller promises.
         let (except, number) = unsafe { (texts("except", except, except_count)?, Out::optional(number)) };
         check_flags!(flags, BRUIT_LOOPBACK | BRUIT_ORDERED | BRUIT_WAIT)?;
         number.put(node.broadcast_except(topic, data, to_all(flags), &except, patience(flags))?);
@@ -192,22 +191,23 @@ pub unsafe extern "C" fn bruit_node_broadcast_with(
     })
 }
 
-/// Broadcasts a message, and waits until every member that is listed as alive has delivered it to its application or is
-/// gone.
+/// Broadcasts a message and blocks until every member listed as alive has delivered it to its application or is
+/// gone. On timeout, it reports the acknowledgements so far.
 ///
-/// A member is not counted if it has no handler for the topic, if a bruit_validate_fn rejects the message, or if its
-/// version of bruit has no receipts. After the timeout the function returns what is known by then. A member that is not
-/// counted may have the message all the same.
+/// A member does not count as reached if it has no handler for the topic, its bruit_validate_fn rejects the message,
+/// or its version of bruit sends no receipts. An uncounted member may still have the message.
 ///
-/// \param topic, data, len as in bruit_node_broadcast().
-/// \param flags bits BRUIT_LOOPBACK, BRUIT_ORDERED.
-/// \param timeout_ms 0 = do not wait, -1 = for ever.
-/// \param reached receives how many members have the message. May be NULL.
-/// \param listed receives how many members, without this node, were listed as alive when it was sent. May be NULL.
-/// \return BRUIT_OK, even if the message did not reach all of them in time; BRUIT_E_TOO_BIG, BRUIT_E_BUSY: as for
-///         bruit_node_broadcast(); BRUIT_E_LIMIT: the option "max_queries" is reached; BRUIT_E_STATE: not running, or
-///         membership = partial. After these errors nothing was sent. BRUIT_E_CANCELED: the node left or was stopped
-///         meanwhile, and the message was sent.
+/// \param topic, data, len as for bruit_node_broadcast().
+/// \param flags any of BRUIT_LOOPBACK and BRUIT_ORDERED.
+/// \param timeout_ms 0 does not block; -1 blocks indefinitely.
+/// \param reached receives the number of members that acknowledged the message. May be NULL.
+/// \param listed receives the number of other members listed as alive when it was sent. May be NULL.
+/// \return BRUIT_OK, even if some members were not reached in time, or an error. Nothing was sent unless the error
+///         is BRUIT_E_CANCELED:
+///         - BRUIT_E_TOO_BIG, BRUIT_E_BUSY: as for bruit_node_broadcast().
+///         - BRUIT_E_LIMIT: the option "max_queries" has been reached.
+///         - BRUIT_E_STATE: the node is not running, or has membership = partial.
+///         - BRUIT_E_CANCELED: the node left or stopped after sending the message.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_broadcast_wait(
     node: *mut bruit_node,
@@ -221,7 +221,7 @@ pub unsafe extern "C" fn bruit_node_broadcast_wait(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, NULL or `len` bytes, as the caller promises.
+        // SAFETY: NULL or a string, NULL or `len` bytes, as the caller promises.
         let (topic, data) = unsafe { (topic_of(topic)?, bytes("data", data, len)?) };
         check_flags!(flags, BRUIT_LOOPBACK | BRUIT_ORDERED)?;
         let reach = node.broadcast_wait(topic, data, to_all(flags), wait(timeout_ms)?)?;
@@ -233,15 +233,17 @@ pub unsafe extern "C" fn bruit_node_broadcast_wait(
     })
 }
 
-/// Sends a message to a member. BRUIT_OK means that the message is queued.
+/// Queues a message for one member. On error, nothing is sent.
 ///
-/// \param member the name of the member. This node's own name is allowed.
-/// \param topic at most BRUIT_TOPIC_MAX bytes. NULL is "", the default topic.
-/// \param flags bits BRUIT_RELIABLE, BRUIT_WAIT, BRUIT_RECEIPT. This function does not return the number of the
-///         receipt: use bruit_node_submit() for that.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such member; BRUIT_E_UNREACHABLE: the member is dead or has left;
-///         BRUIT_E_TOO_BIG: larger than the option "max_message"; BRUIT_E_BUSY: the option "send_queue" is reached, and
-///         a BRUIT_EVENT_WRITABLE follows; BRUIT_E_STATE: not running. After an error nothing was sent.
+/// \param member the recipient's name, which may be this node's own.
+/// \param topic at most BRUIT_TOPIC_MAX bytes. NULL selects the default topic, "".
+/// \param flags any of BRUIT_RELIABLE, BRUIT_WAIT and BRUIT_RECEIPT. To get the receipt ID, use bruit_node_submit().
+/// \return BRUIT_OK once the message is queued, or:
+///         - BRUIT_E_NOT_FOUND: no such member.
+///         - BRUIT_E_UNREACHABLE: the member is dead or has left.
+///         - BRUIT_E_TOO_BIG: the message exceeds the option "max_message".
+///         - BRUIT_E_BUSY: the queue is full (option "send_queue"). BRUIT_EVENT_WRITABLE follows when there is room.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_send(
     node: *mut bruit_node,
@@ -253,20 +255,20 @@ pub unsafe extern "C" fn bruit_node_send(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or texts, NULL or `len` bytes, as the caller promises.
+        // SAFETY: NULL or strings, NULL or `len` bytes, as the caller promises.
         let (member, topic, data) = unsafe { (text("member", member)?, topic_of(topic)?, bytes("data", data, len)?) };
         check_flags!(flags, BRUIT_RELIABLE | BRUIT_RECEIPT | BRUIT_WAIT)?;
         node.send(member, topic, data, sending(flags), patience(flags)).map(|_| 0)
     })
 }
 
-/// Sends several messages at once, each to a member, to a list of members or to the members with a tag. One lock and
-/// one wake-up serve all of them. Never waits.
+/// Queues a batch of messages, each addressed to a member, a list of members or a tag. The whole batch costs one
+/// lock acquisition and one wakeup. It never blocks.
 ///
-/// \param outs each element receives a `status`, which is what bruit_node_send() would return, and with BRUIT_RECEIPT
-///         an `id`.
-/// \return how many messages were sent. The `status` of each other element has its error, and bruit_last_error()
-///         explains the first of them.
+/// \param outs each element receives in `status` what bruit_node_send() would return and, with BRUIT_RECEIPT, an
+///         `id`.
+/// \return the number of messages queued. The others have an error in `status`, and bruit_last_error() describes the
+///         first.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_submit(node: *mut bruit_node, outs: *mut bruit_out, count: usize) -> c_int {
     guard(|| {
@@ -277,7 +279,7 @@ pub unsafe extern "C" fn bruit_node_submit(node: *mut bruit_node, outs: *mut bru
         let lists: Vec<Result<Vec<&str>>> = all
             .iter()
             .map(|out| match out {
-                // SAFETY: its texts do not change, as the caller promises.
+                // SAFETY: its strings do not change, as the caller promises.
                 Ok(out) => unsafe { list(out) },
                 Err(_) => Ok(Vec::new()),
             })
@@ -286,7 +288,7 @@ pub unsafe extern "C" fn bruit_node_submit(node: *mut bruit_node, outs: *mut bru
             .iter()
             .zip(&lists)
             .map(|both| match both {
-                // SAFETY: its texts and bytes do not change, as the caller promises.
+                // SAFETY: its strings and bytes do not change, as the caller promises.
                 (Ok(out), Ok(list)) => unsafe { parcel(out, list) },
                 (Err(e), _) | (_, Err(e)) => Err(e.clone()),
             })
@@ -336,16 +338,19 @@ pub unsafe extern "C" fn bruit_node_submit(node: *mut bruit_node, outs: *mut bru
     })
 }
 
-/// Sends a request to a member, and waits for the reply.
+/// Sends a request to a member and blocks until it replies.
 ///
-/// \param timeout_ms how long to wait for the reply, not 0. With -1 the call waits until the member replies, is dead or
-///         leaves.
+/// \param timeout_ms the reply timeout; must not be 0. -1 blocks until the member replies, dies or leaves.
 /// \param reply receives the reply. Release it with bruit_message_unref(). May be NULL.
-/// \return BRUIT_OK; the errors of bruit_node_send(); BRUIT_E_TIMEOUT: no reply in time, but the member may have acted;
-///         BRUIT_E_NO_HANDLER: the member has no callback for the topic; BRUIT_E_NO_REPLY: the member's callback did
-///         not reply; BRUIT_E_REMOTE, or another code that the member passed to bruit_message_fail():
-///         bruit_last_error() has its text; BRUIT_E_LIMIT: the option "max_requests" is reached; BRUIT_E_CANCELED: the
-///         node was stopped meanwhile; BRUIT_E_DEADLOCK: a request to this node itself, in one of its callbacks.
+/// \return BRUIT_OK, the errors of bruit_node_send(), or:
+///         - BRUIT_E_TIMEOUT: no reply arrived in time. The member may still have processed the request.
+///         - BRUIT_E_NO_HANDLER: the member has no handler for the topic.
+///         - BRUIT_E_NO_REPLY: the handler did not reply.
+///         - BRUIT_E_REMOTE, or any code that the handler passed to bruit_message_fail(). bruit_last_error() returns
+///           its message.
+///         - BRUIT_E_LIMIT: the option "max_requests" has been reached.
+///         - BRUIT_E_CANCELED: the node stopped during the call.
+///         - BRUIT_E_DEADLOCK: one of this node's callbacks sent a request to the node itself.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_request(
     node: *mut bruit_node,
@@ -358,7 +363,7 @@ pub unsafe extern "C" fn bruit_node_request(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or texts, NULL or `len` bytes, NULL or valid, as the caller promises.
+        // SAFETY: NULL or strings, NULL or `len` bytes, NULL or valid, as the caller promises.
         let (member, topic, data) = unsafe { (text("member", member)?, topic_of(topic)?, bytes("data", data, len)?) };
         let answer = node.request(member, topic, data, wait(timeout_ms)?)?;
         if !reply.is_null() {
@@ -369,15 +374,14 @@ pub unsafe extern "C" fn bruit_node_request(
     })
 }
 
-/// Sends a request to a member. A callback receives the reply.
+/// Sends a request asynchronously and passes the reply to a callback.
 ///
-/// \param out the member, the data, and how long to wait. A `tag` is BRUIT_E_INVALID. `status` and `id` are not
-///         written.
+/// \param out the recipient, payload and timeout. A `tag` causes BRUIT_E_INVALID. `status` and `id` are untouched.
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param id receives a number for bruit_node_cancel(). May be NULL.
-/// \return BRUIT_OK; the errors of bruit_node_send(); BRUIT_E_LIMIT: the option "max_requests" is reached.
+/// \param user, free_fn as for bruit_node_on_event().
+/// \param id receives an ID for bruit_node_cancel(). May be NULL.
+/// \return BRUIT_OK, the errors of bruit_node_send(), or BRUIT_E_LIMIT if the option "max_requests" has been
+///         reached.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_request_start(
     node: *mut bruit_node,
@@ -389,17 +393,17 @@ pub unsafe extern "C" fn bruit_node_request_start(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or an element with texts and bytes, NULL or valid, as the caller promises.
+        // SAFETY: NULL or an element with strings and bytes, NULL or valid, as the caller promises.
         let (out, id) = unsafe { (filled("out", out)?, Out::optional(id)) };
         let callback = function(callback)?;
         // SAFETY: as above.
         let Parcel { to, body, .. } = unsafe { parcel(&out, &[]) }?;
         let To::Member(member) = to else {
-            return Err(invalid("member is NULL: expected the name of the one member to ask"));
+            return Err(invalid("member is NULL: expected the name of the request's recipient"));
         };
         let timeout = match wait(out.timeout_ms)? {
             Wait::Now => {
-                return Err(invalid("timeout_ms is 0: expected how long to wait for the reply, or -1 for ever"));
+                return Err(invalid("timeout_ms is 0: expected a positive reply timeout, or -1 for none"));
             }
             Wait::For(time) => Some(time),
             Wait::Forever => None::<Duration>,
@@ -429,24 +433,21 @@ pub unsafe extern "C" fn bruit_node_request_start(
     })
 }
 
-/// Cancels a request of bruit_node_request_start() or a query of bruit_node_query_start(). Its callback gets
-/// BRUIT_E_CANCELED.
+/// Cancels a call to bruit_node_request_start() or bruit_node_query_start(). Its callback receives BRUIT_E_CANCELED.
 ///
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: it is over already.
+/// \return BRUIT_OK, or BRUIT_E_NOT_FOUND if it has already finished.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_cancel(node: *mut bruit_node, id: u64) -> c_int {
     guard(|| node_of(node)?.cancel(id).map(|()| 0))
 }
 
-/// Subscribes to the messages of a topic. All matching callbacks receive a message, in the order of their subscription.
-/// If no callback matches, a request gets BRUIT_E_NO_HANDLER as its reply, and any other message is dropped.
+/// Subscribes to a topic. Every matching callback receives each message, in subscription order. If none matches, a
+/// request fails with BRUIT_E_NO_HANDLER and any other message is dropped.
 ///
-/// \param topic NULL is "", the default topic. "*" stands for all topics.
+/// \param topic NULL selects the default topic, "". "*" matches every topic.
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is stopped.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_on_message(
     node: *mut bruit_node,
@@ -456,7 +457,7 @@ pub unsafe extern "C" fn bruit_node_on_message(
     free_fn: bruit_free_fn,
     subscription: *mut u64,
 ) -> c_int {
-    // SAFETY: NULL or a text, NULL or valid, as the caller promises.
+    // SAFETY: NULL or a string, NULL or valid, as the caller promises.
     unsafe {
         subscribe(node, topic, callback, user, free_fn, subscription, |node, topic, callback, user| {
             // SAFETY: the caller vouches for the callback and its data, which lives as long as `user`.
@@ -466,19 +467,14 @@ pub unsafe extern "C" fn bruit_node_on_message(
     }
 }
 
-/// Subscribes to the messages of a topic as bruit_node_on_message() does, with flags.
+/// Like bruit_node_on_message(), with flags.
 ///
-/// With BRUIT_HISTORY the callback first receives the broadcasts that the cluster still keeps under the topic, also from
-/// before this node's start, and then the new ones: each once, and in order. On a node that has just joined that takes a
-/// moment, and new broadcasts wait. Messages to this node alone do not wait.
+/// With BRUIT_HISTORY, the callback first receives the topic's broadcasts that the cluster still retains, including
+/// those from before this node started, and then new ones, each once and in order. A node that has just joined holds
+/// back new broadcasts while it fetches the history. Direct messages are not delayed.
 ///
-/// \param topic NULL is "", the default topic. "*" stands for all topics.
-/// \param flags bits BRUIT_HISTORY.
-/// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param flags 0 or BRUIT_HISTORY.
+/// \return as for bruit_node_on_message().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_on_message_with(
     node: *mut bruit_node,
@@ -489,7 +485,7 @@ pub unsafe extern "C" fn bruit_node_on_message_with(
     free_fn: bruit_free_fn,
     subscription: *mut u64,
 ) -> c_int {
-    // SAFETY: NULL or a text, NULL or valid, as the caller promises.
+    // SAFETY: NULL or a string, NULL or valid, as the caller promises.
     unsafe {
         subscribe(node, topic, callback, user, free_fn, subscription, |node, topic, callback, user| {
             check_flags!(flags, BRUIT_HISTORY)?;
@@ -503,13 +499,13 @@ pub unsafe extern "C" fn bruit_node_on_message_with(
     }
 }
 
-/// Reads the broadcasts under a topic that this node still keeps for others, with its own, in the order of time. How long
-/// and how many: the options "broadcast_keep" and "broadcast_window".
+/// Lists a topic's broadcasts that this node retains for other members, including its own, oldest first. The options
+/// "broadcast_keep" and "broadcast_window" control retention.
 ///
-/// \param topic NULL is "", the default topic. "*" stands for all topics.
-/// \param out receives the latest of them. Release each with bruit_message_unref(). May be NULL if `cap` is 0.
-/// \param cap takes at most this many messages.
-/// \return how many are kept, which may be more than `cap`; BRUIT_E_STATE: not running.
+/// \param topic NULL selects the default topic, "". "*" matches every topic.
+/// \param out receives the most recent `cap` messages. Release each with bruit_message_unref(). May be NULL if `cap`
+///         is 0.
+/// \return the number retained, which may exceed `cap`, or BRUIT_E_STATE if the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_kept(
     node: *mut bruit_node,
@@ -519,7 +515,7 @@ pub unsafe extern "C" fn bruit_node_kept(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, NULL or `cap` places, as the caller promises; they are only written.
+        // SAFETY: NULL or a string, NULL or `cap` places, as the caller promises; they are only written.
         let topic = unsafe { array("out", out.cast_const(), cap).and(topic_of(topic)) }?;
         let kept = node.kept(topic)?;
         let (all, first) = (kept.len(), kept.len().saturating_sub(cap));
@@ -531,18 +527,16 @@ pub unsafe extern "C" fn bruit_node_kept(
     })
 }
 
-/// Validates the broadcasts of other members. If a callback rejects a broadcast, this node does not deliver it to its
-/// other callbacks and does not pass it on. If several callbacks match, all must accept.
+/// Registers a validator for other members' broadcasts. This node neither delivers nor forwards a broadcast that a
+/// validator rejects. If several validators match, all must accept.
 ///
-/// If a broadcast has no verdict within the option "validation_timeout", this node offers it to its neighbours, but
-/// does not send it to them unasked. After bruit_node_unsubscribe() broadcasts that still wait are accepted.
+/// If there is no verdict within the option "validation_timeout", this node announces the broadcast to its
+/// neighbours but sends it only on request. bruit_node_unsubscribe() accepts any broadcasts that are still pending.
 ///
-/// \param topic NULL is "", the default topic. "*" stands for all topics.
+/// \param topic NULL selects the default topic, "". "*" matches every topic.
 /// \param callback required. It runs on the same thread as other callbacks.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is stopped.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_on_validate(
     node: *mut bruit_node,
@@ -552,7 +546,7 @@ pub unsafe extern "C" fn bruit_node_on_validate(
     free_fn: bruit_free_fn,
     subscription: *mut u64,
 ) -> c_int {
-    // SAFETY: NULL or a text, NULL or valid, as the caller promises.
+    // SAFETY: NULL or a string, NULL or valid, as the caller promises.
     unsafe {
         subscribe(node, topic, callback, user, free_fn, subscription, |node, topic, callback, user| {
             let validate = move |message: &Message| {
@@ -568,14 +562,14 @@ pub unsafe extern "C" fn bruit_node_on_validate(
     }
 }
 
-/// Takes messages without a callback, in either dispatch mode. The first call subscribes to all topics: call it once
-/// before bruit_node_start() to receive every message. Callbacks receive the same messages.
+/// Receives messages without a callback, in either dispatch mode. The first call subscribes to every topic, so call
+/// it once before bruit_node_start() to miss nothing. Callbacks still receive the same messages.
 ///
-/// \param out receives the messages. Release each with bruit_message_unref().
-/// \param cap takes at most this many messages.
-/// \param timeout_ms how long to wait for the first message: 0 = not at all, -1 = for ever.
-/// \return how many messages were taken; 0 after the timeout, after bruit_node_wakeup(), and after a signal handler has
-///         run on this thread; BRUIT_E_STATE: the node is stopped and has no messages.
+/// \param out receives up to `cap` messages. Release each with bruit_message_unref().
+/// \param timeout_ms how long to wait for the first message. 0 polls; -1 blocks indefinitely.
+/// \return the number of messages, or:
+///         - 0: the timeout expired, bruit_node_wakeup() was called, or a signal handler ran on this thread.
+///         - BRUIT_E_STATE: the node is stopped with no messages left.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_recv(
     node: *mut bruit_node,
@@ -607,11 +601,11 @@ pub unsafe extern "C" fn bruit_node_recv(
     })
 }
 
-/// Keeps a message beyond its callback, without copying its data. The message may outlive the node. As long as it is
-/// kept, it counts towards the option "inbox_bytes".
+/// Retains a message beyond its callback without copying the payload. The message may outlive the node, and counts
+/// against the option "inbox_bytes" until you release it with bruit_message_unref().
 ///
-/// \return the message to use from now on, until bruit_message_unref(). The pointer differs from `message`, which ends
-///         with the callback. NULL for NULL.
+/// \return the pointer to use from now on, or NULL if `message` is NULL. It differs from the pointer that the
+///         callback received, which becomes invalid when the callback returns.
 #[must_use]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_message_ref(message: *const bruit_message) -> *mut bruit_message {
@@ -627,9 +621,9 @@ pub unsafe extern "C" fn bruit_message_ref(message: *const bruit_message) -> *mu
     message.cast_mut()
 }
 
-/// Releases a message that bruit_message_ref(), bruit_node_request() or bruit_node_recv() returned. If the message is a
-/// request that got no reply, the requester gets BRUIT_E_NO_REPLY. NULL is allowed. Releasing a message too often is
-/// undefined.
+/// Releases a message from bruit_message_ref(), bruit_node_request(), bruit_node_recv() or bruit_node_kept().
+/// Releasing the last reference to an unanswered request fails it with BRUIT_E_NO_REPLY. NULL is a no-op. Releasing
+/// more references than you hold is undefined behavior.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_message_unref(message: *mut bruit_message) {
     guard(|| {
@@ -647,13 +641,12 @@ pub unsafe extern "C" fn bruit_message_unref(message: *mut bruit_message) {
     });
 }
 
-/// The name of the member from which this node got a message: of the one that passed on a broadcast last, and of the
-/// sender of any other message.
+/// Gets a message's last hop: the member that forwarded a broadcast to this node, or the sender of any other
+/// message.
 ///
-/// \param buf receives the name with a NUL; "" for this node itself, and for a member that is not listed any more. May be
-///        NULL if `cap` is 0.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_BUFFER; BRUIT_E_STATE: the message is a reply.
+/// \param buf, cap, len a string buffer for the name, which is "" for this node or for a member that is no longer
+///         listed.
+/// \return BRUIT_OK, BRUIT_E_BUFFER, or BRUIT_E_STATE if the message is a reply.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_message_through(
     message: *const bruit_message,
@@ -669,11 +662,13 @@ pub unsafe extern "C" fn bruit_message_through(
     })
 }
 
-/// Replies to a request, in its callback or later, from any thread. If the message is released without a reply, the
-/// requester gets BRUIT_E_NO_REPLY at once.
+/// Replies to a request, either in its callback or later from any thread. If the message is released unanswered, the
+/// requester immediately gets BRUIT_E_NO_REPLY.
 ///
-/// \return BRUIT_OK; BRUIT_E_STATE: the message is not a request, or has its reply already; BRUIT_E_UNREACHABLE: the
-///         requester is gone; BRUIT_E_TOO_BIG, BRUIT_E_BUSY: as for bruit_node_send(), and the call may be tried again.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_STATE: the message is not a request, or was already answered.
+///         - BRUIT_E_UNREACHABLE: the requester is gone.
+///         - BRUIT_E_TOO_BIG, BRUIT_E_BUSY: as for bruit_node_send(). You can retry.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_message_reply(message: *const bruit_message, data: *const c_void, len: usize) -> c_int {
     guard(|| {
@@ -685,15 +680,15 @@ pub unsafe extern "C" fn bruit_message_reply(message: *const bruit_message, data
 
 /// Replies to a request with an error.
 ///
-/// \param code the error that bruit_node_request() returns at the requester, usually BRUIT_E_REMOTE. Codes about a node
-///         or handle of the caller (BRUIT_E_HANDLE, _STATE, _DEADLOCK, _FORKED, _BUFFER, _FAILED, _PANIC) arrive as
-///         BRUIT_E_REMOTE.
-/// \param words the text that bruit_last_error() returns at the requester. May be NULL.
-/// \return as for bruit_message_reply(); BRUIT_E_INVALID: `code` is not an error code.
+/// \param code what the requester's bruit_node_request() returns, usually BRUIT_E_REMOTE. Codes that would seem to
+///         describe the requester's own node or handles (BRUIT_E_HANDLE, _STATE, _DEADLOCK, _FORKED, _BUFFER,
+///         _FAILED, _PANIC) arrive as BRUIT_E_REMOTE.
+/// \param words the message that the requester's bruit_last_error() returns. May be NULL.
+/// \return as for bruit_message_reply(), or BRUIT_E_INVALID if `code` is not an error code.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_message_fail(message: *const bruit_message, code: c_int, words: *const c_char) -> c_int {
     guard(|| {
-        // SAFETY: NULL or one of ours, NULL or a text, as the caller promises.
+        // SAFETY: NULL or one of ours, NULL or a string, as the caller promises.
         let (message, (code, words)) = unsafe { (message_of(message)?, error_of(code, words)?) };
         message.fail(code, words).map(|()| 0)
     })
@@ -724,17 +719,17 @@ pub(crate) unsafe fn subscribe<F>(
     })
 }
 
-/// An error for the other side. Without words, its text is the meaning of the code.
+/// An error to send to a peer. If `words` is NULL, the message is the code's description.
 pub(crate) unsafe fn error_of<'a>(code: c_int, words: *const c_char) -> Result<(Code, &'a str)> {
     let code =
         Code::from_number(code.into()).ok_or_else(|| invalid(format!("code is {code}: expected one of BRUIT_E_*")))?;
-    // SAFETY: NULL or a text, as the caller promises.
+    // SAFETY: NULL or a string, as the caller promises.
     let words = if words.is_null() { code.describe() } else { unsafe { text("words", words) }? };
     Ok((code, words))
 }
 
 pub(crate) unsafe fn topic_of<'a>(topic: *const c_char) -> Result<&'a str> {
-    // SAFETY: NULL or a text, as the caller promises.
+    // SAFETY: NULL or a string, as the caller promises.
     if topic.is_null() { Ok("") } else { unsafe { text("topic", topic) } }
 }
 
@@ -754,14 +749,16 @@ fn sending(flags: u32) -> Sending {
     }
 }
 
-/// # Safety Its members are NULL or `member_count` texts that do not change.
+/// # Safety
+/// `out.members` is NULL or points to `member_count` strings that are not modified meanwhile.
 unsafe fn list(out: &bruit_out) -> Result<Vec<&str>> {
     // SAFETY: as promised.
     unsafe { texts("members", out.members, out.member_count) }
 }
 
-/// # Safety Its arrays are NULL or have room for `member_count` elements. For a tag, the caller cannot know how many
-/// members match, so there may be more results than places.
+/// # Safety
+/// The arrays of `out` are NULL or hold `member_count` elements. `each` may be longer, because a caller cannot know
+/// how many members match a tag.
 unsafe fn put_each(out: &bruit_out, each: &[Each]) {
     for (n, Each { result, .. }) in each.iter().enumerate().take(out.member_count) {
         // SAFETY: as promised.
@@ -776,7 +773,8 @@ unsafe fn put_each(out: &bruit_out, each: &[Each]) {
     }
 }
 
-/// # Safety Its pointers are NULL or lead to texts and bytes that do not change.
+/// # Safety
+/// The pointers in `out` are NULL or point to strings and bytes that are not modified during `'a`.
 unsafe fn parcel<'a>(out: &'a bruit_out, list: &'a [&'a str]) -> Result<Parcel<'a>> {
     // SAFETY: as promised.
     let (topic, data) = unsafe { (topic_of(out.topic)?, bytes("data", out.data, out.len)?) };
@@ -786,9 +784,7 @@ unsafe fn parcel<'a>(out: &'a bruit_out, list: &'a [&'a str]) -> Result<Parcel<'
         (true, false, 0) => To::Holders(unsafe { text("tag", out.tag) }?),
         (true, true, 1..) => To::Members(list),
         _ => {
-            return Err(invalid(
-                "bruit_out needs exactly one kind of receiver: expected a member, or a tag, or members",
-            ));
+            return Err(invalid("bruit_out needs exactly one kind of recipient: expected member, tag or members"));
         }
     };
     check_flags!(out.flags, BRUIT_RELIABLE | BRUIT_RECEIPT)?;
@@ -799,9 +795,7 @@ unsafe fn parcel<'a>(out: &'a bruit_out, list: &'a [&'a str]) -> Result<Parcel<'
 /// NULL, or one of ours and valid.
 unsafe fn message_of<'a>(message: *const bruit_message) -> Result<&'a Message> {
     if message.is_null() {
-        return Err(invalid(
-            "message is NULL: expected a message that a callback received or bruit_message_ref() returned",
-        ));
+        return Err(invalid("message is NULL: expected a message from a callback or bruit_message_ref()"));
     }
     // SAFETY: as promised, and then the first field of a `ShownMessage`.
     match unsafe { &(*message.cast::<ShownMessage>()).content } {
@@ -810,13 +804,13 @@ unsafe fn message_of<'a>(message: *const bruit_message) -> Result<&'a Message> {
     }
 }
 
-/// The count of a message that lives on the stack during a callback.
+/// The reference count of a message that lives on the stack during a callback.
 const ON_THE_STACK: usize = 0;
 
-/// A message in the form that C reads.
+/// A message's C representation, and the storage behind its pointers.
 #[repr(C)]
 pub(crate) struct ShownMessage {
-    /// First, so that its address is the address of the whole struct.
+    /// Must be first, so that a pointer to it is a pointer to the whole struct.
     shown: bruit_message,
     refs: AtomicUsize,
     content: Content,
@@ -905,7 +899,7 @@ impl ShownMessage {
     }
 }
 
-/// Shows a message to C during one call.
+/// Lends a message to C for one call.
 fn show<T>(message: &Message, call: impl FnOnce(*const bruit_message) -> T) -> T {
     let mut held = ShownMessage::message(message.clone());
     let shown = held.show();

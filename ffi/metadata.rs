@@ -1,4 +1,4 @@
-//! Metadata of members: keys that expire, changes of keys, and values with types.
+//! Member metadata: TTLs, watches and typed values.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr;
@@ -15,38 +15,38 @@ use crate::event::bruit_event;
 use crate::members::next_changed_key;
 use crate::node::{bruit_kv, bruit_node, changes_of, node_of};
 
-/// A change of one key of one member's metadata.
+/// A change to one key of one member's metadata.
 #[repr(C)]
 pub struct bruit_meta_change {
-    /** sizeof(bruit_meta_change) of the library. */
+    /// The library's sizeof(bruit_meta_change).
     pub size: u32,
-    /** Always 0. */
+    /// Reserved; always 0.
     pub reserved: u32,
-    /** The name of the member. */
+    /// The member's name.
     pub member: *const c_char,
+    /// The key that changed.
     pub key: *const c_char,
-    /** The new value, and a NUL byte after it. NULL: the member has deleted the key, or is dead or has left. */
+    /// The new value, followed by a NUL. NULL if the member deleted the key, died or left.
     pub value: *const c_void,
-    /** Bytes of `value`. */
+    /// The length of `value` in bytes.
     pub len: usize,
-    /** The value before, and a NUL byte after it. NULL: the key is new. */
+    /// The previous value, followed by a NUL. NULL if the key is new.
     pub before: *const c_void,
-    /** Bytes of `before`. */
+    /// The length of `before` in bytes.
     pub before_len: usize,
 }
 
-/// Receives changes of metadata. `change` is valid during the call only. The rules are those of bruit_event_fn.
+/// Receives a metadata change, which is valid only during the call. The rules of bruit_event_fn apply.
 pub type bruit_meta_fn = Option<unsafe extern "C" fn(change: *const bruit_meta_change, user: *mut c_void)>;
 
-/// Changes this node's metadata as bruit_node_set_meta(). The keys that get a value disappear at all members after a
-/// time, unless they are set again before. To set an equal value again costs no message. bruit_node_set_meta() makes a
-/// key permanent.
+/// Like bruit_node_set_meta(), with a TTL: the keys expire on all members unless you set them again in time.
+/// Refreshing an unchanged value sends no message. bruit_node_set_meta() makes a key permanent.
 ///
 ///     const bruit_kv load = {sizeof load, "load", "0.7", 3};
 ///     bruit_node_set_meta_for(node, &load, 1, 30000);
 ///
 /// \param ttl_ms at least 1.
-/// \return as bruit_node_set_meta().
+/// \return as for bruit_node_set_meta().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_set_meta_for(
     node: *mut bruit_node,
@@ -56,31 +56,30 @@ pub unsafe extern "C" fn bruit_node_set_meta_for(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or `count` elements of which each has texts and bytes, as the caller promises.
+        // SAFETY: NULL or `count` elements of which each has strings and bytes, as the caller promises.
         let changes = unsafe { changes_of(changes, count) }?;
         if ttl_ms == 0 {
-            return Err(invalid("ttl_ms is 0: expected at least 1, or bruit_node_set_meta() for ever"));
+            return Err(invalid("ttl_ms is 0: expected at least 1, or use bruit_node_set_meta() for no TTL"));
         }
         node.set_meta_for(&changes, Duration::from_millis(ttl_ms)).map(|()| 0)
     })
 }
 
-/// Watches the metadata of all live members, this node included: reports the keys that are there, and from then on every
-/// change. A callback that is behind gets the newest value of each key. If a member dies or leaves, its keys are gone.
+/// Watches the metadata of all live members, including this node. It reports the existing keys, then every change. A
+/// callback that falls behind gets only the latest value of each key. When a member dies or leaves, its keys are
+/// reported as deleted.
 ///
 ///     void on_meta(const bruit_meta_change *change, void *user) {
 ///         if (change->value != NULL)
-///             printf("%s has %s = %s\n", change->member, change->key, (const char *)change->value);
+///             printf("%s set %s = %s\n", change->member, change->key, (const char *)change->value);
 ///         else
-///             printf("%s has no %s any more\n", change->member, change->key);
+///             printf("%s deleted %s\n", change->member, change->key);
 ///     }
 ///
-/// \param prefix report only keys that begin with it; "": all keys.
+/// \param prefix report only keys with this prefix. "" matches all.
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is stopped.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_on_meta(
     node: *mut bruit_node,
@@ -92,7 +91,7 @@ pub unsafe extern "C" fn bruit_node_on_meta(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, NULL or valid, as the caller promises.
+        // SAFETY: NULL or a string, NULL or valid, as the caller promises.
         let (prefix, subscription) = unsafe { (text("prefix", prefix)?, Out::optional(subscription)) };
         let callback = function(callback)?;
         let id = User::offer(user, free_fn, |user| {
@@ -122,13 +121,13 @@ pub unsafe extern "C" fn bruit_node_on_meta(
     })
 }
 
-/// The keys of a member's metadata that an event has changed: those that are new, have another value, or are deleted.
+/// Iterates in key order over the metadata keys that an event added, changed or deleted.
 ///
 ///     for (const char *key = NULL; (key = bruit_event_next_key(event, key)) != NULL;)
-///         printf("%s has changed %s\n", event->member->name, key);
+///         printf("%s changed %s\n", event->member->name, key);
 ///
-/// \param after the key before the wanted one, in the order of keys. NULL: the first one.
-/// \return the key, which belongs to the event; NULL: there is no other one, or the event has no `before`.
+/// \param after the previous key, or NULL to start.
+/// \return the next key, borrowed from the event, or NULL if there are no more or the event has no `before`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_event_next_key(event: *const bruit_event, after: *const c_char) -> *const c_char {
     guard_ptr(|| {
@@ -137,18 +136,18 @@ pub unsafe extern "C" fn bruit_event_next_key(event: *const bruit_event, after: 
         if event.before.is_null() || event.member.is_null() {
             return Ok(ptr::null());
         }
-        // SAFETY: a text if it is not NULL, as the caller promises.
+        // SAFETY: a string if it is not NULL, as the caller promises.
         let after = if after.is_null() { None } else { Some(unsafe { text("after", after) }?) };
         // SAFETY: both members belong to the event.
         unsafe { next_changed_key(event.before, event.member, after) }
     })
 }
 
-/// How long ago this node learned of the value that a key of a member's metadata has. An equal value that is set again is
-/// no change. A node that has just joined learns all values at once.
+/// Gets the time since this node learned the current value of a member's metadata key. Setting an unchanged value
+/// does not reset it. A node learns all existing values when it joins.
 ///
-/// \param age_ms receives the time in milliseconds. Required.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: the member is not listed, or does not have the key.
+/// \param age_ms receives the age in milliseconds. Required.
+/// \return BRUIT_OK, or BRUIT_E_NOT_FOUND if the member is not listed or has no such key.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_meta_age(
     node: *const bruit_node,
@@ -158,7 +157,7 @@ pub unsafe extern "C" fn bruit_node_meta_age(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or texts, NULL or valid, as the caller promises.
+        // SAFETY: NULL or strings, NULL or valid, as the caller promises.
         let (member, key, age_ms) =
             unsafe { (text("member", member)?, text("key", key)?, Out::new("age_ms", age_ms)?) };
         age_ms.put(node.meta_age(member, key)?.as_millis() as u64);
@@ -166,11 +165,11 @@ pub unsafe extern "C" fn bruit_node_meta_age(
     })
 }
 
-/// How many bytes the text of a number, a truth value or a time takes at most, with its NUL.
+/// The buffer size, including the NUL, that fits any result of bruit_meta_from_int() and its siblings.
 pub const BRUIT_META_TEXT_MAX: usize = 32;
 
-/// Metadata is text. This function and the next ones give numbers, truth values and times the same text in all languages,
-/// and read it:
+/// Encodes an integer as a metadata value, such as "-7". Metadata values are untyped; this family of functions uses
+/// the same text encoding as every other language binding.
 ///
 ///     char load[BRUIT_META_TEXT_MAX];
 ///     size_t len;
@@ -178,65 +177,64 @@ pub const BRUIT_META_TEXT_MAX: usize = 32;
 ///     bruit_kv change = {sizeof change, "load", load, len};
 ///     bruit_node_set_meta(node, &change, 1);
 ///
-/// \param buf receives the text with a NUL: "-7". It needs at most BRUIT_META_TEXT_MAX bytes.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_BUFFER.
+/// \param buf, cap, len a string buffer for the value. BRUIT_META_TEXT_MAX bytes always suffice.
+/// \return BRUIT_OK or BRUIT_E_BUFFER.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_meta_from_int(value: i64, buf: *mut c_char, cap: usize, len: *mut usize) -> c_int {
     // SAFETY: as the caller promises.
     unsafe { write(value, buf, cap, len) }
 }
 
-/// The shortest decimal that gives the same number: "0.7", "7.0". Otherwise as bruit_meta_from_int().
+/// Like bruit_meta_from_int(), for a double. It writes the shortest decimal that round-trips: "0.7", "7.0".
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_meta_from_double(value: f64, buf: *mut c_char, cap: usize, len: *mut usize) -> c_int {
     // SAFETY: as the caller promises.
     unsafe { write(value, buf, cap, len) }
 }
 
-/// "true", or "false" for 0. Otherwise as bruit_meta_from_int().
+/// Like bruit_meta_from_int(), for a boolean. It writes "false" for 0 and "true" otherwise.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_meta_from_bool(value: c_int, buf: *mut c_char, cap: usize, len: *mut usize) -> c_int {
     // SAFETY: as the caller promises.
     unsafe { write(value != 0, buf, cap, len) }
 }
 
-/// A time in UTC: "2026-12-20T06:03:42.123Z". Otherwise as bruit_meta_from_int().
+/// Like bruit_meta_from_int(), for a timestamp. It writes RFC 3339 in UTC: "2026-12-20T06:03:42.123Z".
 ///
-/// \param unix_ms milliseconds since 1970, up to the end of the year 9999. Later times are written as that.
+/// \param unix_ms Unix time in milliseconds, clamped to the end of the year 9999.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_meta_from_time(unix_ms: u64, buf: *mut c_char, cap: usize, len: *mut usize) -> c_int {
     // SAFETY: as the caller promises.
     unsafe { write(Wall(unix_ms), buf, cap, len) }
 }
 
-/// Reads a value of metadata as a whole number.
+/// Parses a metadata value as an integer.
 ///
-/// \param value a value of bruit_member_meta(), of an event or of a configuration.
-/// \param len bytes of `value`, or BRUIT_TEXT.
+/// \param value a value from bruit_member_meta(), an event or a configuration.
+/// \param len the length of `value` in bytes, or BRUIT_TEXT.
 /// \param result receives the number. Required.
-/// \return BRUIT_OK; BRUIT_E_INVALID: the value has another type.
+/// \return BRUIT_OK, or BRUIT_E_INVALID if the value is not of this type.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_meta_to_int(value: *const c_void, len: usize, result: *mut i64) -> c_int {
     // SAFETY: as the caller promises.
     unsafe { read(value, len, result, |value: i64| value) }
 }
 
-/// Reads a number, also a whole one. Otherwise as bruit_meta_to_int().
+/// Like bruit_meta_to_int(), for a double. It also accepts integers.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_meta_to_double(value: *const c_void, len: usize, result: *mut f64) -> c_int {
     // SAFETY: as the caller promises.
     unsafe { read(value, len, result, |value: f64| value) }
 }
 
-/// Reads "true" as 1 and "false" as 0. Otherwise as bruit_meta_to_int().
+/// Like bruit_meta_to_int(), for a boolean: "true" is 1 and "false" is 0.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_meta_to_bool(value: *const c_void, len: usize, result: *mut c_int) -> c_int {
     // SAFETY: as the caller promises.
     unsafe { read(value, len, result, |value: bool| value.into()) }
 }
 
-/// Reads a time in UTC, as milliseconds since 1970. Otherwise as bruit_meta_to_int().
+/// Like bruit_meta_to_int(), for a UTC timestamp. The result is Unix time in milliseconds.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_meta_to_time(value: *const c_void, len: usize, result: *mut u64) -> c_int {
     // SAFETY: as the caller promises.

@@ -1,4 +1,4 @@
-//! The node: its life, its identity, and the settings that can change while it runs.
+//! The node's lifecycle, name and address, and live reconfiguration.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -16,38 +16,36 @@ use crate::error::{BRUIT_E_FORKED, BRUIT_E_HANDLE, BRUIT_E_STATE, BRUIT_OK, guar
 use crate::filled::{Filled, FilledArray, up_to};
 use crate::handle::Slab;
 
-/// bruit_node_state(): made, but not started.
+/// bruit_node_state(): created but not started.
 pub const BRUIT_NODE_NEW: c_int = 0;
-/// Started.
+/// Running.
 pub const BRUIT_NODE_RUNNING: c_int = 1;
-/// The node is telling the other members that it leaves.
+/// Announcing its departure to the cluster.
 pub const BRUIT_NODE_LEAVING: c_int = 2;
-/// The node has left, and sends nothing any more.
+/// Has left the cluster and sends nothing more.
 pub const BRUIT_NODE_LEFT: c_int = 3;
-/// The node is stopped and cannot be started again.
+/// Stopped. It cannot be restarted.
 pub const BRUIT_NODE_STOPPED: c_int = 4;
-/// The node failed because of a bug in bruit. Free it.
+/// Failed because of a bug in bruit. Free it.
 pub const BRUIT_NODE_FAILED: c_int = 5;
 
-/// A `timeout_ms` that waits for ever.
+/// A `timeout_ms` that never expires.
 pub const BRUIT_FOREVER: c_int = -1;
 
-/// One member of one cluster. All functions are thread-safe.
-///
-/// The pointer is a token, not an address. Calls with NULL, a freed node or garbage return BRUIT_E_HANDLE. In a child
-/// process that was forked after bruit_node_start(), every call returns BRUIT_E_FORKED.
+/// A handle to one member of one cluster. It is thread-safe. In a child process forked after bruit_node_start(),
+/// every call returns BRUIT_E_FORKED.
 pub struct bruit_node;
 
-/// A key and its value.
+/// A metadata key and its value.
 #[repr(C)]
 pub struct bruit_kv {
-    /** sizeof(bruit_kv), or 0, the same in all elements of an array. This struct never grows. */
+    /// sizeof(bruit_kv) or 0, the same in every element of an array. This struct never grows.
     pub size: u32,
-    /** 1 to 255 bytes of text without control characters and '='. */
+    /// 1 to 255 bytes, without control characters or '='.
     pub key: *const c_char,
-    /** Any bytes; NULL deletes the key. */
+    /// Arbitrary bytes. NULL deletes the key.
     pub value: *const c_void,
-    /** Bytes of `value`. Ignored if `value` is NULL. */
+    /// The length of `value` in bytes. Ignored if `value` is NULL.
     pub len: usize,
 }
 
@@ -58,13 +56,15 @@ unsafe impl Filled for bruit_kv {
     const DEFAULT_SIZE: usize = Self::LEAST;
 }
 
-/// Makes a node. It binds no socket and starts no thread, so the node survives daemon(), fork(), chroot() and setuid().
+/// Creates a node. This binds no sockets and starts no threads, so the node survives daemon(), fork(), chroot() and
+/// setuid().
 ///
-/// \param config is copied.
+/// \param config copied.
 /// \param out receives the node. Free it with bruit_node_free() or bruit_node_release().
-/// \return BRUIT_OK; BRUIT_E_INVALID, BRUIT_E_ADDRESS: options do not fit together, and bruit_last_error() names them;
-///         BRUIT_E_TOO_BIG: all keys and values of the metadata together are larger than the option "meta_max";
-///         BRUIT_E_AUTH: other machines can reach the address, but there is no key.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_INVALID, BRUIT_E_ADDRESS: options conflict. bruit_last_error() names them.
+///         - BRUIT_E_TOO_BIG: the metadata exceeds the option "meta_max".
+///         - BRUIT_E_AUTH: the address is reachable from other machines, but no cluster key is set.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_new(config: *const bruit_config, out: *mut *mut bruit_node) -> c_int {
     guard(|| {
@@ -77,12 +77,14 @@ pub unsafe extern "C" fn bruit_node_new(config: *const bruit_config, out: *mut *
     })
 }
 
-/// Binds the sockets, starts the threads, and begins to join the seeds. The node never stops trying them. If the call
-/// fails, the node is still BRUIT_NODE_NEW, and can be started again.
+/// Binds the sockets, starts the threads and begins joining the seeds, which the node retries indefinitely. On
+/// error, the node stays BRUIT_NODE_NEW and you can try again.
 ///
-/// \return BRUIT_OK; BRUIT_E_IO: bruit_last_errno() tells EADDRINUSE from EACCES; BRUIT_E_ADDRESS: "bind" or
-///         "advertise" does not resolve; BRUIT_E_STATE: the node was started before; BRUIT_E_BUSY: another
-///         process uses the "data_dir".
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_IO: see bruit_last_errno(), for example EADDRINUSE or EACCES.
+///         - BRUIT_E_ADDRESS: the option "bind" or "advertise" does not resolve.
+///         - BRUIT_E_STATE: the node was already started.
+///         - BRUIT_E_BUSY: another process is using "data_dir".
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_start(node: *mut bruit_node) -> c_int {
     guard(|| {
@@ -94,14 +96,17 @@ pub extern "C" fn bruit_node_start(node: *mut bruit_node) -> c_int {
     })
 }
 
-/// Asks members of a cluster to accept this node, in addition to the seeds of the configuration.
+/// Joins a cluster through the given addresses, in addition to the configured seeds.
 ///
-/// \param addresses as bruit_config_add_seed() takes them. "exec:COMMAND" needs the option "join_commands".
-/// \param timeout_ms 0 = begin, return 0 at once, and report BRUIT_EVENT_JOINED later; -1 = wait until it is done,
-///         which takes at most the option "join_timeout".
-/// \return how many of them answered (at least 1, if the call waited); BRUIT_E_ADDRESS: a malformed address;
-///         BRUIT_E_TIMEOUT: none has answered yet, and the attempt continues until "join_timeout" and ends with
-///         BRUIT_EVENT_JOINED; BRUIT_E_REFUSED: all that answered refused this node; BRUIT_E_STATE: not running.
+/// \param addresses as for bruit_config_add_seed(). "exec:COMMAND" requires the option "join_commands".
+/// \param timeout_ms 0 starts the join and returns 0; BRUIT_EVENT_JOINED reports the result. -1 blocks until the
+///         join finishes, at most for the option "join_timeout".
+/// \return the number of addresses that responded (at least 1 if the call blocked), or:
+///         - BRUIT_E_ADDRESS: an address is malformed.
+///         - BRUIT_E_TIMEOUT: none has responded yet. The attempt continues until "join_timeout" and ends with
+///           BRUIT_EVENT_JOINED.
+///         - BRUIT_E_REFUSED: every member that responded rejected this node.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_join(
     node: *mut bruit_node,
@@ -111,76 +116,84 @@ pub unsafe extern "C" fn bruit_node_join(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or `count` texts, as the caller promises.
+        // SAFETY: NULL or `count` strings, as the caller promises.
         let contacts = unsafe { texts("addresses", addresses, count) }?;
         if contacts.is_empty() {
-            return Err(invalid("addresses is empty, count is 0: expected at least one address"));
+            return Err(invalid("addresses is empty (count is 0): expected at least one address"));
         }
         node.join(&contacts, wait(timeout_ms)?).map(crate::convert::count)
     })
 }
 
-/// From now on the node starts nothing by itself: it probes nobody, sends no news about members, calls neither seeds nor
-/// lost members, and declares nobody dead. It still answers everybody, so the others do not consider it dead. What the
-/// application sends and receives goes on. The list of members may become old meanwhile.
+/// Pauses the membership protocol. The node stops probing, gossiping membership updates, contacting seeds and lost
+/// members, and declaring members dead, so its member list may go stale. It still responds to other members, which
+/// therefore do not declare it dead, and application traffic continues.
 ///
-/// bruit_node_leave() ends the pause, too.
+/// bruit_node_resume() or bruit_node_leave() ends the pause.
 ///
-/// \return BRUIT_OK, also if the node is paused already; BRUIT_E_STATE: not running.
+/// \return BRUIT_OK, even if already paused, or BRUIT_E_STATE if the node is not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_pause(node: *mut bruit_node) -> c_int {
     guard(|| node_of(node)?.pause().map(|()| 0))
 }
 
-/// Ends a pause. The node compares its list with a member at once, and blames nobody for the time of the pause.
+/// Resumes a paused node. It immediately syncs its member list with one member, and does not count the pause against
+/// any member.
 ///
-/// \return BRUIT_OK, also if the node is not paused; BRUIT_E_STATE: not running.
+/// \return BRUIT_OK, even if not paused, or BRUIT_E_STATE if the node is not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_resume(node: *mut bruit_node) -> c_int {
     guard(|| node_of(node)?.resume().map(|()| 0))
 }
 
-/// \return 1: the node is paused; 0: it is not, or does not run; BRUIT_E_HANDLE.
+/// Tests whether the node is paused.
+///
+/// \return 1 if it is paused, 0 if it is not paused or not running, or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_is_paused(node: *const bruit_node) -> c_int {
     guard(|| Ok(i32::from(node_of(node)?.is_paused())))
 }
 
-/// Leaves gracefully: the other members see LEFT at once, instead of having to detect a failure. Afterwards the node
-/// sends nothing. Stop or free it then.
+/// Leaves the cluster gracefully, so that other members see LEFT immediately instead of detecting a failure. The
+/// node sends nothing afterwards; stop or free it.
 ///
-/// First the node finishes its work. It delivers messages and broadcasts that it has accepted, and requests that its
-/// callbacks have received get their replies. It waits until another replica has its writes to collections and logs;
-/// a WARNING event says if there is none. It refuses new requests at once. Shortly before the timeout it gives up the
-/// work that is left.
+/// The node drains first. It rejects new requests, delivers the messages and broadcasts that it has accepted, and
+/// sends the replies to requests that its callbacks have received. It also waits until another replica has its
+/// writes to collections and logs, and emits BRUIT_EVENT_WARNING if there is none. It abandons any remaining work
+/// shortly before the timeout.
 ///
-/// \param timeout_ms 0 = begin, return at once, and report BRUIT_EVENT_LEAVE_DONE later; -1 = wait until it is done.
-/// \return BRUIT_OK: enough of the other members know; BRUIT_E_TIMEOUT: they may know, or messages or writes were given
-///         up, and the node stops sending all the same; BRUIT_E_STATE: not running.
+/// \param timeout_ms 0 starts leaving and returns; BRUIT_EVENT_LEAVE_DONE reports the result. -1 blocks until done.
+/// \return BRUIT_OK once enough members know, or:
+///         - BRUIT_E_TIMEOUT: the members may not know, or messages or writes were abandoned. The node still stops
+///           sending.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
     guard(|| node_of(node)?.leave(wait(timeout_ms)?).map(|()| 0))
 }
 
-/// Stops the node at once. The other members will detect the failure: bruit_node_leave() is the graceful way. Calling
-/// it again is harmless. A stopped node cannot be started again, but its last view can still be read.
+/// Stops the node abruptly, which other members detect as a failure; to avoid that, call bruit_node_leave() first.
+/// The call is idempotent. A stopped node cannot be restarted, but you can still read its last member list.
 ///
-/// \param timeout_ms 0 = begin to stop and return, which is allowed anywhere, also in callbacks; -1 = wait until the
-///         node has stopped.
-/// \return BRUIT_OK: the node has stopped, no callback runs any more, and the user data is freed; BRUIT_E_TIMEOUT: the
-///         node is still stopping, and no further callback starts: call again to wait; BRUIT_E_DEADLOCK: called with a
-///         timeout in a callback of this node; BRUIT_E_IO, returned once: the node has stopped as with BRUIT_OK, but a
-///         file in "data_dir" lacks the latest changes, and bruit_last_error() names it.
+/// \param timeout_ms 0 starts the shutdown and returns, which is safe anywhere, including in callbacks. -1 blocks
+///         until the node has stopped.
+/// \return BRUIT_OK once the node has stopped, no callback is running and all user data is freed, or:
+///         - BRUIT_E_TIMEOUT: the node is still stopping, but starts no more callbacks. Call again to keep waiting.
+///         - BRUIT_E_DEADLOCK: called with a nonzero timeout from one of this node's callbacks.
+///         - BRUIT_E_IO, returned once: the node has stopped as with BRUIT_OK, but the final flush of a file in
+///           "data_dir" failed. bruit_last_error() names the file.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_stop(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
     guard(|| node_of(node)?.stop(wait(timeout_ms)?).map(|()| 0))
 }
 
-/// Stops the node, waits until it has stopped, and frees it. If two threads free the same node, one of them gets
+/// Stops the node, blocks until it has stopped, and frees it. If two threads free the same node, one gets
 /// BRUIT_E_HANDLE.
 ///
-/// \return BRUIT_OK; BRUIT_E_DEADLOCK: called in a callback of this node, and nothing has happened: use
-///         bruit_node_release() there; BRUIT_E_IO: as for bruit_node_stop(), and the node is freed.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_DEADLOCK: called from one of this node's callbacks, to no effect. Use bruit_node_release()
+///           there.
+///         - BRUIT_E_IO: as for bruit_node_stop(). The node is freed.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_free(node: *mut bruit_node) -> c_int {
     guard(|| {
@@ -190,12 +203,13 @@ pub extern "C" fn bruit_node_free(node: *mut bruit_node) -> c_int {
     })
 }
 
-/// Gives up the node. No further callback starts, and the node stops and frees itself in the background. Never blocks,
-/// and is allowed anywhere. When this returns, the handle is invalid.
+/// Invalidates the handle and lets the node stop and free itself in the background. No more callbacks start. This
+/// never blocks and is safe in callbacks.
 ///
-/// A callback that another thread is running may continue after that. Its user data is freed when it has returned.
+/// A callback that is already running on another thread may outlast this call. Its user data is freed after it
+/// returns.
 ///
-/// \return BRUIT_OK; BRUIT_E_HANDLE.
+/// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_release(node: *mut bruit_node) -> c_int {
     guard(|| {
@@ -205,19 +219,16 @@ pub extern "C" fn bruit_node_release(node: *mut bruit_node) -> c_int {
     })
 }
 
-/// The state of the node.
-///
-/// \return BRUIT_NODE_NEW, _RUNNING, _LEAVING, _LEFT, _STOPPED or _FAILED.
+/// Returns the node's lifecycle state, one of BRUIT_NODE_*.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_state(node: *const bruit_node) -> c_int {
     guard(|| Ok(node_of(node)?.state() as c_int))
 }
 
-/// The node's name: the option "name", or the name that was generated when the node was made.
+/// Gets the node's name: the option "name", or the name generated when the node was created.
 ///
-/// \param buf receives the name with a NUL. BRUIT_NAME_MAX + 1 bytes always suffice. May be NULL if `cap` is 0.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_BUFFER.
+/// \param buf, cap, len a string buffer for the name. BRUIT_NAME_MAX + 1 bytes always suffice.
+/// \return BRUIT_OK or BRUIT_E_BUFFER.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_name(
     node: *const bruit_node,
@@ -232,14 +243,13 @@ pub unsafe extern "C" fn bruit_node_name(
     })
 }
 
-/// The address that the other members use for this node, with the port that was really bound: "10.0.0.7:18946".
+/// Gets the node's advertised address, with the port that it actually bound, such as "10.0.0.7:18946".
 ///
-/// The address can change while the node runs, unless the option "advertise" is set. If the peers see the node at
-/// another address of its machine, the node takes that address. So read the address again each time you pass it on.
+/// Do not cache it. Unless the option "advertise" is set, the node switches to another of its machine's addresses if
+/// its peers observe it there.
 ///
-/// \param buf receives the address with a NUL. 64 bytes always suffice. May be NULL if `cap` is 0.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: bruit_node_start() was not called yet; BRUIT_E_BUFFER.
+/// \param buf, cap, len a string buffer for the address. 64 bytes always suffice.
+/// \return BRUIT_OK, BRUIT_E_BUFFER, or BRUIT_E_STATE before bruit_node_start().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_address(
     node: *const bruit_node,
@@ -254,27 +264,27 @@ pub unsafe extern "C" fn bruit_node_address(
     })
 }
 
-/// Changes an option of this node. Only options that are marked live (BRUIT_OPTION_LIVE) can change. If the call fails,
-/// nothing changes.
+/// Changes a live option (BRUIT_OPTION_LIVE) of this node. On error, nothing changes.
 ///
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such option; BRUIT_E_STATE: the option is not live; BRUIT_E_INVALID:
-///         bruit_last_error() says what was expected.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_NOT_FOUND: no such option.
+///         - BRUIT_E_STATE: the option is not live.
+///         - BRUIT_E_INVALID: the value is invalid. bruit_last_error() says what was expected.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_set(node: *mut bruit_node, key: *const c_char, value: *const c_char) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or texts, as the caller promises.
+        // SAFETY: NULL or strings, as the caller promises.
         let (key, value) = unsafe { (text("key", key)?, text("value", value)?) };
         node.set(key, value).map(|()| 0)
     })
 }
 
-/// Reads the current value of an option of this node. The additional names of bruit_config_get() can be read as well.
-/// Here "meta" and "meta.KEY" give the metadata that the other members see.
+/// Reads the current value of an option. It accepts the same keys as bruit_config_get(); "meta" and "meta.KEY"
+/// return the metadata that other members see.
 ///
-/// \param buf receives the value with a NUL. May be NULL if `cap` is 0, to ask for the size.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such option; BRUIT_E_BUFFER.
+/// \param buf, cap, len a string buffer for the value.
+/// \return BRUIT_OK, BRUIT_E_BUFFER, or BRUIT_E_NOT_FOUND if there is no such option.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_get(
     node: *const bruit_node,
@@ -285,29 +295,27 @@ pub unsafe extern "C" fn bruit_node_get(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         let value = node.get(unsafe { text("key", key) }?)?;
         // SAFETY: NULL or `cap` bytes, NULL or valid, as the caller promises.
         unsafe { put_text(&value, buf, cap, len) }
     })
 }
 
-/// Applies a new configuration to a running node: its options that are marked live (BRUIT_OPTION_LIVE), its seeds, its
-/// keys and its metadata. The node applies all of them, or changes nothing. This function is made for SIGHUP: build the
-/// configuration as at the start of the program, and pass it here. Changing one option after the other could fail
-/// half-way, because some options depend on each other.
+/// Atomically reloads a running node's live options (BRUIT_OPTION_LIVE), seeds, keys and metadata. Use it on SIGHUP:
+/// build the configuration as you do at startup, and pass it here. Setting options one by one could fail halfway,
+/// because some depend on each other.
 ///
-/// Other options that differ take effect after a restart. `restart` receives their names. The sockets, the runtime and
-/// the log callback do not change.
+/// Changes to other options need a restart. The sockets, runtime and log callback do not change.
 ///
-/// \param config is copied.
-/// \param restart receives the names, joined by ", ", with a NUL; "" if nothing needs a restart. 1,024 bytes suffice.
-///         May be NULL if `cap` is 0.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `restart` needs. May be NULL. If
-///         `restart` is NULL as well, the names are not returned.
-/// \return BRUIT_OK; BRUIT_E_INVALID, _ADDRESS, _TOO_BIG, _AUTH: as for bruit_node_new(); BRUIT_E_STATE: the node has
-///         left or is stopped. After these errors nothing has changed. BRUIT_E_BUFFER: the configuration is applied,
-///         but `restart` is too small: the same call with a larger buffer returns the names.
+/// \param config copied.
+/// \param restart, cap, len a string buffer for the names of the options that need a restart, joined by ", ", or ""
+///         if there are none. 1,024 bytes suffice. Pass NULL, 0 and NULL to ignore them.
+/// \return BRUIT_OK, or an error. Every error except BRUIT_E_BUFFER leaves the node unchanged:
+///         - BRUIT_E_INVALID, BRUIT_E_ADDRESS, BRUIT_E_TOO_BIG, BRUIT_E_AUTH: as for bruit_node_new().
+///         - BRUIT_E_STATE: the node has left or is stopped.
+///         - BRUIT_E_BUFFER: the configuration was applied, but `restart` is too small. Repeat the call with a
+///           larger buffer to get the names.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_configure(
     node: *mut bruit_node,
@@ -328,24 +336,25 @@ pub unsafe extern "C" fn bruit_node_configure(
         // SAFETY: as above, and `len` is NULL or valid.
         unsafe { put_text(&names, restart, cap, len) }.map_err(|e| {
             let needed = names.len() + 1;
-            let text = format!("restart has {cap} bytes: expected {needed}; the configuration is applied all the same");
+            let text = format!("restart has {cap} bytes: expected {needed}; the configuration was still applied");
             Error { text, ..e }
         })
     })
 }
 
-/// Changes this node's metadata. All keys of one call change together, and the other members report one
-/// BRUIT_EVENT_UPDATE.
+/// Atomically updates this node's metadata. Other members see a single BRUIT_EVENT_UPDATE. On error, nothing
+/// changes.
 ///
-/// \param changes keys and values, copied. A value of NULL deletes its key, whatever its `len` is.
-/// \return BRUIT_OK; BRUIT_E_TOO_BIG: all keys and values together would be larger than the option "meta_max";
-///         BRUIT_E_INVALID: a malformed key; BRUIT_E_STATE: not running (use bruit_config_set_meta() before the start).
-///         After an error nothing has changed.
+/// \param changes the keys to set. A NULL value deletes its key.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_TOO_BIG: the metadata would exceed the option "meta_max".
+///         - BRUIT_E_INVALID: a key is malformed.
+///         - BRUIT_E_STATE: the node is not running. Before starting it, use bruit_config_set_meta().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_set_meta(node: *mut bruit_node, changes: *const bruit_kv, count: usize) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or `count` elements of which each has texts and bytes, as the caller promises.
+        // SAFETY: NULL or `count` elements of which each has strings and bytes, as the caller promises.
         let changes = unsafe { changes_of(changes, count) }?;
         node.set_meta(&changes).map(|()| 0)
     })
@@ -461,7 +470,7 @@ static NODES: Slab<Handle> = Slab::new(3, "node", "bruit_node_new()");
 pub fn handle_of(node: *const bruit_node) -> Result<Arc<Handle>> {
     let handle = NODES.get(node.addr())?;
     if handle.started_by.elsewhere() {
-        let text = "the node was started by another process, and this is a child of it: make a node here";
+        let text = "the node was started by another process: create a new node in the forked child";
         return Err(Error::new(Code::Forked, text));
     }
     Ok(handle)
@@ -474,12 +483,13 @@ pub fn node_of(node: *const bruit_node) -> Result<Node> {
 /// A key, and its new value. None deletes the key.
 pub type Change<'a> = (&'a str, Option<&'a [u8]>);
 
-/// # Safety `changes` is NULL or leads to `count` elements with valid texts and bytes, which do not change during `'a`.
+/// # Safety
+/// `changes` is NULL or points to `count` elements whose strings and bytes are valid and unmodified during `'a`.
 pub unsafe fn changes_of<'a>(changes: *const bruit_kv, count: usize) -> Result<Vec<Change<'a>>> {
     // SAFETY: promised by the caller.
     let changes = unsafe { FilledArray::new("changes", changes, count) }?;
     if changes.len() == 0 {
-        return Err(invalid("changes is empty, count is 0: expected at least one key"));
+        return Err(invalid("changes is empty (count is 0): expected at least one key"));
     }
     (0..changes.len())
         .map(|n| {

@@ -1,4 +1,4 @@
-//! Asking one member at once, and the overlay that broadcasts use.
+//! On-demand pings and anti-entropy, and inspection of the broadcast overlay.
 
 use std::ffi::{c_char, c_int};
 
@@ -10,22 +10,22 @@ use crate::error::guard;
 use crate::filled::{Filled, FilledArray, up_to};
 use crate::node::{bruit_node, node_of};
 
-/// What bruit_node_sync() has exchanged with a member. Set `size` before the call.
+/// The result of bruit_node_sync(). Set `size` before the call.
 #[repr(C)]
 pub struct bruit_synced {
-    /** sizeof(bruit_synced). */
+    /// sizeof(bruit_synced).
     pub size: u32,
-    /** 0. */
+    /// Reserved; always 0.
     pub reserved: u32,
-    /** How many changes of members and their metadata this node has learned, also from others in that time. */
+    /// The number of membership and metadata changes that this node learned during the sync, from any member.
     pub learned: u64,
-    /** How many members this node knew better than the other one. */
+    /// The number of members for which this node had newer state than the peer.
     pub told: u64,
-    /** How many broadcasts arrived that this node had missed. */
+    /// The number of missed broadcasts recovered.
     pub broadcasts: u64,
-    /** How many microseconds it took. */
+    /// The duration in microseconds.
     pub took_us: u64,
-    /** The name of the member. */
+    /// The peer's name.
     pub member: [c_char; 256],
 }
 
@@ -35,13 +35,12 @@ unsafe impl Filled for bruit_synced {
     const LEAST: usize = up_to!(bruit_synced, member);
 }
 
-/// Pings a member.
+/// Pings a member and measures the round-trip time.
 ///
-/// \param member the name of the member.
-/// \param timeout_ms how long to wait for the answer, not 0; -1 = until the member answers, is dead or leaves.
-/// \param rtt_us receives how many microseconds the answer took. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_TIMEOUT: no answer in time, or one of the two datagrams was lost; the errors of
-///         bruit_node_request().
+/// \param timeout_ms must not be 0. -1 blocks until the member responds, dies or leaves.
+/// \param rtt_us receives the round-trip time in microseconds. May be NULL.
+/// \return BRUIT_OK, the errors of bruit_node_request(), or BRUIT_E_TIMEOUT if the response was late or either
+///         datagram was lost.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_ping(
     node: *mut bruit_node,
@@ -51,20 +50,21 @@ pub unsafe extern "C" fn bruit_node_ping(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, NULL or valid, as the caller promises.
+        // SAFETY: NULL or a string, NULL or valid, as the caller promises.
         let (member, rtt_us) = unsafe { (text("member", member)?, Out::optional(rtt_us)) };
         rtt_us.put(node.ping(member, wait(timeout_ms)?)?.as_micros() as u64);
         Ok(0)
     })
 }
 
-/// Compares members, metadata and broadcasts with a member now, and exchanges what differs. Members do this by
-/// themselves from time to time.
+/// Runs anti-entropy with a member now, reconciling membership, metadata and broadcasts. Members also do this
+/// periodically.
 ///
-/// \param member the name of the member. NULL: a random one.
-/// \param timeout_ms how long to wait, not 0; -1 = until the member has answered, is dead or leaves.
-/// \param out receives what was exchanged. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such member, or no other one; the errors of bruit_node_request().
+/// \param member the peer's name, or NULL for a random member.
+/// \param timeout_ms must not be 0. -1 blocks until the member responds, dies or leaves.
+/// \param out receives the result. May be NULL.
+/// \return BRUIT_OK, the errors of bruit_node_request(), or BRUIT_E_NOT_FOUND if there is no such member or this
+///         node is alone.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_sync(
     node: *mut bruit_node,
@@ -74,7 +74,7 @@ pub unsafe extern "C" fn bruit_node_sync(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         let member = if member.is_null() { None } else { Some(unsafe { text("member", member) }?) };
         // SAFETY: NULL or valid, as the caller promises.
         let place = unsafe { FilledArray::new("out", out, usize::from(!out.is_null())) }?;
@@ -103,12 +103,11 @@ fn shown(synced: &Synced) -> bruit_synced {
     }
 }
 
-/// Reads with which members this node exchanges broadcasts directly. There are none before the first broadcast of the
-/// cluster, and with broadcast = rumor.
+/// Lists this node's neighbours in the broadcast overlay (its active view). The list is empty before the cluster's
+/// first broadcast, and with broadcast = rumor.
 ///
-/// \param buf receives the names with a NUL, each on a line of its own. May be NULL if `cap` is 0.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return how many there are; BRUIT_E_BUFFER; BRUIT_E_STATE: the node does not run.
+/// \param buf, cap, len a string buffer for the names, separated by newlines.
+/// \return the number of neighbours, BRUIT_E_BUFFER, or BRUIT_E_STATE if the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_neighbours(
     node: *const bruit_node,
@@ -123,11 +122,10 @@ pub unsafe extern "C" fn bruit_node_neighbours(
     })
 }
 
-/// Reads the addresses of the members that this node remembers, to replace a lost neighbour.
+/// Lists this node's passive view: the addresses that it keeps in reserve to replace lost neighbours.
 ///
-/// \param buf receives the addresses with a NUL, each on a line of its own. May be NULL if `cap` is 0.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return how many there are; BRUIT_E_BUFFER; BRUIT_E_STATE: the node does not run.
+/// \param buf, cap, len a string buffer for the addresses, separated by newlines.
+/// \return the number of addresses, BRUIT_E_BUFFER, or BRUIT_E_STATE if the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_passive_view(
     node: *const bruit_node,

@@ -1,4 +1,4 @@
-//! Queries: a request to all members, or to some.
+//! Queries: scatter-gather requests to all members or a subset.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
@@ -14,40 +14,40 @@ use crate::filled::{Filled, filled, up_to};
 use crate::message::{BRUIT_LOOPBACK, ShownMessage, bruit_message, topic_of};
 use crate::node::{bruit_node, node_of};
 
-/// bruit_query.flags: each member confirms that it received the query, whether it answers or not (BRUIT_ANSWER_HEARD).
+/// bruit_query.flags: every member acknowledges the query with BRUIT_ANSWER_HEARD, whether or not it answers.
 pub const BRUIT_ACKS: u32 = 32;
 
-/// bruit_answer.kind: a member answered, or reports why it does not.
+/// bruit_answer.kind: a member's answer or error.
 pub const BRUIT_ANSWER_REPLY: u32 = 1;
-/// A member confirms that it received the query, with BRUIT_ACKS.
+/// A member's acknowledgement, with BRUIT_ACKS.
 pub const BRUIT_ANSWER_HEARD: u32 = 2;
-/// The last call of the callback: the query is over.
+/// The query has ended. This is the last call of the callback.
 pub const BRUIT_ANSWER_END: u32 = 3;
 
-/// A query to all other members, or to some. Set it to zeros, then set `size`, before you fill it in.
+/// A query to all other members or a subset. Zero-initialize it and set `size` before you fill it in.
 #[repr(C)]
 pub struct bruit_query {
-    /** sizeof(bruit_query). */
+    /// sizeof(bruit_query).
     pub size: u32,
-    /** Bits BRUIT_ACKS, BRUIT_LOOPBACK. */
+    /// Any of BRUIT_ACKS and BRUIT_LOOPBACK.
     pub flags: u32,
-    /** At most BRUIT_TOPIC_MAX bytes; NULL is "", the default topic. */
+    /// At most BRUIT_TOPIC_MAX bytes. NULL selects the default topic, "".
     pub topic: *const c_char,
-    /** The contents. */
+    /// The payload.
     pub data: *const c_void,
-    /** Bytes of `data`. */
+    /// The length of `data` in bytes.
     pub len: usize,
-    /** The names of the members to ask. None: all members. */
+    /// The names of the members to query. If empty, all members.
     pub names: *const *const c_char,
-    /** How many names `names` has. */
+    /// The number of strings in `names`.
     pub name_count: usize,
-    /** Ask only members with all of this metadata, each "key" or "key=value". */
+    /// Query only members that match all of these filters, each "key" or "key=value".
     pub tags: *const *const c_char,
-    /** How many texts `tags` has. */
+    /// The number of strings in `tags`.
     pub tag_count: usize,
-    /** How long to wait for answers. 0: the usual time in a cluster of this size (option "query_timeout_mult"). */
+    /// How long to collect answers. 0 selects a default for the cluster's size (option "query_timeout_mult").
     pub timeout_ms: c_int,
-    /** How many other members pass on a copy of each answer: 0 to 8. It helps if packets get through in one direction only. */
+    /// The number of other members, 0 to 8, that relay a copy of each answer. This helps with one-way packet loss.
     pub relay: u32,
 }
 
@@ -57,52 +57,52 @@ unsafe impl Filled for bruit_query {
     const LEAST: usize = up_to!(bruit_query, relay);
 }
 
-/// One result of a query. Valid during the callback that receives it.
+/// One result of a query. It is valid only during its callback.
 #[repr(C)]
 pub struct bruit_answer {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** BRUIT_ANSWER_*. */
+    /// One of BRUIT_ANSWER_*.
     pub kind: u32,
-    /** The member that answered; "" at the end. */
+    /// The responder's name; "" for BRUIT_ANSWER_END.
     pub sender: *const c_char,
-    /** The answer, which bruit_message_ref() keeps; NULL if there is none. */
+    /// The answer, or NULL if there is none. Retain it with bruit_message_ref().
     pub reply: *const bruit_message,
-    /// BRUIT_OK or an error. BRUIT_ANSWER_REPLY: why the member gave no answer, as bruit_node_request() would return it.
-    /// BRUIT_ANSWER_END: BRUIT_E_TIMEOUT if some members did not answer in time, or BRUIT_E_CANCELED.
+    /// BRUIT_OK or an error. For BRUIT_ANSWER_REPLY, what bruit_node_request() would return. For BRUIT_ANSWER_END,
+    /// BRUIT_E_TIMEOUT if some members did not answer in time, or BRUIT_E_CANCELED.
     pub status: c_int,
-    /** Always 0. */
+    /// Reserved; always 0.
     pub reserved: u32,
-    /** An explanation of `status`, or "". */
+    /// A description of `status`, or "".
     pub text: *const c_char,
-    /** At the end: how many members were asked, as far as this node knew them. */
+    /// BRUIT_ANSWER_END: the number of members queried, as far as this node knew them.
     pub asked: usize,
-    /** At the end: how many members answered, also with an error. */
+    /// BRUIT_ANSWER_END: the number that answered, including with an error.
     pub answered: usize,
-    /** At the end: how many members confirmed the query. */
+    /// BRUIT_ANSWER_END: the number that acknowledged the query.
     pub heard: usize,
-    /** At the end: how many members died or left before they answered. */
+    /// BRUIT_ANSWER_END: the number that died or left before answering.
     pub gone: usize,
 }
 
-/// Receives the results of a query: the answers, and then BRUIT_ANSWER_END. The rules are those of bruit_event_fn. If
-/// the node stops first, the callback is not called again, but `user` is freed all the same. So only the bruit_free_fn
-/// tells for certain that a query is over.
+/// Receives each answer to a query, then BRUIT_ANSWER_END. The rules of bruit_event_fn apply.
+///
+/// If the node stops first, the callback is not called again, but `user` is still freed. The bruit_free_fn is
+/// therefore the only reliable signal that a query has ended.
 pub type bruit_query_fn = Option<unsafe extern "C" fn(answer: *const bruit_answer, user: *mut c_void)>;
 
-/// Sends a query to all other members, or to those that match, and gathers their answers. Each member receives a
-/// request, as from bruit_node_request(), with the flag BRUIT_MESSAGE_QUERY. The query ends when every member that was
-/// asked has answered or is gone, or when its time is over.
+/// Sends a query to all other members, or to those that match, and collects their answers asynchronously. Each
+/// member receives it as a request with the flag BRUIT_MESSAGE_QUERY. The query ends when every queried member has
+/// answered or is gone, or when it times out. On error, nothing is sent.
 ///
-/// \param query the members to ask, and the data to send.
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param id receives a number for bruit_node_cancel(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_INVALID: a name, tag or topic is malformed, or `relay` is too large; BRUIT_E_TOO_BIG: the
-///         data is larger than the option "max_broadcast", or names and tags take more than 16 KiB; BRUIT_E_LIMIT: the
-///         option "max_queries" is reached; BRUIT_E_BUSY: as for bruit_node_broadcast(). After an error nothing was
-///         sent.
+/// \param user, free_fn as for bruit_node_on_event().
+/// \param id receives an ID for bruit_node_cancel(). May be NULL.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_INVALID: a name, tag or topic is malformed, or `relay` is too large.
+///         - BRUIT_E_TOO_BIG: the payload exceeds the option "max_broadcast", or the names and tags exceed 16 KiB.
+///         - BRUIT_E_LIMIT: the option "max_queries" has been reached.
+///         - BRUIT_E_BUSY: as for bruit_node_broadcast().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_query_start(
     node: *mut bruit_node,
@@ -114,7 +114,7 @@ pub unsafe extern "C" fn bruit_node_query_start(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or an element with texts and bytes, NULL or valid, as the caller promises.
+        // SAFETY: NULL or an element with strings and bytes, NULL or valid, as the caller promises.
         let (query, id) = unsafe { (filled("query", query)?, Out::optional(id)) };
         let callback = function(callback)?;
         // SAFETY: as above.
@@ -135,7 +135,8 @@ pub unsafe extern "C" fn bruit_node_query_start(
     })
 }
 
-/// # Safety Its pointers are NULL or lead to texts and bytes that do not change.
+/// # Safety
+/// The pointers in `query` are NULL or point to strings and bytes that are not modified during `'a`.
 unsafe fn question<'a>(query: &'a bruit_query, names: &'a [&'a str], tags: &'a [&'a str]) -> Result<Question<'a>> {
     check_flags!(query.flags, BRUIT_ACKS | BRUIT_LOOPBACK)?;
     // SAFETY: as promised.
@@ -145,7 +146,7 @@ unsafe fn question<'a>(query: &'a bruit_query, names: &'a [&'a str], tags: &'a [
         Wait::For(time) => Some(time),
         Wait::Forever => {
             return Err(invalid(
-                "timeout_ms is -1: expected a time, or 0 for the usual one, because a query cannot last for ever",
+                "timeout_ms is -1: expected a positive timeout, or 0 for the default, because a query must end",
             ));
         }
     };

@@ -1,4 +1,4 @@
-//! Who owns a key. core's `view::ring` has the rules.
+//! Key ownership by rendezvous hashing. The core's `Ring` implements it.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::{ptr, slice};
@@ -10,19 +10,20 @@ use crate::convert::{Out, bytes_or_text, invalid, texts};
 use crate::error::{guard, guard_or, guard_ptr};
 use crate::members::{Shown, bruit_member, bruit_members, whole_view_of};
 
-/// Says which members own a key, as of one snapshot. It never changes. Members with equal snapshots agree without a
-/// message, and when a member ends, only its own keys move. docs/guides/groups.md says what is promised.
+/// An immutable assignment of keys to the members of one snapshot, by rendezvous hashing. Members with equal
+/// snapshots agree without communicating, and when a member goes away only its keys move. docs/guides/groups.md
+/// states the guarantees.
 ///
-/// Make a ring with bruit_ring_new() and free it with bruit_ring_free(). Several threads may use it at once, and it may
-/// outlive its snapshot.
+/// Create one with bruit_ring_new() and free it with bruit_ring_free(). It is thread-safe and may outlive its
+/// snapshot.
 pub struct bruit_ring {
     ring: Ring,
     /// In the order of `ring.members()`.
     shown: Box<[Shown]>,
 }
 
-/// Makes a ring of the members that have all of these tags and are alive or suspected. Make another one after an event
-/// about a member.
+/// Builds a ring from the alive and suspect members that match the tags. Build a new one after each membership
+/// event.
 ///
 ///     bruit_members *members;
 ///     bruit_ring *caches;
@@ -34,10 +35,11 @@ pub struct bruit_ring {
 ///     }
 ///     bruit_members_free(members);
 ///
-/// \param tags each "key", "key=value", or "key*=part of the value". May be NULL if `tag_count` is 0: all members.
-/// \param out receives the ring.
-/// \return BRUIT_OK, also if no member has the tags; BRUIT_E_UNSUPPORTED: the node has membership = partial. It lists its
-///         neighbours only, so members would not agree.
+/// \param tags filters that a member must all match: "key", "key=value" or "key*=substring". With a `tag_count` of
+///         0, `tags` may be NULL and every member matches.
+/// \param out receives the ring. Free it with bruit_ring_free().
+/// \return BRUIT_OK, even if no member matches, or BRUIT_E_UNSUPPORTED with membership = partial, where members list
+///         only their neighbours and so would disagree.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_ring_new(
     members: *const bruit_members,
@@ -46,7 +48,7 @@ pub unsafe extern "C" fn bruit_ring_new(
     out: *mut *mut bruit_ring,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL or a snapshot, NULL or that many texts, NULL or valid, as the caller promises.
+        // SAFETY: NULL or a snapshot, NULL or that many strings, NULL or valid, as the caller promises.
         let (view, tags, out) =
             unsafe { (whole_view_of(members)?, texts("tags", tags, tag_count)?, Out::new("out", out)?) };
         let ring = Ring::new(view, &tags)?;
@@ -56,7 +58,7 @@ pub unsafe extern "C" fn bruit_ring_new(
     })
 }
 
-/// Frees a ring and its members. NULL is allowed. Freeing a ring twice is undefined.
+/// Frees a ring and its members. NULL is a no-op. A double free is undefined behavior.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_ring_free(ring: *mut bruit_ring) {
     guard(|| {
@@ -68,11 +70,11 @@ pub unsafe extern "C" fn bruit_ring_free(ring: *mut bruit_ring) {
     });
 }
 
-/// The member that owns a key. It belongs to the ring, and has no `state_age_ms` and no `rtt_us`. BRUIT_MEMBER_LOCAL in
-/// its flags says that it is this node. The call takes less than a microsecond with 100 members, and allocates nothing.
+/// Returns the owner of a key, without allocating. The member is borrowed from the ring, and its `state_age_ms` and
+/// `rtt_us` are 0. It has the flag BRUIT_MEMBER_LOCAL if this node is the owner.
 ///
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \return the member; NULL if the ring has none, or if the call failed (see bruit_last_error()).
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \return the member, or NULL if the ring is empty or on error (see bruit_last_error()).
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_ring_owner(
     ring: *const bruit_ring,
@@ -80,19 +82,18 @@ pub unsafe extern "C" fn bruit_ring_owner(
     key_len: usize,
 ) -> *const bruit_member {
     guard_ptr(|| {
-        // SAFETY: NULL or a ring, NULL, or that many bytes, or a text, as the caller promises.
+        // SAFETY: NULL or a ring, NULL, or that many bytes, or a string, as the caller promises.
         let (of, key) = unsafe { (ring_of("ring", ring)?, bytes_or_text("key", key, key_len)?) };
         let mut first = [0];
         Ok(if of.ring.rank(key, &mut first) > 0 { &raw const of.shown[first[0]].shown } else { ptr::null() })
     })
 }
 
-/// The owner of a key and its replicas, the best first. If the owner ends, the next one owns the key.
+/// Gets a key's preference list: its owner, then the replicas in the order in which they would take over.
 ///
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
 /// \param out receives up to `cap` members, as from bruit_ring_owner(). May be NULL if `cap` is 0.
-/// \return how many members the ring has, which may be more than `cap`; 0 also if the call failed (see
-///         bruit_last_error()).
+/// \return the number of members in the ring, which may exceed `cap`, or 0 on error (see bruit_last_error()).
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_ring_owners(
     ring: *const bruit_ring,
@@ -102,11 +103,11 @@ pub unsafe extern "C" fn bruit_ring_owners(
     cap: usize,
 ) -> usize {
     guard_or(0, || {
-        // SAFETY: NULL or a ring, NULL, or that many bytes, or a text, as the caller promises.
+        // SAFETY: NULL or a ring, NULL, or that many bytes, or a string, as the caller promises.
         let (of, key) = unsafe { (ring_of("ring", ring)?, bytes_or_text("key", key, key_len)?) };
         if out.is_null() && cap > 0 {
             return Err(invalid(format!(
-                "out is NULL: expected room for {cap} members, or cap = 0 to ask for their number"
+                "out is NULL: expected room for {cap} members, or cap = 0 to query the count"
             )));
         }
         let count = cap.min(of.shown.len());
@@ -129,12 +130,12 @@ pub unsafe extern "C" fn bruit_ring_owners(
     })
 }
 
-/// Whether a key has another owner than in an earlier ring. After a change of members, a program goes through the keys
-/// that it has, and hands over those that moved.
+/// Tests whether a key's owner differs between two rings. Use it to rebalance: after a membership change, scan your
+/// keys and hand over those that moved.
 ///
 /// \param before the earlier ring.
-/// \param key_len bytes of `key`, or BRUIT_TEXT.
-/// \return 1 or 0.
+/// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+/// \return 1 if the key moved, otherwise 0.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_ring_moved(
     ring: *const bruit_ring,
@@ -143,7 +144,7 @@ pub unsafe extern "C" fn bruit_ring_moved(
     key_len: usize,
 ) -> c_int {
     guard(|| {
-        // SAFETY: NULL or rings, NULL, or that many bytes, or a text, as the caller promises.
+        // SAFETY: NULL or rings, NULL, or that many bytes, or a string, as the caller promises.
         let (of, before) = unsafe { (ring_of("ring", ring)?, ring_of("before", before)?) };
         // SAFETY: as above.
         let key = unsafe { bytes_or_text("key", key, key_len) }?;
@@ -153,6 +154,5 @@ pub unsafe extern "C" fn bruit_ring_moved(
 
 unsafe fn ring_of<'a>(what: &str, ring: *const bruit_ring) -> Result<&'a bruit_ring> {
     // SAFETY: NULL or a ring that is not freed meanwhile, as the caller promises.
-    unsafe { ring.as_ref() }
-        .ok_or_else(|| invalid(format!("{what} is NULL: expected a ring that bruit_ring_new() gave")))
+    unsafe { ring.as_ref() }.ok_or_else(|| invalid(format!("{what} is NULL: expected a ring from bruit_ring_new()")))
 }

@@ -1,4 +1,4 @@
-//! Threads that several nodes share.
+//! Runtimes: threads shared by several nodes.
 
 use std::ffi::c_int;
 use std::sync::Arc;
@@ -10,16 +10,14 @@ use crate::convert::Out;
 use crate::error::guard;
 use crate::handle::Slab;
 
-/// Threads that nodes can share. Many nodes in one process then need two threads together, instead of two each. See
-/// bruit_config_set_runtime(). Several threads may use a runtime.
-///
-/// The pointer is a token, not an address. Calls with NULL, a freed runtime or garbage return BRUIT_E_HANDLE.
+/// A handle to threads that nodes can share, so that many nodes in one process need two threads in total instead of
+/// two each. It is thread-safe. See bruit_config_set_runtime().
 pub struct bruit_runtime;
 
-/// Makes a runtime. Its threads start with its first node.
+/// Creates a runtime. Its threads start with its first node.
 ///
 /// \param out receives the runtime. Free it with bruit_runtime_free().
-/// \return BRUIT_OK; BRUIT_E_IO.
+/// \return BRUIT_OK or BRUIT_E_IO.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_runtime_new(out: *mut *mut bruit_runtime) -> c_int {
     guard(|| {
@@ -31,10 +29,9 @@ pub unsafe extern "C" fn bruit_runtime_new(out: *mut *mut bruit_runtime) -> c_in
     })
 }
 
-/// Gives up a runtime. Its threads end when its nodes, and the configurations that name it, are gone as well. This call
-/// does not wait for that.
+/// Frees the handle without blocking. The threads exit once no node or configuration uses the runtime.
 ///
-/// \return BRUIT_OK; BRUIT_E_HANDLE.
+/// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_runtime_free(runtime: *mut bruit_runtime) -> c_int {
     guard(|| RUNTIMES.remove(runtime.addr()).map(|_| 0))

@@ -1,4 +1,4 @@
-//! A store for event logs that the application brings: a table of C functions, and core's interface on top of it.
+//! Custom event log stores: adapts a table of C functions to the core's `Store` trait.
 
 use std::any::Any;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
@@ -20,68 +20,72 @@ use crate::events::unsupported;
 use crate::filled::{Filled, filled, up_to};
 use crate::node::{bruit_node, node_of};
 
-/// bruit_record.len: the record was there, and cannot be read any more.
+/// bruit_record.len: the record exists but is unreadable.
 pub const BRUIT_DAMAGED: usize = -1isize as usize;
 
-/// One record of a store, or a value that it keeps. This struct never grows.
+/// A record or named value in a store. This struct never grows.
 #[repr(C)]
 pub struct bruit_record {
-    /** Where it is in the store. A value has none: 0. */
+    /// The record's position; 0 for a named value.
     pub position: u64,
-    /** Without bytes it may be NULL. */
+    /// The contents. May be NULL if `len` is 0.
     pub data: *const c_void,
-    /** Bytes of `data`, or BRUIT_DAMAGED. */
+    /// The length of `data` in bytes, or BRUIT_DAMAGED.
     pub len: usize,
 }
 
-/// Takes what a store has found. It copies `record`.
+/// The function to which read() and get() pass their results, on the calling thread and before they return. It
+/// copies `record`.
 ///
-/// \param to what the store was given with this function.
-/// \return 1: go on; 0: stop.
+/// \param to the pointer that bruit passed along with this function.
+/// \return 1 to continue, 0 to stop.
 pub type bruit_found_fn = Option<unsafe extern "C" fn(to: *mut c_void, record: *const bruit_record) -> c_int>;
 
-/// A store of your own for an event log, as bruit_data_open_in() takes it: a table of functions. Set it to zeros, then
-/// set `size`, before you fill it in.
+/// A custom storage backend for an event log, as a table of functions for bruit_data_open_in(). Zero-initialize it
+/// and set `size` before you fill it in. Test it with bruit_store_check().
 ///
-/// A store keeps records in the order of their positions, and a few small values by name. It need not know what is in
-/// them. Positions use all 64 bits, and may leave some out. What a function was given is valid during the call only.
+/// A store holds opaque records ordered by position, and a few small named values. Positions span all 64 bits and
+/// may have holes. Arguments are valid only during the call.
 ///
-/// Functions return BRUIT_OK or an error: BRUIT_E_IO, or a number from BRUIT_E_APPLICATION down. If append() fails, the
-/// log adds nothing more until it is opened again.
+/// Each function returns BRUIT_OK, BRUIT_E_IO, or an application code (BRUIT_E_APPLICATION or lower). After append()
+/// fails, the log rejects appends until it is reopened.
 ///
-/// bruit calls them on any thread. append(), mend(), cut(), remove() and set() are called one at a time. The others may
-/// be called meanwhile, several at once. No function may call one of bruit for the same log.
+/// bruit calls these functions on any thread. It serializes append(), mend(), cut(), remove() and set(), but may
+/// call the others concurrently with them and with each other. They must not call back into bruit for the same log.
 #[repr(C)]
 pub struct bruit_store {
-    /** sizeof(bruit_store). */
+    /// sizeof(bruit_store).
     pub size: u32,
-    /** 0. */
+    /// Reserved; must be 0.
     pub reserved: u32,
-    /** Handed to each function. May be NULL. */
+    /// Passed to each function. May be NULL.
     pub user: *mut c_void,
-    /** Frees `user` when the log is closed. May be NULL. See bruit_free_fn. */
+    /// Frees `user` when the log is closed; see bruit_free_fn. May be NULL.
     pub free_fn: bruit_free_fn,
-    /** Tells the position of the first record, and the one after the last. Without records both are the position after the last one that there was, or 0. */
+    /// Gets the position of the first record and the position after the last. An empty store sets both to the
+    /// position after the last record that it ever held, or to 0.
     pub range: Option<unsafe extern "C" fn(user: *mut c_void, first: *mut u64, end: *mut u64) -> c_int>,
-    /** Adds records. Their positions follow each other. The first is not below the end of range(), and may be above it. All are on disk when this returns. After an error none of them may be read. */
+    /// Appends records with consecutive positions, starting at or after the end of range(). They must all be durable
+    /// on return. After an error, none of them may be readable.
     pub append: Option<unsafe extern "C" fn(user: *mut c_void, records: *const bruit_record, count: usize) -> c_int>,
-    /** Calls found(to, record) for each record from a position on, in order, until it returns 0. */
+    /// Calls found(to, record) for each record at or after `from`, in order, until it returns 0.
     pub read:
         Option<unsafe extern "C" fn(user: *mut c_void, from: u64, found: bruit_found_fn, to: *mut c_void) -> c_int>,
-    /** Forgets all records before a position. It may keep some of the last ones. */
+    /// Deletes the records before a position. It may keep some of the most recent of them.
     pub cut: Option<unsafe extern "C" fn(user: *mut c_void, before: u64) -> c_int>,
-    /** Forgets single records, of which some may be gone already. */
+    /// Deletes individual records, some of which may already be gone.
     pub remove: Option<unsafe extern "C" fn(user: *mut c_void, positions: *const u64, count: usize) -> c_int>,
-    /** Keeps a value under a name, instead of the one before. It is on disk when this returns. Without bytes: forgets the name. */
+    /// Stores or replaces a named value, which must be durable on return. An empty value deletes the name.
     pub set:
         Option<unsafe extern "C" fn(user: *mut c_void, name: *const c_char, value: *const c_void, len: usize) -> c_int>,
-    /** Calls found(to, value) once, or not at all if there is no such name. */
+    /// Calls found(to, value) once if the name exists.
     pub get: Option<
         unsafe extern "C" fn(user: *mut c_void, name: *const c_char, found: bruit_found_fn, to: *mut c_void) -> c_int,
     >,
-    /** Writes a damaged record again. Returns 1, or 0 if these are not its bytes; then nothing changes. May be NULL, for a store that never finds damage. */
+    /// Repairs a damaged record and returns 1. If the bytes are not that record's, it changes nothing and returns 0.
+    /// May be NULL if the store never reports damage.
     pub mend: Option<unsafe extern "C" fn(user: *mut c_void, record: *const bruit_record) -> c_int>,
-    /** Says in words why a function returned an error. It is called after that function, on the same thread. The text is copied. May be NULL. */
+    /// Describes the error that a function has just returned on this thread. bruit copies the string. May be NULL.
     pub explain: Option<unsafe extern "C" fn(user: *mut c_void, error: c_int) -> *const c_char>,
 }
 
@@ -91,15 +95,17 @@ unsafe impl Filled for bruit_store {
     const LEAST: usize = up_to!(bruit_store, explain);
 }
 
-/// Opens an event log whose events are in a store of your own. Otherwise this is bruit_data_open().
+/// Like bruit_data_open(), for an event log in a custom store. On error, nothing is opened and you still own the
+/// store's `user`.
 ///
-/// \param kind BRUIT_DATA_LOG.
+/// \param kind must be BRUIT_DATA_LOG.
 /// \param config as for bruit_data_open(). May be NULL.
-/// \param store is copied. All functions but mend(), explain() and free_fn() are required. If this node has the log
-///         open already, the store of the first opening stays, and this one is freed.
+/// \param store copied. Every function except mend(), explain() and free_fn() is required. If the log is already
+///         open on this node, it keeps its original store and this one is freed.
 /// \param out receives the log. Close it with bruit_data_close().
-/// \return as bruit_data_open(); BRUIT_E_UNSUPPORTED: another kind; BRUIT_E_IO: the store has failed. After an error
-///         nothing is open, and `user` of the store is still yours.
+/// \return as for bruit_data_open(), or:
+///         - BRUIT_E_UNSUPPORTED: `kind` is not BRUIT_DATA_LOG.
+///         - BRUIT_E_IO: the store failed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_open_in(
     node: *mut bruit_node,
@@ -111,7 +117,7 @@ pub unsafe extern "C" fn bruit_data_open_in(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, and NULL or valid, as the caller promises.
+        // SAFETY: NULL or a string, and NULL or valid, as the caller promises.
         let (name, store, out) = unsafe { (text("name", name)?, filled("store", store)?, Out::new("out", out)?) };
         if kind != BRUIT_DATA_LOG {
             return Err(Error { text: format!("kind is {kind}: expected BRUIT_DATA_LOG"), ..unsupported("") });
@@ -126,21 +132,19 @@ pub unsafe extern "C" fn bruit_data_open_in(
     })
 }
 
-/// Opens a store for bruit_store_check(). Each time that bruit is done with it, it calls free_fn() of the table, which
-/// closes the store.
+/// Opens a store for bruit_store_check(). Each time bruit has finished with the store, it calls the table's
+/// free_fn(), which must close it.
 ///
-/// \return its table, which is copied before the next call; NULL: the store cannot be opened.
+/// \return the store's table, which bruit copies before the next call, or NULL on failure.
 pub type bruit_open_store_fn = Option<unsafe extern "C" fn(user: *mut c_void) -> *const bruit_store>;
 
-/// Tries whether a store keeps all promises of bruit_store. For the tests of those who write one. It takes seconds, and
-/// fills the store with records of its own.
+/// Checks a store against the bruit_store contract, for use in your tests. It takes a few seconds and fills the
+/// store with test records. It cannot test durability across a power loss, or mend() on a damaged record.
 ///
-/// Two things cannot be tried from here: what is left after a loss of power, and mend() with a damaged record.
-///
-/// \param open opens the store. The first time it has to be empty. Later calls open the same store again, and it must
-///         have kept everything.
-/// \param user handed to `open`. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_INVALID: the store breaks a promise, and bruit_last_error() says which.
+/// \param open opens the store, which must be empty the first time. Later calls must reopen the same store with all
+///         its contents.
+/// \param user passed to `open`. May be NULL.
+/// \return BRUIT_OK, or BRUIT_E_INVALID if the store violates the contract. bruit_last_error() says how.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_store_check(open: bruit_open_store_fn, user: *mut c_void) -> c_int {
     guard(|| {
@@ -160,17 +164,17 @@ pub unsafe extern "C" fn bruit_store_check(open: bruit_open_store_fn, user: *mut
     })
 }
 
-/// A store of the application.
+/// An application's store.
 struct Own {
     table: Table,
     user: User,
-    /// Held while the store changes.
+    /// Serializes mutations.
     changes: Mutex<()>,
-    /// Why [`Store::range`], which cannot fail, has no answer. All that follows fails with it.
+    /// An error from [`Store::range`], which cannot return one. Every later call fails with it.
     failure: Mutex<Option<StoreError>>,
 }
 
-/// The functions that a store must have, and those that it may have.
+/// The store's functions, with the required ones checked for NULL.
 struct Table {
     range: unsafe extern "C" fn(*mut c_void, *mut u64, *mut u64) -> c_int,
     append: unsafe extern "C" fn(*mut c_void, *const bruit_record, usize) -> c_int,
@@ -215,7 +219,7 @@ impl Own {
         if code >= 0 {
             return Ok(code);
         }
-        // SAFETY: the function is the caller's, and returns NULL or a text.
+        // SAFETY: the function is the caller's, and returns NULL or a string.
         let text = self.table.explain.map(|explain| unsafe { explain(self.user.data(), code) });
         let text = text.filter(|text| !text.is_null()).map(|text| {
             // SAFETY: not NULL, and valid until the next call of the store, as the caller promises.
@@ -223,7 +227,7 @@ impl Own {
         });
         // SAFETY: a static text.
         let known = unsafe { CStr::from_ptr(bruit_err_name(code)) }.to_string_lossy();
-        let why = text.unwrap_or(if known == "E_UNKNOWN" { "an error of the application".into() } else { known });
+        let why = text.unwrap_or(if known == "E_UNKNOWN" { "an application-defined error".into() } else { known });
         Err(StoreError(format!("{name}() of the application's store returned {code}: {why}")))
     }
 
@@ -246,10 +250,10 @@ fn name_of(name: &str) -> CString {
     CString::new(name).expect("there is no NUL in it")
 }
 
-/// What takes the records that a store finds.
+/// The state behind the `to` pointer of a `bruit_found_fn`.
 struct Taker<'a> {
     f: &'a mut dyn FnMut(u64, Found<'_>) -> bool,
-    /// A panic must not go through functions of C. It waits here until they have returned.
+    /// A panic must not unwind through C frames, so it is parked here until they have returned.
     panic: Option<Box<dyn Any + Send>>,
 }
 

@@ -1,4 +1,4 @@
-//! Byte streams.
+//! Bidirectional byte streams between two members.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr;
@@ -15,34 +15,33 @@ use crate::handle::Slab;
 use crate::message::{error_of, subscribe, topic_of};
 use crate::node::{bruit_node, node_of};
 
-/// bruit_node_open_stream(): data is compressed on the network, in both directions, if that makes it shorter.
+/// bruit_node_open_stream(): compress data on the wire in both directions, whenever that makes it smaller.
 pub const BRUIT_COMPRESS: u32 = 32;
 
-/// bruit_stream_fd(): a descriptor that is readable when bruit_stream_read() would not wait.
+/// bruit_stream_fd(): a descriptor that is readable when bruit_stream_read() would not block.
 pub const BRUIT_STREAM_READ: c_int = 0;
-/// bruit_stream_fd(): a descriptor that is readable, not writable, when bruit_stream_write() would not wait.
+/// bruit_stream_fd(): a descriptor that is readable (not writable) when bruit_stream_write() would not block.
 pub const BRUIT_STREAM_WRITE: c_int = 1;
 
-/// A byte stream between two members, in both directions. One thread may read it while another thread writes it. The
-/// handle may outlive its node, and the stream has ended then.
-///
-/// The pointer is a token, not an address. Calls with NULL, a closed stream or garbage return BRUIT_E_HANDLE.
+/// A handle to a bidirectional byte stream between two members. One thread may read while another writes. The handle
+/// may outlive its node, which ends the stream.
 pub struct bruit_stream;
 
-/// Receives a stream that a member opened. The application owns the stream and closes it with bruit_stream_close(), in
-/// the callback or later on any thread. The rules are those of bruit_event_fn. A callback that reads the stream to its
-/// end delays all other callbacks.
+/// Receives an incoming stream. You own it and must call bruit_stream_close(), either in the callback or later on
+/// any thread. The rules of bruit_event_fn apply. Reading the stream to its end here delays all other callbacks.
 pub type bruit_stream_fn = Option<unsafe extern "C" fn(stream: *mut bruit_stream, user: *mut c_void)>;
 
-/// Opens a byte stream to a member, or to this node itself. Returns at once. If the member has no callback that takes
-/// the stream, reading and writing return BRUIT_E_NO_HANDLER.
+/// Opens a stream to a member, or to this node itself, without blocking. If the member has no handler for the topic,
+/// reads and writes return BRUIT_E_NO_HANDLER.
 ///
-/// \param member the name of the member.
-/// \param topic at most BRUIT_TOPIC_MAX bytes. NULL is "", the default topic.
-/// \param flags bits BRUIT_COMPRESS.
+/// \param topic at most BRUIT_TOPIC_MAX bytes. NULL selects the default topic, "".
+/// \param flags 0 or BRUIT_COMPRESS.
 /// \param stream receives the stream. Close it with bruit_stream_close().
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: no such member; BRUIT_E_UNREACHABLE: the member is dead or has left;
-///         BRUIT_E_LIMIT: the option "max_streams" or "max_member_streams" is reached; BRUIT_E_STATE: not running.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_NOT_FOUND: no such member.
+///         - BRUIT_E_UNREACHABLE: the member is dead or has left.
+///         - BRUIT_E_LIMIT: the option "max_streams" or "max_member_streams" has been reached.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_open_stream(
     node: *mut bruit_node,
@@ -53,7 +52,7 @@ pub unsafe extern "C" fn bruit_node_open_stream(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or texts, NULL or valid, as the caller promises.
+        // SAFETY: NULL or strings, NULL or valid, as the caller promises.
         let (member, topic, out) = unsafe { (text("member", member)?, topic_of(topic)?, Out::new("stream", stream)?) };
         check_flags!(flags, BRUIT_COMPRESS)?;
         let opened = node.open_stream(member, topic, flags & BRUIT_COMPRESS != 0)?;
@@ -62,15 +61,13 @@ pub unsafe extern "C" fn bruit_node_open_stream(
     })
 }
 
-/// Subscribes to the streams that members open under a topic. If several callbacks match, the first one gets the
-/// stream. If none matches, the member that opened the stream gets BRUIT_E_NO_HANDLER.
+/// Accepts incoming streams on a topic. The first matching callback gets each stream. If none matches, the opener
+/// gets BRUIT_E_NO_HANDLER.
 ///
-/// \param topic NULL is "", the default topic. "*" stands for all topics.
+/// \param topic NULL selects the default topic, "". "*" matches every topic.
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is stopped.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_on_stream(
     node: *mut bruit_node,
@@ -80,7 +77,7 @@ pub unsafe extern "C" fn bruit_node_on_stream(
     free_fn: bruit_free_fn,
     subscription: *mut u64,
 ) -> c_int {
-    // SAFETY: NULL or a text, NULL or valid, as the caller promises.
+    // SAFETY: NULL or a string, NULL or valid, as the caller promises.
     unsafe {
         subscribe(node, topic, callback, user, free_fn, subscription, |node, topic, callback, user| {
             let take = move |stream: Stream| {
@@ -102,15 +99,20 @@ pub unsafe extern "C" fn bruit_node_on_stream(
     }
 }
 
-/// Reads data that has arrived: at least one byte, and at most `cap` bytes.
+/// Reads between 1 and `cap` bytes. If the stream has failed, you get the data that arrived before you get the
+/// error.
 ///
-/// \param timeout_ms how long to wait for data: 0 = not at all, -1 = for ever.
-/// \return how many bytes were read; 0 at the end of the stream; BRUIT_E_BUSY: no data yet, with `timeout_ms` 0;
-///         BRUIT_E_TIMEOUT: no data in time; BRUIT_E_STATE: this side closed the stream meanwhile. The other errors
-///         come after all data that arrived was read: BRUIT_E_UNREACHABLE: the member is dead or has left;
-///         BRUIT_E_NO_HANDLER: the member has no callback that takes the stream; BRUIT_E_LIMIT: the member has too many
-///         streams; BRUIT_E_CANCELED: this node was stopped; BRUIT_E_REMOTE, or another code that the member passed to
-///         bruit_stream_fail(); BRUIT_E_CORRUPT: compressed data was damaged.
+/// \param timeout_ms how long to wait for data. 0 polls; -1 blocks indefinitely.
+/// \return the number of bytes read, 0 at end of stream, or:
+///         - BRUIT_E_BUSY: no data is available, and `timeout_ms` is 0.
+///         - BRUIT_E_TIMEOUT: no data arrived in time.
+///         - BRUIT_E_STATE: this side closed the stream during the call.
+///         - BRUIT_E_UNREACHABLE: the member is dead or has left.
+///         - BRUIT_E_NO_HANDLER: the member has no handler for the topic.
+///         - BRUIT_E_LIMIT: the member has too many streams.
+///         - BRUIT_E_CANCELED: this node was stopped.
+///         - BRUIT_E_REMOTE, or any code that the member passed to bruit_stream_fail().
+///         - BRUIT_E_CORRUPT: compressed data was corrupt.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_stream_read(
     stream: *mut bruit_stream,
@@ -134,13 +136,14 @@ pub unsafe extern "C" fn bruit_stream_read(
     })
 }
 
-/// Writes as much data as there is room for: at least one byte, and at most `len` bytes. The data is copied before the
-/// function returns.
+/// Writes between 1 and `len` bytes, as many as fit. The data is copied before the call returns.
 ///
-/// \param timeout_ms how long to wait for room: 0 = not at all, -1 = for ever.
-/// \return how many bytes were written; BRUIT_E_BUSY: no room, with `timeout_ms` 0; BRUIT_E_TIMEOUT: no room in time;
-///         BRUIT_E_STATE: this side shut down or closed the stream; BRUIT_E_CANCELED: the other side closed it; and the
-///         errors that end bruit_stream_read().
+/// \param timeout_ms how long to wait for buffer space. 0 does not block; -1 blocks indefinitely.
+/// \return the number of bytes written, an error that ends the stream as for bruit_stream_read(), or:
+///         - BRUIT_E_BUSY: the buffer is full, and `timeout_ms` is 0.
+///         - BRUIT_E_TIMEOUT: the buffer stayed full.
+///         - BRUIT_E_STATE: this side shut down or closed the stream.
+///         - BRUIT_E_CANCELED: the peer closed the stream.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_stream_write(
     stream: *mut bruit_stream,
@@ -156,13 +159,15 @@ pub unsafe extern "C" fn bruit_stream_write(
     })
 }
 
-/// Writes a message that the other side reads as a whole with bruit_stream_read_message(). Waits until there was room for
-/// all of it. In the stream it is its length, in 4 bytes with the low end first, and its data.
+/// Writes a length-prefixed message for bruit_stream_read_message(), blocking until all of it is buffered. The
+/// framing is a 4-byte little-endian length followed by the data.
 ///
-/// \param timeout_ms how long to wait for room: 0 = not at all, -1 = for ever.
-/// \return BRUIT_OK; BRUIT_E_BUSY, with `timeout_ms` 0, and BRUIT_E_TIMEOUT: a part may be written. Write the same message
-///         again, and the call goes on there. BRUIT_E_STATE: another message is written in part, or this side shut down
-///         or closed the stream; BRUIT_E_TOO_BIG: 4 GiB or more; the other errors of bruit_stream_write().
+/// \param timeout_ms how long to wait for buffer space. 0 does not block; -1 blocks indefinitely.
+/// \return BRUIT_OK, the errors of bruit_stream_write(), or:
+///         - BRUIT_E_BUSY (`timeout_ms` is 0), BRUIT_E_TIMEOUT: the message may be partly written. Call again with
+///           the same message to resume.
+///         - BRUIT_E_STATE: a different message is partly written, or this side shut down or closed the stream.
+///         - BRUIT_E_TOO_BIG: the message is 4 GiB or larger.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_stream_write_message(
     stream: *mut bruit_stream,
@@ -178,15 +183,16 @@ pub unsafe extern "C" fn bruit_stream_write_message(
     })
 }
 
-/// Reads the next message of bruit_stream_write_message(), as a whole.
+/// Reads one whole message written by bruit_stream_write_message().
 ///
 /// \param buf receives the message. May be NULL if `cap` is 0.
-/// \param cap the largest message to accept.
-/// \param timeout_ms how long to wait for the message: 0 = not at all, -1 = for ever.
-/// \param len receives the length of the message, also on BRUIT_E_BUFFER. May be NULL.
-/// \return 1: a message; 0: the end of the stream; BRUIT_E_BUFFER: the message is longer than `cap`, and can still be
-///         read; BRUIT_E_BUSY, with `timeout_ms` 0, and BRUIT_E_TIMEOUT: the next call goes on with the same message;
-///         BRUIT_E_CORRUPT: the stream ended within a message; the other errors of bruit_stream_read().
+/// \param cap the size of the largest message to accept.
+/// \param timeout_ms how long to wait for the message. 0 polls; -1 blocks indefinitely.
+/// \param len receives the message's length, even on BRUIT_E_BUFFER. May be NULL.
+/// \return 1 for a message, 0 at end of stream, the errors of bruit_stream_read(), or:
+///         - BRUIT_E_BUFFER: the message exceeds `cap`. You can still read it with a larger buffer.
+///         - BRUIT_E_BUSY (`timeout_ms` is 0), BRUIT_E_TIMEOUT: the next call resumes the same message.
+///         - BRUIT_E_CORRUPT: the stream ended in the middle of a message.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_stream_read_message(
     stream: *mut bruit_stream,
@@ -204,7 +210,7 @@ pub unsafe extern "C" fn bruit_stream_read_message(
         let Some(size) = stream.next_message_len(wait)? else { return Ok(0) };
         len.put(size);
         if size > cap {
-            return Err(Error::new(Code::Buffer, format!("cap is {cap}: the next message has {size} bytes")));
+            return Err(Error::new(Code::Buffer, format!("cap is {cap}, but the next message has {size} bytes")));
         }
         let left = match wait {
             Wait::For(time) => Wait::For(time.saturating_sub(begun.elapsed())),
@@ -217,11 +223,11 @@ pub unsafe extern "C" fn bruit_stream_read_message(
     })
 }
 
-/// Returns a descriptor for poll(), epoll and event loops. In either case, wait until it is readable. Never read or
-/// close it: it closes with the stream.
+/// Returns a file descriptor for poll(), epoll or an event loop. For both directions, wait until it is readable.
+/// Never read or close it; it closes with the stream.
 ///
 /// \param which BRUIT_STREAM_READ or BRUIT_STREAM_WRITE.
-/// \return the descriptor; BRUIT_E_IO: the process has no descriptor left.
+/// \return the descriptor, or BRUIT_E_IO if the process is out of descriptors.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_stream_fd(stream: *const bruit_stream, which: c_int) -> c_int {
     guard(|| {
@@ -234,11 +240,10 @@ pub extern "C" fn bruit_stream_fd(stream: *const bruit_stream, which: c_int) -> 
     })
 }
 
-/// The name of the member at the other end.
+/// Gets the name of the member at the other end.
 ///
-/// \param buf receives the name with a NUL. May be NULL if `cap` is 0.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_BUFFER.
+/// \param buf, cap, len a string buffer for the name.
+/// \return BRUIT_OK or BRUIT_E_BUFFER.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_stream_peer(
     stream: *const bruit_stream,
@@ -253,11 +258,10 @@ pub unsafe extern "C" fn bruit_stream_peer(
     })
 }
 
-/// The topic under which the stream was opened.
+/// Gets the stream's topic.
 ///
-/// \param buf receives the topic with a NUL. BRUIT_TOPIC_MAX + 1 bytes suffice. May be NULL if `cap` is 0.
-/// \param len receives the length without the NUL, or on BRUIT_E_BUFFER the size that `buf` needs. May be NULL.
-/// \return BRUIT_OK; BRUIT_E_BUFFER.
+/// \param buf, cap, len a string buffer for the topic. BRUIT_TOPIC_MAX + 1 bytes always suffice.
+/// \return BRUIT_OK or BRUIT_E_BUFFER.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_stream_topic(
     stream: *const bruit_stream,
@@ -272,7 +276,7 @@ pub unsafe extern "C" fn bruit_stream_topic(
     })
 }
 
-/// Ends the direction from this side. The other side can read all data that was written, and may continue to write.
+/// Half-closes the stream. The peer can read everything written so far, and can keep writing.
 ///
 /// \return BRUIT_OK.
 #[unsafe(no_mangle)]
@@ -280,11 +284,11 @@ pub extern "C" fn bruit_stream_shutdown(stream: *mut bruit_stream) -> c_int {
     guard(|| stream_of(stream)?.shutdown().map(|()| 0))
 }
 
-/// Ends both directions and frees the handle. The other side can read all data that was written, and its writes return
-/// BRUIT_E_CANCELED. A read or write that waits on another thread returns BRUIT_E_STATE. May be called anywhere, and
-/// never waits.
+/// Closes both directions and frees the handle. The peer can read everything written so far, and its writes return
+/// BRUIT_E_CANCELED. A read or write blocked on another thread returns BRUIT_E_STATE. This never blocks and is safe
+/// in callbacks.
 ///
-/// \return BRUIT_OK; BRUIT_E_HANDLE.
+/// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_stream_close(stream: *mut bruit_stream) -> c_int {
     guard(|| {
@@ -294,21 +298,20 @@ pub extern "C" fn bruit_stream_close(stream: *mut bruit_stream) -> c_int {
     })
 }
 
-/// Ends both directions with an error, for data that is incomplete. The other side can read the data that arrived, and
-/// then gets this error. Its writes return the error at once. On this side reading and writing return BRUIT_E_STATE
-/// from now on, and bruit_stream_close() still has to close the handle. If the stream has already ended, nothing
-/// happens. May be called anywhere, and never waits.
+/// Aborts both directions with an error, to signal that the data is incomplete. The peer reads the data that has
+/// arrived and then gets the error; its writes fail immediately. Local reads and writes return BRUIT_E_STATE, and
+/// you must still call bruit_stream_close(). This has no effect on a stream that has ended. It never blocks and is
+/// safe in callbacks.
 ///
-/// \param code the error that bruit_stream_read() returns at the other side, usually BRUIT_E_REMOTE. BRUIT_E_BUSY and
-///         BRUIT_E_TIMEOUT arrive as BRUIT_E_REMOTE.
-/// \param words the text that bruit_last_error() returns at the other side. At most 1,024 bytes of it are sent. May be
-///         NULL.
-/// \return BRUIT_OK; BRUIT_E_INVALID: `code` is not an error code.
+/// \param code what the peer's bruit_stream_read() returns, usually BRUIT_E_REMOTE. BRUIT_E_BUSY and BRUIT_E_TIMEOUT
+///         arrive as BRUIT_E_REMOTE.
+/// \param words the message that the peer's bruit_last_error() returns, truncated to 1,024 bytes. May be NULL.
+/// \return BRUIT_OK, or BRUIT_E_INVALID if `code` is not an error code.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_stream_fail(stream: *mut bruit_stream, code: c_int, words: *const c_char) -> c_int {
     guard(|| {
         let stream = stream_of(stream)?;
-        // SAFETY: NULL or a text, as the caller promises.
+        // SAFETY: NULL or a string, as the caller promises.
         let (code, words) = unsafe { error_of(code, words) }?;
         stream.fail(code, words);
         Ok(0)

@@ -1,4 +1,4 @@
-//! For tests of applications: the network between two nodes of the process breaks, and works again.
+//! Network partitions between nodes of one process, for application tests.
 
 use std::ffi::c_int;
 
@@ -8,15 +8,17 @@ use crate::convert::check_flags;
 use crate::error::guard;
 use crate::node::{bruit_node, node_of};
 
-/// bruit_node_cut(): only what the first node sends is lost.
+/// bruit_node_cut(): drop only what the first node sends.
 pub const BRUIT_CUT_ONE_WAY: u32 = 1;
 
-/// For tests: from now on nothing passes between two nodes of this process, as in a broken network, until
-/// bruit_node_heal(). Datagrams are lost, connections carry nothing, and nobody gets an error.
+/// Partitions two nodes of this process until bruit_node_heal(). Datagrams are silently dropped and connections
+/// stall; neither node sees an error.
 ///
-/// \param flags 0, or BRUIT_CUT_ONE_WAY: only what `a` sends is lost. Connections between the two still carry nothing,
-///        because TCP needs both ways.
-/// \return BRUIT_OK; BRUIT_E_STATE: one of them does not run; BRUIT_E_INVALID: they are the same node.
+/// \param flags 0, or BRUIT_CUT_ONE_WAY to drop only what `a` sends. Connections between the two still stall,
+///         because TCP needs both directions.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_STATE: one of the nodes is not running.
+///         - BRUIT_E_INVALID: `a` and `b` are the same node.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_cut(a: *mut bruit_node, b: *mut bruit_node, flags: u32) -> c_int {
     guard(|| {
@@ -26,10 +28,9 @@ pub unsafe extern "C" fn bruit_node_cut(a: *mut bruit_node, b: *mut bruit_node, 
     })
 }
 
-/// For tests: the network between two nodes works again, in both directions. It does no harm if it was not broken, or if
-/// a node is stopped.
+/// Heals a partition between two nodes, in both directions. It is harmless if there is none, or if a node is
+/// stopped. Pass NULL for both to heal every partition in this process.
 ///
-/// \param a NULL, if `b` is NULL as well: the network works again between all nodes of this process.
 /// \return BRUIT_OK.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_heal(a: *mut bruit_node, b: *mut bruit_node) -> c_int {

@@ -1,4 +1,4 @@
-//! Texts that members edit together: the functions for collections of the kind BRUIT_DATA_TEXT.
+//! Collaborative text: the functions for `BRUIT_DATA_TEXT`.
 
 use std::ffi::{c_char, c_int, c_void};
 
@@ -11,8 +11,8 @@ use crate::data::{bruit_data, with_gossiped};
 use crate::entry::{BRUIT_ENTRY_GAP, BRUIT_ENTRY_PUT, BRUIT_ENTRY_READY, Entry, Parts, bruit_entry};
 use crate::error::{Running, guard};
 
-/// Names a place in a text, wherever edits move it. It is plain data: copy it, store it, or send it to other members,
-/// which all understand it.
+/// A stable position in a text, which follows edits. It is plain data: you can copy it, store it or send it to other
+/// members.
 #[repr(C)]
 pub struct bruit_anchor {
     pub writer: u64,
@@ -20,30 +20,30 @@ pub struct bruit_anchor {
     pub offset: u32,
 }
 
-/// One change of a text: characters are replaced by others.
+/// An edit, which replaces one range of a text.
 #[repr(C)]
 pub struct bruit_edit {
-    /** How much of this struct the library filled. */
+    /// The number of bytes of this struct that the library filled in.
     pub size: u32,
-    /** BRUIT_ENTRY_PUT: a change; BRUIT_ENTRY_READY; BRUIT_ENTRY_GAP. */
+    /// BRUIT_ENTRY_PUT for an edit, BRUIT_ENTRY_READY or BRUIT_ENTRY_GAP.
     pub kind: u32,
-    /** How many characters stand before the change. */
+    /// The offset of the edit, in characters.
     pub at: usize,
-    /** How many characters after these were deleted. */
+    /// The number of characters deleted at `at`.
     pub deleted: usize,
-    /** What was inserted there, in UTF-8. A NUL follows it, which `len` does not count. Never NULL. */
+    /// The inserted UTF-8, followed by a NUL that `len` excludes. Never NULL.
     pub inserted: *const c_char,
-    /** Bytes of `inserted`. */
+    /// The length of `inserted` in bytes.
     pub len: usize,
-    /** From here a later bruit_text_on_edit() goes on. 0 stands for the beginning. */
+    /// The cursor from which a later bruit_text_on_edit() resumes. 0 is the beginning.
     pub position: u64,
 }
 
-/// Receives the changes of a text. `edit` is valid during the call only. The rules are those of bruit_event_fn.
+/// Receives an edit, which is valid only during the call. The rules of bruit_event_fn apply.
 pub type bruit_edit_fn = Option<unsafe extern "C" fn(edit: *const bruit_edit, user: *mut c_void)>;
 
-/// Inserts characters into a text that bruit_data_open() has opened as BRUIT_DATA_TEXT. All positions in these
-/// functions count Unicode characters (code points), not bytes. Texts are UTF-8.
+/// Inserts text. Concurrent insertions at the same offset end up one after the other and do not interleave. Use
+/// bruit_data_wait() to wait for replication. On error, nothing changes.
 ///
 ///     bruit_data *notes;
 ///     const bruit_entry *text;
@@ -54,42 +54,40 @@ pub type bruit_edit_fn = Option<unsafe extern "C" fn(edit: *const bruit_edit, us
 ///         bruit_entry_unref(text);
 ///     }
 ///
-/// If members type at the same place at the same time, their words stand one after the other, and are not mixed.
-/// bruit_data_wait() waits until others have what was written.
-///
-/// \param at how many characters stand before the new ones.
-/// \param text UTF-8. It may have NULs if `len` counts them.
-/// \param len bytes of `text`, or BRUIT_TEXT.
-/// \return BRUIT_OK; BRUIT_E_INVALID: the text is shorter than `at`, or `text` is not UTF-8; BRUIT_E_LIMIT: the
-///         collection takes the memory of the option "collection_bytes"; BRUIT_E_UNSUPPORTED: not a text;
-///         BRUIT_E_STATE: the node does not run. After an error nothing has changed.
+/// \param at the offset, in characters (code points).
+/// \param text UTF-8. With an explicit `len`, it may contain NULs.
+/// \param len the length of `text` in bytes, or BRUIT_TEXT.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_INVALID: `at` is past the end, or `text` is not UTF-8.
+///         - BRUIT_E_LIMIT: the collection has reached the option "collection_bytes".
+///         - BRUIT_E_UNSUPPORTED: the collection is not a text.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_text_insert(data: *mut bruit_data, at: usize, text: *const c_void, len: usize) -> c_int {
     guard(|| {
         let shared = text_of(data)?;
-        // SAFETY: NULL, or that many bytes, or a text, as the caller promises.
+        // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
         let text = str::from_utf8(unsafe { bytes_or_text("text", text, len) }?).map_err(|e| {
             let valid = e.valid_up_to();
-            invalid(format!("text is not UTF-8 after its first {valid} bytes: expected UTF-8; nothing changed"))
+            invalid(format!("text is not UTF-8: expected a valid byte sequence at offset {valid}; nothing changed"))
         })?;
         shared.insert(at, text).map(|_| 0)
     })
 }
 
-/// Deletes characters. What other members insert between them at the same time stays.
+/// Deletes `count` characters at offset `at`. The range must exist. Characters that other members insert into it
+/// concurrently survive. On error, nothing changes.
 ///
-/// \param at how many characters stand before the first one.
-/// \param count how many characters. There must be so many.
-/// \return BRUIT_OK; the errors of bruit_text_insert(), after which nothing has changed.
+/// \return as for bruit_text_insert().
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_text_delete(data: *mut bruit_data, at: usize, count: usize) -> c_int {
     guard(|| text_of(data)?.delete(at..at.saturating_add(count)).map(|_| 0))
 }
 
-/// How many characters a text has in this node's copy.
+/// Gets the length of the local replica.
 ///
-/// \param count receives the number.
-/// \return BRUIT_OK; BRUIT_E_UNSUPPORTED: not a text.
+/// \param count receives the length in characters.
+/// \return BRUIT_OK, or BRUIT_E_UNSUPPORTED if the collection is not a text.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_text_len(data: *const bruit_data, count: *mut usize) -> c_int {
     guard(|| {
@@ -100,13 +98,12 @@ pub unsafe extern "C" fn bruit_text_len(data: *const bruit_data, count: *mut usi
     })
 }
 
-/// Reads characters from this node's copy.
+/// Reads up to `count` characters at offset `at` from the local replica.
 ///
-/// \param at how many characters stand before the first one.
-/// \param count how many characters at most. SIZE_MAX: up to the end.
-/// \param out receives an entry without a key, whose `value` is the text and `len` the number of its bytes. Release it
-///         with bruit_entry_unref().
-/// \return BRUIT_OK, also if there are none; BRUIT_E_UNSUPPORTED: not a text.
+/// \param count SIZE_MAX reads to the end.
+/// \param out receives an entry with no key, whose `value` is the text and whose `len` is in bytes. Release it with
+///         bruit_entry_unref().
+/// \return BRUIT_OK, even if the range is empty, or BRUIT_E_UNSUPPORTED if the collection is not a text.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_text_read(
     data: *const bruit_data,
@@ -135,12 +132,13 @@ pub unsafe extern "C" fn bruit_text_read(
     })
 }
 
-/// Names a place in a text, for example that of a cursor. Ask bruit_text_position() where it is after further edits. It
-/// stays behind the character before it.
+/// Creates an anchor at offset `at`, for example for a cursor. It sticks to the preceding character.
+/// bruit_text_position() resolves it after later edits.
 ///
-/// \param at how many characters stand before it.
-/// \param anchor receives the name.
-/// \return BRUIT_OK; BRUIT_E_INVALID: the text is shorter; BRUIT_E_UNSUPPORTED: not a text.
+/// \param anchor receives the anchor.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_INVALID: `at` is past the end.
+///         - BRUIT_E_UNSUPPORTED: the collection is not a text.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_text_anchor(data: *const bruit_data, at: usize, anchor: *mut bruit_anchor) -> c_int {
     guard(|| {
@@ -152,12 +150,13 @@ pub unsafe extern "C" fn bruit_text_anchor(data: *const bruit_data, at: usize, a
     })
 }
 
-/// Says how many characters stand before a place now.
+/// Resolves an anchor to its current offset.
 ///
-/// \param anchor what bruit_text_anchor() gave, at this member or at another one.
-/// \param at receives the number.
-/// \return BRUIT_OK; BRUIT_E_NOT_FOUND: what was written there has not arrived here yet; BRUIT_E_UNSUPPORTED: not a
-///         text.
+/// \param anchor from bruit_text_anchor(), on any member.
+/// \param at receives the offset in characters.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_NOT_FOUND: the anchored text has not reached this replica yet.
+///         - BRUIT_E_UNSUPPORTED: the collection is not a text.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_text_position(
     data: *const bruit_data,
@@ -168,26 +167,27 @@ pub unsafe extern "C" fn bruit_text_position(
         // SAFETY: NULL or valid, as the caller promises.
         let (anchor, at) = unsafe { (anchor.as_ref(), Out::new("at", at)?) };
         let &bruit_anchor { writer, number, offset } =
-            anchor.ok_or_else(|| invalid("anchor is NULL: expected what bruit_text_anchor() gave"))?;
+            anchor.ok_or_else(|| invalid("anchor is NULL: expected an anchor from bruit_text_anchor()"))?;
         let found = text_of(data)?.position(Anchor::from_numbers((writer, number, offset)))?;
-        at.put(found.ok_or_else(|| Error::new(Code::NotFound, "what was written at this place has not arrived yet"))?);
+        at.put(found.ok_or_else(|| Error::new(Code::NotFound, "the anchored text has not reached this replica yet"))?);
         Ok(0)
     })
 }
 
-/// Watches a text. The text as it is comes first, as one insertion, then BRUIT_ENTRY_READY: all that the other members
-/// had is there. Each later edit is reported once and in order, this node's own included. So a program that applies them
-/// to its own copy has the same text.
+/// Watches a text. It reports the current contents as one insertion, then BRUIT_ENTRY_READY once it has what other
+/// members had. It reports every later edit, including this node's own, once and in order, so applying them to your
+/// own buffer reproduces the text.
 ///
-/// \param from 0, or the `position` of an edit that an earlier callback received: then only later edits are reported.
-///         They are known for the last 4,096 edits, and as long as this node has the text open. Otherwise, and also if
-///         the callbacks are further behind, an edit of the kind BRUIT_ENTRY_GAP comes: forget the text. The whole one
-///         follows as one insertion.
+/// To resume, pass an edit's `position` as `from`. A position is valid for the last 4,096 edits, while the text
+/// stays open on this node. If it has expired, or the callback falls further behind than that, you get
+/// BRUIT_ENTRY_GAP: discard your buffer, and the whole text follows as one insertion.
+///
+/// \param from a position to resume from, or 0 to start with the current contents.
 /// \param callback required.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \param subscription receives a number for bruit_node_unsubscribe(). May be NULL.
-/// \return BRUIT_OK; BRUIT_E_UNSUPPORTED: not a text; BRUIT_E_STATE: the node does not run.
+/// \param user, free_fn, subscription as for bruit_node_on_event().
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_UNSUPPORTED: the collection is not a text.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_text_on_edit(
     data: *mut bruit_data,

@@ -1,4 +1,4 @@
-//! Connections that the application makes and accepts, and packets that it carries.
+//! Custom transports: connections that the application dials or accepts, and packets that it carries.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::io;
@@ -12,26 +12,24 @@ use crate::convert::{bytes, text};
 use crate::error::{Running, guard};
 use crate::node::{bruit_node, node_of};
 
-/// Connects to a member. `address` is the one that the member advertises, such as "10.0.0.7:7000". Returns the descriptor
-/// of a connected stream socket, which then belongs to bruit. Returns -1 if it cannot connect, with the reason in errno.
-/// ECONNREFUSED says that no member listens there.
+/// Connects to the member that advertises `address`, such as "10.0.0.7:7000". It runs on its own thread,
+/// concurrently with other callbacks, so it may block. It may make the same calls as a bruit_event_fn.
 ///
-/// It may block, because it runs on a thread of its own, beside other callbacks. It may make the same calls as a
-/// bruit_event_fn.
+/// \return a connected stream socket, which bruit then owns, or -1 with errno set. ECONNREFUSED means that no member
+///         listens there.
 pub type bruit_dial_fn = Option<unsafe extern "C" fn(address: *const c_char, user: *mut c_void) -> c_int>;
 
-/// Lets a callback connect to other members, instead of the node: by a Unix socket, vsock, a tunnel, or one end of a
-/// socketpair(). bruit seals what it sends on such a connection as always. Datagrams still go by UDP, unless the option
-/// "transport" is "tcp".
+/// Sets a custom dialer, to connect to members over a Unix socket, vsock, a tunnel or a socketpair(). bruit encrypts
+/// these connections as it does any other. Datagrams still use UDP unless the option "transport" is "tcp".
 ///
-/// bruit waits for the option "link_timeout", and closes a connection that comes later. At most 16 calls run at a time.
-/// bruit_node_stop() waits for calls that run. Errors that no dead member explains are reported as
-/// BRUIT_EVENT_WARNING, also if the callback returns no connected stream socket. bruit does not close such a descriptor.
+/// Up to 16 calls run concurrently, so `user` must be thread-safe, and bruit_node_stop() waits for them. bruit
+/// closes a connection that takes longer than the option "link_timeout". Failures that a dead member does not
+/// explain are reported as BRUIT_EVENT_WARNING. So is a descriptor that is not a connected stream socket; bruit does
+/// not close it.
 ///
-/// \param callback replaces the one that was set before. NULL: the node connects by TCP again.
-/// \param user handed to the callback. May be NULL. Several threads may use it at a time.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node is stopped.
+/// \param callback replaces the previous callback. NULL restores TCP.
+/// \param user, free_fn as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is stopped.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_on_dial(
     node: *mut bruit_node,
@@ -57,22 +55,24 @@ pub extern "C" fn bruit_node_on_dial(
     })
 }
 
-/// Passes a connection to a node that the application has accepted for it. At the other end is a member, or a node that
-/// joins. Nothing was read from the connection yet. If the node has no room for it, it closes it.
+/// Hands the node an incoming connection that you accepted from a member or joiner. Do not read from it first. If
+/// the node is at its connection limit, it closes the connection.
 ///
-/// \param connection a connected stream socket. It then belongs to bruit. After an error it is as it was.
-/// \return BRUIT_OK; BRUIT_E_INVALID: it is no connected stream socket; BRUIT_E_STATE: the node does not run.
+/// \param connection a connected stream socket. On success bruit owns it; on error it is untouched.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_INVALID: the descriptor is not a connected stream socket.
+///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_accept(node: *mut bruit_node, connection: c_int) -> c_int {
     guard(|| {
         let node = node_of(node)?;
         if connection < 0 {
-            let text = format!("connection is {connection}: expected a descriptor");
+            let text = format!("connection is {connection}: expected a file descriptor");
             return Err(Error::new(Code::Invalid, text));
         }
         // SAFETY: borrowed for this call only. The caller promised that it is open; if it is not, dup fails.
         let own = unsafe { BorrowedFd::borrow_raw(connection) }.try_clone_to_owned();
-        node.accept(own.map_err(|e| Error::io("connection: cannot use it", &e))?)?;
+        node.accept(own.map_err(|e| Error::io("cannot duplicate the connection's file descriptor", &e))?)?;
         // SAFETY: it belongs to bruit now, which uses its own duplicate.
         drop(unsafe { OwnedFd::from_raw_fd(connection) });
         Ok(0)
@@ -87,23 +87,23 @@ fn connection(fd: RawFd) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// Carries a packet of a node to the node that advertises `address`, such as "10.0.0.7:7000", where somebody passes it to
-/// bruit_node_deliver(). `packet` is valid during the call. A packet may be lost, repeated or late, but not divided.
+/// Sends a packet to the node that advertises `address`, such as "10.0.0.7:7000", where your code passes it to
+/// bruit_node_deliver(). `packet` is valid only during the call. Your transport may drop, duplicate or delay
+/// packets, but must not split them.
 ///
-/// It may block, because it runs on a thread of its own, for one packet after another. It may make the same calls as a
-/// bruit_event_fn.
+/// It runs on its own thread, one packet at a time, so it may block. It may make the same calls as a bruit_event_fn.
 pub type bruit_send_fn =
     Option<unsafe extern "C" fn(address: *const c_char, packet: *const c_void, len: usize, user: *mut c_void)>;
 
-/// Lets a callback carry all packets of a node, instead of its sockets: over a serial line, a message bus, or to another
-/// node of the same process. Most packets have at most the option "max_datagram" and one byte more; none has more than
-/// 1 MiB and one byte. They are sealed. When more than 4 MiB wait for the callback, further packets are lost. The node
-/// opens its port all the same.
+/// Routes all of a node's packets through a callback instead of its sockets: for a serial line, a message bus or an
+/// in-process transport. Call it before bruit_node_start(). The node still binds its port.
 ///
-/// \param callback replaces the one that was set before. NULL: the sockets carry the packets.
-/// \param user handed to the callback. May be NULL.
-/// \param free_fn frees `user`. May be NULL. See bruit_free_fn.
-/// \return BRUIT_OK; BRUIT_E_STATE: the node was started.
+/// Packets are encrypted as usual. Most are at most "max_datagram" + 1 bytes, and none exceeds 1 MiB + 1. While more
+/// than 4 MiB are queued for the callback, further packets are dropped.
+///
+/// \param callback replaces the previous callback. NULL restores the sockets.
+/// \param user, free_fn as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node was already started.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_on_send(
     node: *mut bruit_node,
@@ -126,13 +126,15 @@ pub extern "C" fn bruit_node_on_send(
     })
 }
 
-/// Passes a packet on to a node that has a bruit_send_fn. The packet came from the bruit_send_fn of another node. If it is
-/// damaged, it is counted, and nothing else happens.
+/// Delivers a packet from another node's bruit_send_fn to a node that also has one. A corrupt packet is counted and
+/// dropped.
 ///
-/// \param from the address that the other node advertises.
-/// \return BRUIT_OK; BRUIT_E_ADDRESS: `from` is no IP address with a port; BRUIT_E_BUSY: more than 4 MiB wait for the node,
-///         and the packet is lost; BRUIT_E_TOO_BIG: no node sends such a packet; BRUIT_E_STATE: the node does not run, or
-///         has no bruit_send_fn.
+/// \param from the sender's advertised address.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_ADDRESS: `from` is not an IP address with a port.
+///         - BRUIT_E_BUSY: more than 4 MiB are queued for the node, so the packet was dropped.
+///         - BRUIT_E_TOO_BIG: the packet is larger than any that a node sends.
+///         - BRUIT_E_STATE: the node is not running, or has no bruit_send_fn.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_deliver(
     node: *mut bruit_node,
@@ -142,7 +144,7 @@ pub unsafe extern "C" fn bruit_node_deliver(
 ) -> c_int {
     guard(|| {
         let node = node_of(node)?;
-        // SAFETY: NULL or a text, NULL or `len` bytes, as the caller promises.
+        // SAFETY: NULL or a string, NULL or `len` bytes, as the caller promises.
         let (from, packet) = unsafe { (text("from", from)?, bytes("packet", packet, len)?) };
         node.deliver(from, packet)?;
         Ok(0)

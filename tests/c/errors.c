@@ -79,7 +79,7 @@ void test_wrong_arguments(void) {
     memset(&out, 0, sizeof out);
     SAYS(bruit_node_request_start(node, &out, ignore_reply, NULL, NULL, NULL), BRUIT_E_INVALID, "bruit_out.size is 0");
     out.size = sizeof out;
-    SAYS(bruit_node_request_start(node, &out, ignore_reply, NULL, NULL, NULL), BRUIT_E_INVALID, "a member, or a tag");
+    SAYS(bruit_node_request_start(node, &out, ignore_reply, NULL, NULL, NULL), BRUIT_E_INVALID, "member, tag or members");
     out.member = "wrong";
     SAYS(bruit_node_request_start(node, &out, ignore_reply, NULL, NULL, NULL), BRUIT_E_INVALID, "timeout_ms is 0");
     bruit_query query;
