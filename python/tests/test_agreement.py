@@ -115,7 +115,7 @@ def test_several_members_can_hold_a_lock_with_permits(nodes):
 def test_a_lock_is_handed_to_a_member_that_waits(nodes):
     a, b, c = (nodes[i].lock("given") for i in range(3))
     a.acquire(timeout=20)
-    with pytest.raises(bruit.NotFoundError, match="does not wait"):
+    with pytest.raises(bruit.NotFoundError, match="not waiting for the key"):
         a.hand_over("n2")
     assert a.is_held
     waiting = [Doing(lambda: b.acquire(timeout=20))]

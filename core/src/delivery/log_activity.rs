@@ -1,6 +1,6 @@
-//! What happens in a log, for those who observe it: events that this member adds, events that come from others, and exchanges.
+//! Activity notifications of a log: local appends, received events and exchanges.
 //!
-//! An observer has a queue of its own. What does not fit into it is counted, and the observer learns how much it has missed.
+//! Each observer has a bounded queue. Items that do not fit are counted and reported as missed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,37 +20,37 @@ use bruit_proto::log::total_order::CUT_TOPIC;
 const ITEMS_MAX: usize = 8192;
 const BYTES_MAX: usize = 16 << 20;
 
-/// What an observer of a log learns.
+/// A notification for an observer of a log.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Activity {
-    /// This member has added an event.
+    /// This member appended an event.
     Created(LogEvent),
-    /// An event has come from another member, and is in the store now.
+    /// An event from another member was received and stored.
     Received {
         event: LogEvent,
-        /// The member that sent it: its writer, or one that was asked for missing events.
+        /// The sender: the event's writer, or a member that supplied missing events.
         from: NodeName,
-        /// In milliseconds since 1970, by the clock of this member.
+        /// When it arrived, in Unix milliseconds by this member's clock.
         at: u64,
     },
-    /// This member has exchanged events with another one: in the background, or because of [`EventLog::exchange`](crate::runtime::EventLog::exchange). With the error, if
-    /// it has ended early.
+    /// An exchange ended, either automatic or started by [`EventLog::exchange`](crate::runtime::EventLog::exchange).
+    /// Carries the error if it ended early.
     Exchanged(Exchange, Option<Error>),
-    /// The observer was too slow, and has missed that many of these.
+    /// The observer fell behind and missed this many notifications.
     Missed(u64),
 }
 
-/// What an observer wants to learn. The default is everything.
+/// Selects the activity to report. The default selects everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ActivityFilter {
     pub created: bool,
     pub received: bool,
     pub exchanged: bool,
-    /// Only events whose topic begins with it.
+    /// Report only events whose topic starts with this prefix.
     pub topic: String,
-    /// Only events that this member wrote, and exchanges with it. Empty: all.
+    /// Report only this member's events, and exchanges with it. Empty selects all members.
     pub member: String,
 }
 

@@ -1,7 +1,7 @@
-//! Changes of a collection that wait for a reader.
+//! The queue of changes behind a watch.
 //!
-//! A key that changes again before it was read is queued once, and the reader gets its newest value. So a slow reader
-//! needs at most one place for each key, and learns of every changed key.
+//! Changes are coalesced: a key that changes again before it is read stays queued once, and the reader gets its latest
+//! value. A slow reader therefore needs at most one slot per key, and still sees every changed key.
 
 use std::collections::{BTreeSet, VecDeque};
 

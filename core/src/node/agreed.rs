@@ -1,4 +1,4 @@
-//! Keys that a majority of voters decides about, as an application holds them: locks, semaphores, elections, small values.
+//! The public handles of Raft-backed keys: locks, semaphores, elections and small values.
 
 mod delegation;
 mod set_aside;
@@ -28,10 +28,10 @@ use bruit_proto::time::{Instant, Now};
 use bruit_proto::wire::agreement::{Answer, Bytes, Entry, Refusal, Write};
 use bruit_proto::wire::announcement::Process;
 
-/// The agreed keys under one name. All members that use the name share them.
+/// A namespace in the Raft-backed key-value store, with locks and elections. Members share it by name.
 ///
-/// Every change is decided by a majority of the voters (option `quorum`). Without a majority nothing changes, and calls end with
-/// `E_NO_QUORUM`. Reading needs nobody, and may be old: see [`AgreedKeys::refresh`].
+/// A majority of the voters (option `quorum`) commits every change. Without a quorum nothing changes, and calls return
+/// `E_NO_QUORUM`. Reads are local and may be stale; call [`AgreedKeys::refresh`] first for a linearizable read.
 #[derive(Clone)]
 pub struct AgreedKeys(Arc<Keys>);
 
@@ -50,48 +50,48 @@ impl Drop for Keys {
     }
 }
 
-/// An agreed key as it was read.
+/// A snapshot of an agreed key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AgreedEntry {
     pub key: Vec<u8>,
-    /// `None`: the key is held, and nobody has written it.
+    /// `None` if the key is held but has no value.
     pub value: Option<Vec<u8>>,
-    /// Grows with each change of the key. If the last change was a grant, it is the fence of that grant.
+    /// Increases with every change to the key. If the last change was a grant, this is its fencing token.
     pub version: u64,
-    /// The member that has written the value.
+    /// The member that wrote the value.
     pub writer: Option<NodeName>,
-    /// The members that hold the key, and their fences.
+    /// The key's holders and their fencing tokens.
     pub holders: Vec<(NodeName, u64)>,
-    /// The value is from the time before a majority of the voters was lost. Newer writes may have been lost with them.
+    /// The value predates the loss of a majority of the voters, so newer writes may have been lost.
     pub is_old: bool,
 }
 
-/// One change of [`AgreedKeys::write`].
+/// One operation in an [`AgreedKeys::write`] transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AgreedWrite<'a> {
     pub key: &'a [u8],
-    /// `None` deletes.
+    /// `None` deletes the key.
     pub value: Option<&'a [u8]>,
-    /// Only if the key still has this version. 0: only if nobody has written or holds it.
+    /// The expected version, for compare-and-set. 0 requires a key that has neither a value nor a holder.
     pub if_version: Option<u64>,
 }
 
 impl<'a> AgreedWrite<'a> {
-    /// Writes a value, or deletes the key, whatever version it has.
+    /// Creates an unconditional write, or a deletion if `value` is `None`.
     pub fn new(key: &'a [u8], value: Option<&'a [u8]>) -> AgreedWrite<'a> {
         AgreedWrite { key, value, if_version: None }
     }
 
-    /// Only if the key still has this version.
+    /// Makes the write conditional on the key's version (compare-and-set).
     pub fn if_version(mut self, version: Option<u64>) -> AgreedWrite<'a> {
         self.if_version = version;
         self
     }
 }
 
-/// A claim of a key: a lock, a permit of a semaphore, or a candidate in an election. Dropping it gives it back.
+/// A held or pending lock, semaphore permit or leadership, backed by a lease. Dropping it releases it.
 pub struct Claimed {
     node: Arc<Shared>,
     claim: u64,
@@ -159,10 +159,9 @@ impl Drop for Agreements {
 }
 
 impl Node {
-    /// The agreed keys under a name of 1 to 255 bytes without control characters.
+    /// Opens a namespace of agreed keys. The name has 1 to 255 bytes and no control characters (`E_INVALID` otherwise).
     ///
-    /// `E_INVALID` for a bad name. Calls on the result return `E_STATE` unless the node runs and `quorum` names the members that
-    /// vote.
+    /// Calls on the result return `E_STATE` unless the node is running and `quorum` names the voters.
     pub fn agreed(&self, name: &str) -> Result<AgreedKeys> {
         self.shared().agreed(name)
     }
@@ -213,9 +212,9 @@ impl AgreedKeys {
 
     // --- claims ---
 
-    /// Claims a key and returns at once. [`Claimed::wait`] says when it is granted.
+    /// Claims a key without blocking. [`Claimed::wait`] waits for the grant.
     ///
-    /// `E_STATE`, `E_TOO_BIG`, `E_LIMIT` and `E_UNSUPPORTED` as from the engine's `claim`.
+    /// Can fail with `E_STATE`, `E_TOO_BIG`, `E_LIMIT` or `E_UNSUPPORTED`.
     pub fn claim(&self, key: &[u8], how: Claim) -> Result<Claimed> {
         self.claim_for(key, how, None)
     }
@@ -225,13 +224,18 @@ impl AgreedKeys {
         self.0.node.claim(self.key(key), how, queue)
     }
 
-    /// Takes a lock. Those that wait get it in the order in which they came.
+    /// Acquires a lock. Waiters acquire it in FIFO order.
     ///
-    /// `E_TIMEOUT`: others hold it; `E_BUSY`: the same with `Wait::Now`, or the group has just begun and rests for one lease;
-    /// `E_NO_QUORUM`: too few voters can be reached. This node claims nothing then.
+    /// # Errors
+    ///
+    /// A failed call leaves no claim behind.
+    ///
+    /// - `E_TIMEOUT`: the lock was still held when `wait` expired.
+    /// - `E_BUSY`: with `Wait::Now`, the lock is held, or a new Raft group is waiting out one lease.
+    /// - `E_NO_QUORUM`: too few voters are reachable.
     pub fn lock(&self, key: &[u8], wait: Wait) -> Result<Claimed> {
         let waits = wait != Wait::Now;
-        // Without waiting for others it still takes a moment to ask.
+        // Even a try-lock needs a round trip to the voters.
         let wait = if waits { wait } else { Wait::For(ASKING) };
         let claimed = self.claim(key, Claim { waits, ..Claim::default() })?;
         claimed.wait(wait)?;
@@ -240,10 +244,14 @@ impl AgreedKeys {
 
     // --- values ---
 
-    /// Writes keys: all, or none. Returns the version of the last one.
+    /// Writes keys in one atomic transaction. Returns the new version of the last key.
     ///
-    /// `E_CHANGED`: a key does not have the expected version; `E_LIMIT`: the group keeps no more; `E_TOO_BIG`: keys and values have
-    /// more than 16 KiB. Nothing was written then. `E_NO_QUORUM`, `E_TIMEOUT`: it may be written later.
+    /// # Errors
+    ///
+    /// - `E_CHANGED`: a key does not have the expected version. Nothing was written.
+    /// - `E_LIMIT`: the store is full. Nothing was written.
+    /// - `E_TOO_BIG`: keys and values exceed 16 KiB. Nothing was written.
+    /// - `E_NO_QUORUM`, `E_TIMEOUT`: the outcome is unknown, and the write may still commit.
     pub fn write(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {
         let write = |w: &AgreedWrite<'_>| Write {
             key: self.key(w.key),
@@ -267,13 +275,13 @@ impl AgreedKeys {
         self.write(&[AgreedWrite::new(key, None)], wait)
     }
 
-    /// What this node's copy has at a key. It may be old.
+    /// Returns a key's entry from the local copy, which may be stale.
     pub fn get(&self, key: &[u8]) -> Result<Option<AgreedEntry>> {
         let wanted = self.key(key);
         Ok(self.read(|entry| entry.key == wanted)?.pop())
     }
 
-    /// All entries whose keys begin with a prefix, as this node's copy has them.
+    /// Returns the entries whose keys start with `prefix` from the local copy, which may be stale.
     pub fn list(&self, prefix: &[u8]) -> Result<Vec<AgreedEntry>> {
         let prefix = self.key(prefix);
         self.read(|entry| entry.key.starts_with(&prefix))
@@ -288,8 +296,8 @@ impl AgreedKeys {
         node.peek(read).ok_or_else(|| node.why_not())
     }
 
-    /// Returns when this node's copy contains everything that was agreed on before the call. So the next read is as new as if it
-    /// had asked a majority itself. `E_NO_QUORUM`, `E_TIMEOUT`.
+    /// A read barrier: waits until the local copy has every change committed before the call, so the next read is
+    /// linearizable. Can fail with `E_NO_QUORUM` or `E_TIMEOUT`.
     pub fn refresh(&self, wait: Wait) -> Result<()> {
         let Keys { node, prefix, .. } = &*self.0;
         self.copy()?;
@@ -302,7 +310,7 @@ impl AgreedKeys {
         node.await_agreement(&told, wait.deadline())
     }
 
-    /// All changes, one after the other, from now on. A reader that is behind gets the newest state of each key.
+    /// Watches all future changes. A slow reader gets only the latest state of each key.
     pub fn watch(&self) -> Result<AgreedWatch> {
         let (tell, told) = bounded(1);
         let queue = Arc::new(WatchQueue::new(b"", Box::new(move || _ = tell.try_send(()))));
@@ -356,10 +364,10 @@ impl AgreedKeys {
     }
 }
 
-/// How long a call waits for the voters that does not want to wait for other claims.
+/// How long a try-lock waits for the voters to respond.
 const ASKING: bruit_proto::time::Duration = bruit_proto::time::Duration::from_secs(5);
 
-/// Changes of agreed keys for one reader.
+/// A queue of changes to agreed keys, for one reader. Created by [`AgreedKeys::watch`].
 pub struct AgreedWatch {
     keys: AgreedKeys,
     queue: Arc<WatchQueue>,
@@ -386,8 +394,8 @@ impl AgreedWatch {
         self.queue.pop().map(|(_, note)| note)
     }
 
-    /// The key that has changed next, and its entry, or `None` if it is gone. `Ok(None)` after the time. `E_CANCELED`: the node
-    /// has stopped.
+    /// Returns the next changed key and its entry, which is `None` if the key is gone. Returns `Ok(None)` if `wait`
+    /// expires, and `E_CANCELED` if the node has stopped.
     #[allow(clippy::type_complexity)]
     pub fn next(&self, wait: Wait) -> Result<Option<(Vec<u8>, Option<AgreedEntry>)>> {
         let (node, deadline) = (&self.keys.0.node, wait.deadline());
@@ -411,19 +419,25 @@ impl AgreedWatch {
 }
 
 impl Claimed {
-    /// The fence, as long as the claim is not known to be lost: by this node's clock its lease still runs. It takes nanoseconds.
+    /// Returns the fencing token if the claim is not known to be lost and its lease is valid by this node's clock. The
+    /// check is local and cheap.
     ///
-    /// `E_LOST`: it is over; `E_BUSY`: it still waits, or it is being handed over, and nobody knows yet who has the key. A process can be stopped at any moment, also right after this call. Only a
-    /// resource that refuses lower fences than it has seen is safe from that.
+    /// A process can pause at any time, including right after this call. To be safe, the protected resource must reject
+    /// tokens lower than the highest that it has seen.
+    ///
+    /// # Errors
+    ///
+    /// - `E_LOST`: the claim has ended.
+    /// - `E_BUSY`: the claim is still pending, or a handover is undecided.
     pub fn check(&self) -> Result<u64> {
         if let Some(end) = self.state.end.get() {
             return Err(end.clone());
         }
         match self.state.fence.load(Acquire) {
-            0 => Err(Error::new(Code::Busy, "the claim waits for others")),
+            0 => Err(Error::new(Code::Busy, "the claim is pending: it has not been granted yet")),
             _ if self.valid_until.load(Acquire) <= clock::mono().as_nanos() => Err(Error::new(
                 Code::Lost,
-                "this node was cut off from the voters, or stopped, for longer than a lease",
+                "the lease has expired: this node was cut off from the voters, or paused, for longer than a lease",
             )),
             _ if self.state.is_moving.load(Acquire) => {
                 Err(Error::new(Code::Busy, "the claim is being handed over, and the voters have not answered yet"))
@@ -432,8 +446,14 @@ impl Claimed {
         }
     }
 
-    /// Returns the fence when the claim is granted. `E_TIMEOUT`: others hold the key, and the claim still waits; `E_NO_QUORUM`: the
-    /// same, and too few voters can be reached; `E_BUSY`: it does not wait, and others hold the key; `E_LOST`: it is over.
+    /// Waits for the grant and returns its fencing token.
+    ///
+    /// # Errors
+    ///
+    /// - `E_TIMEOUT`: the key is held, and the claim is still pending.
+    /// - `E_NO_QUORUM`: too few voters are reachable, and the claim is still pending.
+    /// - `E_BUSY`: the key is held, and this claim does not queue.
+    /// - `E_LOST`: the claim has ended.
     pub fn wait(&self, wait: Wait) -> Result<u64> {
         let deadline = wait.deadline();
         loop {
@@ -451,10 +471,10 @@ impl Claimed {
         }
     }
 
-    /// Ends the claim. A thread in [`Claimed::wait`] gets `E_CANCELED`.
+    /// Cancels the claim. A blocked [`Claimed::wait`] returns `E_CANCELED`.
     pub fn cancel(&self) -> Result<()> {
         self.node.check()?;
-        let _ = self.state.end.set(Error::new(Code::Canceled, "the claim was ended by another thread"));
+        let _ = self.state.end.set(Error::new(Code::Canceled, "the claim was canceled by another thread"));
         // A thread that waits finds its channel closed.
         let end = |live: &mut Live, out: &mut Outbox, now| {
             live.engine.release(now, self.claim, out);
@@ -463,7 +483,7 @@ impl Claimed {
         self.node.call(end).map(drop)
     }
 
-    /// Gives the key back, and returns when others can have it. `E_LOST`: the claim was over before.
+    /// Releases the key, and waits until others can acquire it. Returns `E_LOST` if the claim had already ended.
     pub fn release(self, wait: Wait) -> Result<()> {
         let answer = self.node.act(wait, |engine, now, out| Ok(engine.release(now, self.claim, out)))?;
         match answer {
@@ -472,11 +492,16 @@ impl Claimed {
         }
     }
 
-    /// Gives the key to a member that claims it, before all others that wait.
+    /// Transfers the key to a waiting member, ahead of all other waiters.
     ///
-    /// From the call on, [`Claimed::check`] says `E_BUSY` until the voters have answered, and then either `E_LOST`, or the fence if
-    /// they have refused. `E_NOT_FOUND`: that member does not wait for the key. `E_LOST`: the claim holds nothing. `E_TIMEOUT`,
-    /// `E_NO_QUORUM`: the answer is still to come, and [`Claimed::wait`] waits for it.
+    /// [`Claimed::check`] returns `E_BUSY` until the voters respond. It then returns `E_LOST`, or the fencing token if
+    /// they rejected the transfer.
+    ///
+    /// # Errors
+    ///
+    /// - `E_NOT_FOUND`: the member is not waiting for the key.
+    /// - `E_LOST`: this claim does not hold the key.
+    /// - `E_TIMEOUT`, `E_NO_QUORUM`: the transfer is undecided. [`Claimed::wait`] waits for the outcome.
     pub fn hand_over(&self, to: &str, wait: Wait) -> Result<()> {
         let answer = self.node.act(wait, |engine, now, out| {
             let number = engine.hand_over(now, self.claim, to, out)?;
@@ -502,8 +527,8 @@ impl Drop for Claimed {
 }
 
 impl Shared {
-    /// Does something that the voters answer, and waits for the answer. `None`: nobody has to be asked, or the caller does not
-    /// wait.
+    /// Submits an operation to the voters and waits for the result. Returns `None` if there is nothing to submit, or
+    /// the caller does not wait.
     pub(super) fn act(
         self: &Arc<Self>,
         wait: Wait,
@@ -528,8 +553,9 @@ impl Shared {
                 live.engine.forget_act(number);
             }
         });
-        let unknown =
-            || Error::new(Code::Timeout, "this node was cut off from the voters meanwhile; it was done, or not");
+        let unknown = || {
+            Error::new(Code::Timeout, "this node was cut off from the voters during the call; the outcome is unknown")
+        };
         answer?.ok_or_else(unknown).map(Some)
     }
 
@@ -541,12 +567,12 @@ impl Shared {
         }
     }
 
-    /// Why there was no answer in time.
+    /// Builds the error for an operation that timed out.
     fn late(self: &Arc<Self>) -> Error {
         if self.peek(|live| live.engine.lacks_quorum(clock::mono())) == Some(false) {
-            return Error::new(Code::Timeout, "the voters have not decided for this in time; they may do so later");
+            return Error::new(Code::Timeout, "the voters did not commit the operation in time; it may still commit");
         }
-        Error::new(Code::NoQuorum, "no majority of the voters (quorum) has answered; they may do so later")
+        Error::new(Code::NoQuorum, "no majority of the voters (quorum) has answered; the operation may still commit")
     }
 
     /// Called under the lock: the voters have decided something.
@@ -567,7 +593,7 @@ impl Shared {
             }
             Agreed::Refused { claim, answer } => agreements.end(claim, refused(answer), wakes),
             Agreed::Lost { claim } => {
-                let text = "the claim is over: it was handed over, this node was cut off from the voters for longer than a \
+                let text = "the claim has ended: it was handed over, this node was cut off from the voters for longer than a \
                             lease, or another quorum group has taken over";
                 agreements.end(claim, Error::new(Code::Lost, text), wakes);
             }
@@ -576,7 +602,7 @@ impl Shared {
                 if agreements.claims.get(&claim).is_some_and(is_granted) {
                     agreements.end(
                         claim,
-                        Error::new(Code::Lost, "the claim is over: this node has left or stopped"),
+                        Error::new(Code::Lost, "the claim has ended: this node has left or stopped"),
                         wakes,
                     );
                 }
@@ -647,30 +673,31 @@ fn entry(entry: &Entry, skip: usize) -> AgreedEntry {
     }
 }
 
-/// An answer that is not what was wanted.
+/// Converts a rejection by the voters into an error.
 pub(super) fn refused(answer: Answer) -> Error {
     let (code, text) = match answer {
         Answer::Taken => (Code::Busy, "others hold the key".to_owned()),
-        Answer::Lost => (Code::Lost, "the claim was over before; nothing changed".to_owned()),
+        Answer::Lost => (Code::Lost, "the claim had already ended; nothing changed".to_owned()),
         Answer::Changed { at, version } => (
             Code::Changed,
-            format!("write {at}: the key has version {version}, and not the expected one; nothing was written"),
+            format!("write {at}: the key has version {version}, not the expected one; nothing was written"),
         ),
         Answer::Refused(Refusal::Full) => {
-            (Code::Limit, "the voters keep no more keys and claims; nothing changed".to_owned())
+            (Code::Limit, "the voters' store is full: delete keys or release claims; nothing changed".to_owned())
         }
-        Answer::Refused(Refusal::Permits) => {
-            (Code::Invalid, "other claims of the key have another number of permits; nothing was claimed".to_owned())
-        }
+        Answer::Refused(Refusal::Permits) => (
+            Code::Invalid,
+            "other claims of the key have a different number of permits; nothing was claimed".to_owned(),
+        ),
         Answer::Refused(Refusal::NoCandidate) => {
-            (Code::NotFound, "that member does not wait for the key; nothing changed".to_owned())
+            (Code::NotFound, "that member is not waiting for the key; nothing changed".to_owned())
         }
         Answer::Refused(Refusal::Resting) => (
             Code::Busy,
-            "the voters grant nothing until the leases of an earlier group have run out; try again".to_owned(),
+            "the voters grant nothing until the leases of an earlier Raft group have expired; try again".to_owned(),
         ),
         Answer::Granted(_) | Answer::Waits | Answer::Ended | Answer::Written(_) => {
-            (Code::Remote, format!("the voters gave an answer to something else: {answer:?}"))
+            (Code::Remote, format!("unexpected response from the voters: {answer:?}"))
         }
     };
     Error::new(code, text)

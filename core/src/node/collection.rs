@@ -1,4 +1,4 @@
-//! Handles of collections: the maps, sets and counters that all members share by name.
+//! The public handle of a collection: a CRDT map, set or counter that members share by name.
 
 mod text;
 
@@ -29,10 +29,10 @@ use bruit_proto::replication::peers::Copies;
 use bruit_proto::time::{Duration, Instant};
 pub use text::SharedText;
 
-/// A map, a set or a counter that members share. It is closed when its last handle is closed or dropped.
+/// A replicated map, set or counter (a CRDT). It closes when its last handle is closed or dropped.
 ///
-/// Reading and writing need no network. When a write returns, it is in this node's copy, and it is sent to the other
-/// members at once. [`Collection::wait`] returns when they have it.
+/// Reads and writes are local and eventually consistent. A write updates this node's replica before it returns, and is
+/// sent to the other members immediately. [`Collection::wait`] waits for their acknowledgements.
 #[derive(Clone)]
 pub struct Collection(Arc<Handle>);
 
@@ -61,7 +61,7 @@ impl Handle {
         if self.is_closed.load(SeqCst) { Err(Error::new(Code::State, "the collection is closed")) } else { Ok(()) }
     }
 
-    /// Has `f` write to the collection, and sends that.
+    /// Runs the write `f` and replicates it.
     fn write<T>(&self, f: impl FnOnce(&Opened) -> Result<T>) -> Result<T> {
         self.check()?;
         let written = f(&self.opened);
@@ -86,7 +86,7 @@ impl Handle {
     fn interrupted(&self) -> Error {
         match self.check() {
             Err(e) if e.code != Code::State => e,
-            _ if self.is_closed.load(SeqCst) => Error::new(Code::Canceled, "the collection was closed meanwhile"),
+            _ if self.is_closed.load(SeqCst) => Error::new(Code::Canceled, "the collection was closed during the call"),
             _ => self.node.interrupted(),
         }
     }
@@ -97,23 +97,23 @@ impl Handle {
 #[non_exhaustive]
 pub struct DataEntry {
     pub key: Blob,
-    /// `None` for counters and elements of sets.
+    /// `None` for counters and set elements.
     pub value: Option<Blob>,
     /// The value of a counter.
     pub number: i64,
-    /// The version of the value. A later write has a higher version, and the version is the same at all members.
+    /// The value's version, which is the same on all members. Later writes have higher versions.
     pub version: u64,
-    /// The member that wrote the value, if it is known; for a counter, a member that has added to it.
+    /// The member that wrote the value, if known. For a counter, one of the members that added to it.
     pub member: Option<NodeName>,
     pub is_own: bool,
 }
 
-/// One entry in place, without a copy, for [`Collection::read`].
+/// A borrowed entry, passed to the closure of [`Collection::read`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct EntryView<'a> {
     pub key: &'a Blob,
-    /// The fields are those of [`DataEntry`].
+    /// See [`DataEntry`] for the meaning of the fields.
     pub value: Option<&'a Blob>,
     pub number: i64,
     pub version: u64,
@@ -137,7 +137,7 @@ impl DataEntry {
     }
 }
 
-/// News from a watch.
+/// A notification from a [`Watch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
@@ -146,28 +146,34 @@ pub enum Change {
     Gone(Blob),
     /// A text has changed.
     Edit(Edit),
-    /// The watch has reported all entries that existed when it began.
+    /// The initial snapshot is complete: the watch has reported every entry that existed when it started.
     Ready,
-    /// Changes after the position from which the watch was to start were missed. All present entries follow.
+    /// The changes since the requested position are no longer available. All current entries follow.
     Gap,
 }
 
 impl Node {
-    /// Opens a collection under a name of 1 to 255 bytes without control characters. All members that open the same
-    /// kind under the same name share it. The data of the other members arrives in the background;
+    /// Opens a collection. Members that open the same kind under the same name share it.
+    ///
+    /// The name has 1 to 255 bytes and no control characters. Other members' data arrives in the background;
     /// [`Collection::watch`] reports when it is complete.
     ///
-    /// `E_STATE` if the node is not running, or has the name open as another kind; `E_INVALID` for an invalid name or
-    /// if `max_message` is below 1 MiB; `E_UNSUPPORTED` with `membership = partial`; `E_LIMIT` for more than 1024
-    /// collections.
+    /// # Errors
+    ///
+    /// - `E_STATE`: the node is not running, or has the name open as another kind.
+    /// - `E_INVALID`: the name is invalid, or `max_message` is below 1 MiB.
+    /// - `E_UNSUPPORTED`: `membership` is `partial`.
+    /// - `E_LIMIT`: 1024 collections are already open.
     pub fn collection(&self, kind: Kind, name: &str) -> Result<Collection> {
         self.collection_with(kind, name, None)
     }
 
-    /// The same with options for this collection. `collection_bytes` and `collection_own_bytes`: if this node has the collection open
-    /// already, those of the first opening stay. `window`: a counter sums up only what was added in this time, as rate limits
-    /// need it. An addition counts for at least the window, and for at most a tenth of it longer. Counters with different windows
-    /// count for themselves, also if they have the same name. `E_INVALID` for a window of another kind.
+    /// Like [`Node::collection`], with per-collection options.
+    ///
+    /// - `collection_bytes` and `collection_own_bytes` are ignored if this node already has the collection open.
+    /// - `window` turns a counter into a sliding-window counter, for rate limits. An addition counts for at least the
+    ///   window and at most a tenth longer. Counters with different windows are independent, even under the same name.
+    ///   Setting it for another kind returns `E_INVALID`.
     pub fn collection_with(&self, kind: Kind, name: &str, options: Option<&Config>) -> Result<Collection> {
         let node = self.shared().clone();
         node.check()?;
@@ -185,17 +191,19 @@ impl Collection {
         &self.0.opened.name
     }
 
-    /// How long an addition to this counter counts; zero: for ever.
+    /// Returns this counter's sliding window, or zero if additions never expire.
     pub fn window(&self) -> Duration {
         self.0.opened.window
     }
 
-    /// Closes this handle and its clones. Threads that wait through them get `E_CANCELED`, and their handlers are
-    /// dropped as by [`Node::unsubscribe`]. The entries can still be read. The last handle closes the collection;
-    /// its writes are handed over to another replica in the background. Closing twice does nothing.
+    /// Closes this handle and its clones. Closing twice has no effect.
     ///
-    /// `E_IO`: the collection is closed, but its file in `data_dir` lacks the latest changes. If the last handle is dropped instead,
-    /// [`Node::stop`] returns this error.
+    /// Calls blocked on them return `E_CANCELED`, and their handlers are dropped as by [`Node::unsubscribe`]. You can
+    /// still read the entries. Closing the last handle closes the collection, and hands its writes over to another
+    /// replica in the background.
+    ///
+    /// `E_IO` means that the collection is closed, but its file in `data_dir` lacks the latest changes. If you drop the
+    /// last handle instead, [`Node::stop`] returns this error.
     pub fn close(&self) -> Result<()> {
         self.0.node.check()?;
         self.0.close()
@@ -203,47 +211,54 @@ impl Collection {
 
     // --- writing ---
 
-    /// Writes a value into a map. It replaces every value of the key that this node knows, and expires after `life`.
-    /// Returns the number of the write, for [`Collection::wait`].
+    /// Writes a value to a map, replacing every value of the key that this node has seen. `life` is its TTL. Returns
+    /// the write's sequence number, for [`Collection::wait`].
     ///
-    /// Errors, after which nothing has changed: `E_UNSUPPORTED` for another kind; `E_TOO_BIG` for a key of more than 4
-    /// KiB or a value of more than 256 KiB; `E_LIMIT` if the collection would need more than `collection_bytes` or
-    /// `collection_own_bytes`; `E_STATE` if the node is not running.
+    /// # Errors
+    ///
+    /// A failed call changes nothing.
+    ///
+    /// - `E_UNSUPPORTED`: the collection is not a map.
+    /// - `E_TOO_BIG`: the key exceeds 4 KiB, or the value 256 KiB.
+    /// - `E_LIMIT`: the write would exceed `collection_bytes` or `collection_own_bytes`.
+    /// - `E_STATE`: the node is not running.
     pub fn put(&self, key: &[u8], value: &[u8], life: Option<Duration>) -> Result<u64> {
         self.write([key], |replica, _| replica.put(clock::now(), key, value, life))
     }
 
-    /// Writes a value if the key still has this version; version 0 means that the key has no value. `E_CHANGED`
-    /// otherwise. Only this node's copy is compared: another member may write at the same time, and then the later
-    /// write wins.
+    /// Writes a value if the key still has `version` (0 for an absent key), and returns `E_CHANGED` otherwise.
+    ///
+    /// This compare-and-set checks only the local replica. If another member writes concurrently, the last writer wins.
     pub fn put_if_local(&self, key: &[u8], version: u64, value: &[u8], life: Option<Duration>) -> Result<u64> {
         let mut write = Write::new(key, Operation::Put(value));
         (write.life, write.if_version) = (life, Some(version));
         self.write_all(&[write])
     }
 
-    /// Adds an element to a set. Errors as for [`Collection::put`].
+    /// Adds an element to a set, with the TTL `life`. Fails like [`Collection::put`].
     pub fn insert(&self, element: &[u8], life: Option<Duration>) -> Result<u64> {
         self.write([element], |replica, _| replica.insert(clock::now(), element, life))
     }
 
-    /// Adds to a counter. `E_LIMIT` if the sum of this member's additions would exceed 64 bits.
+    /// Adds to a counter. Returns `E_LIMIT` if the sum of this member's additions would overflow 64 bits.
     pub fn add(&self, key: &[u8], number: i64) -> Result<u64> {
         self.write([key], |replica, _| replica.add(clock::now(), key, number))
     }
 
-    /// Deletes a key of a map, or an element of a set. A value that another member writes at the same time stays.
-    /// `None` if there was nothing to delete. `E_UNSUPPORTED` for counters.
+    /// Deletes a map key or a set element. A concurrent write by another member survives. Returns `None` if there was
+    /// nothing to delete, and `E_UNSUPPORTED` for a counter.
     pub fn delete(&self, key: &[u8]) -> Result<Option<u64>> {
         self.write([key], |replica, _| replica.delete(clock::now(), key))
     }
 
-    /// Makes several writes at once: all of them, or none. No reader at this node sees only a part of them; readers at
-    /// other members may, for a moment. Returns the number of the last write, for [`Collection::wait`]: a member that
-    /// has this write has all of them.
+    /// Applies a batch of writes, all or none. Local readers see the batch atomically; readers on other members may
+    /// briefly see part of it.
     ///
-    /// Errors, after which nothing has changed: `E_CHANGED` if a key does not have the version that its write expects,
-    /// and the errors of the calls above.
+    /// Returns the sequence number of the last write, for [`Collection::wait`]: a member that has this write has the
+    /// whole batch.
+    ///
+    /// Returns `E_CHANGED` if a key does not have its expected version, and otherwise fails like the individual writes.
+    /// A failed call changes nothing.
     pub fn write_all(&self, writes: &[Write<'_>]) -> Result<u64> {
         // The replica finds the keys that begin with a prefix.
         let keys = writes.iter().filter(|write| write.operation != Operation::DeleteAll).map(|write| write.key);
@@ -259,11 +274,14 @@ impl Collection {
         self.0.write(|opened| opened.write(keys, f))
     }
 
-    /// Returns when that many members have the write, and all earlier writes of this opening. Write 0 stands for all writes of
-    /// this node, including those that it has loaded from `data_dir`.
+    /// Waits until `copies` members have `write`, and every earlier write since the collection was opened. Pass 0 for
+    /// all of this node's writes, including those loaded from `data_dir`.
     ///
-    /// `E_TIMEOUT`: fewer members have confirmed it so far, but more may have it. `E_CANCELED`: the node or the
-    /// collection was closed in the meantime. `E_INVALID`: there is no such write.
+    /// # Errors
+    ///
+    /// - `E_TIMEOUT`: too few members have acknowledged the write so far, though more may have it.
+    /// - `E_CANCELED`: the node or the collection was closed during the call.
+    /// - `E_INVALID`: there is no such write.
     pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
         let deadline = wait.deadline();
         let (tell, told) = bounded(1);
@@ -280,22 +298,24 @@ impl Collection {
                         .0
                         .opened
                         .read(|replica| replica.acks().shortfall(Goal::new(write, replica.last_write(), copies)));
-                    let text = "not enough members have confirmed the write yet; it is on its way";
+                    let text = "not enough members have confirmed the write yet; replication continues";
                     Error::new(Code::Timeout, format!("{text}. {} {name:?}: {why}", kind.name()))
                 })
             }
         }
     }
 
-    /// The same without a waiting thread: calls `f` when that many members have the write. `f` must not wait. If the
-    /// node or the collection is closed first, `f` is dropped without a call. Returns a number for
-    /// [`Collection::stop_waiting`]; `None` if the members have the write already, and then `f` is not called.
+    /// Non-blocking form of [`Collection::wait`]: calls `f`, which must not block, once enough members have the write.
+    /// If the node or the collection closes first, `f` is dropped uncalled.
+    ///
+    /// Returns an ID for [`Collection::stop_waiting`], or `None` without calling `f` if the members already have the
+    /// write.
     pub fn wait_start(&self, write: u64, copies: Copies, f: impl FnOnce() + Send + 'static) -> Result<Option<u64>> {
         let Handle { node, opened, .. } = &*self.0;
         self.0.check()?;
         let last = opened.read(Replica::last_write);
         if write > last {
-            let text = format!("there is no write {write}: expected 0 or the number of one, and the last has {last}");
+            let text = format!("there is no write {write}: expected 0 or a write's sequence number, at most {last}");
             return Err(Error::new(Code::Invalid, text));
         }
         node.send_writes(opened);
@@ -311,23 +331,26 @@ impl Collection {
         Ok(id)
     }
 
-    /// Drops the function of [`Collection::wait_start`], if it was not called yet.
+    /// Cancels a [`Collection::wait_start`], dropping its callback if it has not run yet.
     pub fn stop_waiting(&self, id: u64) {
         self.0.opened.stop_waiting(id);
     }
 
-    /// Compares with another member now, and returns what came of it: afterwards each of the two has what the other one had. `None`: with
-    /// one that is chosen. Members compare by themselves as well, in each `sync_interval`.
+    /// Runs an anti-entropy exchange with a member now, after which each side has what the other had. With `None`, the
+    /// node picks the member. Exchanges also run automatically every `sync_interval`.
     ///
-    /// `E_NOT_FOUND`: the member has not opened the collection, as far as this node knows; `E_UNREACHABLE`: it is gone; `E_TIMEOUT`: it
-    /// does not answer, or `wait` was too short. Then what is missing comes in the background.
+    /// # Errors
+    ///
+    /// - `E_NOT_FOUND`: the member is not known to have the collection open.
+    /// - `E_UNREACHABLE`: the member is gone.
+    /// - `E_TIMEOUT`: the member does not respond, or `wait` expired. Missing data then arrives in the background.
     pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
         let begin = |f| self.exchange_start(with, f);
         await_exchange(wait, begin, |id| self.stop_exchange(id), || self.0.interrupted())
     }
 
-    /// The same without a waiting thread: calls `f` with the result. `f` must not wait. If the node or the collection is closed first, `f`
-    /// is dropped without a call. Returns a number for [`Collection::stop_exchange`].
+    /// Non-blocking form of [`Collection::exchange`]: passes the result to `f`, which must not block. If the node or
+    /// the collection closes first, `f` is dropped uncalled. Returns an ID for [`Collection::stop_exchange`].
     pub fn exchange_start(&self, with: Option<&str>, f: Box<dyn FnOnce(Result<Exchange>) + Send>) -> Result<u64> {
         let Handle { node, opened, .. } = &*self.0;
         self.0.check()?;
@@ -340,13 +363,13 @@ impl Collection {
         Ok(id)
     }
 
-    /// Drops the function of [`Collection::exchange_start`], if it was not called yet.
+    /// Cancels a [`Collection::exchange_start`], dropping its callback if it has not run yet.
     pub fn stop_exchange(&self, id: u64) {
         self.0.opened.stop_exchange(id);
     }
 
-    /// How this member chooses the ones that it compares with, from now on: by itself, and in exchanges for which no member is named.
-    /// At first it is [`Choice::Random`]. Other members have a choice of their own.
+    /// Sets how this node selects peers for automatic exchanges, and for those that name no member. The default is
+    /// [`Choice::Random`]. Other members are not affected.
     pub fn choose_by(&self, choice: Choice) -> Result<()> {
         self.0.check()?;
         self.0.opened.choose_by(choice, self.0.node.name());
@@ -355,12 +378,13 @@ impl Collection {
 
     // --- reading ---
 
-    /// Returns the entry of a key in this node's copy.
+    /// Returns a key's entry from the local replica.
     pub fn get(&self, key: &[u8]) -> Result<Option<DataEntry>> {
         self.read(key, |view| view.into())
     }
 
-    /// The same without a copy. The collection is locked during `f`, which must be short and must not use it.
+    /// Like [`Collection::get`], without copying. `f` runs under the collection's lock, so it must be short and must
+    /// not use the collection.
     pub fn read<T>(&self, key: &[u8], f: impl FnOnce(EntryView<'_>) -> T) -> Result<Option<T>> {
         let Handle { node, opened, .. } = &*self.0;
         node.check()?;
@@ -368,12 +392,13 @@ impl Collection {
         Ok(opened.read(|replica| look(replica, replica.entries().get(key)?, clock::mono).map(f)))
     }
 
-    /// All entries whose keys begin with a prefix, in the order of their keys: a snapshot.
+    /// Returns a snapshot of the entries whose keys start with `prefix`, in key order.
     pub fn list(&self, prefix: &[u8]) -> Result<Vec<DataEntry>> {
         self.read_all(prefix, |view| view.into())
     }
 
-    /// The same without copies. The collection is locked during `f`, which must be short and must not use it.
+    /// Like [`Collection::list`], without copying. `f` runs under the collection's lock, so it must be short and must
+    /// not use the collection.
     pub fn read_all<T>(&self, prefix: &[u8], mut f: impl FnMut(EntryView<'_>) -> T) -> Result<Vec<T>> {
         let Handle { node, opened, .. } = &*self.0;
         node.check()?;
@@ -385,8 +410,7 @@ impl Collection {
         }))
     }
 
-    /// Returns all values that members wrote to a key at the same time, the newest first. [`Collection::get`] returns
-    /// the first of them.
+    /// Returns all concurrently written values of a key, newest first. [`Collection::get`] returns the first of them.
     pub fn siblings(&self, key: &[u8]) -> Result<Vec<DataEntry>> {
         let Handle { node, opened, .. } = &*self.0;
         node.check()?;
@@ -399,11 +423,11 @@ impl Collection {
         if self.kind() != Kind::Text {
             return Ok(());
         }
-        let text = "a text has characters, and no keys: expected another kind of collection";
+        let text = "a text has no keys: expected a map, set or counter";
         Err(Error::new(Code::Unsupported, text))
     }
 
-    /// The number of keys. A key that has just expired may still be counted.
+    /// Returns the number of keys, which may include keys that have just expired.
     pub fn len(&self) -> usize {
         self.0.opened.read(Replica::len)
     }
@@ -412,18 +436,18 @@ impl Collection {
         self.len() == 0
     }
 
-    /// True if this node has received everything that the other members had when it opened the collection, or if no
-    /// other live member has it open. A node that starts without data and gets no answer from its seeds is not complete.
+    /// Returns whether the initial sync is complete: this node has everything that the other members had when it opened
+    /// the collection, or no other live member has it open. It stays false on a node that starts without data and
+    /// cannot reach its seeds.
     pub fn is_complete(&self) -> bool {
         self.0.opened.read(Replica::is_complete)
     }
 
-    /// Reports all changes under a prefix to one reader, including this node's own writes, in order for each key. The
-    /// existing entries come first, then [`Change::Ready`]. A reader that is behind gets only the newest value of each
-    /// key.
+    /// Watches the keys that start with `prefix`. The watch reports the existing entries, then [`Change::Ready`], then
+    /// local and remote changes, in order per key. A slow reader gets only the latest value of each key.
     ///
-    /// `from`: the [`Watch::position`] of an earlier watch, to get only later changes. If those changes are not known
-    /// any more, a [`Change::Gap`] comes first, and then all entries.
+    /// To resume an earlier watch, pass its [`Watch::position`] as `from`. If the changes since then are no longer
+    /// available, the watch reports [`Change::Gap`] followed by all entries.
     pub fn watch(&self, prefix: &[u8], from: Option<Position>) -> Result<Watch> {
         self.0.check()?;
         let (bell, ready) = Bell::new();
@@ -434,8 +458,8 @@ impl Collection {
         Ok(Watch { collection: self.clone(), reader, bell, position })
     }
 
-    /// Reports the same to a handler, and with each change the position from which a later watch resumes. That watch
-    /// may report the last change again. [`Node::unsubscribe`] and [`Collection::close`] end the watch.
+    /// Like [`Collection::watch`], but calls a handler with each change and the position to resume from. A resumed
+    /// watch may repeat the last change. [`Node::unsubscribe`] and [`Collection::close`] end the watch.
     pub fn on_change(&self, prefix: &[u8], from: Option<Position>, mut f: ChangeFn) -> Result<u64> {
         let Handle { node, opened, .. } = &*self.0;
         self.0.check()?;
@@ -546,7 +570,7 @@ impl WatchReader {
     }
 }
 
-/// Changes of a collection for one reader, which waits for them on its own thread.
+/// A queue of a collection's changes, for one reader. Created by [`Collection::watch`].
 pub struct Watch {
     collection: Collection,
     reader: WatchReader,
@@ -568,37 +592,37 @@ impl Watch {
         next.map(|(change, _)| change)
     }
 
-    /// Calls `f` now, whenever a change arrives after [`Watch::try_next`] has found none, and when the watch has ended.
-    /// `f` must not wait.
+    /// Sets a readiness callback, which must not block. It is called immediately, whenever a change arrives after
+    /// [`Watch::try_next`] found none, and when the watch ends.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
         self.bell.on_ring(&self.reader.queue, f);
     }
 
-    /// Ends the watch, and wakes the thread that reads it.
+    /// Closes the watch and wakes its reader.
     pub fn close(&self) {
         self.reader.queue.close();
     }
 
-    /// True if the watch or the collection was closed, or the node has stopped. Then no more changes arrive.
+    /// Returns whether the watch or the collection is closed, or the node has stopped. No more changes arrive then.
     pub fn is_closed(&self) -> bool {
         self.reader.queue.is_closed()
     }
 
-    /// The next change; `None` at the end of `wait`. `E_CANCELED`: the watch or the collection was closed.
+    /// Returns the next change, or `None` if `wait` expires. Returns `E_CANCELED` if the watch or the collection was
+    /// closed.
     pub fn next(&self, wait: Wait) -> Result<Option<Change>> {
         self.bell.wait(&self.collection.0.node, &self.reader.queue, wait, || Ok(self.try_next()))
     }
 
-    /// The position from which a later watch resumes after all that was read. That watch may report the last change
-    /// again. 0: the reader has not read all of the entries that existed at the beginning, so a later watch has to
-    /// start anew.
+    /// Returns the position from which a later watch can resume; that watch may repeat the last change. It is 0, which
+    /// restarts from the beginning, until you have read the whole initial snapshot.
     pub fn position(&self) -> Position {
         Position(self.position.load(Acquire))
     }
 }
 
-/// The entry as readers see it; `None` if it has expired. The clock is read only if the value has a lifetime, because
-/// reading it takes longer than finding the entry, and few values have one.
+/// Returns the entry as readers see it, or `None` if it has expired. Reading the clock costs more than the lookup, so
+/// it is read only for values with a TTL.
 fn look<'a>(replica: &'a Replica, entry: &'a Entry, now: impl FnOnce() -> Instant) -> Option<EntryView<'a>> {
     let now = if entry.expires() { now() } else { Instant::ZERO };
     let newest = entry.newest(now)?;

@@ -1,6 +1,6 @@
-//! Handles of event logs, and their readers.
+//! The public handle of an event log.
 //!
-//! `reader` drives readers, `order` puts events into one order for all members, and `activity` tells observers what happens.
+//! `reader` drives readers, `order` provides total order, and `activity` notifies observers.
 
 mod activity;
 mod order;
@@ -44,20 +44,20 @@ use bruit_proto::replication::version_vector::{Dot, Writer};
 use bruit_proto::time::Duration;
 use bruit_store::memory::Memory;
 
-/// How many bytes of events a broadcast has, about, and how many an answer to a member that misses some.
+/// The approximate payload size of a broadcast of events, and of a catch-up response.
 const MESSAGE: usize = 48 << 10;
 const PAGE: usize = 256 << 10;
 
 /// How many records the index of a log describes at once.
 const SPAN: u64 = 4096;
 
-/// How much a log in memory keeps if no option says anything.
+/// The default retention of an in-memory log.
 const MEMORY_BYTES: u64 = 256 << 20;
 
-/// An event log that members share by name. It is closed when its last handle is closed or dropped.
+/// A replicated, append-only event log that members share by name. It closes when its last handle is closed or dropped.
 ///
-/// An event is in the store before [`EventLog::append`] returns, and before others get it. Every member that has the log open
-/// gets every event once, and never before an event that its writer had read.
+/// An event is stored before [`EventLog::append`] returns and before it is sent. Every member that has the log open
+/// gets each event once, in causal order: never before an event that its writer had read.
 #[derive(Clone)]
 pub struct EventLog(Arc<Handle>);
 
@@ -90,7 +90,7 @@ impl Handle {
     fn interrupted(&self) -> Error {
         match self.check() {
             Err(e) if e.code != Code::State => e,
-            _ if self.is_closed.load(SeqCst) => Error::new(Code::Canceled, "the log was closed meanwhile"),
+            _ if self.is_closed.load(SeqCst) => Error::new(Code::Canceled, "the log was closed during the call"),
             _ => self.node.interrupted(),
         }
     }
@@ -105,8 +105,8 @@ impl Handle {
     }
 }
 
-/// Where a reader goes on. It is a number of this member's copy of the log; with `one_order` the number of an event, the same at all
-/// members.
+/// A reader's offset. It is specific to this member's replica, except with `one_order` (total order), where it is the
+/// event's sequence number on all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place(pub(super) u64);
 
@@ -127,31 +127,39 @@ pub(super) fn io(error: &StoreError) -> Error {
 }
 
 impl Node {
-    /// Opens an event log under a name of 1 to 255 bytes without control characters. All members that open it under the same
-    /// name share it. With `data_dir` the events are on disk.
+    /// Opens an event log. Members that open the same name share it. With `data_dir`, events are stored on disk.
     ///
-    /// `E_STATE` if the node is not running; `E_INVALID` for an invalid name or if `max_message` is below 1 MiB;
-    /// `E_UNSUPPORTED` with `membership = partial`; `E_LIMIT` for more than 1024 logs and collections; `E_IO` if the store
-    /// cannot be opened; `E_BUSY` if another node owns the `data_dir`.
+    /// The name has 1 to 255 bytes and no control characters.
+    ///
+    /// # Errors
+    ///
+    /// - `E_STATE`: the node is not running.
+    /// - `E_INVALID`: the name is invalid, or `max_message` is below 1 MiB.
+    /// - `E_UNSUPPORTED`: `membership` is `partial`.
+    /// - `E_LIMIT`: 1024 logs and collections are already open.
+    /// - `E_IO`: the store cannot be opened.
+    /// - `E_BUSY`: another node owns the `data_dir`.
     pub fn log(&self, name: &str) -> Result<EventLog> {
         self.log_with(name, None, None)
     }
 
-    /// The same with a store of the application.
+    /// Like [`Node::log`], with a custom store.
     pub fn log_in(&self, name: &str, store: Arc<dyn Store>) -> Result<EventLog> {
         self.log_with(name, None, Some(store))
     }
 
-    /// The same with `keep_time`, `keep_bytes`, `keep_events`, `keep_of_topic`, `keep_of_member` and `one_order` of a configuration of its own. If the
-    /// log is open already, it stays as it is.
+    /// Like [`Node::log`], with per-log options: retention (`keep_time`, `keep_bytes`, `keep_events`), compaction
+    /// (`keep_of_topic`, `keep_of_member`) and total order (`one_order`). They are ignored if the log is already open.
     pub fn log_with(&self, name: &str, options: Option<&Config>, store: Option<Arc<dyn Store>>) -> Result<EventLog> {
         self.log_for(name, Access::default(), options, store)
     }
 
-    /// The same with rules that say which members may read and write which topics. They have to be the same at all members.
+    /// Like [`Node::log_with`], with access rules that restrict which members can read and write each topic. All
+    /// members must use the same rules.
     ///
-    /// A member gets events that it may not read without their data, and its readers pass over them. docs/guides/event-log.md says what the rules do
-    /// not protect from. `E_STATE`: this node has the log open with other rules.
+    /// A member receives events that it may not read without their data, and its readers skip them. See
+    /// `docs/guides/event-log.md` for what the rules do not protect against. Returns `E_STATE` if this node has the log
+    /// open with different rules.
     pub fn log_for(
         &self,
         name: &str,
@@ -194,7 +202,9 @@ impl Shared {
         self.make_way(id_of(name), self.open_logs().iter().map(Into::into));
         if let Some(log) = self.open_logs().into_iter().find(|log| log.name == name) {
             if !access.is_empty() && log.read(|log| log.access() != Some(&access)) {
-                let text = format!("log {name:?} is open here with other rules for its topics; nothing changed");
+                let text = format!(
+                    "log {name:?} is already open with other rules for its topics: pass the same rules; nothing changed"
+                );
                 return Err(Error::new(Code::State, text));
             }
             log.handles.fetch_add(1, AcqRel);
@@ -252,9 +262,7 @@ impl Shared {
 
     fn warn_of_recovery(self: &Arc<Self>, name: &str, log: &Log) {
         match (log.failure(), log.counts().rolled_back) {
-            (Some(failure), _) => {
-                self.warn(format!("log {name:?}: {failure}; nothing is added until it is opened again"))
-            }
+            (Some(failure), _) => self.warn(format!("log {name:?}: {failure}; appends fail until you reopen it")),
             (None, 0) => {}
             (None, count) => {
                 self.tally.event_log_rolled_back.fetch_add(count, Relaxed);
@@ -282,34 +290,44 @@ impl EventLog {
         &self.0.log.name
     }
 
-    /// Closes this handle and its clones, and ends their handlers. The last handle closes the log; its events are handed over to
-    /// another replica in the background. Closing twice does nothing.
+    /// Closes this handle and its clones, and removes their handlers. Closing twice has no effect. Closing the last
+    /// handle closes the log, and hands its events over to another replica in the background.
     ///
-    /// `E_IO`: the log is closed, but the store did not take the places of its named readers. They get some events again.
+    /// `E_IO` means that the log is closed, but the offsets of its named readers were not saved, so they will get some
+    /// events again.
     pub fn close(&self) -> Result<()> {
         self.0.node.check()?;
         self.0.close()
     }
 
-    /// Adds an event, and returns its number when it is in the store. [`EventLog::wait`] tells when others have it.
+    /// Appends an event, and returns its sequence number once it is stored. [`EventLog::wait`] waits for replication.
     ///
-    /// Errors, after which nothing was added: `E_INVALID` for a topic of more than 64 bytes or with control characters;
-    /// `E_TOO_BIG` for more than 256 KiB; `E_REFUSED` if this member may not write the topic ([`Node::log_for`]); `E_STATE` if the log is closed. `E_IO`: the store has failed. The text says
-    /// what became of the event, and nothing is added any more until the log is opened again.
+    /// # Errors
+    ///
+    /// Nothing is appended after any error but `E_IO`.
+    ///
+    /// - `E_INVALID`: the topic exceeds 64 bytes or contains control characters.
+    /// - `E_TOO_BIG`: the data exceeds 256 KiB.
+    /// - `E_REFUSED`: this member may not write the topic (see [`Node::log_for`]).
+    /// - `E_STATE`: the log is closed.
+    /// - `E_IO`: the store failed. The message says what happened to the event. Appends fail until you reopen the log.
     pub fn append(&self, topic: &str, data: &[u8]) -> Result<u64> {
         self.append_all(&[(topic, data)])
     }
 
-    /// Adds several events in this order, each with its topic, and returns the number of the last one. It is much faster than
-    /// one after another. The batch is atomic: after an error or a crash the log has all of its events or none. Other members show
-    /// it only when they have all of it, within the limits in docs/guides/event-log.md.
+    /// Appends a batch of `(topic, data)` events in order, and returns the last sequence number. This is much faster
+    /// than appending them one by one.
+    ///
+    /// The batch is atomic: after an error or a crash, the log has all of it or none. Other members deliver it only
+    /// once they have all of it, within the limits given in `docs/guides/event-log.md`.
     pub fn append_all(&self, events: &[(&str, &[u8])]) -> Result<u64> {
         self.0.check()?;
         self.0.node.append(&self.0.log, events)
     }
 
-    /// Returns when that many members have the event in their stores, and all earlier events of this node. Number 0 stands for
-    /// all of them, including those of earlier openings. Errors as for [`Collection::wait`](super::Collection::wait).
+    /// Waits until `copies` members have stored `event` and all earlier events of this node. Pass 0 for all of its
+    /// events, including those from before the log was reopened. Fails like
+    /// [`Collection::wait`](super::Collection::wait).
     pub fn wait(&self, event: u64, copies: Copies, wait: Wait) -> Result<()> {
         let deadline = wait.deadline();
         let (tell, told) = bounded(1);
@@ -325,23 +343,25 @@ impl EventLog {
                         .0
                         .log
                         .read(|log| log.peers.acks.shortfall(Goal::new(event, log.known().get(log.writer()), copies)));
-                    let text = "not enough members have confirmed the event yet; it is on its way";
+                    let text = "not enough members have confirmed the event yet; replication continues";
                     Error::new(Code::Timeout, format!("{text}. log {:?}: {why}", self.name()))
                 })
             }
         }
     }
 
-    /// The same without a waiting thread: calls `f` when that many members have the event. `f` must not wait. If the node or the
-    /// log is closed first, `f` is dropped without a call. Returns a number for [`EventLog::stop_waiting`]; `None` if the members
-    /// have the event already, and then `f` is not called.
+    /// Non-blocking form of [`EventLog::wait`]: calls `f`, which must not block, once enough members have the event. If
+    /// the node or the log closes first, `f` is dropped uncalled.
+    ///
+    /// Returns an ID for [`EventLog::stop_waiting`], or `None` without calling `f` if the members already have the
+    /// event.
     pub fn wait_start(&self, event: u64, copies: Copies, f: impl FnOnce() + Send + 'static) -> Result<Option<u64>> {
         let Handle { node, log, .. } = &*self.0;
         self.0.check()?;
         let last = log.read(|log| log.known().get(log.writer()));
         if event > last {
             let text = format!(
-                "there is no event {event} of this node: expected 0 or the number of one, and the last is {last}"
+                "there is no event {event} of this node: expected 0 or an event's sequence number, and the last is {last}"
             );
             return Err(Error::new(Code::Invalid, text));
         }
@@ -355,23 +375,26 @@ impl EventLog {
         Ok(id)
     }
 
-    /// Drops the function of [`EventLog::wait_start`], if it was not called yet.
+    /// Cancels an [`EventLog::wait_start`], dropping its callback if it has not run yet.
     pub fn stop_waiting(&self, id: u64) {
         self.0.log.stop_waiting(id);
     }
 
-    /// Compares with another member now, and returns what came of it: afterwards each of the two has what the other one had. `None`: with
-    /// one that is chosen. Members compare by themselves as well, soon after each event and in each `sync_interval`.
+    /// Runs an anti-entropy exchange with a member now, after which each side has what the other had. With `None`, the
+    /// node picks the member. Exchanges also run automatically, soon after each event and every `sync_interval`.
     ///
-    /// `E_NOT_FOUND`: the member has not opened the log, as far as this node knows; `E_UNREACHABLE`: it is gone; `E_TIMEOUT`: it does
-    /// not answer, or `wait` was too short. Then what is missing comes in the background.
+    /// # Errors
+    ///
+    /// - `E_NOT_FOUND`: the member is not known to have the log open.
+    /// - `E_UNREACHABLE`: the member is gone.
+    /// - `E_TIMEOUT`: the member does not respond, or `wait` expired. Missing events then arrive in the background.
     pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
         let begin = |f| self.exchange_start(with, f);
         await_exchange(wait, begin, |id| self.stop_exchange(id), || self.0.interrupted())
     }
 
-    /// The same without a waiting thread: calls `f` with the result. `f` must not wait. If the node or the log is closed first, `f` is
-    /// dropped without a call. Returns a number for [`EventLog::stop_exchange`].
+    /// Non-blocking form of [`EventLog::exchange`]: passes the result to `f`, which must not block. If the node or the
+    /// log closes first, `f` is dropped uncalled. Returns an ID for [`EventLog::stop_exchange`].
     pub fn exchange_start(&self, with: Option<&str>, f: Box<dyn FnOnce(Result<Exchange>) + Send>) -> Result<u64> {
         let Handle { node, log, .. } = &*self.0;
         self.0.check()?;
@@ -384,36 +407,37 @@ impl EventLog {
         Ok(id)
     }
 
-    /// Drops the function of [`EventLog::exchange_start`], if it was not called yet.
+    /// Cancels an [`EventLog::exchange_start`], dropping its callback if it has not run yet.
     pub fn stop_exchange(&self, id: u64) {
         self.0.log.stop_exchange(id);
     }
 
-    /// How this member chooses the ones that it compares with, from now on: by itself, and in exchanges for which no member is named.
-    /// At first it is [`Choice::Random`]. Other members have a choice of their own.
+    /// Sets how this node selects peers for automatic exchanges, and for those that name no member. The default is
+    /// [`Choice::Random`]. Other members are not affected.
     pub fn choose_by(&self, choice: Choice) -> Result<()> {
         self.0.check()?;
         self.0.log.choose_by(choice, self.0.node.name());
         Ok(())
     }
 
-    /// Which of two events came first: `Less` if the writer of the second one had the first one when it wrote. `None`: neither had the
-    /// other's event. `E_NOT_FOUND` for an event that is not kept here.
+    /// Compares two events by the happened-before relation: `Less` if the writer of `b` had `a` when it wrote, and
+    /// `None` if they are concurrent. Returns `E_NOT_FOUND` if this replica lacks either event.
     pub fn compare(&self, a: Dot, b: Dot) -> Result<Option<Ordering>> {
         self.0.node.check()?;
         let log = &self.0.log;
         let place = |dot| log.read(|log| log.place_of(dot));
         compare(&*log.store, &place, (a, b)).map_err(|e| io(&e))?.map_err(|missing| {
-            Error::new(Code::NotFound, format!("the log has no event {missing:?}, or does not keep it any more"))
+            Error::new(Code::NotFound, format!("the log has no event {missing:?}, or no longer retains it"))
         })
     }
 
-    /// True if this member has all events that the others kept when it opened the log, or if no other member has it open.
+    /// Returns whether the initial sync is complete: this member has every event that the others retained when it
+    /// opened the log, or no other member has it open.
     pub fn is_complete(&self) -> bool {
         self.0.log.read(Log::is_complete)
     }
 
-    /// The number of events that are kept here, about.
+    /// Returns the approximate number of events in this replica.
     pub fn len(&self) -> u64 {
         self.0.log.read(|log| log.size().0)
     }
@@ -422,18 +446,19 @@ impl EventLog {
         self.len() == 0
     }
 
-    /// Reads the events whose topic begins with `prefix`, from a place on; `None`: from the first that is kept.
+    /// Creates a reader of the events whose topic starts with `prefix`. It starts at `from`, or at the oldest retained
+    /// event.
     pub fn read(&self, prefix: &str, from: Option<Place>) -> Result<LogReader> {
         self.0.check()?;
         Ok(LogReader::new(&self.0, prefix, from))
     }
 
-    /// The same for a named reader, which goes on where [`EventLog::done`] said.
+    /// Like [`EventLog::read`], but resumes a named reader at the offset last committed with [`EventLog::done`].
     pub fn follow(&self, reader: &str, prefix: &str) -> Result<LogReader> {
         self.read(prefix, self.place(reader)?)
     }
 
-    /// Where a named reader goes on; `None`: it has not said [`EventLog::done`] yet.
+    /// Returns a named reader's committed offset, or `None` if it has never called [`EventLog::done`].
     pub fn place(&self, reader: &str) -> Result<Option<Place>> {
         self.0.check()?;
         check_reader(reader)?;
@@ -442,8 +467,10 @@ impl EventLog {
         Ok(place.filter(|&place| place > 0).map(Place))
     }
 
-    /// Keeps the place after the last event that a named reader has handled. It is stored beside the events within a second, and
-    /// when the log is closed. After a crash the reader may get the events of that second again.
+    /// Commits a named reader's offset: the place after the last event that it has processed.
+    ///
+    /// The offset is saved within a second, and when the log closes. After a crash, the reader may get that second's
+    /// events again.
     pub fn done(&self, reader: &str, place: Place) -> Result<()> {
         // The handle may be closing, and wait for the handler that calls this.
         self.0.node.check_log(&self.0.log)?;
@@ -451,7 +478,8 @@ impl EventLog {
         self.0.log.set_place(reader, place.0)
     }
 
-    /// Reports events to a handler, each with the place after it. [`Node::unsubscribe`] and [`EventLog::close`] end it.
+    /// Like [`EventLog::read`], but calls a handler with each event and the offset after it. [`Node::unsubscribe`] and
+    /// [`EventLog::close`] remove the handler.
     pub fn on_event(&self, prefix: &str, from: Option<Place>, mut f: NewsFn) -> Result<u64> {
         let node = &self.0.node;
         self.0.check()?;

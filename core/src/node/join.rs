@@ -1,4 +1,4 @@
-//! Joining and leaving a cluster, and the ways to the addresses of members:
+//! Joining and leaving a cluster, and discovering the addresses of its members.
 //!
 //! | file | |
 //! |---|---|
@@ -43,10 +43,10 @@ use bruit_proto::time::Duration;
 pub(super) use search::Sources;
 use search::{JoinSearch, Search, Wish};
 
-/// How long `leave(Wait::Now)` tries to tell the peers.
+/// How long `leave(Wait::Now)` tries to notify peers.
 const LEAVE_TIME: Duration = Duration::from_secs(5);
 
-/// How long `leave(Wait::Now)` waits for room for writes and events that have not left yet. Usually there is room.
+/// How long `leave(Wait::Now)` waits for queue space for unsent writes and events.
 const ROOM_TIME: Duration = Duration::from_secs(1);
 
 /// How much longer than the engine `leave` waits, in case the driver thread is late for the engine's timer.
@@ -119,7 +119,7 @@ impl Shared {
                         Error::new(Code::Address, format!("no contact has an address: {why}"))
                     }
                     _ => {
-                        let text = format!("{} did not resolve in time; the node goes on trying", contacts.join(", "));
+                        let text = format!("{} did not resolve in time; the node keeps trying", contacts.join(", "));
                         Error::new(Code::Timeout, text)
                     }
                 })
@@ -182,7 +182,7 @@ impl Shared {
             Ok(true) if is_all => Ok(()),
             Ok(true) => Err(Error::new(
                 Code::Timeout,
-                "the node has left, but there was no time for all writes of its collections and events of its logs: other members lack the last ones",
+                "the node has left, but timed out handing over its collections and logs: other members lack the last writes and events",
             )),
             Ok(false) | Err(RecvTimeoutError::Timeout) => Err(Error::new(Code::Timeout, self.why_left_in_vain())),
             Err(RecvTimeoutError::Disconnected) => Err(self.interrupted()),
@@ -215,7 +215,7 @@ impl Shared {
         }
         match self.peek(|live| live.engine.counters().leave_messages_lost) {
             None | Some(0) => {
-                "the node has left, but not enough peers acknowledged that: others may consider it dead".into()
+                "the node has left, but not enough peers acknowledged it: others may consider it dead".into()
             }
             Some(lost) => {
                 format!("the node has left, but {lost} messages were not acknowledged in time: they may be lost")
@@ -228,8 +228,8 @@ impl Shared {
         match self.state() {
             _ if self.is_elsewhere() => forked(),
             NodeState::Failed => self.why_not(),
-            NodeState::Leaving | NodeState::Left => Error::new(Code::Canceled, "the node has left meanwhile"),
-            _ => Error::new(Code::Canceled, "the node was stopped meanwhile"),
+            NodeState::Leaving | NodeState::Left => Error::new(Code::Canceled, "the node has left during the call"),
+            _ => Error::new(Code::Canceled, "the node was stopped during the call"),
         }
     }
 }

@@ -186,8 +186,10 @@ pub use {identity::fuzz as fuzz_identity, join::lists::fuzz as fuzz_seeds, keys:
 /// The time that "no limit" means for the engine, which needs a number.
 const EVER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// One member of one cluster. Handles are cheap to clone. Dropping the last one calls [`Node::release`]. A handler that needs the node
-/// should have a [`WeakNode`], because a node that its own handlers refer to does not end by itself.
+/// A member of a cluster, and the entry point of the API.
+///
+/// Handles are cheap to clone, and dropping the last one calls [`Node::release`]. In handlers, capture a [`WeakNode`]:
+/// a `Node` there forms a reference cycle that keeps the node running.
 #[derive(Clone)]
 pub struct Node(Arc<Handle>);
 
@@ -214,8 +216,8 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    /// Validates the configuration, but opens no socket and starts no thread. Without a `runtime` the node gets its
-    /// own.
+    /// Creates a node and validates its configuration, without opening sockets or starting threads. If `runtime` is
+    /// `None`, the node gets its own.
     pub fn new(config: &Config, runtime: Option<Runtime>) -> Result<Node> {
         Node::new_with(config, runtime, Adopt::default(), None)
     }
@@ -238,8 +240,10 @@ impl Node {
         Ok(Node(Arc::new(Handle(Some(Arc::new(Shared::new(config, runtime, adopt, log)?))))))
     }
 
-    /// Opens the sockets, starts the threads, and begins to join the seeds, which it never stops trying. After an error
-    /// the node is still NEW. A stopped node cannot start again: `E_STATE`. `E_BUSY`: another process uses the `data_dir`.
+    /// Opens the sockets, starts the threads and begins joining the seeds, which it retries indefinitely.
+    ///
+    /// After an error the node is still NEW. Returns `E_STATE` for a stopped node, which cannot restart, and `E_BUSY`
+    /// if another process is using the `data_dir`.
     pub fn start(&self) -> Result<()> {
         #[cfg(feature = "http")]
         let has_opened = self.shared().open_http()?;
@@ -249,52 +253,60 @@ impl Node {
         started
     }
 
-    /// Joins a cluster through these contacts, in the notation of [`Config::add_seed`]. `exec:COMMAND` needs the option
-    /// `join_commands`. Returns how many contacts
-    /// answered, as soon as the member table of one of them is applied, so that [`Node::members`] lists its cluster. If
-    /// the time ends between the answer and the table, gossip completes the list: [`Node::settled`] waits for that.
-    /// With `Wait::Now` it returns `Ok(0)` at once, and a JOINED event follows.
+    /// Joins a cluster through `contacts`, in the syntax of [`Config::add_seed`]. `exec:COMMAND` requires the option
+    /// `join_commands`.
     ///
-    /// `E_TIMEOUT`: no contact answered in time. The node goes on calling its seeds, and joins through names that
-    /// resolve later. `E_REFUSED`: a member refused this node. `E_ADDRESS`: none of the names resolves.
+    /// Returns the number of contacts that responded, as soon as the node has applied the member table of one, so
+    /// [`Node::members`] lists its cluster. If `wait` expires between the response and the table, gossip completes the
+    /// list, which [`Node::settled`] waits for. With `Wait::Now` it returns `Ok(0)` immediately, and a JOINED event
+    /// follows.
+    ///
+    /// # Errors
+    ///
+    /// - `E_TIMEOUT`: no contact responded in time. The node keeps retrying its seeds, and joins through names that
+    ///   resolve later.
+    /// - `E_REFUSED`: a member rejected this node.
+    /// - `E_ADDRESS`: none of the names resolves.
     pub fn join(&self, contacts: &[&str], wait: Wait) -> Result<usize> {
         self.shared().join(contacts, wait)
     }
 
-    /// Leaves the cluster, so that peers list this node as LEFT. Before that, the node delivers the messages and
-    /// broadcasts that it accepted, and handlers answer the requests that they are working on. With `Wait::Now` a
-    /// LEAVE_DONE event follows. After `E_TIMEOUT` the node has left all the same, but messages or writes may be lost, or
-    /// peers may consider the node dead.
+    /// Leaves the cluster gracefully, so that peers list this node as LEFT.
     ///
-    /// For each open collection and log it also waits until a replica that stays has this node's writes, joining first if
-    /// necessary. If there is no such replica, a WARNING says so.
+    /// The node first delivers the messages and broadcasts that it has accepted, and lets handlers finish their
+    /// requests. For each open collection and log, it waits until a remaining replica has this node's writes, joining
+    /// first if necessary, and logs a warning if there is no such replica. With `Wait::Now`, a LEAVE_DONE event reports
+    /// completion.
+    ///
+    /// After `E_TIMEOUT` the node has still left, but messages or writes may be lost, or peers may declare it dead.
     pub fn leave(&self, wait: Wait) -> Result<()> {
         self.shared().leave(wait)
     }
 
-    /// Stops at once, without telling the cluster that the node leaves; a second call is harmless. After `Ok` no
-    /// callback runs, their boxes are dropped and the threads have ended. `Wait::Now` only begins to stop, and is
-    /// allowed everywhere: `E_TIMEOUT` if something is still ending.
+    /// Stops the node immediately, without notifying the cluster. You can call it more than once.
     ///
-    /// With `data_dir` it flushes collections and logs, and unlocks the directory. `E_IO`, returned once: the node has stopped, but
-    /// the file that the text names lacks the latest changes.
+    /// After `Ok`, no callback is running, all callbacks are dropped and the threads have exited. `Wait::Now` only
+    /// initiates the shutdown and is safe in any context; it returns `E_TIMEOUT` if the shutdown is still in progress.
+    ///
+    /// With `data_dir`, it flushes collections and logs and unlocks the directory. `E_IO`, returned once, means that
+    /// the node has stopped but the file named in the message lacks the latest changes.
     pub fn stop(&self, wait: Wait) -> Result<()> {
         #[cfg(feature = "http")]
         let deadline = wait.deadline();
         self.shared().stop(wait)?;
         #[cfg(feature = "http")]
         if !self.shared().http.join(deadline) {
-            return Err(Error::new(Code::Timeout, "the node is still stopping; stop it again to wait for it"));
+            return Err(Error::new(Code::Timeout, "the node is still stopping; call stop again to wait for it"));
         }
         self.shared().data_dir.take_report()
     }
 
-    /// Calls `stop(Wait::Forever)`; `E_DEADLOCK` in a callback of this node.
+    /// Equivalent to `stop(Wait::Forever)`. Returns `E_DEADLOCK` in one of this node's callbacks.
     pub fn free(&self) -> Result<()> {
         self.stop(Wait::Forever)
     }
 
-    /// Begins to stop, and returns without waiting. No further callback starts. Allowed everywhere.
+    /// Initiates shutdown without blocking. No further callback starts. Safe in any context.
     pub fn release(&self) {
         if !self.shared().is_elsewhere() {
             self.shared().release();
@@ -309,7 +321,8 @@ impl Node {
         self.shared().name()
     }
 
-    /// The advertised address. It may change if the configuration does not set it. `E_STATE` before the start.
+    /// Returns the advertised address, which can change unless it is configured. Returns `E_STATE` before
+    /// [`Node::start`].
     pub fn address(&self) -> Result<SocketAddr> {
         let shared = self.shared();
         shared.check()?;
@@ -319,23 +332,24 @@ impl Node {
         Ok(if (now.ip(), now.port()) == (first.ip(), first.port()) { first } else { now })
     }
 
-    /// Changes metadata; `None` deletes a key. Peers get one UPDATE event for all these changes.
+    /// Updates this node's metadata; `None` deletes a key. Peers get a single UPDATE event for all the changes.
     pub fn set_meta(&self, changes: &[(&str, Option<&[u8]>)]) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
         shared.call(|live, out, now| live.engine.set_meta(now, changes, out))?
     }
 
-    /// Registers a handler for the kinds of events in `mask`, such as `EventKind::Join | EventKind::Dead`, or
-    /// `EventKind::Join.bit()` for one kind. It gets events from now on, but none that are queued already. (Every
-    /// handler gets OVERFLOW events, whatever they count.) The box is dropped exactly once, after its last call has
-    /// returned; if registering fails, at once.
+    /// Registers a handler for the event kinds in `mask`, such as `EventKind::Join | EventKind::Dead` or
+    /// `EventKind::Join.bit()`. Returns an ID for [`Node::unsubscribe`].
+    ///
+    /// The handler gets future events, not those already queued. Every handler gets OVERFLOW events, whatever was
+    /// dropped. `f` is dropped exactly once: after its last call returns, or immediately if registration fails.
     pub fn on_event(&self, mask: u32, f: Box<dyn FnMut(&Event) + Send>) -> Result<u64> {
         self.shared().on_event(mask, f)
     }
 
-    /// Removes a handler; allowed in the handler itself, too. It waits for a call on another thread, so the handler
-    /// does not run any more afterwards. Requests that only this handler could answer get `E_NO_HANDLER`.
+    /// Removes a handler, which may be the calling one. It waits for a call in progress on another thread, so the
+    /// handler never runs afterwards. Requests that only this handler could answer fail with `E_NO_HANDLER`.
     pub fn unsubscribe(&self, subscription: u64) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
@@ -348,28 +362,29 @@ impl Node {
         }
     }
 
-    /// Manual mode: a descriptor that is readable while items are waiting. Never read or close it.
+    /// Returns a file descriptor that is readable while items are queued (manual dispatch only). Never read or close
+    /// it.
     pub fn event_fd(&self) -> Result<RawFd> {
         let shared = self.shared();
         shared.check_manual()?;
-        shared.inbox.fd().map_err(|e| Error::io("cannot make an event descriptor", &e))
+        shared.inbox.fd().map_err(|e| Error::io("cannot create an event descriptor", &e))
     }
 
-    /// [`Node::event_fd`] as a descriptor that cannot outlive the node, for everything that takes an `AsFd`.
+    /// Like [`Node::event_fd`], but borrows the descriptor from the node, for APIs that take an `AsFd`.
     pub fn as_event_fd(&self) -> Result<BorrowedFd<'_>> {
         let shared = self.shared();
         shared.check_manual()?;
-        shared.inbox.as_fd().map_err(|e| Error::io("cannot make an event descriptor", &e))
+        shared.inbox.as_fd().map_err(|e| Error::io("cannot create an event descriptor", &e))
     }
 
-    /// Manual mode: runs callbacks on this thread, for at most `max` items; with `max <= 0` for all items that were
-    /// queued at the beginning. Returns the number of items. `E_BUSY` while another thread is dispatching.
+    /// Runs callbacks on this thread (manual dispatch only), and returns the number of items handled: at most `max`, or
+    /// with `max <= 0` all that were queued at the start. Returns `E_BUSY` while another thread is dispatching.
     pub fn dispatch(&self, max: i32) -> Result<usize> {
         self.shared().dispatch(max)
     }
 
-    /// Manual mode: waits for items. True if an item is waiting; false at the end of `wait`, after a `wakeup`, and if a
-    /// signal handler has run on this thread.
+    /// Waits for an item to be queued (manual dispatch only). Returns false if `wait` expires, [`Node::wakeup`] is
+    /// called, or a signal handler runs on this thread.
     pub fn wait(&self, wait: Wait) -> Result<bool> {
         let shared = self.shared();
         shared.check_manual()?;
@@ -384,8 +399,8 @@ impl Node {
         }
     }
 
-    /// Ends a `wait` on another thread, or the next one, and makes the descriptor readable until the next `dispatch`. A
-    /// signal handler may call it.
+    /// Interrupts the current or next [`Node::wait`], and makes the descriptor readable until the next
+    /// [`Node::dispatch`]. Async-signal-safe.
     pub fn wakeup(&self) -> Result<()> {
         let shared = self.shared();
         shared.check_manual()?;
@@ -393,7 +408,7 @@ impl Node {
         Ok(())
     }
 
-    /// Manual mode: takes the next event out of the inbox, instead of running handlers.
+    /// Takes the next event from the inbox instead of running handlers (manual dispatch only).
     pub fn next_event(&self) -> Result<Option<Event>> {
         let shared = self.shared();
         shared.check_manual()?;
@@ -407,13 +422,13 @@ impl Node {
         Ok(shared.inbox.pop())
     }
 
-    /// Creates a separate queue of events for one reader, in either mode.
+    /// Creates a separate event queue for one reader, in either dispatch mode.
     pub fn queue(&self, mask: u32, capacity: usize) -> Result<EventQueue> {
         self.shared().queue(mask, capacity)
     }
 
-    /// A snapshot of all members. As long as nothing changes, a call costs only a copy of a pointer. After a stop it
-    /// returns the last view.
+    /// Returns a snapshot of the member table. While nothing changes, this only clones an `Arc`. A stopped node returns
+    /// its last view.
     pub fn members(&self) -> Result<Arc<View>> {
         Node::members_of(self.shared())
     }
@@ -428,7 +443,7 @@ impl Node {
         }
     }
 
-    /// The version of the current view; 0 before the start.
+    /// Returns the version of the current view, or 0 before the node starts.
     pub fn view(&self) -> u64 {
         self.shared().version.load(Acquire)
     }
@@ -437,7 +452,7 @@ impl Node {
         self.shared().stats()
     }
 
-    /// Returns one counter by its name; `E_NOT_FOUND` if there is none.
+    /// Returns a counter by name, or `E_NOT_FOUND`.
     pub fn stat(&self, name: &str) -> Result<u64> {
         let stats = self.stats()?;
         stats.get(name).ok_or_else(|| Error::new(Code::NotFound, format!("no counter {name:?}")))
@@ -651,7 +666,10 @@ impl Shared {
 
     fn check_outside(&self) -> Result<()> {
         if self.callbacks.inside() {
-            Err(Error::new(Code::Deadlock, "called in a callback of the same node"))
+            Err(Error::new(
+                Code::Deadlock,
+                "called in a callback of the same node, which would deadlock; call it from another thread",
+            ))
         } else {
             Ok(())
         }

@@ -1,4 +1,4 @@
-//! Texts that members edit together.
+//! The public handle of a collaboratively edited text.
 
 use std::ops::Range;
 
@@ -13,10 +13,10 @@ use bruit_proto::crdt::text::span::Anchor;
 use bruit_proto::error::Result;
 use bruit_proto::replication::peers::Copies;
 
-/// A text that members edit together. All positions count Unicode characters (code points).
+/// A text that members edit collaboratively (a sequence CRDT). Positions count Unicode code points.
 ///
-/// Members may edit at the same time, also while they cannot reach each other. What they type at the same place stands one after
-/// the other, and is not mixed. A deletion deletes the characters that its member saw.
+/// Members can edit concurrently, even during a partition. Concurrent insertions at one position are not interleaved. A
+/// deletion removes only the characters that the deleting member had seen.
 ///
 /// ```no_run
 /// # fn main() -> bruit_proto::error::Result<()> {
@@ -31,12 +31,12 @@ use bruit_proto::replication::peers::Copies;
 pub struct SharedText(Collection);
 
 impl Node {
-    /// Opens a text. The rules and errors are those of [`Node::collection`].
+    /// Opens a text, with the rules and errors of [`Node::collection`].
     pub fn text(&self, name: &str) -> Result<SharedText> {
         self.text_with(name, None)
     }
 
-    /// The same with options, as [`Node::collection_with`].
+    /// Like [`Node::text`], with the options of [`Node::collection_with`].
     pub fn text_with(&self, name: &str, options: Option<&Config>) -> Result<SharedText> {
         self.collection_with(Kind::Text, name, options).map(SharedText)
     }
@@ -45,7 +45,7 @@ impl Node {
 impl TryFrom<Collection> for SharedText {
     type Error = bruit_proto::error::Error;
 
-    /// `E_UNSUPPORTED` for a collection of another kind.
+    /// Returns `E_UNSUPPORTED` if the collection is not a text.
     fn try_from(collection: Collection) -> Result<SharedText> {
         collection.0.opened.read(|replica| replica.text().map(drop))?;
         Ok(SharedText(collection))
@@ -53,21 +53,26 @@ impl TryFrom<Collection> for SharedText {
 }
 
 impl SharedText {
-    /// What all collections have in common: name, wait, close.
+    /// Returns the underlying collection, for the operations that all kinds share.
     pub fn collection(&self) -> &Collection {
         &self.0
     }
 
-    /// Inserts characters after the first `at` ones. Returns the number of the write, for [`SharedText::wait`].
+    /// Inserts `text` at position `at`. Returns the write's sequence number, for [`SharedText::wait`].
     ///
-    /// Errors, after which nothing has changed: `E_INVALID` if the text is shorter; `E_LIMIT` if the collection would
-    /// need more than `collection_bytes` or `collection_own_bytes`; `E_STATE` if the node is not running.
+    /// # Errors
+    ///
+    /// A failed call changes nothing.
+    ///
+    /// - `E_INVALID`: `at` is past the end.
+    /// - `E_LIMIT`: the write would exceed `collection_bytes` or `collection_own_bytes`.
+    /// - `E_STATE`: the node is not running.
     pub fn insert(&self, at: usize, text: &str) -> Result<u64> {
         let insert = |replica: &mut Replica| replica.insert_text(clock::now(), at, text);
         self.edit(insert, || Edit::new(at, 0, text.into()))
     }
 
-    /// Deletes characters. What others insert between them at the same time stays. Errors as for [`SharedText::insert`].
+    /// Deletes a range. Concurrent insertions within it survive. Fails like [`SharedText::insert`].
     pub fn delete(&self, range: Range<usize>) -> Result<u64> {
         let edit = Edit::new(range.start, range.len(), String::new());
         self.edit(|replica| replica.delete_text(clock::now(), range), || edit)
@@ -78,12 +83,12 @@ impl SharedText {
         handle.write(|opened| opened.edit(f, edit))
     }
 
-    /// As [`Collection::wait`].
+    /// See [`Collection::wait`].
     pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
         self.0.wait(write, copies, wait)
     }
 
-    /// As [`Collection::close`].
+    /// See [`Collection::close`].
     pub fn close(&self) -> Result<()> {
         self.0.close()
     }
@@ -94,7 +99,7 @@ impl SharedText {
         handle.opened.read(|replica| replica.text().map(f))
     }
 
-    /// How many characters the text has.
+    /// Returns the length in code points.
     pub fn len(&self) -> Result<usize> {
         self.look(Text::len)
     }
@@ -103,7 +108,7 @@ impl SharedText {
         self.look(Text::is_empty)
     }
 
-    /// Some of the text, or all of it: `read(..)`. What is beyond its end is left out.
+    /// Returns a range of the text, clamped to its end. `read(..)` returns all of it.
     pub fn read(&self, range: impl std::ops::RangeBounds<usize>) -> Result<String> {
         use std::ops::Bound::*;
         let start = match range.start_bound() {
@@ -119,28 +124,30 @@ impl SharedText {
         self.look(|text| text.read(start..end))
     }
 
-    /// Names the place after the first `at` characters, so that it can be found again when the text has changed. It stays behind
-    /// the character before it. All members understand it.
+    /// Returns a stable reference to position `at`, such as a cursor. The anchor follows the preceding character
+    /// through later edits, and is valid on every member.
     pub fn anchor(&self, at: usize) -> Result<Anchor> {
         let Collection(handle) = &self.0;
         handle.node.check()?;
         handle.opened.read(|replica| replica.anchor(at))
     }
 
-    /// How many characters stand before the place now. `None`: what was written there has not arrived yet.
+    /// Returns an anchor's current position, or `None` if its character has not reached this replica yet.
     pub fn position(&self, anchor: Anchor) -> Result<Option<usize>> {
         self.look(|text| text.position(anchor))
     }
 
-    /// Reports all edits to one reader, as [`Change::Edit`](super::Change::Edit), this node's own included. The text as it is comes
-    /// first, as one insertion, then [`Change::Ready`](super::Change::Ready). `from`: the [`Watch::position`] of an earlier watch, to
-    /// get only later edits. If they are not known any more, or if the reader is too far behind,
-    /// [`Change::Gap`](super::Change::Gap) says that the whole text follows as one insertion into an empty one.
+    /// Watches local and remote edits. The watch reports the current text as one insertion, then
+    /// [`Change::Ready`](super::Change::Ready), then a [`Change::Edit`](super::Change::Edit) for each edit.
+    ///
+    /// To resume an earlier watch, pass its [`Watch::position`] as `from`. If the edits since then are no longer
+    /// available, or the reader falls too far behind, the watch reports [`Change::Gap`](super::Change::Gap): clear your
+    /// copy, and the whole text follows as one insertion.
     pub fn watch(&self, from: Option<Position>) -> Result<Watch> {
         self.0.watch(b"", from)
     }
 
-    /// Reports the same to a handler, as [`Collection::on_change`].
+    /// Like [`SharedText::watch`], but calls a handler. See [`Collection::on_change`].
     pub fn on_edit(&self, from: Option<Position>, f: ChangeFn) -> Result<u64> {
         self.0.on_change(b"", from, f)
     }

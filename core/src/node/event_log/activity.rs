@@ -1,4 +1,4 @@
-//! Observers of a log: `app/log_activity` says what they learn.
+//! Handlers and readers that observe a log. `delivery/log_activity` defines what they receive.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,8 +10,8 @@ use crate::types::Wait;
 use bruit_proto::error::Result;
 
 impl EventLog {
-    /// Reports what happens in this log from now on to a handler. [`Node::unsubscribe`](crate::Node::unsubscribe) and
-    /// [`EventLog::close`] end it.
+    /// Calls a handler for this log's future appends, received events and exchanges.
+    /// [`Node::unsubscribe`](crate::Node::unsubscribe) and [`EventLog::close`] remove the handler.
     pub fn on_activity(&self, filter: ActivityFilter, mut f: impl FnMut(Activity) + Send + 'static) -> Result<u64> {
         let Handle { node, log, .. } = &*self.0;
         self.0.check()?;
@@ -39,7 +39,7 @@ impl EventLog {
         Ok(id)
     }
 
-    /// The same for a thread that waits for it.
+    /// Like [`EventLog::on_activity`], but returns a reader.
     pub fn activity(&self, filter: ActivityFilter) -> Result<ActivityReader> {
         self.0.check()?;
         let (bell, ready) = Bell::new();
@@ -62,7 +62,7 @@ impl Drop for Ending {
     }
 }
 
-/// Reads what happens in a log, on a thread of the application.
+/// A queue of a log's activity, for one reader. Created by [`EventLog::activity`].
 pub struct ActivityReader {
     handle: Arc<Handle>,
     ending: Ending,
@@ -74,18 +74,18 @@ impl ActivityReader {
         self.ending.observer.next()
     }
 
-    /// What happened next; `None` at the end of `wait`. `E_CANCELED`: the log was closed.
+    /// Returns the next item, or `None` if `wait` expires. Returns `E_CANCELED` if the log was closed.
     pub fn next(&self, wait: Wait) -> Result<Option<Activity>> {
         self.bell.wait(&self.handle.node, &self.ending.observer.queue, wait, || Ok(self.try_next()))
     }
 
-    /// Calls `f` now, whenever something happens after [`ActivityReader::try_next`] has found nothing, and when the log is closed. `f`
-    /// must not wait.
+    /// Sets a readiness callback, which must not block. It is called immediately, whenever an item arrives after
+    /// [`ActivityReader::try_next`] found none, and when the log closes.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
         self.bell.on_ring(&self.ending.observer.queue, f);
     }
 
-    /// Ends the reader, and wakes the thread that waits for it.
+    /// Closes the reader and wakes the thread that is blocked on it.
     pub fn close(&self) {
         self.ending.observer.queue.close();
     }

@@ -78,7 +78,7 @@ impl Cursor {
     }
 }
 
-/// Reads events on a thread of the application.
+/// Reads a log's events on a thread of your choice. Created by [`EventLog::read`](super::EventLog::read).
 pub struct LogReader {
     handle: Arc<Handle>,
     queue: Arc<WatchQueue>,
@@ -94,7 +94,8 @@ impl LogReader {
         LogReader { handle: handle.clone(), queue: cursor.queue.clone(), cursor: Mutex::new(cursor), bell }
     }
 
-    /// `None`: there is nothing yet. Only [`LogNews::Ready`] says that the reader has got everything.
+    /// Returns the next item without blocking, or `None` if none is available. Only [`LogNews::Ready`] means that the
+    /// reader has caught up.
     pub fn try_next(&self) -> Result<Option<LogNews>> {
         let mut cursor = self.cursor.lock();
         loop {
@@ -116,8 +117,13 @@ impl LogReader {
         }
     }
 
-    /// The next event; `None` at the end of `wait`. `E_CANCELED`: the log was closed. `E_TIMEOUT`: `wait` has ended while the reader
-    /// [is stalled](LogReader::is_stalled); it can be asked again. [`Wait::Now`] returns `None` then.
+    /// Returns the next item, or `None` if `wait` expires.
+    ///
+    /// # Errors
+    ///
+    /// - `E_CANCELED`: the log was closed.
+    /// - `E_TIMEOUT`: `wait` expired while the reader [is stalled](LogReader::is_stalled); you can retry. [`Wait::Now`]
+    ///   returns `None` instead.
     pub fn next(&self, wait: Wait) -> Result<Option<LogNews>> {
         let next = self.bell.wait(&self.handle.node, &self.queue, wait, || self.try_next())?;
         if next.is_none() && !matches!(wait, Wait::Now) && self.is_stalled() {
@@ -129,23 +135,24 @@ impl LogReader {
         Ok(next)
     }
 
-    /// Whether the reader has stopped at a damaged record, and waits for other members to send it.
+    /// Returns whether the reader is waiting for other members to repair a damaged record.
     pub fn is_stalled(&self) -> bool {
         self.cursor.lock().reader.is_stalled()
     }
 
-    /// Whether its gap of unknown size stands for records that the disk has lost, and not only for a foreign position.
+    /// Returns whether the reader's gap of unknown size means records lost from the disk, rather than only an offset
+    /// from another replica.
     pub fn has_lost(&self) -> bool {
         self.cursor.lock().reader.has_lost()
     }
 
-    /// Calls `f` now, whenever an event comes after [`LogReader::try_next`] has found none, and when the log is closed. `f` must
-    /// not wait.
+    /// Sets a readiness callback, which must not block. It is called immediately, whenever an event arrives after
+    /// [`LogReader::try_next`] found none, and when the log closes.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
         self.bell.on_ring(&self.queue, f);
     }
 
-    /// Ends the reader, and wakes the thread that waits for it.
+    /// Closes the reader and wakes the thread that is blocked on it.
     pub fn close(&self) {
         self.queue.close();
     }
@@ -154,7 +161,7 @@ impl LogReader {
         self.queue.is_closed()
     }
 
-    /// The place after all that was read.
+    /// Returns the offset after everything read so far.
     pub fn place(&self) -> Place {
         Place(self.cursor.lock().reader.place())
     }
