@@ -1,4 +1,4 @@
-# Builds the documentation as a website, in build/site of the top folder: make -C packaging/site
+# Builds the website into build/site. `make site` calls this file.
 ROOT  := ../..
 BIN   := $(ROOT)/.venv/bin
 CARGO ?= cargo
@@ -10,5 +10,5 @@ site:
 	@cd $(ROOT) && $(CARGO) doc --quiet --no-deps --package bruit --all-features
 	@$(BIN)/python build.py
 	@$(BIN)/python check.py
-	@# A browser lets no page of a file read the index of the search.
-	@echo 'To read it, with the search: python3 -m http.server --bind 127.0.0.1 --directory build/site'
+	@# Search needs a server, because file:// pages may not load the index.
+	@echo 'To browse it: python3 -m http.server --bind 127.0.0.1 --directory build/site'

@@ -1,8 +1,7 @@
-"""Builds the documentation as a website in build/site: `make -C packaging/site`.
+"""Builds the manual and the API references as a website in build/site. Run it through `make site`.
 
-The pages are those of the repository, at the same places, so that their links lead to the same things. A link to a source file or
-a folder leads to a page that shows it. The tables in README.md are the table of contents. c_reference.py, python_reference.py
-and rust_reference.py write the references. A link that leads nowhere is an error.
+Pages keep their paths from the repository, so relative links keep working. A link to a source file or a directory gets a page
+that shows it. docs/README.md defines the navigation. A broken link is an error.
 """
 
 from __future__ import annotations
@@ -31,9 +30,6 @@ LANGUAGES = {".rs": "rust", ".c": "c", ".h": "c", ".cpp": "cpp", ".hpp": "cpp", 
 LINK = re.compile(r"(\]\()([^)#:\s]+)((?:#[^)]*)?\))")
 CODE = re.compile(r"(^ *```.*?^ *```$)", re.DOTALL | re.MULTILINE)
 
-# The tables of README.md, and their names in the table of contents.
-TABLES = {"to use bruit": "Guide", "to tune and to try out": "Tune and try", "to understand and to change bruit": "Inside"}
-
 
 def write(page: pathlib.Path | str, text: str) -> None:
     here = PAGES / page
@@ -53,19 +49,21 @@ def add(path: pathlib.Path) -> None:
         (PAGES / path).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / path, PAGES / path)
         return
-    write(path, "")  # it is there from now on, because pages link to each other
-    text = re.sub(r"^<!-- not run:.*?-->\n", "\n", read(path), flags=re.MULTILINE)
+    write(path, "")  # marks the page as added, because links form cycles
+    text = re.sub(r"^<!-- .*?-->\n", "\n", read(path), flags=re.MULTILINE)
     parts = CODE.split(text)
     parts[::2] = [LINK.sub(lambda link: followed(path, link), part) for part in parts[::2]]
-    # Code in a list has to be indented by four blanks here.
+    # The generator needs four spaces before a code block in a list.
     parts[1::2] = [re.sub(r"^  ", "    ", part, flags=re.MULTILINE) if part.startswith("  ") else part for part in parts[1::2]]
     write(path, "".join(parts))
 
 
 def followed(page: pathlib.Path, link: re.Match[str]) -> str:
-    """The link as it has to be on the website. What it leads to is added."""
+    """Adds the link's target, and returns the link as the website needs it."""
     begin, target, end = link.groups()
     path = pathlib.Path(os.path.relpath((ROOT / page.parent / target).resolve(), ROOT))
+    if not (ROOT / path).exists():
+        return link[0]  # the generator reports it
     if (ROOT / path).is_dir():
         add_folder(path)
         target = f"{target.rstrip('/')}/index.md"
@@ -83,7 +81,7 @@ def add_source(path: pathlib.Path) -> None:
 
 
 def add_folder(path: pathlib.Path) -> None:
-    """A page with the files of a folder. Pages among them have links of their own elsewhere."""
+    """Adds an index of a directory's source files."""
     files = sorted(one.name for one in (ROOT / path).iterdir() if one.is_file() and one.suffix != ".md" and one.name[0] != ".")
     write(path / "index.md", f"# {path}\n\n" + "".join(f"- [{name}]({name}.md)\n" for name in files))
     for name in files:
@@ -91,7 +89,7 @@ def add_folder(path: pathlib.Path) -> None:
 
 
 def add_reference() -> list[dict[str, object]]:
-    """Returns the pages for the table of contents."""
+    """Writes the API references, and returns their navigation entries."""
     pages = {
         "C": {f"reference/c/{name}": text for name, text in c_reference.c_pages(read("include/bruit.h")).items()},
         "C++": {"reference/cpp.md": c_reference.cpp_page(read("include/bruit.hpp"))},
@@ -106,39 +104,31 @@ def add_reference() -> list[dict[str, object]]:
 
 
 def entries(pages: Collection[str]) -> list[dict[str, str]]:
-    """Pages for the table of contents, each with its title."""
+    """Navigation entries for pages, named by their titles."""
     titles = [re.search(r"^# (.+)$", (PAGES / page).read_text(encoding="utf-8"), re.MULTILINE) for page in pages]
     return [{title[1].replace("`", ""): page} for title, page in zip(titles, pages)]
 
 
-def listed_in_readme() -> Iterator[dict[str, object]]:
-    """The pages in the tables of README.md, by the name of their table."""
-    for about, rows in re.findall(r"^\| (to [^|]+) \| \|\n\|[-|]+\|\n((?:\|.*\n)+)", read("README.md"), re.MULTILINE):
-        pages = re.findall(r"^\| \[[^]]+\]\(([^)]+)\)", rows, re.MULTILINE)
-        yield {TABLES[about]: entries([page if page.endswith(".md") else f"{page}.md" for page in pages])}
+def table_of_contents() -> Iterator[dict[str, object]]:
+    """Each section of docs/README.md, with the pages in its table."""
+    for section in read("docs/README.md").split("\n## ")[1:]:
+        rows = re.findall(r"^\| \[([^]]+)\]\(([^)]+)\)", section, re.MULTILINE)
+        yield {section.partition("\n")[0]: [{title: os.path.normpath(f"docs/{page}")} for title, page in rows]}
 
 
 def main() -> None:
     shutil.rmtree(PAGES, ignore_errors=True)
-    for path in [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]:
-        add(path.relative_to(ROOT))
+    add(pathlib.Path("README.md"))
     languages = add_reference()
-    examples = {"Examples": entries(["examples/README.md", "python/README.md"])}
     shutil.copy(HERE / "style.css", PAGES)
 
     settings = json.loads((HERE / "settings.json").read_text(encoding="utf-8"))
-    settings["nav"] = [
-        {"Start": "README.md"},
-        *listed_in_readme(),
-        examples,
-        {"Reference": languages},
-        {"Changes": "CHANGELOG.md"},
-    ]
-    # The generator reads YAML, and JSON is YAML as well.
+    settings["nav"] = [{"Home": "README.md"}, {"Contents": "docs/README.md"}, *table_of_contents(), {"API": languages}]
+    # The generator reads YAML, of which JSON is a subset.
     (BUILD / "site.yml").write_text(json.dumps(settings, indent=1), encoding="utf-8")
     command = [sys.executable, "-m", "zensical", "build", "--clean", "--strict", "--config-file", "site.yml"]
     if subprocess.run(command, cwd=BUILD, check=False).returncode != 0:
-        sys.exit("the website is not complete: see above")
+        sys.exit("the site generator failed: see its output above")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The references for C and C++, as Markdown, from the comments in the headers."""
+"""The C and C++ references as Markdown, generated from the comments in the headers."""
 
 from __future__ import annotations
 
@@ -6,95 +6,48 @@ import re
 import textwrap
 from collections.abc import Iterator
 
-# The pages for C, and what the names on them begin with. The longest match counts.
-C_PAGES = {
-    "Nodes and events": ["bruit_"],
-    "Configuration": ["bruit_config", "bruit_option", "bruit_runtime", "bruit_log_fn", "bruit_free_fn", "bruit_kv"],
-    "Keys and identity": ["bruit_keys", "bruit_member_keys", "bruit_identity"],
-    "Shared data, logs and locks": [
-        "bruit_data",
-        "bruit_entr",
-        "bruit_text",
-        "bruit_edit",
-        "bruit_write",
-        "bruit_store",
-        "bruit_clock",
-        "bruit_exchange",
-        "bruit_activity",
-        "bruit_candidacy",
-        "bruit_may_lead",
-    ],
-    "Members, groups and rings": [
-        "bruit_member",
-        "bruit_group",
-        "bruit_ring",
-        "bruit_meta",
-        "bruit_joiner",
-        "bruit_join_fn",
-        "bruit_about",
-    ],
-    "Messages and streams": [
-        "bruit_message",
-        "bruit_stream",
-        "bruit_out",
-        "bruit_reply",
-        "bruit_query",
-        "bruit_answer",
-        "bruit_validate",
-        "bruit_node_send",
-        "bruit_node_broadcast",
-        "bruit_node_request",
-        "bruit_node_query",
-        "bruit_node_recv",
-        "bruit_node_on_message",
-        "bruit_node_on_validate",
-        "bruit_node_on_stream",
-        "bruit_node_open_stream",
-        "bruit_node_stream",
-    ],
-}
+# The comments that open a section of bruit.h (title, introduction) and of bruit.hpp (title).
+C_SECTION = re.compile(r"^/\* =+\n \* \d+\. (.+)\n((?: \*.*\n)*?) \* =+ \*/$", re.MULTILINE)
+CPP_SECTION = re.compile(r"^// =+ \d+\. (.+?) =+$", re.MULTILINE)
 
 
 def slug(title: str) -> str:
     return re.sub(r"[^a-z]+", "-", title.lower()).strip("-")
 
 
-def page_of(name: str, pages: dict[str, list[str]]) -> str:
-    matches = ((len(one), page) for page, beginnings in pages.items() for one in beginnings if name.startswith(one))
-    return max(matches)[1]
-
-
 def c_pages(header: str) -> dict[str, str]:
-    """{file name: text}. Each comment of the header belongs to the declaration below it."""
-    items, constants = {}, {}
-    for comment, code in c_declarations(header[header.index("#include") :]):
-        if code.startswith("#define"):
-            constants[code.split()[1]] = f"{comment}\n{code}"
-        elif not code.startswith("#"):
-            # A struct and a handle have their names at the end, a function type and a function before their arguments.
-            name = re.search(r"(\w+);$" if "{" in code or "(" not in code else r"\b(bruit_\w+)\)?\(", code)
-            assert name, code
-            items[name[1]] = f"```c\n{code}\n```\n\n{c_text(comment)}"
-    where = {name: f"{slug(page_of(name, C_PAGES))}.md#{name}" for name in items}
-    pages = {title: [f"# {title}\n"] for title in C_PAGES}
-    for name, text in items.items():
-        pages[page_of(name, C_PAGES)].append(f"## {name}\n\n{linked(text, where)}")
-    found = {f"{slug(title)}.md": "\n".join(parts) for title, parts in pages.items()}
-    # BRUIT_E_INVALID and its like are under one heading.
-    groups: dict[str, list[str]] = {}
-    for name, text in constants.items():
-        groups.setdefault("_".join(name.split("_")[:2]), []).append(text)
-    found["constants.md"] = "# Constants\n\n" + "".join(
-        f"## {group}\n\n```c\n{chr(10).join(texts)}\n```\n\n" for group, texts in sorted(groups.items())
-    )
-    about = linked(c_text(header[: header.index("*/") + 2]), where)
-    listed = "".join(f"- [{title}]({slug(title)}.md)\n" for title in C_PAGES)
-    found["index.md"] = f"# C\n\n{about}\n\n{listed}- [Constants](constants.md)\n"
-    return found
+    """{file name: text}: an index, and a page for each section of the header."""
+    front, *sections = C_SECTION.split(header)
+    assert sections, "bruit.h has no sections: update C_SECTION"
+    titles, introductions, bodies = sections[::3], sections[1::3], sections[2::3]
+    files = ["index.md", *(f"{slug(title)}.md" for title in titles)]
+    listed = "".join(f"- [{title}]({file})\n" for title, file in zip(titles, files[1:]))
+    openings = [f"# C\n\n{c_text(front[: front.index('*/') + 2])}\n## Sections\n\n{listed}"]
+    openings += [f"# {title}\n\n{c_text(text)}" for title, text in zip(titles, introductions)]
+    entries = [c_entries(code) for code in (front[front.index("#include") :], *bodies)]
+    where = {name: f"{file}#{name}" for file, found in zip(files, entries) for name in found}
+    return {
+        file: "\n".join([linked(opening, where), *(f"## {name}\n\n{linked(text, where)}" for name, text in found.items())])
+        for file, opening, found in zip(files, openings, entries)
+    }
+
+
+def c_entries(code: str) -> dict[str, str]:
+    """{name: text} for each declaration. The constants come first, under one heading."""
+    entries, constants = {}, []
+    for comment, declaration in c_declarations(code):
+        if declaration.startswith("#define"):
+            constants.append(f"{comment}\n{declaration}\n")
+        elif not declaration.startswith("#"):
+            # The name ends a struct or a handle, and precedes the parameters of a function or a function type.
+            name = re.search(r"(\w+);$" if "{" in declaration or "(" not in declaration else r"\b(bruit_\w+)\)?\(", declaration)
+            assert name, declaration
+            entries[name[1]] = f"```c\n{declaration}\n```\n\n{c_text(comment)}"
+    return {"Constants": f"```c\n{''.join(constants)}```\n", **entries} if constants else entries
 
 
 def c_declarations(header: str) -> Iterator[tuple[str, str]]:
-    """Each comment and what it is about."""
+    """Each doc comment, with the declaration below it."""
     lines = iter(header.split("\n"))
     for line in lines:
         if not line.startswith("/**"):
@@ -127,7 +80,7 @@ def c_text(comment: str) -> str:
 
 
 def linked(text: str, where: dict[str, str]) -> str:
-    """Names in the text, outside of code, lead to their entries."""
+    """Links the API names outside code blocks to their entries."""
 
     def link(found: re.Match[str]) -> str:
         name = found[0].removesuffix("()")
@@ -143,19 +96,28 @@ def linked(text: str, where: dict[str, str]) -> str:
 
 
 def cpp_page(header: str) -> str:
-    """The classes of the header with their public parts, without the bodies of functions."""
-    parts = ["# C++\n", cpp_comment(header[: header.index("#ifndef")])]
+    """The header's documented declarations by section, without private parts and function bodies."""
+    parts = ["# C++\n", cpp_comment(header[: header.index("// Contents:")])]
     header = re.sub(r"^namespace detail \{.*?^\} // namespace detail$", "", header, flags=re.DOTALL | re.MULTILINE)
-    for match in re.finditer(
-        r"((?:^///[^\n]*\n)+)(?:template <[^\n]*> )?(?:class|struct) (\w+)(?: : [^{\n]*)? \{\n(.*?)^\};",
-        header,
-        re.DOTALL | re.MULTILINE,
-    ):
-        comment, name, body = match.groups()
-        public = re.split(r"^(?:private|protected):\n", body, maxsplit=1, flags=re.MULTILINE)[0]
-        shown = without_bodies(public.replace("public:\n", "", 1)).strip("\n")
-        parts.append(f"## bruit::{name}\n\n{cpp_comment(comment)}\n\n```cpp\n{textwrap.dedent(shown)}\n```\n")
+    _, *sections = CPP_SECTION.split(header)
+    # A declaration is one line, or runs from a line that opens it to the next closing brace in the first column.
+    documented = r"((?:^///.*\n)+)((?:template <[^(\n]*>\n)?(?:.*[{,]\n(?s:.*?)^\}|.*))"
+    for title, code in zip(sections[::2], sections[1::2]):
+        parts.append(f"## {title}\n")
+        for comment, declaration in re.findall(documented, code, re.MULTILINE):
+            name, shown = cpp_declaration(declaration)
+            parts.append(f"### bruit::{name}\n\n{cpp_comment(comment)}\n\n```cpp\n{shown}\n```\n")
     return "\n".join(parts)
+
+
+def cpp_declaration(code: str) -> tuple[str, str]:
+    """The name that `code` declares, and its public interface."""
+    if whole := re.match(r"(?:template <.*>\s)?(?:class|struct) (\w+).*\{\n((?s:.*))\}", code):
+        public = re.split(r"^(?:private|protected):\n", whole[2], maxsplit=1, flags=re.MULTILINE)[0]
+        return whole[1], textwrap.dedent(without_bodies(public.replace("public:\n", "", 1)).strip("\n"))
+    name = re.search(r"(\w+) ?[({;=]", code)
+    assert name, code
+    return name[1], code if code.startswith("enum") else without_bodies(code)
 
 
 def cpp_comment(comment: str) -> str:
@@ -163,12 +125,12 @@ def cpp_comment(comment: str) -> str:
 
 
 def escaped(text: str) -> str:
-    """What looks like HTML outside of code."""
+    """Escapes `<` outside code."""
     return re.sub(r"(^ {4}.*|`[^`]*`)|<", lambda found: found[1] or "&lt;", text, flags=re.MULTILINE)
 
 
 def without_bodies(code: str) -> str:
-    """Functions without their bodies and the initializers before these."""
+    """Removes function bodies and member initializers."""
     lines, depth = [], 0
     for line in code.split("\n"):
         if line.strip().startswith("//"):

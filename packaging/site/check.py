@@ -1,8 +1,7 @@
-"""Checks the website in build/site as a reader gets it: `make site` runs this last.
+"""Checks the built website in build/site. `make site` runs this last.
 
-Every link, picture, script and style sheet must lead to a file of the site, and every anchor must exist. This includes the
-pages of rustdoc, which the generator only copies. Then a headless Chromium uses the search. Addresses of other sites are not
-tried.
+Every link, image, script, style sheet and anchor must exist, including those in rustdoc's pages. External links are not followed.
+A headless Chromium then runs searches, and checks which page each ranks first.
 """
 
 from __future__ import annotations
@@ -23,22 +22,32 @@ SITE = ROOT / "build" / "site"
 sys.path.append(str(ROOT / "python" / "tests"))
 import browser  # noqa: E402
 
-# What a reader types, and a page that must be among the results.
-SEARCHES = {
-    "headless service": "docs/INSTALLING.html",
-    "bruit_node_start": "reference/c/nodes-and-events.html",
+# Search terms, and the page that must rank first.
+FIRST_RESULTS = {
+    "CRDT": "docs/guides/crdts.html",
+    "fencing token": "docs/guides/locks.html",
+    "leader election": "docs/guides/locks.html",
+    "TTL": "docs/guides/crdts.html",
+    "fsync": "docs/guides/event-log.html",
+    "retention": "docs/guides/event-log.html",
+    "split brain": "docs/guides/consistency.html",
+    "rate limit": "docs/guides/rate-limits.html",
+}
+# API names, and a page that must be among the results.
+API_RESULTS = {
+    "bruit_node_start": "reference/c/node-lifecycle.html",
     "kept_message": "reference/cpp.html",
     "ForkedError": "reference/python/errors.html",
     "MetaValue": "reference/rust/index.html",
 }
 
-# The dialogue of the search is in a shadow tree.
-IN_SEARCH = "[...document.querySelectorAll('*')].some(one => one.shadowRoot?.querySelector({!r}))"
+# The search dialog lives in a shadow tree.
+IN_SEARCH = "[...document.querySelectorAll('*')].flatMap(one => [...one.shadowRoot?.querySelectorAll({!r}) ?? []])"
 FIELD = "document.activeElement.shadowRoot?.activeElement"
 
 
 class Page(html.parser.HTMLParser):
-    """The anchors of a page, and the addresses that it refers to."""
+    """A page's anchors and outgoing links."""
 
     def __init__(self, path: pathlib.Path) -> None:
         super().__init__()
@@ -58,13 +67,13 @@ def broken_links(pages: dict[pathlib.Path, Page]) -> Iterator[str]:
     for path, page in pages.items():
         for link in sorted(page.links):
             url = urllib.parse.urlsplit(link)
-            # rustdoc asks for a script with the implementations of each trait, and writes it only for some.
+            # rustdoc references an implementors script for every trait, but writes only some of them.
             if url.scheme or url.netloc or "/trait.impl/" in link:
                 continue
             folder = SITE if url.path.startswith("/") else path.parent
             target = (folder / urllib.parse.unquote(url.path).lstrip("/")).resolve() if url.path else path
             target = target / "index.html" if target.is_dir() else target
-            # rustdoc marks the lines 3 to 7 of a source file with #3-7.
+            # rustdoc links to a range of source lines as #3-7.
             anchor = re.sub(r"^(\d+)-\d+$", r"\1", urllib.parse.unquote(url.fragment))
             if not target.exists() or (anchor and target in pages and anchor not in pages[target].anchors):
                 yield f"{path.relative_to(SITE)}: {link}"
@@ -75,32 +84,41 @@ class QuietHandler(http.server.SimpleHTTPRequestHandler):
         pass
 
 
-def try_the_search() -> None:
-    """Raises AssertionError if a search does not find its page."""
+def wrong_searches() -> Iterator[str]:
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(QuietHandler, directory=str(SITE))) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         with browser.Browser(f"http://127.0.0.1:{server.server_port}/index.html") as tab:
-            tab.until(IN_SEARCH.format("input"))
-            # The button does nothing until the index is loaded.
+            tab.until(IN_SEARCH.format("input") + ".length")
+            # The button does nothing until the index has loaded.
             tab.until(f"Boolean({FIELD}) || document.querySelector('.md-search button').click()")
-            for words, page in SEARCHES.items():
-                tab.eval(f"{FIELD}.select()")
-                tab.call("Input.insertText", text=words)
-                tab.until(IN_SEARCH.format(f'a[href*="{page}?h={words.split()[0]}"]'))
-            assert not tab.problems, tab.problems
+            for term, page in {**FIRST_RESULTS, **API_RESULTS}.items():
+                found = search(tab, term)
+                if page not in (found[:1] if term in FIRST_RESULTS else found):
+                    yield f'searching for "{term}" should find {page}, but finds {", ".join(found[:5])}'
+            yield from tab.problems
         server.shutdown()
+
+
+def search(tab: browser.Browser, term: str) -> list[str]:
+    """The pages that the search dialog lists, best first."""
+    tab.eval(f"{FIELD}.select()")
+    tab.call("Input.insertText", text=term)
+    # Each result links to its page with the term to highlight, which tells it apart from the previous search's results.
+    links = IN_SEARCH.format(f'a[href*="?h={term.split()[0]}" i]')
+    paths = tab.until(f"{links}.map(link => link.pathname.slice(1)).join(' ')")
+    return list(dict.fromkeys(paths.split()))
 
 
 def main() -> None:
     pages = {path: Page(path) for path in sorted(SITE.rglob("*.html"))}
-    if broken := list(broken_links(pages)):
-        sys.exit("\n".join([*broken, f"{len(broken)} links lead nowhere"]))
-    print(f"{len(pages)} pages, and no link among them is broken")
+    problems = [f"broken link in {link}" for link in broken_links(pages)]
     if browser.CHROMIUM:
-        try_the_search()
-        print(f"{len(SEARCHES)} searches find their pages")
+        problems += wrong_searches()
     else:
-        print("note: there is no Chromium (apt-get install chromium): the search is not tried")
+        print("note: search is not checked, because Chromium is missing (apt-get install chromium)")
+    if problems:
+        sys.exit("\n".join(problems))
+    print(f"checked {len(pages)} pages and {len(FIRST_RESULTS) + len(API_RESULTS) if browser.CHROMIUM else 0} searches")
 
 
 if __name__ == "__main__":

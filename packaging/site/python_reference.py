@@ -1,4 +1,4 @@
-"""The reference for Python, as Markdown, from the installed package: a part of it is compiled, and has no source to read."""
+"""The Python reference as Markdown. It inspects the installed package, because the native module has no Python source."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import re
 import textwrap
 
 import bruit
-from c_reference import escaped, page_of, slug
+from c_reference import escaped, slug
 
 # The pages, and the modules of their classes or the names of compiled ones. The longest match counts.
 PAGES = {
@@ -35,7 +35,7 @@ def pages() -> dict[str, str]:
         if inspect.isclass(thing) or inspect.isroutine(thing):
             module = thing.__module__.removeprefix("bruit").removeprefix(".")
             place = name if module in ("", "_native", "builtins") else module
-            texts[page_of(place, PAGES)].append(entry(f"bruit.{name}", thing))
+            texts[page_of(place)].append(entry(f"bruit.{name}", thing))
     for name in MODULES:
         module = importlib.import_module(f"bruit.{name}")
         things = [(one, getattr(module, one)) for one in getattr(module, "__all__", [])]
@@ -44,8 +44,12 @@ def pages() -> dict[str, str]:
         ]
         texts[f"bruit.{name}"] = [f"# bruit.{name}\n", markdown(module.__doc__), *described]
     listed = "".join(f"- [{title}]({slug(title)}.md)\n" for title in texts)
-    index = f"# The package bruit\n\n{markdown(bruit.__doc__)}\n{listed}"
+    index = f"# Python\n\n{markdown(bruit.__doc__)}\n{listed}"
     return {"index.md": index, **{f"{slug(title)}.md": "\n".join(parts) for title, parts in texts.items()}}
+
+
+def page_of(place: str) -> str:
+    return max((len(prefix), page) for page, prefixes in PAGES.items() for prefix in prefixes if place.startswith(prefix))[1]
 
 
 def entry(name: str, thing: object) -> str:
