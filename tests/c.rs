@@ -352,7 +352,7 @@ fn example_hello() {
     let mut first = Process::start(&hello, &["first", "127.0.0.1:0"]);
     let address = first.line_after("first is at ");
     let mut second = Process::start(&hello, &["second", "127.0.0.1:0", &address]);
-    second.line_after("1 of 1 answered");
+    second.line_after("1 of 1 seeds responded");
     second.line_after("  first ");
     second.end_input();
     second.passed();
@@ -412,10 +412,10 @@ fn example_wait_loop() {
     looped.line_after("JOIN guest");
     write("probe_interval = often\n");
     looped.signal(libc::SIGHUP);
-    looped.line_after("the old configuration stays: ");
+    looped.line_after("keeping the old configuration: ");
     write("gossip_fanout = 5\ndispatch = thread\n");
     looped.signal(libc::SIGHUP);
-    looped.line_after("is taken");
+    looped.line_after("reloaded ");
     looped.terminate();
     looped.passed();
     hello.end_input();
@@ -430,7 +430,7 @@ fn example_thread_callbacks() {
     let mut second = Process::start(&program, &["second", "127.0.0.1:0", &address]);
     second.line_after("second is at ");
     first.send("wait 2\n");
-    first.line_after("2 are here");
+    first.line_after("2 members are alive");
     second.send("set role db\n");
     first.line_after("UPDATE second db");
     first.send("with role=db\n");
@@ -477,7 +477,7 @@ fn example_chat() {
     ann.send("@carl hello\n");
     ann.line_after("* no member is called");
     ben.send("?\n");
-    ben.line_after("* 1 of 1 say that they are here");
+    ben.line_after("* 1 of 1 members answered");
     ben.end_input();
     ben.passed();
     ann.line_after("* ben is gone");
@@ -508,7 +508,7 @@ fn example_request_reply() {
 #[test]
 fn example_rate_limit() {
     let served = run(c::example("rate_limit.c"), &["1"]).passed();
-    let together = served.lines().find_map(|line| line.strip_prefix("together "));
+    let together = served.lines().find_map(|line| line.strip_prefix("total "));
     let numbers = together.expect("the last line").split(' ').filter_map(|word| word.parse().ok());
     let [count, seconds, ..] = numbers.collect::<Vec<f64>>()[..] else { panic!("{served}") };
     // How close the sum comes to the limit depends on the machine. If the replicas did not share their count, they
@@ -550,20 +550,20 @@ fn example_primary() {
     let mut store = Process::start(&program, &["store", "127.0.0.1:0", path.to_str().unwrap()]);
     let address = store.line_after("store is at ");
     let mut ann = Process::start(&program, &["ann", &address]);
-    ann.line_after("ann leads");
+    ann.line_after("ann is primary");
     let mut ben = Process::start(&program, &["ben", &address]);
-    ben.line_after("ben stands by");
+    ben.line_after("ben is on standby");
     // A process that is stopped learns that another one has taken over.
     ann.signal(libc::SIGSTOP);
-    ben.line_after("ben leads");
-    ben.line_after("ben has written");
+    ben.line_after("ben is primary");
+    ben.line_after("ben wrote");
     ann.signal(libc::SIGCONT);
-    ann.line_after("ann does not lead any more");
+    ann.line_after("ann is no longer primary");
     // One that ends gives the lead back.
     ben.terminate();
     ben.passed();
-    ann.line_after("ann leads");
-    ann.line_after("ann has written");
+    ann.line_after("ann is primary");
+    ann.line_after("ann wrote");
     ann.terminate();
     ann.passed();
     store.terminate();
@@ -591,15 +591,15 @@ fn example_orders() {
     let mut billing = Process::start(&program, &["billing", "127.0.0.1:0", &of_billing, &address]);
     let mut stock = Process::start(&program, &["stock", "127.0.0.1:0", &of_stock, &address]);
     shop.send("10 bolts\n20 nuts\n");
-    billing.line_after("billing has handled 10 bolts of shop");
-    billing.line_after("billing has handled 20 nuts of shop");
+    billing.line_after("billing processed 10 bolts from shop");
+    billing.line_after("billing processed 20 nuts from shop");
     billing.end_input();
     billing.passed();
     shop.send("30 washers\n");
-    stock.line_after("stock has handled 30 washers of shop");
+    stock.line_after("stock processed 30 washers from shop");
     // It goes on after the last order that it handled.
     let mut billing = Process::start(&program, &["billing", "127.0.0.1:0", &of_billing, &address]);
-    billing.line_after("billing has handled 30 washers of shop");
+    billing.line_after("billing processed 30 washers from shop");
     assert!(!billing.seen().contains("nuts"), "{}", billing.seen());
     for mut process in [billing, stock, shop] {
         process.end_input();
@@ -621,7 +621,7 @@ fn example_sqlite_log() {
         }
         path
     };
-    assert_eq!(run(&program, &["--check", &fresh("promises.db")]).passed(), "the store keeps all promises\n");
+    assert_eq!(run(&program, &["--check", &fresh("promises.db")]).passed(), "the store passed all checks\n");
     let path = &*fresh("events.db");
     assert_eq!(run(&program, &[path, "hello"]).passed(), "hello\n");
     assert_eq!(run(&program, &[path, "again"]).passed(), "again\n");
@@ -632,7 +632,7 @@ fn example_sqlite_log() {
 #[test]
 fn in_memory_cuts_and_heals_a_cluster_without_a_network() {
     let done = run(c::example("in_memory.c"), &[]).passed();
-    assert_eq!(done, "b has joined\nb is out of reach\nb is back\n");
+    assert_eq!(done, "b has joined\nb is unreachable\nb is back\n");
 }
 
 #[test]

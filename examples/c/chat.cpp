@@ -1,4 +1,4 @@
-// A chat in C++17. Each line goes to all members. A line "@name words" goes to that member only, and "?" asks who is there.
+// A chat in C++17. Each line is broadcast, "@name text" sends a direct message, and "?" queries who is online.
 //
 //     ./chat ann 127.0.0.1:0                       prints: ann is at 127.0.0.1:40123
 //     ./chat ben 127.0.0.1:0 127.0.0.1:40123       in another terminal
@@ -7,7 +7,7 @@
 #include <iostream>
 #include <mutex>
 
-// Callbacks print from a thread of bruit, and the main thread prints as well. The lock keeps each line whole.
+// The dispatcher thread and the main thread both print, so a mutex keeps lines from interleaving.
 static void print(const std::string &line) {
     static std::mutex lock;
     std::lock_guard<std::mutex> guard(lock);
@@ -31,12 +31,12 @@ static void say(bruit::node &node, const std::string &line) {
     if (line == "?") {
         node.query({"chat", "who is there?"}, [](const bruit::answer &answer) {
             if (answer.kind() == BRUIT_ANSWER_END)
-                print("* " + std::to_string(answer.raw()->answered) + " of " + std::to_string(answer.raw()->asked) + " say that they are here");
+                print("* " + std::to_string(answer.raw()->answered) + " of " + std::to_string(answer.raw()->asked) + " members answered");
         });
     } else if (line[0] == '@' && space != std::string::npos) {
         node.send(line.substr(1, space - 1), "chat", line.substr(space + 1));
     } else {
-        // Waits while the neighbours have not confirmed the earlier lines.
+        // BRUIT_WAIT applies backpressure: it blocks while the queues to the neighbours are full.
         node.broadcast("chat", line, BRUIT_WAIT);
     }
 }

@@ -1,20 +1,20 @@
-/* bruit in an existing single-threaded daemon: its epoll loop watches one more descriptor.
+/* Adds bruit to an existing single-threaded daemon, as one more file descriptor in its epoll loop.
  *
  *     ./epoll_service [--foreground] [--until N] FILE
  *
- * SIGHUP reads FILE again, SIGTERM and SIGINT leave the cluster and end the program.
+ * SIGHUP reloads FILE. SIGTERM and SIGINT leave the cluster and exit. With --until N, the program exits once N
+ * members are alive.
  *
- * FILE has options as docs/reference/configuration.md lists them, for example
+ * FILE holds options from docs/reference/configuration.md, for example:
  *
  *     name = db-1
  *     bind = 127.0.0.1:18946
  *     seed = 127.0.0.1:18947
- *     key = 64 hexadecimal digits, the same at all members; needed for addresses other than loopback
+ *     key = 64 hexadecimal digits, the same on every member; required for non-loopback addresses
  *     meta.role = db
  *
- * The order of calls matters for a daemon. bruit_node_new() reads and checks all options, so that errors appear on the terminal. It
- * opens nothing and starts no thread, so daemon() and setuid() may follow. bruit_node_start() comes last. With --until N the program
- * ends when N members are alive at the same time. */
+ * A daemon calls bruit_node_new() first, so that configuration errors reach the terminal. That call opens no sockets
+ * and starts no threads, so daemon() and setuid() can follow. bruit_node_start() comes last. */
 #define _GNU_SOURCE
 #include <bruit.h>
 
@@ -69,20 +69,20 @@ static bruit_config *configuration(const char *file) {
     return config;
 }
 
-/* For SIGHUP. The node applies the new configuration as a whole, or changes nothing. */
+/* Handles SIGHUP. The node applies the new configuration atomically. */
 static void reload(const struct service *service) {
     char restart[1024];
     bruit_config *config = configuration(service->file);
     if (config == NULL)
         return;
     if (bruit_node_configure(service->node, config, restart, sizeof restart, NULL) < 0)
-        fprintf(stderr, "epoll_service: the old configuration stays: %s\n", bruit_last_error());
+        fprintf(stderr, "epoll_service: keeping the old configuration: %s\n", bruit_last_error());
     else
         printf("reloaded; needs a restart: %s\n", restart[0] != '\0' ? restart : "nothing");
     check(bruit_config_free(config), "config");
 }
 
-/* Runs in bruit_node_dispatch(), and so on our only thread. No lock is needed. */
+/* Runs inside bruit_node_dispatch(), on the program's only thread, so it needs no lock. */
 static void on_event(const bruit_event *event, void *user) {
     struct service *service = user;
     if (event->member != NULL)
@@ -102,7 +102,7 @@ static void watch(struct service *service, int fd) {
         die("epoll_ctl");
 }
 
-/* The loop that the daemon already had. */
+/* The daemon's existing event loop. */
 static void open_loop(struct service *service) {
     const struct itimerspec every_minute = {{60, 0}, {60, 0}};
     sigset_t wanted;
@@ -129,7 +129,7 @@ static void loop(struct service *service) {
             die("epoll_wait");
         for (int n = 0; n < count; n++) {
             if (ready[n].data.fd == service->bruit) {
-                check(bruit_node_dispatch(service->node, 64), "dispatch"); /* what is left keeps the descriptor readable */
+                check(bruit_node_dispatch(service->node, 64), "dispatch"); /* stays readable while events remain */
             } else if (ready[n].data.fd == service->timer) {
                 unsigned char ticks[8];
                 if (read(service->timer, ticks, sizeof ticks) > 0)
@@ -172,7 +172,7 @@ int main(int argc, char **argv) {
     check(bruit_config_free(config), "config");
     check(bruit_node_on_event(service.node, BRUIT_EVENT_ALL, on_event, &service, NULL, NULL), "on_event");
 
-    if (!foreground && daemon(1, 1) != 0) /* keeps directory and output, unlike a real service */
+    if (!foreground && daemon(1, 1) != 0) /* unlike a real service, keeps its cwd and stdio */
         die("daemon");
 
     open_loop(&service);
@@ -184,7 +184,7 @@ int main(int argc, char **argv) {
 
     loop(&service);
 
-    /* The other members see LEFT. After a timeout they detect the failure by themselves. */
+    /* The others see LEFT. If this times out, their failure detector notices instead. */
     if (bruit_node_leave(service.node, 2000) < 0)
         fprintf(stderr, "epoll_service: leave: %s\n", bruit_last_error());
     check(bruit_node_free(service.node), "free");

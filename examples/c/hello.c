@@ -1,9 +1,10 @@
-/* Joins a cluster, prints its members, waits until its input ends, and leaves.
+/* Joins a cluster, prints its members, waits for EOF on stdin, and leaves.
  *
  *     ./hello a 127.0.0.1:0                        prints: a is at 127.0.0.1:40123
  *     ./hello b 127.0.0.1:0 127.0.0.1:40123        in another terminal
  *
- * Without a key bruit uses loopback addresses only. epoll_service.c is a program with a configuration file. */
+ * Without a cluster key, bruit allows only loopback addresses. epoll_service.c shows a configuration file with a
+ * key. */
 #include <bruit.h>
 
 #include <stdio.h>
@@ -22,9 +23,9 @@ static void print_members(const bruit_node *node) {
     for (size_t n = 0; n < bruit_members_len(members); n++) {
         const bruit_member *member = bruit_members_at(members, n);
         printf("  %-20s %-22s %s%s\n", member->name, member->address, bruit_member_state_name(member->state),
-               member->flags & BRUIT_MEMBER_LOCAL ? " (this one)" : "");
+               member->flags & BRUIT_MEMBER_LOCAL ? " (local)" : "");
     }
-    bruit_members_free(members); /* and all of its members */
+    bruit_members_free(members); /* also frees each bruit_member */
 }
 
 int main(int argc, char **argv) {
@@ -46,19 +47,19 @@ int main(int argc, char **argv) {
     printf("%s is at %s\n", argv[1], address);
 
     if (argc > 3) {
-        /* The node would try seeds of its configuration for ever. This call asks once, and returns how many answered. */
+        /* Configured seeds are retried indefinitely. This makes one attempt and returns how many responded. */
         int answered = bruit_node_join(node, (const char *const *)(argv + 3), (size_t)(argc - 3), 5000);
         check(answered, "join");
-        printf("%d of %d answered\n", answered, argc - 3);
+        printf("%d of %d seeds responded\n", answered, argc - 3);
     }
-    check(bruit_node_settled(node, 10000), "settled"); /* now the list is complete */
+    check(bruit_node_settled(node, 10000), "settled"); /* waits for the full member list */
     print_members(node);
     fflush(stdout);
 
     while (getchar() != EOF)
         ;
     print_members(node);
-    /* The other members see LEFT at once, instead of detecting a failure. If none of them confirms in time, the node has left all the same. */
+    /* Leaving lets the others see LEFT instead of detecting a failure. After a timeout, the node has still left. */
     if (bruit_node_leave(node, 2000) < 0)
         fprintf(stderr, "leave: %s\n", bruit_last_error());
     check(bruit_node_free(node), "free");

@@ -1,9 +1,9 @@
-/* A cluster without a network: the program carries the packets of its nodes, and can cut and heal their connection.
+/* A cluster with an in-memory transport: the program carries its nodes' packets, and can partition and heal them.
  *
  *     ./in_memory
  *
- * Tests of a program can do the same. Over a serial line or a message bus, carry() writes the packet there, and the other
- * side calls bruit_node_deliver(). */
+ * Your tests can do the same. For a serial line or message bus, have carry() write the packet to it, and call
+ * bruit_node_deliver() at the other end. */
 #include <bruit.h>
 
 #include <pthread.h>
@@ -13,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Nobody listens at these addresses. They only tell the nodes apart. */
+/* Nothing listens on these addresses. They only identify the nodes. */
 static const char *const ADDRESSES[] = {"127.1.0.1:1", "127.1.0.2:1"};
 static bruit_node *nodes[2];
 static atomic_bool is_cut;
@@ -29,15 +29,15 @@ static void check(int rc, const char *what) {
     }
 }
 
-/* `user` is the address of the node that sends. */
+/* `user` is the sender's address. */
 static void carry(const char *address, const void *packet, size_t len, void *user) {
     for (int i = 0; i < 2; i++)
         if (strcmp(address, ADDRESSES[i]) == 0 && !is_cut)
-            /* An error says that the node has stopped, or is behind. Then the packet is lost, which bruit can bear. */
+            /* This fails if the node has stopped or is overloaded. bruit tolerates the lost packet. */
             (void)bruit_node_deliver(nodes[i], user, packet, len);
 }
 
-/* Notes the kinds of events of the first node. */
+/* Records which kinds of events the first node has seen. */
 static void note(const bruit_event *event, void *user) {
     (void)user;
     pthread_mutex_lock(&lock);
@@ -46,7 +46,7 @@ static void note(const bruit_event *event, void *user) {
     pthread_mutex_unlock(&lock);
 }
 
-/* Waits until the first node has had an event of these kinds since the last call. */
+/* Waits until the first node has seen one of these kinds since the previous call. */
 static void await_event(uint32_t kinds, const char *what) {
     pthread_mutex_lock(&lock);
     while ((seen & kinds) == 0)
@@ -75,10 +75,10 @@ int main(void) {
     check(bruit_node_start(nodes[1]), "start");
     await_event(BRUIT_EVENT_JOIN, "b has joined");
     is_cut = true;
-    await_event(BRUIT_EVENT_DEAD, "b is out of reach");
+    await_event(BRUIT_EVENT_DEAD, "b is unreachable");
     is_cut = false;
     await_event(BRUIT_EVENT_ALIVE | BRUIT_EVENT_JOIN, "b is back");
-    /* Both stop before either is freed, because each may still deliver to the other. */
+    /* Stop both before freeing either, because each may still deliver to the other. */
     check(bruit_node_stop(nodes[0], -1), "stop");
     check(bruit_node_stop(nodes[1], -1), "stop");
     check(bruit_node_free(nodes[0]), "free");

@@ -1,11 +1,11 @@
-/* Services share one log of orders. A shop adds them, and others read each order once, in the order in which the shop wrote.
+/* Services share an event log of orders. The shop appends them, and each other service consumes them in that order.
  *
- *     ./orders shop 127.0.0.1:18946 /tmp/shop                      reads orders from its input, one a line
+ *     ./orders shop 127.0.0.1:18946 /tmp/shop                      reads orders from stdin, one per line
  *     ./orders billing 127.0.0.1:0 /tmp/billing 127.0.0.1:18946    in another terminal
- *     ./orders stock 127.0.0.1:0 /tmp/stock 127.0.0.1:18946        in a third one
+ *     ./orders stock 127.0.0.1:0 /tmp/stock 127.0.0.1:18946        in a third
  *
- * Stop billing, type more orders, and start it again: it goes on with the first order that it has not handled. Its name is all that it
- * needs for that, because the log and the place of each reader are in its folder. */
+ * Stop billing, enter more orders, and restart it: it resumes at the first unprocessed order. Its directory holds
+ * both the log and the reader's offset. */
 #include <bruit.h>
 
 #include <stdio.h>
@@ -24,13 +24,13 @@ static void check(int rc, const char *what) {
     }
 }
 
-static bruit_node *start(const char *name, const char *bind, const char *folder, const char *seed) {
+static bruit_node *start(const char *name, const char *bind, const char *dir, const char *seed) {
     bruit_config *config;
     bruit_node *node;
     check(bruit_config_new(&config), "config");
     check(bruit_config_set(config, "name", name), "name");
     check(bruit_config_set(config, "bind", bind), "bind");
-    check(bruit_config_set(config, "data_dir", folder), "data_dir");
+    check(bruit_config_set(config, "data_dir", dir), "data_dir");
     check(bruit_config_set(config, "profile", "local"), "profile");
     if (seed != NULL)
         check(bruit_config_add_seed(config, seed), "seed");
@@ -43,23 +43,23 @@ static bruit_node *start(const char *name, const char *bind, const char *folder,
 static void on_order(const bruit_entry *order, void *user) {
     struct service *service = user;
     if (order->kind == BRUIT_ENTRY_GAP) {
-        printf("%s has missed orders\n", service->name);
+        printf("%s missed some orders\n", service->name);
     } else if (order->kind == BRUIT_ENTRY_PUT) {
-        /* Here a service does its work, and then says so. If the process dies in between, the order comes again. */
+        /* Process the order here, then commit the offset. After a crash in between, the order is redelivered. */
         check(bruit_data_done(service->orders, service->name, order->position), "done");
-        printf("%s has handled %s of %s\n", service->name, (const char *)order->value, order->member);
+        printf("%s processed %s from %s\n", service->name, (const char *)order->value, order->member);
     }
 }
 
 int main(int argc, char **argv) {
     char line[256], address[64];
     if (argc != 4 && argc != 5) {
-        fprintf(stderr, "usage: orders NAME HOST:PORT FOLDER [SEED]\n");
+        fprintf(stderr, "usage: orders NAME HOST:PORT DIR [SEED]\n");
         return 2;
     }
     setvbuf(stdout, NULL, _IOLBF, 0);
     struct service service = {argv[1], NULL};
-    bruit_node *node = start(argv[1], argv[2], argv[3], argv[4]); /* the last argument is followed by a NULL */
+    bruit_node *node = start(argv[1], argv[2], argv[3], argv[4]); /* argv[argc] is NULL */
     check(bruit_node_settled(node, 10000), "settled");
     check(bruit_data_open(node, BRUIT_DATA_LOG, "orders", NULL, &service.orders), "open");
     if (strcmp(service.name, "shop") != 0)
@@ -69,7 +69,7 @@ int main(int argc, char **argv) {
     while (fgets(line, sizeof line, stdin) != NULL) {
         line[strcspn(line, "\n")] = '\0';
         check(bruit_data_put(service.orders, "order", BRUIT_TEXT, line, BRUIT_TEXT), "put");
-        printf("%s is written\n", line);
+        printf("appended %s\n", line);
     }
     check(bruit_data_close(service.orders), "close");
     bruit_node_leave(node, 2000);

@@ -1,10 +1,10 @@
-// Who is online? Every user is an element of a set that all members share. It expires after three seconds, and is renewed
-// every second. So a user is gone soon after the program, the machine or the network fails.
+// Presence with a replicated set. Each user is an element with a three-second TTL, renewed every second, so a user
+// disappears soon after their program, machine or network fails.
 //
 //     ./presence ann 127.0.0.1:0                       prints: ann is at 127.0.0.1:40123
 //     ./presence ben 127.0.0.1:0 127.0.0.1:40123       in another terminal
 //
-// An empty line lists who is online. The end of the input logs out.
+// An empty line lists who is online. EOF logs out.
 #include <bruit.hpp>
 
 #include <iostream>
@@ -24,7 +24,7 @@ static void stay_online(const std::string &name, const std::string &bind, const 
     std::cout << name << " is at " << node.address() << std::endl;
 
     bruit::set online(node, "online");
-    std::set<std::string> known; // each renewal is reported, but only the first one is news
+    std::set<std::string> known; // the watch reports every renewal; print only the first
     online.watch("", [&](const bruit::entry &entry) {
         const std::string user(entry.key());
         if (entry.kind() == BRUIT_ENTRY_PUT && known.insert(user).second)
@@ -33,7 +33,7 @@ static void stay_online(const std::string &name, const std::string &bind, const 
             std::cout << user << " is gone" << std::endl;
     });
 
-    // One thread does everything: it renews, reports, and reads its input.
+    // A single thread renews the TTL, dispatches callbacks and reads stdin.
     pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {node.event_fd(), POLLIN, 0}};
     for (auto renew = std::chrono::steady_clock::now();;) {
         if (std::chrono::steady_clock::now() >= renew) {
@@ -55,7 +55,7 @@ static void stay_online(const std::string &name, const std::string &bind, const 
         }
     }
     online.erase(name);
-    node.leave(2s); // first everything that was written reaches the others
+    node.leave(2s); // hands over pending writes first
 }
 
 int main(int argc, char **argv) {

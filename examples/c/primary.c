@@ -1,14 +1,15 @@
-/* One process writes to a store, and others stand by. If the writer ends, hangs or is cut off, another one takes over.
+/* Primary/standby failover with a fenced lock. One process writes to a store; if it exits, hangs or is partitioned,
+ * a standby takes over.
  *
  *     ./primary store 127.0.0.1:18946 log.txt     the store, which appends lines to a file
- *     ./primary ann 127.0.0.1:18946               in another terminal: ann leads, and writes
- *     ./primary ben 127.0.0.1:18946               in a third one: ben stands by. Now stop ann: Ctrl-C, Ctrl-Z or kill -9
+ *     ./primary ann 127.0.0.1:18946               in another terminal: ann becomes primary and writes
+ *     ./primary ben 127.0.0.1:18946               in a third: ben is on standby. Stop ann with Ctrl-C, Ctrl-Z or kill -9
  *
- * A writer that was stopped for a while still believes that it leads, until it looks. So each write carries the fence of the lock, and
- * the store refuses lower ones than it has seen.
+ * A paused primary believes that it holds the lock until it next checks. Every write therefore carries the lock's
+ * fencing token, and the store rejects tokens lower than the highest that it has seen.
  *
- * The store alone votes on who holds the lock, because without it there is nothing to write to. If your store is something else, let
- * three or five members vote: then the lock works as long as a majority of them runs. */
+ * The store is the only voter here, because without it there is nothing to write to. With an external store, use
+ * three or five voters, so that the lock works while a majority of them is up. */
 #define _POSIX_C_SOURCE 200809L
 #include <bruit.h>
 
@@ -46,7 +47,7 @@ static bruit_node *start(const char *name, const char *bind, bruit_message_fn on
     check(bruit_config_set(config, "bind", bind), "bind");
     check(bruit_config_set(config, "profile", "local"), "profile");
     check(bruit_config_set(config, "quorum", "store"), "quorum");
-    check(bruit_config_set(config, "quorum_lease", "2s"), "lease"); /* how long a silent writer keeps the lock */
+    check(bruit_config_set(config, "quorum_lease", "2s"), "lease"); /* how long a silent primary keeps the lock */
     check(bruit_node_new(config, &node), "new");
     check(bruit_config_free(config), "config");
     if (on_write != NULL)
@@ -57,10 +58,10 @@ static bruit_node *start(const char *name, const char *bind, bruit_message_fn on
 
 struct store {
     FILE *file;
-    uint64_t fence; /* the highest that was ever seen. Each line begins with its own, so a restart finds it again */
+    uint64_t fence; /* the highest token seen; every line starts with its token, so a restart recovers it */
 };
 
-/* A request is "FENCE TEXT". */
+/* A request is "TOKEN TEXT". */
 static void on_write(const bruit_message *message, void *user) {
     struct store *store = user;
     char line[256], refusal[64];
@@ -72,13 +73,13 @@ static void on_write(const bruit_message *message, void *user) {
     line[message->len] = '\0';
     uint64_t fence = strtoull(line, NULL, 10);
     if (fence < store->fence) {
-        snprintf(refusal, sizeof refusal, "a writer with fence %" PRIu64 " was here", store->fence);
+        snprintf(refusal, sizeof refusal, "stale fencing token: already saw %" PRIu64, store->fence);
         bruit_message_fail(message, BRUIT_E_LOST, refusal);
         return;
     }
     store->fence = fence;
     if (fprintf(store->file, "%s\n", line) < 0 || fflush(store->file) != 0)
-        bruit_message_fail(message, BRUIT_E_IO, "the file cannot be written");
+        bruit_message_fail(message, BRUIT_E_IO, "cannot write the file");
     else
         bruit_message_reply(message, "", 0);
 }
@@ -102,25 +103,25 @@ static int run_store(const char *bind, const char *path) {
     return fclose(store.file) != 0;
 }
 
-/* Writes as long as this process leads. */
+/* Writes for as long as this process holds the lock. */
 static void lead(bruit_node *node, bruit_data *locks, const char *name, uint64_t fence) {
     char line[256];
-    printf("%s leads with fence %" PRIu64 "\n", name, fence);
+    printf("%s is primary with fencing token %" PRIu64 "\n", name, fence);
     for (int n = 1; !ends && bruit_data_check(locks, "writer", BRUIT_TEXT, fence) == BRUIT_OK; n++) {
         bruit_message *reply;
         int len = snprintf(line, sizeof line, "%" PRIu64 " %s writes line %d", fence, name, n);
         int rc = bruit_node_request(node, "store", "write", line, (size_t)len, 1000, &reply);
         if (rc == BRUIT_OK) {
             bruit_message_unref(reply);
-            printf("%s has written line %d\n", name, n);
+            printf("%s wrote line %d\n", name, n);
         } else {
-            printf("%s: line %d is not written: %s\n", name, n, bruit_last_error());
+            printf("%s: cannot write line %d: %s\n", name, n, bruit_last_error());
         }
         pause_briefly();
     }
-    /* If the lock is lost already, there is nothing to give back. */
+    /* Returns BRUIT_E_LOST, harmlessly, if the lease has already expired. */
     bruit_data_release(locks, "writer", BRUIT_TEXT, fence, 2000);
-    printf("%s does not lead any more\n", name);
+    printf("%s is no longer primary\n", name);
 }
 
 static int run_writer(const char *name, const char *seed) {
@@ -129,9 +130,9 @@ static int run_writer(const char *name, const char *seed) {
     uint64_t fence;
     check(bruit_node_join(node, &seed, 1, 5000), "join");
     check(bruit_data_open(node, BRUIT_DATA_AGREED, "locks", NULL, &locks), "open");
-    printf("%s stands by\n", name);
+    printf("%s is on standby\n", name);
     while (!ends) {
-        /* Half a second, so that a signal is noticed soon. */
+        /* A short timeout, so that the loop notices signals promptly. */
         int rc = bruit_data_claim(locks, "writer", BRUIT_TEXT, 500, &fence);
         if (rc == BRUIT_OK)
             lead(node, locks, name, fence);

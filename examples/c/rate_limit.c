@@ -1,8 +1,8 @@
-/* Three replicas of a service serve 100 requests a second together, however the clients spread among them.
+/* A distributed rate limit: three replicas share a budget of 100 requests per second, however the load is spread.
  *
- *     ./rate_limit [SECONDS]           5, unless you say otherwise
+ *     ./rate_limit [SECONDS]           runs for 5 seconds by default
  *
- * Here the replicas are threads of one program, each with a node of its own. In a real service each is a process. */
+ * Here each replica is a thread with its own node. In a real service, each would be a process. */
 #define _POSIX_C_SOURCE 200809L
 #include <bruit.h>
 
@@ -13,11 +13,11 @@
 #include <time.h>
 
 #define REPLICAS 3
-#define LIMIT 100 /* requests in each second, of all replicas together */
+#define LIMIT 100 /* requests per second, across all replicas */
 
 struct replica {
     bruit_node *node;
-    bruit_data *served; /* how many requests all replicas have served in the last second */
+    bruit_data *served; /* requests served by all replicas in the last second */
     double until;
     long own, requests;
 };
@@ -35,10 +35,10 @@ static double now(void) {
     return (double)time.tv_sec + (double)time.tv_nsec / 1e9;
 }
 
-/* Reads the sum from this replica's own copy, so it needs no network. */
+/* Reads the total from the local replica, without touching the network. */
 static int64_t served_by_all(const struct replica *r) {
     const bruit_entry *entry;
-    int64_t sum = 0; /* if there was no request in the last second */
+    int64_t sum = 0; /* the key is absent after a second without requests */
     int found = bruit_data_get(r->served, "api", BRUIT_TEXT, &entry);
     check(found, "get");
     if (found) {
@@ -48,7 +48,7 @@ static int64_t served_by_all(const struct replica *r) {
     return sum;
 }
 
-/* The other replicas learn of a request some milliseconds later. So together they may serve a few more than LIMIT. */
+/* Increments take a moment to replicate, so the replicas together may slightly exceed LIMIT. */
 static int may_serve(struct replica *r) {
     if (served_by_all(r) >= LIMIT)
         return 0;
@@ -56,7 +56,7 @@ static int may_serve(struct replica *r) {
     return 1;
 }
 
-/* Clients that send far more than is allowed. */
+/* Simulates clients that send far more than the limit. */
 static void *serve(void *user) {
     struct replica *r = user;
     const struct timespec pause = {0, 2000000};
@@ -80,9 +80,9 @@ static void start(struct replica *r, int number, const char *seed) {
     check(bruit_node_new(config, &r->node), "new");
     check(bruit_config_free(config), "config");
     check(bruit_node_start(r->node), "start");
-    check(bruit_node_settled(r->node, 10000), "settled"); /* it knows the others now */
+    check(bruit_node_settled(r->node, 10000), "settled"); /* waits for the full member list */
 
-    /* A counter with a window forgets what was added before. */
+    /* A sliding-window counter includes only recent increments. */
     check(bruit_config_new(&config), "config");
     check(bruit_config_set(config, "window", "1s"), "window");
     check(bruit_data_open(r->node, BRUIT_DATA_COUNTER, "served", config, &r->served), "open");
@@ -118,7 +118,7 @@ int main(int argc, char **argv) {
         own += replicas[n].own;
     }
     double took = now() - began;
-    printf("together %ld in %.1f s: %.1f a second, where %d are allowed\n", own, took, (double)own / took, LIMIT);
+    printf("total %ld in %.1f s: %.1f per second (limit %d)\n", own, took, (double)own / took, LIMIT);
     for (int n = 0; n < REPLICAS; n++) {
         check(bruit_data_close(replicas[n].served), "close");
         check(bruit_node_free(replicas[n].node), "free");

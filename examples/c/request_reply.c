@@ -1,4 +1,5 @@
-/* A store of texts with two topics, "set" and "get". Other members send requests to it. An error says what was wrong.
+/* Request/reply: a key-value server that handles the topics "set" and "get", and replies with errors to bad
+ * requests.
  *
  *     ./request_reply store 127.0.0.1:0                                prints: store is at 127.0.0.1:40123
  *     ./request_reply ask 127.0.0.1:40123 set color=blue               in another terminal: ok
@@ -22,7 +23,7 @@ static void check(int rc, const char *what) {
     }
 }
 
-/* The entry with this key, or an empty entry, or NULL. */
+/* Returns the entry with this key, otherwise a free entry, otherwise NULL. */
 static struct entry *find(const char *key, size_t len) {
     struct entry *empty = NULL;
     for (struct entry *e = entries; e < entries + ENTRIES; e++) {
@@ -34,13 +35,13 @@ static struct entry *find(const char *key, size_t len) {
     return empty;
 }
 
-/* bruit makes one callback at a time for each node, so the entries need no lock. */
+/* A node runs one callback at a time, so the entries need no lock. */
 static void on_set(const bruit_message *message, void *user) {
     (void)user;
     const char *text = message->data, *equals = message->len ? memchr(text, '=', message->len) : NULL;
     size_t key = equals ? (size_t)(equals - text) : 0, value = equals ? message->len - key - 1 : 0;
     if (key == 0 || key >= sizeof entries->key || value >= sizeof entries->value) {
-        bruit_message_fail(message, BRUIT_E_INVALID, "expected key=value, of at most 63 and 255 bytes");
+        bruit_message_fail(message, BRUIT_E_INVALID, "expected key=value (key up to 63 bytes, value up to 255)");
         return;
     }
     struct entry *e = find(text, key);

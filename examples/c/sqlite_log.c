@@ -1,11 +1,11 @@
-/* Events in a database that the program has anyway: a store for event logs in SQLite.
+/* A custom event log store that keeps events in the application's SQLite database.
  *
  *     make sqlite_log
- *     ./sqlite_log events.db hello        adds an event, and prints what is new
- *     ./sqlite_log events.db again        prints "again" only
- *     ./sqlite_log --check new.db         tries whether the store does all that it should
+ *     ./sqlite_log events.db hello        appends an event and prints the unread ones
+ *     ./sqlite_log events.db again        prints only "again"
+ *     ./sqlite_log --check new.db         checks the store against the bruit_store contract
  *
- * bruit brings the records, and this file keeps them: table "records" by position, table "kept" by name. */
+ * The table "records" holds bruit's records by position, and "kept" holds its named values. */
 #include <bruit.h>
 
 #include <pthread.h>
@@ -19,7 +19,7 @@ struct store {
     sqlite3 *db;
 };
 
-/* Positions have 64 bits without a sign. SQLite has a sign, so half of them are below 0 there. The order stays. */
+/* Positions are unsigned and SQLite's integers are signed. Flipping the top bit preserves the order. */
 static sqlite3_int64 signed_of(uint64_t position) {
     return (sqlite3_int64)(position ^ UINT64_C(1) << 63);
 }
@@ -28,7 +28,7 @@ static uint64_t position_of(sqlite3_int64 number) {
     return (uint64_t)number ^ UINT64_C(1) << 63;
 }
 
-/* SQLite's error codes are positive, and those of a store negative. */
+/* Maps SQLite's positive error codes into the range that bruit reserves for applications. */
 static int error(int code) {
     return BRUIT_E_APPLICATION - code;
 }
@@ -38,7 +38,7 @@ static const char *explain(void *user, int code) {
     return sqlite3_errstr(BRUIT_E_APPLICATION - code);
 }
 
-/* Ends a statement that returns no rows, or whose rows were read. */
+/* Runs a statement to completion, discarding any rows, and finalizes it. */
 static int finish(sqlite3_stmt *statement) {
     int rc = sqlite3_step(statement);
     while (rc == SQLITE_ROW)
@@ -48,12 +48,12 @@ static int finish(sqlite3_stmt *statement) {
 }
 
 static sqlite3_stmt *prepare(struct store *s, const char *sql) {
-    sqlite3_stmt *statement = NULL; /* without one, sqlite3_step() returns SQLITE_MISUSE */
+    sqlite3_stmt *statement = NULL; /* if this stays NULL, sqlite3_step() returns SQLITE_MISUSE */
     sqlite3_prepare_v2(s->db, sql, -1, &statement, NULL);
     return statement;
 }
 
-/* Runs statements that have to happen together. */
+/* Runs `work` in a transaction. */
 static int transaction(struct store *s, int (*work)(struct store *, const void *, size_t), const void *argument, size_t len) {
     pthread_mutex_lock(&s->lock);
     int rc = sqlite3_exec(s->db, "BEGIN IMMEDIATE", NULL, NULL, NULL);
@@ -68,7 +68,7 @@ static int transaction(struct store *s, int (*work)(struct store *, const void *
     return rc == SQLITE_OK ? BRUIT_OK : error(rc);
 }
 
-/* The end is kept by itself, because the last record may be removed. */
+/* The end position has its own table, because the last record may be removed. */
 static int range(void *user, uint64_t *first, uint64_t *end) {
     struct store *s = user;
     pthread_mutex_lock(&s->lock);
@@ -192,7 +192,7 @@ static struct store *open_store(const char *path) {
                         "CREATE TABLE IF NOT EXISTS log_end (id INTEGER PRIMARY KEY, position INTEGER);"
                         "CREATE TABLE IF NOT EXISTS kept (name TEXT PRIMARY KEY, value BLOB)",
                         NULL, NULL, NULL) != SQLITE_OK) {
-        fprintf(stderr, "%s: %s\n", path, s == NULL ? "no memory" : sqlite3_errmsg(s->db));
+        fprintf(stderr, "%s: %s\n", path, s == NULL ? "out of memory" : sqlite3_errmsg(s->db));
         exit(1);
     }
     pthread_mutex_init(&s->lock, NULL);
@@ -252,8 +252,8 @@ int main(int argc, char **argv) {
         return 2;
     }
     if (strcmp(argv[1], "--check") == 0) {
-        check(bruit_store_check(open_again, argv[2]), "the store breaks a promise");
-        puts("the store keeps all promises");
+        check(bruit_store_check(open_again, argv[2]), "store check");
+        puts("the store passed all checks");
         return 0;
     }
     check(bruit_config_new(&config), "config");

@@ -1,9 +1,13 @@
-/* A program with its own threads: events arrive on bruit's thread, and commands on the main thread.
+/* Callbacks in a multithreaded program: events arrive on bruit's dispatcher thread, and commands on the main thread.
  *
  *     ./thread_callbacks NAME HOST:PORT [SEED...]
  *
- * Commands on its input: `set KEY VALUE` and `unset KEY` change the metadata that the other members read, `with KEY` or `with KEY=VALUE`
- * lists members, `wait N` waits until N members are alive, and `quit` ends the program. */
+ * Commands on stdin:
+ *
+ *     set KEY VALUE, unset KEY    change this member's metadata
+ *     with KEY[=VALUE]            list the members with this tag
+ *     wait N                      wait until N members are alive
+ *     quit                        leave and exit */
 #define _POSIX_C_SOURCE 200809L
 #include <bruit.h>
 
@@ -12,11 +16,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Two threads share this. bruit holds no lock during a callback, so a callback may take this one. */
+/* Shared by both threads. bruit holds no locks during a callback, so the callback can take this mutex. */
 struct state {
     pthread_mutex_t lock;
     pthread_cond_t changed;
-    size_t others; /* alive or suspected */
+    size_t others; /* other members that are alive or suspect */
 };
 
 static void check(int rc, const char *what) {
@@ -30,7 +34,7 @@ static int counts(const bruit_member *member) {
     return member != NULL && member->state <= BRUIT_MEMBER_SUSPECT;
 }
 
-/* One call at a time, in order. `before` and `member` cover all changes, even if several events were merged. */
+/* Calls arrive one at a time, in order. `before` and `member` span all changes, even if events were coalesced. */
 static void on_event(const bruit_event *event, void *user) {
     struct state *state = user;
     const void *role = "";
@@ -45,7 +49,7 @@ static void on_event(const bruit_event *event, void *user) {
     pthread_mutex_unlock(&state->lock);
 }
 
-/* Called after the last callback has returned, so nothing else uses the state. */
+/* bruit calls this after the last callback has returned. */
 static void free_state(void *user) {
     struct state *state = user;
     pthread_cond_destroy(&state->changed);
@@ -76,7 +80,7 @@ static void command(bruit_node *node, struct state *state, char *line) {
         while (state->others + 1 < wanted)
             pthread_cond_wait(&state->changed, &state->lock);
         pthread_mutex_unlock(&state->lock);
-        printf("%s are here\n", key);
+        printf("%s members are alive\n", key);
     } else {
         printf("commands: set KEY VALUE, unset KEY, with KEY[=VALUE], wait N, quit\n");
     }
@@ -104,7 +108,7 @@ int main(int argc, char **argv) {
     check(bruit_node_new(config, &node), "new");
     check(bruit_config_free(config), "config");
 
-    /* Subscribed before the start, so that no event is missed and `others` is always right. */
+    /* Subscribe before starting, so that no event is missed and `others` stays accurate. */
     const uint32_t membership = BRUIT_EVENT_JOIN | BRUIT_EVENT_UPDATE | BRUIT_EVENT_SUSPECT | BRUIT_EVENT_ALIVE |
                                 BRUIT_EVENT_DEAD | BRUIT_EVENT_LEFT | BRUIT_EVENT_FORGOTTEN;
     check(bruit_node_on_event(node, membership, on_event, state, free_state, NULL), "on_event");
@@ -119,8 +123,8 @@ int main(int argc, char **argv) {
             break;
         command(node, state, line);
     }
-    if (bruit_node_leave(node, 2000) < 0) /* nobody confirms it: the node is gone all the same */
+    if (bruit_node_leave(node, 2000) < 0) /* even if unacknowledged, the node has left */
         fprintf(stderr, "leave: %s\n", bruit_last_error());
-    check(bruit_node_free(node), "free"); /* afterwards no callback runs, and `state` is freed */
+    check(bruit_node_free(node), "free"); /* ends all callbacks and frees `state` */
     return 0;
 }

@@ -1,8 +1,9 @@
-/* A small daemon that uses bruit's loop as its main loop. It prints events until SIGTERM or SIGINT, and reads its file again on SIGHUP.
+/* A small daemon whose main loop is bruit_node_wait(). It prints events, reloads FILE on SIGHUP, and exits on
+ * SIGTERM or SIGINT.
  *
  *     ./wait_loop FILE
  *
- * epoll_service.c describes FILE. It is the example for programs that already have an event loop. */
+ * epoll_service.c describes FILE, and shows what to do if your program already has an event loop. */
 #define _POSIX_C_SOURCE 200809L
 #include <bruit.h>
 
@@ -22,8 +23,8 @@ static void check(int rc, const char *what) {
     }
 }
 
-/* bruit_node_wakeup() is the only function of bruit that a signal handler may call. It ends the current wait, or the next one if none is
- * under way. So a signal that arrives between the check of `stop` and the wait is not missed. */
+/* bruit_node_wakeup() is bruit's only async-signal-safe function. It interrupts the current wait or else the next,
+ * so a signal that arrives between the check of `stop` and the wait is not missed. */
 static void on_signal(int number) {
     int saved = errno;
     if (number == SIGHUP)
@@ -44,15 +45,15 @@ static int read_file(bruit_config *config, const char *path) {
     return rc < 0 ? rc : bruit_config_set(config, "dispatch", "manual");
 }
 
-/* The node applies a configuration as a whole. If that fails, it keeps the old one. */
+/* Reloading is atomic: on error, the node keeps its old configuration. */
 static void read_again(const char *path) {
     bruit_config *config;
     char restart[1024];
     check(bruit_config_new(&config), "config");
     if (read_file(config, path) < 0 || bruit_node_configure(node, config, restart, sizeof restart, NULL) < 0)
-        fprintf(stderr, "wait_loop: the old configuration stays: %s\n", bruit_last_error()); /* it names the file and the line */
+        fprintf(stderr, "wait_loop: keeping the old configuration: %s\n", bruit_last_error()); /* names the file and line */
     else
-        printf("%s is taken%s%s\n", path, restart[0] != '\0' ? "; after a restart also " : "", restart);
+        printf("reloaded %s%s%s\n", path, restart[0] != '\0' ? "; needs a restart: " : "", restart);
     check(bruit_config_free(config), "config");
 }
 
@@ -71,7 +72,7 @@ int main(int argc, char **argv) {
     check(bruit_node_new(config, &node), "new");
     check(bruit_config_free(config), "config");
 
-    /* The handlers need a node to wake. */
+    /* Install the signal handlers only once there is a node to wake. */
     memset(&action, 0, sizeof action);
     action.sa_handler = on_signal;
     for (size_t n = 0; n < sizeof signals / sizeof *signals; n++)
@@ -91,7 +92,7 @@ int main(int argc, char **argv) {
         check(bruit_node_dispatch(node, 0), "dispatch");
     }
 
-    /* The other members see LEFT. After a timeout they detect the failure by themselves. */
+    /* The others see LEFT. If this times out, their failure detector notices instead. */
     if (bruit_node_leave(node, 2000) < 0)
         fprintf(stderr, "wait_loop: leave: %s\n", bruit_last_error());
     check(bruit_node_free(node), "free");

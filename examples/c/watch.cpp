@@ -1,4 +1,4 @@
-// Watches a cluster, in C++17: prints each event, in the program's own poll() loop, until its input ends.
+// Prints a cluster's events from the program's own poll() loop, until EOF on stdin. C++17.
 //
 //     ./watch HOST:PORT [SEED...]
 #include <bruit.hpp>
@@ -19,7 +19,7 @@ static void print(const bruit::event &event) {
     std::cout << std::endl;
 }
 
-// True if the input has ended.
+// Discards pending input, and returns true at EOF.
 static bool input_ended() {
     char ignored[256];
     return read(STDIN_FILENO, ignored, sizeof ignored) <= 0;
@@ -42,7 +42,7 @@ static void watch(const std::string &bind, const std::vector<std::string> &seeds
     pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {node.event_fd(), POLLIN, 0}};
     for (;;) {
         if (poll(fds, 2, -1) < 0)
-            continue; // a signal
+            continue; // interrupted by a signal
         if (fds[1].revents)
             node.dispatch();
         if (fds[0].revents && input_ended())
