@@ -1,4 +1,4 @@
-"""A chat without a server. Each line that you type goes to all members. "/ping NAME" sends a request to one member.
+"""A serverless chat. Each line that you type is broadcast to all members; "/ping NAME" sends a request to one.
 
 python asyncio_chat.py ann 127.0.0.1:7001
 python asyncio_chat.py bob 127.0.0.1:7002 127.0.0.1:7001
@@ -13,7 +13,7 @@ import bruit.aio
 
 
 async def lines():
-    """The lines of standard input, read by the event loop, without a thread."""
+    """Yield lines from standard input, using the event loop instead of a thread."""
     reader = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     while line := await reader.readline():
@@ -21,7 +21,7 @@ async def lines():
 
 
 async def say(node, text):
-    """Send text to all members, and print a line if some of them do not have it after 5 seconds."""
+    """Broadcast a line, and report it if some members have not received it after 5 seconds."""
     try:
         reach = await node.broadcast(text.encode(), topic="chat", receipt=True, timeout=5)
         if reach.reached < reach.listed:
@@ -31,7 +31,7 @@ async def say(node, text):
 
 
 async def ping(node, name):
-    """Send a request to one member, and print its answer and how long that took."""
+    """Send a request to one member, and print its reply and the round-trip time."""
     began = time.perf_counter()
     try:
         reply = await node.request(name, b"", topic="ping", timeout=5)
@@ -54,7 +54,7 @@ async def main(name, bind, *seeds):
     async def answer(message):
         return f"is here and has received {received} messages".encode()
 
-    # Registered before the start, so that it also reports the members that are there already.
+    # Register before starting, so that the handler also reports the existing members.
     @node.on_event(kinds=(bruit.MemberJoined, bruit.MemberDead, bruit.MemberLeft))
     def report(event):
         print(f"* {event.member.name} is {event.member.state}", flush=True)

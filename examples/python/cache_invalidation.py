@@ -1,4 +1,4 @@
-"""Web workers that keep what they read from a database, and never serve what another worker has changed since.
+"""Cache invalidation across web workers: a write at one worker invalidates that item in every worker's cache.
 
 pip install fastapi uvicorn
 python cache_invalidation.py items.db 8001 127.0.0.1:7001
@@ -18,23 +18,23 @@ import uvicorn
 
 
 class Items:
-    """The items of the database, with a cache that all workers keep up to date."""
+    """A database table with a read-through cache that other workers can invalidate."""
 
     def __init__(self, path, changes):
         self.database = sqlite3.connect(path, isolation_level=None)
         self.database.execute("CREATE TABLE IF NOT EXISTS items (name TEXT PRIMARY KEY, text TEXT)")
-        # A shared map. Each change of an item gives its entry a higher version, and the value does not matter.
+        # A replicated map. Only the entries' versions matter: each write to an item increases its version.
         self.changes = changes
         self.cache = {}
 
     def version(self, name):
-        """This needs no network: the worker has a copy of the map."""
+        """Read the item's version from the local replica, without a network round trip."""
         change = self.changes.entry(name)
         return change.version if change else 0
 
     def read(self, name):
-        """The text of an item, and whether it was in the cache."""
-        # Before the database is read. If the item changes meanwhile, the cache has an old version.
+        """Return an item's text, and whether it came from the cache."""
+        # Read the version first, so that a concurrent write leaves the cached entry outdated rather than wrongly current.
         version = self.version(name)
         cached = self.cache.get(name)
         if cached is not None and cached[0] == version:
@@ -46,9 +46,9 @@ class Items:
 
     async def write(self, name, text):
         self.database.execute("REPLACE INTO items VALUES (?, ?)", [name, text])
-        # After the database: whoever sees the new version must find the new text.
+        # Invalidate after the database write, so that any worker that sees the new version reads the new text.
         change = self.changes.put(name, b"")
-        # So that the client finds its own change, whichever worker it asks next.
+        # Read-your-writes: wait up to a second for all workers, because the client's next request may go to any of them.
         with contextlib.suppress(TimeoutError):
             await change.wait("all", timeout=1)
 

@@ -1,4 +1,4 @@
-"""A chat with a history: whoever comes later reads what was said before, and nobody gets a line twice.
+"""A chat on an event log: members that join later see the history, and no line is delivered twice.
 
 python chat_history.py ann 127.0.0.1:7001
 python chat_history.py bob 127.0.0.1:7002 127.0.0.1:7001
@@ -12,7 +12,7 @@ import bruit.aio
 
 
 def show(event):
-    """Print a line. An answer never comes before the line that it answers."""
+    """Print a line. Causal ordering ensures that a reply never precedes the line that it answers."""
     if event.missing:
         print("* some lines are missing here", flush=True)
     said = time.strftime("%H:%M", time.localtime(event.created))
@@ -20,7 +20,7 @@ def show(event):
 
 
 async def lines():
-    """The lines that the user types."""
+    """Yield lines from standard input."""
     loop = asyncio.get_running_loop()
     while line := await loop.run_in_executor(None, sys.stdin.readline):
         yield line.strip()
@@ -31,7 +31,7 @@ async def main(name, bind, *seeds):
         await node.settled(timeout=10)
         print(f"* {name} at {node.address}", flush=True)
         chat = node.log("chat")
-        # First what was said before, and then what the others say.
+        # Replays the history, then follows new lines.
         chat.on_event(show)
         async for line in lines():
             await chat.append(line.encode())

@@ -1,6 +1,6 @@
-"""Copies files of any size to another member, by byte streams.
+"""Copies files of any size to another member over byte streams.
 
-python copy_files.py keep FOLDER 127.0.0.1:7001        keeps in a folder what it gets, until its standard input ends
+python copy_files.py keep DIRECTORY 127.0.0.1:7001     receives files into a directory, until standard input closes
 python copy_files.py send 127.0.0.1:7001 FILE...       sends files to that member
 """
 
@@ -13,12 +13,12 @@ import bruit
 
 
 def keep(folder, bind):
-    """Keep each file under its own name. A file appears when it is complete."""
+    """Receive files. Each appears under its own name only once it is complete."""
     kept = pathlib.Path(folder)
 
     def take(stream):
         with stream:
-            # A name may come from anywhere. Only its last part counts.
+            # The name is untrusted input, so use only its last path component.
             target = kept / pathlib.PurePath(stream.read_message(limit=1000).decode()).name
             part = target.with_name(f".{target.name}.part")
             with part.open("wb") as file:
@@ -28,7 +28,7 @@ def keep(folder, bind):
             print(f"{target.name} from {stream.peer}", flush=True)
 
     with bruit.Node("keeper", bind=bind) as node:
-        # Each file has a thread of its own, so that a slow sender delays nobody.
+        # Use one thread per file, so that a slow sender does not block the others.
         node.on_stream("file", lambda stream: threading.Thread(target=take, args=(stream,)).start())
         print(f"keeper at {node.address}", flush=True)
         sys.stdin.read()
@@ -38,7 +38,7 @@ def send(keeper, *files):
     with bruit.Node(bind="127.0.0.1:0", seeds=[keeper]) as node:
         node.settled(timeout=10)
         for path in files:
-            # An exception in this block reaches the other side as an error, so half a file never looks complete.
+            # An exception in this block reaches the receiver as an error, so a partial file never looks complete.
             with node.open_stream("keeper", "file", timeout=30) as stream, open(path, "rb") as file:
                 stream.write_message(pathlib.PurePath(path).name.encode())
                 shutil.copyfileobj(file, stream)

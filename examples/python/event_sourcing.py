@@ -1,10 +1,10 @@
-"""Accounts whose balances follow from events. Every member has all events, and computes the balances itself.
+"""Event sourcing: every member replicates the log of transactions, and computes the account balances from it.
 
 python event_sourcing.py a 127.0.0.1:7001 a.json
 python event_sourcing.py b 127.0.0.1:7002 b.json 127.0.0.1:7001
 
-Type "ann 50" to pay in, "ann -20" to pay out, and "balances" to see them. The file has a snapshot, from which the program goes on
-when it is started again.
+Type "ann 50" to deposit, "ann -20" to withdraw, and "balances" to list the balances. The JSON file holds a snapshot, from which
+the program resumes after a restart.
 """
 
 import sys
@@ -21,7 +21,7 @@ class Booked:
 
 
 def book(balances, event, accounts):
-    """Apply one event. Events of other programs, which this one does not know, change nothing."""
+    """Apply one event, ignoring event types that this program does not know."""
     booked = accounts.value(event)
     if booked is not None:
         balances[booked.account] = balances.get(booked.account, 0) + booked.amount
@@ -36,7 +36,7 @@ def main(name, bind, path, *seeds):
         for line in sys.stdin:
             account, _, amount = line.strip().partition(" ")
             if amount:
-                # Two members may pay out at the same time. Whoever must not overdraw needs a lock.
+                # Two members can withdraw concurrently. To prevent overdrafts, you need a lock.
                 accounts.append(Booked(account, int(amount))).wait("majority", timeout=10)
             balances.catch_up()
             print(f"balances: {balances.state}", flush=True)

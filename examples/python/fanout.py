@@ -1,9 +1,9 @@
-"""Workers that other programs find by the tag role=worker. These programs need the address of one member only.
+"""Service discovery and fan-out: clients find workers by the tag role=worker, given the address of any one member.
 
 python fanout.py work w1 127.0.0.1:7001
 python fanout.py work w2 127.0.0.1:7002 127.0.0.1:7001
-python fanout.py ask 127.0.0.1:7001              asks all workers how many jobs they have, and gives a job to the least busy one
-python fanout.py tell 127.0.0.1:7001 pause       sends an order to all workers, and prints for which of them it is queued
+python fanout.py ask 127.0.0.1:7001              queries every worker's load, and sends a job to the least busy one
+python fanout.py tell 127.0.0.1:7001 pause       sends a command to all workers, and prints the result for each
 """
 
 import contextlib
@@ -15,7 +15,7 @@ WORKERS = "role=worker"
 
 
 def work(name, bind, *seeds):
-    """Run a worker until its standard input ends."""
+    """Run a worker until standard input closes."""
     jobs = []
     with bruit.Node(name, bind=bind, seeds=seeds, meta={"role": "worker"}) as node:
 
@@ -38,14 +38,14 @@ def work(name, bind, *seeds):
 
 @contextlib.contextmanager
 def joined(seed):
-    """A node that lists all members, because it waits until its first view is complete. Its end delivers what it has sent."""
+    """Yield a node with a complete membership view. On exit it leaves gracefully, which delivers its queued messages."""
     with bruit.Node(bind="127.0.0.1:0", seeds=[seed]) as node:
         node.settled(timeout=10)
         yield node
 
 
 def ask(seed):
-    """Query all workers, and give a job to the one with the fewest jobs."""
+    """Query all workers, and send a job to the one with the fewest jobs."""
     with joined(seed) as node:
         busy = {}
         with node.query(b"", topic="load", tags=WORKERS, timeout=5, relay=1) as answers:
@@ -58,7 +58,7 @@ def ask(seed):
 
 
 def tell(seed, words):
-    """Send an order to all workers."""
+    """Send a command to all workers."""
     with joined(seed) as node:
         results = node.send_each(words.encode(), tag=WORKERS, topic="order", reliable=True)
         for name, sent in sorted(results.items()):

@@ -1,9 +1,9 @@
-"""Feature flags that all workers see at once. Any worker can change them, and there is no server.
+"""Feature flags in a replicated map. Any worker can change them, and there is no server.
 
 python flags.py 127.0.0.1:7001
 python flags.py 127.0.0.1:7002 127.0.0.1:7001
 
-Type "dark=on" to set a flag, "dark=on 60" to set it for a minute, and "dark=" to delete it.
+Type "dark=on" to set a flag, "dark=on 60" to set it with a TTL of 60 seconds, and "dark=" to delete it.
 """
 
 import sys
@@ -13,7 +13,7 @@ import bruit
 
 
 def follow(flags):
-    """Print each change, whoever made it. This ends when the node stops."""
+    """Print every change, local or remote, until the node stops."""
     for change in flags.watch():
         if change.value is None:
             print(f"{change.key} is gone", flush=True)
@@ -22,7 +22,7 @@ def follow(flags):
 
 
 def change(flags, line):
-    """Carry out one line: "name=value seconds"."""
+    """Apply one command of the form "name=value seconds"."""
     name, _, rest = line.partition("=")
     value, _, seconds = rest.partition(" ")
     if value:
@@ -32,7 +32,7 @@ def change(flags, line):
     else:
         return
     try:
-        # This worker has the change already, and the others get it without this call. It tells whether they have.
+        # The write is already applied locally and replicates regardless. Waiting only confirms that it has arrived.
         written.wait("all", timeout=5)
     except TimeoutError as error:
         print(error, file=sys.stderr)
@@ -40,7 +40,7 @@ def change(flags, line):
 
 def main(bind, *seeds):
     with bruit.Node(bind=bind, seeds=seeds) as node:
-        # A worker that has just started needs the flags before it does anything.
+        # Catch up with the other workers before doing any work.
         flags = node.map("flags").settled(timeout=10)
         print(f"{node.name} at {node.address}, flags: {sorted(flags)}", flush=True)
         threading.Thread(target=follow, args=(flags,)).start()

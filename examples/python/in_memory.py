@@ -1,8 +1,8 @@
-"""A cluster without a network: the program carries the packets of its nodes, and can cut and heal their connection.
+"""A custom transport: the program carries its nodes' packets in memory, and can partition and heal the cluster.
 
 python in_memory.py
 
-Tests of a program can do the same. Over a serial line or a message bus, `send` writes the packet there, and the other side calls
+You can do the same in tests. For a serial line or a message bus, have `send` write the packet there and have the receiver call
 `deliver`.
 """
 
@@ -12,7 +12,7 @@ import bruit
 
 
 class Memory:
-    """Connects nodes of this process. Nobody listens at their addresses, which only tell them apart."""
+    """Connects nodes within this process. Their addresses are only identifiers; nothing listens on them."""
 
     def __init__(self):
         self.nodes = {}
@@ -24,7 +24,7 @@ class Memory:
         def send(to, packet):
             receiver = self.nodes.get(to)
             if receiver is not None and not self.is_cut:
-                with contextlib.suppress(bruit.StateError):  # It has left, so the packet is lost.
+                with contextlib.suppress(bruit.StateError):  # The receiver has left, so drop the packet.
                     receiver.deliver(address, packet)
 
         node = bruit.Node(

@@ -1,13 +1,13 @@
-"""A nightly job that runs once, however many workers are there: the others wait, and see that it is done.
+"""Runs a nightly job on only one of several workers. The others wait for the lock, then find the recorded result.
 
-A majority of the workers a, b and c decides, so start at least two of them. If the worker that runs the job dies, another one
-begins it again.
+The lock needs a majority of the workers a, b and c, so start at least two of them. If the worker that is running the job dies,
+another one starts it again.
 
 python run_once.py a 127.0.0.1:7001
 python run_once.py b 127.0.0.1:7002 127.0.0.1:7001
 python run_once.py c 127.0.0.1:7003 127.0.0.1:7001
 
-Type a date to run the job of that day.
+Type a date to run that day's job.
 """
 
 import sys
@@ -16,19 +16,19 @@ import bruit
 
 
 def report(day, fence):
-    """The job. Whatever it writes to must refuse a fence that is lower than one it has seen."""
+    """The job. Any store that it writes to must reject a fencing token lower than one it has already seen."""
     return f"report of {day}, number {fence}"
 
 
 def run_once(node, day):
-    """Run the job unless another worker has. Returns its result and the worker that ran it."""
+    """Run the job unless another worker already has. Returns the result and the worker that ran it."""
     done = node.agreed("done")
     with node.lock("nightly", timeout=60) as lock:
-        # The worker that had the lock before may have written just now.
+        # Refresh, because the previous lock holder may have just recorded a result.
         entry = done.refresh(timeout=10).entry(day)
         if entry is None:
             result = report(day, lock.fence)
-            # If this worker was stopped meanwhile and another one has run the job, this raises a ChangedError.
+            # Compare-and-swap: raises ChangedError if this worker was paused and another one ran the job meanwhile.
             done.put(day, result, if_version=0)
             entry = done.refresh(timeout=10).entry(day)
     return entry.value.decode(), entry.member

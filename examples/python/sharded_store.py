@@ -1,10 +1,10 @@
-"""A store that is spread over many processes. Each key is at two of them, and each process knows at which.
+"""A sharded key-value store. Consistent hashing assigns each key to two processes.
 
 python sharded_store.py a 127.0.0.1:7001
 python sharded_store.py b 127.0.0.1:7002 127.0.0.1:7001
 python sharded_store.py c 127.0.0.1:7003 127.0.0.1:7001
 
-Type `color=blue` in one, and `color` in another. Kill a process that has the color, and ask again.
+Type `color=blue` in one process and `color` in another. Then kill one of the key's owners, and ask again.
 """
 
 import sys
@@ -21,7 +21,7 @@ class Store:
         node.on_message("put", self.take)
         node.on_message("move", self.take)
         node.on_message("get", lambda message: self.items.get(message.data, b""))
-        # `share` runs once for each member that joins or leaves.
+        # Rebalance whenever a member joins or leaves.
         node.group("store", joined=self.share, left=self.share)
 
     def owners(self, key):
@@ -35,7 +35,7 @@ class Store:
 
     def get(self, key):
         for owner in self.owners(key):
-            # The first may have joined a moment ago, and not have the key yet.
+            # The first owner may have just joined, and not have the key yet.
             if value := self.node.request(owner, key, topic="get").data:
                 return value
         return b"?"
@@ -45,12 +45,12 @@ class Store:
         if message.topic == "put":
             self.items[key] = value
         else:
-            # It may have been written anew while it was on its way.
+            # Do not overwrite a newer value that was written while this one was in transit.
             self.items.setdefault(key, value)
         return b"ok"
 
     def share(self, member):
-        """Give each item to those that own it now."""
+        """Rebalance: send each item to its current owners."""
         for key, value in list(self.items.items()):
             owners = self.owners(key)
             for owner in owners:

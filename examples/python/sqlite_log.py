@@ -1,7 +1,7 @@
-"""Events in a database that the program has anyway: a store for event logs in SQLite.
+"""A custom event log store that keeps events in the application's SQLite database.
 
-python sqlite_log.py events.db hello     adds an event, and prints what is new
-python sqlite_log.py events.db again     prints "again" only
+python sqlite_log.py events.db hello     appends an event, and prints the unread events
+python sqlite_log.py events.db again     prints only "again"
 """
 
 import sqlite3
@@ -10,22 +10,22 @@ import threading
 
 import bruit
 
-# Positions have 64 bits without a sign. SQLite has a sign, so half of them are below 0 there. The order stays.
+# Positions are unsigned 64-bit integers, but SQLite's are signed. Subtracting this offset preserves their order.
 HALF = 1 << 63
 
 
 class SqliteStore(bruit.LogStore):
-    """The records of a log by their position, and its values by name."""
+    """Stores a log's records by position, and its values by name."""
 
     def __init__(self, path):
         self.db = sqlite3.connect(path, check_same_thread=False, isolation_level=None)
-        self.lock = threading.Lock()  # one connection serves all threads
+        self.lock = threading.Lock()  # All threads share one connection.
         self.db.execute("PRAGMA synchronous = FULL")
         self.db.execute("CREATE TABLE IF NOT EXISTS records (position INTEGER PRIMARY KEY, data BLOB NOT NULL)")
         self.db.execute("CREATE TABLE IF NOT EXISTS kept (name TEXT PRIMARY KEY, value BLOB NOT NULL)")
 
     def change(self, *statements):
-        """Several changes together: all of them, or none."""
+        """Run several statements in one transaction."""
         with self.lock:
             self.db.execute("BEGIN IMMEDIATE")
             try:
@@ -46,7 +46,7 @@ class SqliteStore(bruit.LogStore):
         return (end, end) if first is None else (first + HALF, max(last + HALF + 1, end))
 
     def append(self, position, records):
-        # The end outlives the records, because positions must not be used again.
+        # Store the end separately: positions must never be reused, even after their records are deleted.
         end = position + len(records)
         self.change(
             ("INSERT INTO records VALUES (?, ?)", [(position + n - HALF, data) for n, data in enumerate(records)]),

@@ -1,4 +1,4 @@
-//! What happens in an event log, and the results of exchanges, as Python objects. `bruit._exchange` makes the public classes of them.
+//! Event log activity and exchange results. `bruit._exchange` wraps them in the public classes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,10 +14,10 @@ use crate::log_event::{Bell, RawEvent, raw_event};
 use crate::owner::Owner;
 use crate::wait::{SLICE, seconds};
 
-/// Received, sent, seconds, and the other member.
+/// (received, sent, seconds, peer)
 pub type RawExchange = (u64, u64, f64, String);
 
-/// The event, the member that sent it and when; or the exchange and its error; or how many were missed.
+/// One of: an event with its sender and arrival time, an exchange with its error, or a count of missed items.
 type RawActivity<'py> = (Option<RawEvent<'py>>, Option<(String, f64)>, Option<(RawExchange, Option<Py<PyAny>>)>, u64);
 
 fn raw_exchange(done: &Exchange) -> RawExchange {
@@ -39,7 +39,7 @@ pub fn choice(name: &str) -> PyResult<Choice> {
 
 type ExchangedFn = Box<dyn FnOnce(Result<Exchange>) + Send>;
 
-/// Waits for the result of an exchange, so that Ctrl-C interrupts it.
+/// Waits for the result of an exchange. Ctrl-C interrupts the wait.
 pub fn exchange(
     py: Python<'_>,
     timeout: Option<f64>,
@@ -56,21 +56,21 @@ pub fn exchange(
         match next {
             Ok(result) => return result.map(|done| raw_exchange(&done)).or_raise(),
             Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => {
-                return Err(error(Code::Canceled, "the node was stopped, or this was closed meanwhile"));
+                return Err(error(Code::Canceled, "the node was stopped, or the collection or log was closed"));
             }
             Err(_) if left > SLICE => py.check_signals().inspect_err(|_| stop(id))?,
             Err(_) => {
                 stop(id);
                 return Err(error(
                     Code::Timeout,
-                    "the exchange has begun, and what is missing comes in the background",
+                    "the exchange did not finish in time; it continues in the background",
                 ));
             }
         }
     }
 }
 
-/// The event loop that waits for an exchange.
+/// The event loop that is waiting for an exchange.
 struct Caller(Option<(Arc<Come>, u64)>);
 
 impl Caller {
@@ -88,17 +88,17 @@ impl Caller {
 
 impl Drop for Caller {
     fn drop(&mut self) {
-        self.end(Err(Error::new(Code::Canceled, "the node was stopped, or this was closed meanwhile")));
+        self.end(Err(Error::new(Code::Canceled, "the node was stopped, or the collection or log was closed")));
     }
 }
 
-/// For [`exchange`] in event loops: `arrivals` gets `token` with the result as bytes, or with an exception.
+/// The event loop version of [`exchange`]: `arrivals` gets `token` with the encoded result or an exception.
 pub fn tell(arrivals: &Bound<'_, Arrivals>, token: u64) -> ExchangedFn {
     let mut caller = Caller(Some((arrivals.get().come().clone(), token)));
     Box::new(move |result| caller.end(result))
 }
 
-/// Reads what happens in a log, for one reader: a thread or an event loop.
+/// A log's activity feed, for a single reader: a thread or an event loop.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct LogActivity {
     /// None only while it is being dropped.
@@ -157,7 +157,7 @@ impl Drop for LogActivity {
 
 #[pymethods]
 impl LogActivity {
-    /// What happened next, or None if there is nothing.
+    /// Returns the next item, or None if there is none yet.
     fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<RawActivity<'py>>> {
         self.owner.check()?;
         Ok(self.pop(py).or_else(|| {
@@ -166,20 +166,20 @@ impl LogActivity {
         }))
     }
 
-    /// From now on, `arrivals` gets `token` when something happens after `try_next` has found nothing, and when this has ended.
+    /// Signals `token` on `arrivals` when an item arrives after `try_next` found none, or when the feed ends.
     fn ring(&self, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
         self.owner.check()?;
         self.bell.event_loop.set(arrivals.get(), token);
-        // There may be something already.
+        // An item may already be queued.
         self.bell.ring();
         Ok(())
     }
 
-    /// What happened next. None after `timeout` seconds (None: wait for ever), or when this has ended.
+    /// Returns the next item, or None after `timeout` seconds (None waits forever) or at the end of the feed.
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<RawActivity<'py>>> {
         let until = seconds(timeout)?.map(|time| Instant::now() + time);
         loop {
-            // Before the look, so that nothing is overlooked that came before the end.
+            // Check before popping, so that an item that arrived just before the end is not missed.
             let has_ended = self.ended()?;
             let next = self.pop(py);
             let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
@@ -191,14 +191,14 @@ impl LogActivity {
         }
     }
 
-    /// Ends the reader, and wakes those that wait for it.
+    /// Closes the reader and wakes its waiters.
     fn close(&self, py: Python<'_>) {
         if !self.owner.is_forked() {
             py.detach(|| self.reader().close());
         }
     }
 
-    /// Is this closed, or is the log closed, or has the node stopped?
+    /// True if the reader or the log is closed, or the node has stopped.
     #[getter]
     fn ended(&self) -> PyResult<bool> {
         self.owner.check()?;

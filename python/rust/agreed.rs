@@ -1,5 +1,5 @@
-//! Keys that a majority of voters decides about, and claims of them, as Python objects. `bruit._agreement` makes the public classes
-//! of them, and converts keys and values to bytes.
+//! Consensus-backed keys and claims on them. `bruit._agreement` wraps them in the public classes, and converts keys and values to
+//! bytes.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
@@ -45,7 +45,7 @@ impl Agreed {
     }
 }
 
-/// (key, value or None, version, member that wrote the value, members that hold the key and their fences, is the value old)
+/// (key, value or None, version, writer, holders with their fencing tokens, `is_old`)
 type RawEntry<'py> = (Bound<'py, PyBytes>, Option<Bound<'py, PyBytes>>, u64, Option<String>, Vec<(String, u64)>, bool);
 
 fn raw<'py>(py: Python<'py>, entry: &AgreedEntry) -> RawEntry<'py> {
@@ -64,7 +64,7 @@ type RawWrite = (Vec<u8>, Option<Vec<u8>>, Option<u64>);
 
 #[pymethods]
 impl Agreed {
-    /// Claims a key and returns at once.
+    /// Submits a claim on a key, without waiting for the grant.
     fn claim(&self, py: Python<'_>, key: &[u8], permits: u32, priority: u32, waits: bool) -> PyResult<Claim> {
         let keys = self.keys()?;
         let claimed = py.detach(|| keys.claim(key, engine::Claim { permits, priority, waits })).or_raise()?;
@@ -72,7 +72,7 @@ impl Agreed {
         Ok(Claim { claimed, lost: OnceLock::new(), owner: self.owner.clone() })
     }
 
-    /// Writes all keys or none. The result is the version of the last one.
+    /// Writes the keys atomically. The result is the version of the last one.
     fn write(&self, writes: Vec<RawWrite>, timeout: Option<f64>) -> PyResult<Pending> {
         let (keys, wait) = (self.keys()?.clone(), wait(timeout)?);
         Pending::spawn(move || {
@@ -113,12 +113,12 @@ impl Agreed {
     }
 }
 
-/// A claim of a key. It ends when it is released or dropped, so `bruit._agreement` keeps a reference to it until its release.
+/// A claim on a key. Dropping it releases it, so `bruit._agreement` holds a reference until the explicit release.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Claim {
-    /// None after it was given back. A thread that waits for the claim has a reference of its own.
+    /// None after release. A thread that waits for the claim holds its own reference.
     claimed: Arc<Mutex<Option<Arc<Claimed>>>>,
-    /// Why it was lost. It stays so, because the program may have stopped its work.
+    /// Why the claim was lost. The loss is permanent, because the application may already have stopped its work.
     lost: OnceLock<Error>,
     owner: Arc<Owner>,
 }
@@ -133,10 +133,10 @@ impl Drop for Claim {
 
 fn of(claimed: &Mutex<Option<Arc<Claimed>>>) -> Result<Arc<Claimed>> {
     let claimed = claimed.lock().expect("no thread panics under this lock").clone();
-    claimed.ok_or_else(|| Error::new(Code::State, "it was given back"))
+    claimed.ok_or_else(|| Error::new(Code::State, "the claim has been released"))
 }
 
-/// Waits for a slice of the time. None: it is not granted yet, and there is time left.
+/// Waits for one time slice. Returns None if the claim is not granted yet and time remains.
 fn slice(claimed: &Claimed, until: Option<Instant>) -> Option<Result<u64>> {
     let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
     match claimed.wait(Wait::For(left.min(SLICE))) {
@@ -147,7 +147,7 @@ fn slice(claimed: &Claimed, until: Option<Instant>) -> Option<Result<u64>> {
 
 #[pymethods]
 impl Claim {
-    /// The fence. `LostError`: the claim is over; `BusyError`: it is not granted yet.
+    /// Returns the fencing token. Raises `LostError` if the claim is lost, or `BusyError` if it is not granted yet.
     fn check(&self) -> PyResult<u64> {
         self.owner.check()?;
         if let Some(lost) = self.lost.get() {
@@ -160,7 +160,7 @@ impl Claim {
         checked.or_raise()
     }
 
-    /// Waits until it is granted, and returns the fence.
+    /// Waits for the grant and returns the fencing token.
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<u64> {
         self.owner.check()?;
         let until = seconds(timeout)?.map(|time| Instant::now() + time);
@@ -173,7 +173,7 @@ impl Claim {
         }
     }
 
-    /// The same, for event loops. The thread ends soon after `release`.
+    /// The event loop version of `wait`. Its thread exits soon after `release`.
     fn wait_start(&self, timeout: Option<f64>) -> PyResult<Pending> {
         self.owner.check()?;
         let (until, claimed) = (seconds(timeout)?.map(|time| Instant::now() + time), self.claimed.clone());
@@ -186,14 +186,14 @@ impl Claim {
         })
     }
 
-    /// Gives the key to another member that waits for it.
+    /// Transfers the key to another member that is waiting for it.
     fn hand_over(&self, to: String, timeout: Option<f64>) -> PyResult<Pending> {
         self.owner.check()?;
         let (claimed, wait) = (of(&self.claimed).or_raise()?, wait(timeout)?);
         Pending::spawn(move || claimed.hand_over(&to, wait).map(|()| 0))
     }
 
-    /// Gives the key back, or waits no longer. Returns at once.
+    /// Releases the key or withdraws the pending claim, without blocking.
     fn release(&self, py: Python<'_>) -> PyResult<()> {
         self.owner.check()?;
         py.detach(|| {
@@ -227,7 +227,7 @@ impl Work {
         }
     }
 
-    /// The work has ended. A second call does nothing.
+    /// Marks the work as finished. Idempotent.
     fn release(&self, py: Python<'_>) {
         if !self.1.is_forked() {
             py.detach(|| drop(self.0.lock().expect("no thread panics under this lock").take()));
@@ -238,7 +238,7 @@ impl Work {
 /// A key and its entry, or None if it is gone.
 type Change = (Vec<u8>, Option<AgreedEntry>);
 
-/// The keys that are there, and then the changes of agreed keys, for one reader: a thread or an event loop.
+/// Yields the existing agreed keys and then their changes, for a single reader: a thread or an event loop.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct AgreedWatch {
     reading: Arc<Reading>,
@@ -248,15 +248,15 @@ pub struct AgreedWatch {
 struct Reading {
     watch: runtime::AgreedWatch,
     state: Mutex<State>,
-    /// Something of `state` has changed.
+    /// Notified whenever `state` changes.
     changed: Condvar,
     ringer: Ringer,
 }
 
 struct State {
-    /// What comes next. The thread for event loops adds one change, and then waits until it was taken.
+    /// Pending changes. The helper thread adds one, then waits until it is taken.
     next: VecDeque<Change>,
-    /// An event loop reads, so a thread waits for it.
+    /// True if an event loop reads the watch, so a helper thread waits on its behalf.
     has_thread: bool,
     is_closed: bool,
 }
@@ -278,7 +278,7 @@ impl Reading {
         self.ringer.ring();
     }
 
-    /// Waits for the next change itself, or for the thread that does.
+    /// Waits for the next change, either directly or through the helper thread.
     fn wait(&self, time: Duration) -> Option<Change> {
         let state = self.state();
         if state.is_closed {
@@ -299,7 +299,7 @@ impl Reading {
         }
     }
 
-    /// The thread for event loops. It ends soon after the watch.
+    /// The helper thread for event loops. It exits soon after the watch ends.
     fn run(&self) {
         loop {
             let full = |state: &mut State| !state.next.is_empty() && !state.is_closed;
@@ -340,7 +340,7 @@ fn shown<'py>(py: Python<'py>, (key, entry): Change) -> RawEntry<'py> {
 
 #[pymethods]
 impl AgreedWatch {
-    /// The next change, or None if there is none.
+    /// Returns the next change, or None if there is none yet.
     fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<RawEntry<'py>>> {
         self.owner.check()?;
         let reading = &self.reading;
@@ -354,7 +354,7 @@ impl AgreedWatch {
         Ok(next.map(|next| shown(py, next)))
     }
 
-    /// From now on, `arrivals` gets `token` when a change arrives after `try_next` has found none, and when the watch has ended.
+    /// Signals `token` on `arrivals` when a change arrives after `try_next` found none, or when the watch ends.
     fn ring(&self, py: Python<'_>, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
         self.owner.check()?;
         let (reading, arrivals) = (&self.reading, arrivals.get());
@@ -375,7 +375,7 @@ impl AgreedWatch {
         .or_raise()
     }
 
-    /// The next change. None after `timeout` seconds (None: wait for ever), or when the watch has ended.
+    /// Returns the next change, or None after `timeout` seconds (None waits forever) or at the end of the watch.
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<RawEntry<'py>>> {
         self.owner.check()?;
         let (reading, until) = (&self.reading, seconds(timeout)?.map(|time| Instant::now() + time));
@@ -389,14 +389,14 @@ impl AgreedWatch {
         }
     }
 
-    /// Ends the watch. Its reader returns soon.
+    /// Closes the watch. Its reader returns shortly.
     fn close(&self, py: Python<'_>) {
         if !self.owner.is_forked() {
             py.detach(|| self.reading.close());
         }
     }
 
-    /// Is the watch closed, or has the node stopped?
+    /// True if the watch is closed or the node has stopped.
     #[getter]
     fn ended(&self) -> PyResult<bool> {
         self.owner.check()?;

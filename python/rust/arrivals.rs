@@ -1,7 +1,6 @@
-//! Wakes an event loop through one descriptor that the loop watches. It brings the answers to the loop's requests, and tells
-//! which of the loop's queues have items.
+//! Wakes an event loop through a single file descriptor, to deliver replies and signal which queues are readable.
 //!
-//! With a descriptor for each queue, a program with one handler for each of many topics would run out of descriptors.
+//! With one descriptor per queue, a program with handlers for many topics would run out of descriptors.
 
 use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
@@ -23,8 +22,7 @@ pub struct Arrivals {
 }
 
 pub struct Come {
-    /// The number of a waiter of the event loop, and an answer. Without an answer, a queue has items, or what the waiter waits for
-    /// is there.
+    /// Waiter tokens with their replies. None means that a queue is readable or that the awaited condition holds.
     new: Mutex<Vec<(u64, Option<Result<Body>>)>>,
     notify: UnixStream,
 }
@@ -40,13 +38,13 @@ impl Come {
         let mut new = self.new.lock().expect("no thread panics under this lock");
         new.push((token, answer));
         if new.len() == 1 {
-            // An error means that the pipe is full. Then it is readable anyway.
+            // The write fails only if the pipe is full, in which case it is readable anyway.
             let _ = (&self.notify).write(&[1]);
         }
     }
 }
 
-/// Tells an event loop that a queue has items. It tells so once, and again only after the reader has found the queue empty.
+/// Signals an event loop that a queue is readable. Edge-triggered: it fires again only after the reader drains the queue.
 #[derive(Default)]
 pub struct Ringer {
     to: Mutex<Option<(Arc<Come>, u64)>>,
@@ -67,7 +65,7 @@ impl Ringer {
         }
     }
 
-    /// The reader has to look at the queue once more after this.
+    /// The reader must check the queue once more after this.
     pub fn rearm(&self) {
         self.has_rung.store(false, SeqCst);
     }
@@ -82,13 +80,13 @@ impl Arrivals {
             notify.set_nonblocking(true)?;
             Ok((ready, notify))
         });
-        let (ready, notify) = pair.map_err(|e| exception(&Error::io("cannot make a socket pair", &e)))?;
+        let (ready, notify) = pair.map_err(|e| exception(&Error::io("cannot create a socket pair", &e)))?;
         Ok(Arrivals { come: Arc::new(Come { new: Mutex::default(), notify }), ready })
     }
 
-    /// Takes all arrivals: the number of each waiter, and the bytes or the exception of its answer, or None for a queue.
+    /// Takes all arrivals: each waiter's token, with the reply's bytes or exception, or None for a queue.
     fn take<'py>(&self, py: Python<'py>) -> Vec<(u64, Option<Bound<'py, PyAny>>)> {
-        // The pipe is emptied first: an arrival after that writes to it again.
+        // Drain the pipe first, so that any later arrival makes it readable again.
         let _ = (&self.ready).read(&mut [0; 64]);
         let new = std::mem::take(&mut *self.come.new.lock().expect("no thread panics under this lock"));
         let converted = |answer: Result<Body>| match answer {

@@ -1,8 +1,7 @@
-//! Maps, sets and counters that members share, as Python objects. `bruit._collections` makes the public classes of them.
+//! Replicated maps, sets and counters. `bruit._collections` wraps them in the public classes.
 //!
-//! A call for one key keeps the interpreter's lock. It takes less than a microsecond, or a few if it writes, and it waits for no
-//! thread that needs this lock. Releasing the lock and taking it again would cost more, and would take milliseconds while another
-//! thread computes. Calls that wait, or that read all keys, do release it.
+//! Single-key calls keep the GIL. They are very short and never wait for a thread that needs it, whereas releasing and
+//! reacquiring the GIL can take milliseconds while another thread is computing. Calls that block or read all keys release it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::*};
@@ -25,11 +24,11 @@ use crate::pending::Pending;
 use crate::wait::{SLICE, seconds, wait};
 use crate::watch::{RawEntry, Watch, key_text, raw_entry, shown, value_bytes};
 
-/// A collection that a node has open. The node and all Python objects for the collection share it.
+/// An open collection, shared by the node and all Python objects that refer to it.
 struct Opened {
     /// None only while it is being dropped.
     collection: Option<runtime::Collection>,
-    /// What was there could still be read. But it gets old, and nothing would say so.
+    /// Makes reads fail after a close. They would otherwise return stale data silently.
     is_closed: AtomicBool,
     owner: Arc<Owner>,
 }
@@ -57,23 +56,23 @@ impl Drop for Opened {
     }
 }
 
-/// What all kinds have in common. Methods with an underscore are for the package.
+/// The base class of all collection kinds. Methods with a leading underscore are internal to the package.
 #[pyclass(frozen, subclass, module = "bruit._native")]
 pub struct Collection(Arc<Opened>, Inside);
 
-/// What all keys of this object begin with in the collection: it is a value of a map of collections. Mostly nothing.
+/// The key prefix of a nested collection within its parent. Empty at the top level.
 type Inside = Arc<[u8]>;
 
-/// A map reads bytes.
+/// A map with bytes values.
 #[pyclass(frozen, subclass, mapping, extends = Collection, module = "bruit._native")]
 pub struct Map;
 
-/// Counters read numbers. A key that nobody has added to is 0.
+/// Counters by key. An unused key reads as 0.
 #[pyclass(frozen, subclass, mapping, extends = Collection, module = "bruit._native")]
 pub struct Counters;
 
 impl Collection {
-    /// For calls that do not look themselves whether this is a forked child.
+    /// Returns the collection, for calls that do not check for a fork themselves.
     pub fn checked(&self) -> PyResult<&runtime::Collection> {
         self.0.owner.check()?;
         self.0.collection()
@@ -83,7 +82,7 @@ impl Collection {
         Collection(self.0.clone(), self.1.clone())
     }
 
-    /// The bytes of a key in the collection.
+    /// Returns the full key, including any nesting prefix.
     fn key<'py>(&self, key: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
         let bytes = key_bytes(key)?;
         Ok(if self.1.is_empty() { bytes } else { PyBytes::new(key.py(), &[&*self.1, bytes.as_bytes()].concat()) })
@@ -93,7 +92,7 @@ impl Collection {
         self.0.collection.as_ref().expect("there until dropped").kind()
     }
 
-    /// Reads a key where it lies. `f` runs under the lock of the collection, so it must be short and must not call Python code.
+    /// Reads an entry in place. `f` runs under the collection's lock, so it must be short and must not call Python code.
     fn read<T>(&self, key: &Bound<'_, PyAny>, f: impl FnOnce(EntryView<'_>) -> T) -> PyResult<Option<T>> {
         let key = self.key(key)?;
         self.0.collection()?.read(key.as_bytes(), f).or_raise()
@@ -134,7 +133,7 @@ impl Collection {
 
 #[pymethods]
 impl Collection {
-    /// Another object for the same collection.
+    /// Creates another handle to the same collection.
     #[new]
     #[pyo3(signature = (same, *_others))]
     fn new(same: &Bound<'_, Collection>, _others: &Bound<'_, PyTuple>) -> Collection {
@@ -170,7 +169,7 @@ impl Collection {
     }
 
     fn _close(&self, py: Python<'_>) -> PyResult<()> {
-        // In a forked child the collection is the parent's.
+        // In a forked child, the collection belongs to the parent.
         if self.0.is_closed.swap(true, AcqRel) || self.0.owner.is_forked() {
             return Ok(());
         }
@@ -178,14 +177,14 @@ impl Collection {
         py.detach(|| collection.close()).or_raise()
     }
 
-    /// The keys with a prefix, in the order of their bytes.
+    /// Returns the keys that start with `prefix`, in byte order.
     fn _keys<'py>(&self, py: Python<'py>, prefix: &Bound<'_, PyAny>) -> PyResult<Bound<'py, PyList>> {
         let keys: PyResult<Vec<_>> =
             self.list(py, prefix)?.iter().map(|entry| key_text(py, &entry.key[self.1.len()..])).collect();
         PyList::new(py, keys?)
     }
 
-    /// The keys with a prefix, and their values.
+    /// Returns the keys that start with `prefix`, and their values.
     fn _items<'py>(&self, py: Python<'py>, prefix: &Bound<'_, PyAny>) -> PyResult<Bound<'py, PyDict>> {
         let (items, kind) = (PyDict::new(py), self.kind());
         for entry in self.list(py, prefix)? {
@@ -199,7 +198,7 @@ impl Collection {
         entry.map_or(Ok(None), |entry| raw_entry(py, self.kind(), self.1.len(), Change::Put(entry)))
     }
 
-    /// All values that members wrote to a key at the same time, the newest first.
+    /// Returns all concurrently written values of a key, newest first.
     fn _siblings<'py>(&self, py: Python<'py>, key: &Bound<'_, PyAny>) -> PyResult<Vec<Bound<'py, PyBytes>>> {
         let key = self.key(key)?;
         let found = self.0.collection()?.siblings(key.as_bytes()).or_raise()?;
@@ -233,13 +232,13 @@ impl Collection {
         self.0.collection()?.add(key.as_bytes(), number).or_raise()
     }
 
-    /// None: there was nothing to delete.
+    /// Returns None if there was nothing to delete.
     fn _delete(&self, key: &Bound<'_, PyAny>) -> PyResult<Option<u64>> {
         let key = self.key(key)?;
         self.0.collection()?.delete(key.as_bytes()).or_raise()
     }
 
-    /// Deletes all keys of this object in one write. None: there was nothing to delete.
+    /// Deletes all of this object's keys in one write. Returns None if there was nothing to delete.
     fn _delete_all(&self, py: Python<'_>) -> PyResult<Option<u64>> {
         let collection = self.0.collection()?;
         if self.__len__()? == 0 {
@@ -248,14 +247,14 @@ impl Collection {
         py.detach(|| collection.write_all(&[Write::new(&self.1, Operation::DeleteAll)])).map(Some).or_raise()
     }
 
-    /// A value of a map of collections.
+    /// Returns the nested collection under `outer`.
     fn _inside(&self, outer: &Bound<'_, PyAny>) -> PyResult<Collection> {
         self.checked()?;
         let inside = [&*self.1, &nested::prefix(key_bytes(outer)?.as_bytes())].concat();
         Ok(Collection(self.0.clone(), inside.into()))
     }
 
-    /// The keys of a map of collections.
+    /// Returns the outer keys of a map of collections.
     fn _outer_keys<'py>(&self, py: Python<'py>) -> PyResult<Vec<Bound<'py, PyString>>> {
         let collection = self.checked()?;
         let outer = |entry: EntryView<'_>| nested::split(&entry.key[self.1.len()..]).map(|(outer, _)| outer);
@@ -265,7 +264,7 @@ impl Collection {
         keys.iter().map(|key| key_text(py, key)).collect()
     }
 
-    /// Waits until `others` other members have a write: a number, -1 for a majority, or -2 for all.
+    /// Waits for `others` members to acknowledge a write: a count, -1 for a majority, or -2 for all.
     fn _wait(&self, py: Python<'_>, write: u64, others: i64, timeout: Option<f64>) -> PyResult<()> {
         let (others, collection) = (copies(others), self.0.collection()?);
         let until = seconds(timeout)?.map(|time| Instant::now() + time);
@@ -278,8 +277,8 @@ impl Collection {
         }
     }
 
-    /// The same, for event loops: `arrivals` gets `token` when they have it, or with an exception if the wait has ended. Returns a
-    /// number for `_stop_waiting`, or None if they have it already.
+    /// The event loop version of `_wait`: `arrivals` gets `token` on acknowledgement, or with an exception if the wait is
+    /// aborted. Returns an ID for `_stop_waiting`, or None if the write is already acknowledged.
     fn _wait_start(
         &self,
         py: Python<'_>,
@@ -299,13 +298,13 @@ impl Collection {
         }
     }
 
-    /// Compares with another member, and returns what came of it.
+    /// Runs an anti-entropy exchange with a member and returns the result.
     fn _exchange(&self, py: Python<'_>, member: Option<&str>, timeout: Option<f64>) -> PyResult<RawExchange> {
         let collection = self.checked()?;
         exchange(py, timeout, |f| collection.exchange_start(member, f), |id| collection.stop_exchange(id))
     }
 
-    /// The same for event loops: `arrivals` gets `token` with the result as bytes. Returns a number for `_stop_exchange`.
+    /// The event loop version of `_exchange`: `arrivals` gets `token` with the result. Returns an ID for `_stop_exchange`.
     fn _exchange_start(
         &self,
         py: Python<'_>,
@@ -331,18 +330,18 @@ impl Collection {
     fn _settled(&self, timeout: Option<f64>) -> PyResult<Pending> {
         let (wait, collection) = (wait(timeout)?, self.0.collection()?.clone());
         Pending::spawn(move || {
-            // No key is that long, so the watch has nothing to tell but this.
+            // No key has such a long prefix, so the watch reports only that the replica is complete.
             let watch = collection.watch(&[0; KEY_MAX + 1], None)?;
             match watch.next(wait)? {
                 Some(_) => Ok(0),
                 None => {
-                    Err(Error::new(Code::Timeout, "not all that the other members have is here yet; it is on its way"))
+                    Err(Error::new(Code::Timeout, "the local replica has not caught up yet; replication continues"))
                 }
             }
         })
     }
 
-    /// `position`: the `position` of an earlier watch. `LostError`: it is not known any more.
+    /// `position` comes from an earlier watch. Raises `LostError` if it has expired.
     fn _watch(&self, py: Python<'_>, prefix: &Bound<'_, PyAny>, position: Option<u64>) -> PyResult<Watch> {
         let (prefix, collection) = (self.key(prefix)?, self.0.collection()?);
         let prefix = prefix.as_bytes();
@@ -351,8 +350,7 @@ impl Collection {
     }
 }
 
-/// The event loop that waits until other members have something. It is told once: when they have it, or when this object is
-/// dropped.
+/// An event loop that waits for acknowledgements. It is notified exactly once: on success, or when this is dropped.
 pub struct Waiter(Option<(Arc<Come>, u64)>);
 
 impl Waiter {
@@ -369,7 +367,7 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        self.end(Some(Error::new(Code::Canceled, "the node was stopped, or this was closed meanwhile")));
+        self.end(Some(Error::new(Code::Canceled, "the node was stopped, or the collection or log was closed")));
     }
 }
 
@@ -397,7 +395,7 @@ impl Map {
         }
     }
 
-    /// The value of a key, or `default` if there is none.
+    /// Return a key's value, or `default` if the key does not exist.
     #[pyo3(signature = (key, default = None, /))]
     fn get<'py>(
         this: &Bound<'py, Self>,
@@ -421,7 +419,7 @@ impl Counters {
         Ok(this.as_super().get().read(key, |entry| entry.number)?.unwrap_or(0))
     }
 
-    /// The number of a key, or `default` if nobody has added to it.
+    /// Return a key's count, or `default` if no member has added to it.
     #[pyo3(signature = (key, default = None, /))]
     fn get<'py>(
         this: &Bound<'py, Self>,
@@ -433,7 +431,7 @@ impl Counters {
     }
 }
 
-/// The bytes of a key that is given as `str` or `bytes`.
+/// Converts a `str` or `bytes` key to bytes.
 pub fn key_bytes<'py>(key: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
     if let Ok(text) = key.cast::<PyString>() {
         return text.encode_utf8().or_else(|_| surrogates_encoded(text));
@@ -441,7 +439,7 @@ pub fn key_bytes<'py>(key: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> 
     key.cast::<PyBytes>().cloned().map_err(|_| no_text(key, "key"))
 }
 
-/// The bytes of a value that is given as `str`, `bytes` or another object with a buffer.
+/// Converts a `str`, `bytes` or other buffer to bytes.
 fn written<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
     if let Ok(bytes) = value.cast::<PyBytes>() {
         return Ok(bytes.clone());

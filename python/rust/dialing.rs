@@ -1,7 +1,7 @@
-//! Passes addresses to a function of the Python program that connects to members, and takes the connections.
+//! Bridges the node's connection requests to a Python `dial` callback.
 //!
-//! The library asks on a thread that it has for such a call, and waits there. Threads of Python take the questions from a
-//! queue, and call the function.
+//! The node submits each request on a dedicated thread and blocks there. Python threads take requests from a queue and run the
+//! callback.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use pyo3::prelude::*;
 
-/// The questions of one node.
+/// One node's pending connection requests.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Dials(pub Arc<Desk>);
 
@@ -25,7 +25,7 @@ pub struct Desk {
 struct State {
     closed: bool,
     last: u64,
-    /// The number of each question, and the address to connect to.
+    /// The ID and target address of each request.
     waiting: VecDeque<(u64, String)>,
     askers: BTreeMap<u64, Sender<io::Result<OwnedFd>>>,
 }
@@ -35,7 +35,7 @@ impl Desk {
         self.state.lock().expect("no thread panics under this lock")
     }
 
-    /// Has the program connect, and waits for the connection.
+    /// Asks the application to connect, and waits for the connection.
     pub fn dial(&self, address: &str) -> io::Result<OwnedFd> {
         let over = || Err(io::Error::from(io::ErrorKind::TimedOut));
         let (answer, answered) = channel();
@@ -55,7 +55,7 @@ impl Desk {
 
     fn answer(&self, number: u64, connection: io::Result<OwnedFd>) {
         let asker = self.state().askers.remove(&number);
-        // Without an asker, or after an error, the node has ended.
+        // A missing requester or a send error means that the node has stopped.
         let _ = asker.map(|asker| asker.send(connection));
     }
 }
@@ -67,8 +67,8 @@ impl Dials {
         Dials(Arc::default())
     }
 
-    /// Waits for the next question, and returns its number and the address. None: there will be no more questions. It does
-    /// not check for signals, so call it on a thread of its own.
+    /// Waits for the next request and returns its ID and address, or None once closed. It does not check for signals, so call it
+    /// on a dedicated thread.
     fn take(&self, py: Python<'_>) -> Option<(u64, String)> {
         let desk = &self.0;
         py.detach(|| {
@@ -78,19 +78,19 @@ impl Dials {
         })
     }
 
-    /// Answers a question with a connection. The program keeps its descriptor.
+    /// Completes a request with a duplicate of `descriptor`.
     fn connected(&self, number: u64, descriptor: RawFd) {
         self.0.answer(number, duplicate(descriptor));
     }
 
-    /// Answers a question with the reason why there is no connection: an error number of the system, or a text.
+    /// Fails a request with an OS error number or a message.
     fn failed(&self, number: u64, errno: i32, text: String) {
         let is_known = errno > 0;
         let why = if is_known { io::Error::from_raw_os_error(errno) } else { io::Error::other(text) };
         self.0.answer(number, Err(why));
     }
 
-    /// Ends all questions.
+    /// Cancels all requests.
     fn close(&self) {
         let mut state = self.0.state();
         state.closed = true;

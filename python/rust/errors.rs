@@ -1,4 +1,4 @@
-//! Makes the Python exception for an error of the library. Both have the same code.
+//! Converts core errors to Python exceptions with the same error code.
 
 use bruit_core::error::{Code, Error};
 use pyo3::prelude::*;

@@ -1,7 +1,7 @@
-//! Event logs that members share, as Python objects. `bruit._eventlog` makes the public classes of them.
+//! Replicated event logs. `bruit._eventlog` wraps them in the public classes.
 //!
-//! Appending waits for the disk, and reading may. So both release the interpreter's lock. To do that less often, a reader takes
-//! many events at a time from the log.
+//! Appends wait for the disk and reads may too, so both release the GIL. A reader fetches events in batches to do that less
+//! often.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -30,11 +30,11 @@ use crate::node::Node;
 use crate::owner::Owner;
 use crate::wait::{SLICE, seconds};
 
-/// How many events, and about how many bytes of them, a reader takes from the log at a time.
+/// The size of a reader's batch, in events and approximate bytes.
 const AHEAD_EVENTS: usize = 256;
 const AHEAD_BYTES: usize = 256 << 10;
 
-/// A log that a node has open. All Python objects for the log share it.
+/// An open log, shared by all Python objects that refer to it.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct EventLog {
     /// None only while it is being dropped.
@@ -63,13 +63,13 @@ impl Drop for EventLog {
         if self.owner.is_forked() {
             std::mem::forget(log);
         } else if self.store.is_some() {
-            // Closing waits for threads that may be calling the store, which needs the interpreter's lock.
+            // Closing waits for threads that may be calling the store, which needs the GIL.
             let _ = Python::try_attach(|py| py.detach(|| drop(log)));
         }
     }
 }
 
-/// What is appended: the topic and the data of each event.
+/// The topic and data of each event to append.
 type Events<'py> = Vec<(Bound<'py, PyString>, Bound<'py, PyAny>)>;
 
 fn read<'py>(events: &Events<'py>) -> PyResult<Vec<(String, Bound<'py, PyBytes>)>> {
@@ -130,21 +130,21 @@ impl EventLog {
         closed.or_raise()
     }
 
-    /// Closes the application's store. The log or the node is closed.
+    /// Closes the application's store, after the log or the node has closed.
     fn end_store(&self, py: Python<'_>) {
         if let Some(store) = self.store.as_ref().filter(|_| !self.owner.is_forked()) {
             py.detach(|| store.end());
         }
     }
 
-    /// Adds events, and returns the number of the last one when they are in the store.
+    /// Appends events, and returns the number of the last one once they are stored.
     fn append(&self, py: Python<'_>, events: Events<'_>) -> PyResult<u64> {
         let (log, events) = (self.log()?, read(&events)?);
         let events: Vec<(&str, &[u8])> = events.iter().map(|(topic, data)| (&**topic, data.as_bytes())).collect();
         py.detach(|| log.append_all(&events)).or_raise()
     }
 
-    /// The same for event loops: `arrivals` gets `token` with the number, as eight bytes, or with an exception.
+    /// The event loop version of `append`: `arrivals` gets `token` with the number as eight bytes, or an exception.
     fn append_start(&self, events: Events<'_>, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
         let log = self.log()?;
         let events = read(&events)?.into_iter().map(|(topic, data)| (topic, data.as_bytes().to_vec())).collect();
@@ -152,7 +152,7 @@ impl EventLog {
         Ok(())
     }
 
-    /// Waits until `others` other members have an event: a number, -1 for a majority, or -2 for all.
+    /// Waits for `others` members to acknowledge an event: a count, -1 for a majority, or -2 for all.
     fn wait(&self, py: Python<'_>, event: u64, others: i64, timeout: Option<f64>) -> PyResult<()> {
         let (others, log) = (copies(others), self.log()?);
         let until = seconds(timeout)?.map(|time| Instant::now() + time);
@@ -165,8 +165,8 @@ impl EventLog {
         }
     }
 
-    /// The same for event loops: `arrivals` gets `token` when they have it, or with an exception if the wait has ended. Returns a
-    /// number for `stop_waiting`, or None if they have it already.
+    /// The event loop version of `wait`: `arrivals` gets `token` on acknowledgement, or with an exception if the wait is aborted.
+    /// Returns an ID for `stop_waiting`, or None if the event is already acknowledged.
     fn wait_start(
         &self,
         py: Python<'_>,
@@ -186,13 +186,13 @@ impl EventLog {
         }
     }
 
-    /// Compares with another member, and returns what came of it.
+    /// Runs an anti-entropy exchange with a member and returns the result.
     fn exchange(&self, py: Python<'_>, member: Option<&str>, timeout: Option<f64>) -> PyResult<RawExchange> {
         let log = self.log()?;
         exchange(py, timeout, |f| log.exchange_start(member, f), |id| log.stop_exchange(id))
     }
 
-    /// The same for event loops: `arrivals` gets `token` with the result as bytes. Returns a number for `stop_exchange`.
+    /// The event loop version of `exchange`: `arrivals` gets `token` with the result. Returns an ID for `stop_exchange`.
     fn exchange_start(
         &self,
         py: Python<'_>,
@@ -214,7 +214,7 @@ impl EventLog {
         self.log()?.choose_by(choice(name)?).or_raise()
     }
 
-    /// What happens from now on. `wanted`: created events, received ones, and exchanges.
+    /// Opens an activity feed. `wanted` selects created events, received events and exchanges.
     fn activity(
         &self,
         py: Python<'_>,
@@ -225,7 +225,7 @@ impl EventLog {
         LogActivity::new(py, self.log()?, wanted, topic, member, self.owner.clone())
     }
 
-    /// Which of two events came first. Each is given as its writer and its number.
+    /// Returns the causal order of two events, each given as (writer, number).
     fn compare(&self, py: Python<'_>, a: (u64, u64), b: (u64, u64)) -> PyResult<&'static str> {
         let (log, a, b) = (self.log()?, dot(a)?, dot(b)?);
         Ok(match py.detach(|| log.compare(a, b)).or_raise()? {
@@ -236,7 +236,7 @@ impl EventLog {
         })
     }
 
-    /// Reads the events whose topic begins with `prefix`. `is_own`: only those of this member, or only those of others.
+    /// Reads the events whose topic starts with `prefix`. `is_own` selects only local or only remote events.
     fn read(
         &self,
         py: Python<'_>,
@@ -250,7 +250,7 @@ impl EventLog {
         Ok(LogReader::new(reader, is_own, to_end, self.owner.clone()))
     }
 
-    /// The same for a named reader, which goes on where it was `done`.
+    /// Like `read`, for a named reader that resumes from its last `done` position.
     fn follow(&self, py: Python<'_>, reader: &str, prefix: &str, is_own: Option<bool>) -> PyResult<LogReader> {
         let log = self.log()?;
         let reader = py.detach(|| log.follow(reader, prefix)).or_raise()?;
@@ -263,14 +263,14 @@ impl EventLog {
 }
 
 fn dot((writer, seq): (u64, u64)) -> PyResult<Dot> {
-    let writer = Writer::new(writer).ok_or_else(|| error(Code::Invalid, "there is no writer 0"))?;
+    let writer =
+        Writer::new(writer).ok_or_else(|| error(Code::Invalid, "writer = 0: expected the writer ID of an event"))?;
     Ok(Dot { writer, seq })
 }
 
 // --- appending for event loops ---
 
-/// What coroutines append. One thread takes all of it at a time, so that many coroutines need few syncs of the disk. The thread
-/// ends when nothing is left.
+/// Group commit for coroutines: one thread writes all queued appends together, to share an fsync. It exits when idle.
 #[derive(Default)]
 struct Appending(Mutex<Waiting>);
 
@@ -336,7 +336,8 @@ impl Appending {
                         job.end(Ok(number));
                     }
                 }
-                // Nothing was added, or the store has failed and nothing more is added. One job may be to blame for the others.
+                // Nothing was appended, or the store has failed for good. Retry each job alone, since one may have failed the
+                // batch.
                 Err(_) => jobs.into_iter().for_each(|job| {
                     let result = log.append_all(&job.events().collect::<Vec<_>>());
                     job.end(result);
@@ -348,19 +349,19 @@ impl Appending {
 
 // --- reading ---
 
-/// Reads a log, for one reader: a thread or an event loop.
+/// Reads a log, for a single reader: a thread or an event loop.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct LogReader {
     /// None only while it is being dropped.
     reader: Option<runtime::LogReader>,
-    /// Only the events of this member, or only those of others.
+    /// Selects only local or only remote events.
     is_own: Option<bool>,
-    /// It ends when it has read all that the members kept when it began.
+    /// Stop after reading everything that the members retained when the reader was opened.
     to_end: bool,
-    /// Held while events are taken from the log, which may need the disk. It has the gap before the next event.
+    /// Held while fetching from the log, which may read the disk. Guards the gap before the next event.
     taking: Mutex<Gap>,
     ahead: Mutex<VecDeque<Ahead>>,
-    /// It has come to its end, or was closed itself.
+    /// The reader has reached its end or was closed.
     has_ended: AtomicBool,
     bell: Arc<Bell>,
     owner: Arc<Owner>,
@@ -370,23 +371,23 @@ pub struct LogReader {
 #[derive(Default)]
 struct Gap {
     count: u64,
-    /// The reader's position was foreign, or the disk has lost records, so there may be any number.
+    /// The gap's size is unknown, because the position came from another replica or the disk has lost records.
     is_unknown: bool,
 }
 
 impl Gap {
-    /// As `LogEvent.missing` has it.
+    /// The value of `LogEvent.missing`.
     fn missing(self) -> i64 {
         if self.is_unknown { -1 } else { i64::try_from(self.count).unwrap_or(i64::MAX) }
     }
 }
 
-/// An event that was taken from the log, and not returned yet.
+/// An event that was fetched from the log but not yet returned.
 struct Ahead {
     event: LogEvent,
-    /// How many events are missing before it. -1: nobody knows how many.
+    /// The number of events missing before it, or -1 if unknown.
     missing: i64,
-    /// The place after it.
+    /// The position after it.
     position: u64,
 }
 
@@ -415,7 +416,7 @@ impl LogReader {
         self.ahead.lock().expect("no thread panics under this lock")
     }
 
-    /// Takes the next events from the log, as many as there are.
+    /// Fetches the next batch of available events.
     fn take(&self) -> Result<(), Error> {
         let mut gap = self.taking.lock().expect("no thread panics under this lock");
         let (mut taken, mut bytes) = (Vec::new(), 0);
@@ -425,7 +426,7 @@ impl LogReader {
                 Ok(Some(LogNews::Event(event))) => {
                     if self.is_own.is_none_or(|is_own| is_own == event.is_own) {
                         bytes += event.data.len();
-                        // No other thread reads on meanwhile.
+                        // No other thread can advance the reader meanwhile.
                         let position = self.reader().place().into();
                         taken.push(Ahead { event, missing: std::mem::take(&mut *gap).missing(), position });
                     }
@@ -441,7 +442,7 @@ impl LogReader {
                 }
             }
         }
-        // What was taken before a failure is read first. The next call fails again.
+        // Deliver the events fetched before a failure first. The next call reports the failure.
         let is_any = !taken.is_empty();
         self.ahead().extend(taken);
         failure.filter(|_| !is_any).map_or(Ok(()), Err)
@@ -464,7 +465,7 @@ impl Drop for LogReader {
         if self.owner.is_forked() {
             std::mem::forget(reader);
         } else {
-            // It may be the last to hold the log. Closing that waits for threads that may be calling a store written in Python.
+            // This may be the last handle to the log, whose close waits for threads that may be calling a Python store.
             let _ = Python::try_attach(|py| py.detach(|| drop(reader)));
         }
     }
@@ -472,7 +473,7 @@ impl Drop for LogReader {
 
 #[pymethods]
 impl LogReader {
-    /// The next event, or None if there is none.
+    /// Returns the next event, or None if there is none yet.
     fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<RawEvent<'py>>> {
         self.owner.check()?;
         let next = self.pop(py)?;
@@ -482,26 +483,26 @@ impl LogReader {
         self.bell.event_loop.rearm();
         let next = self.pop(py)?;
         if next.is_none() && self.has_ended.load(Acquire) {
-            // The reader has just come to its end. The event loop has looked at `ended` before, and would wait for ever.
+            // The reader ended after the event loop checked `ended`, so wake the loop or it would wait forever.
             self.bell.event_loop.ring();
         }
         Ok(next)
     }
 
-    /// From now on, `arrivals` gets `token` when an event arrives after `try_next` has found none, and when the reader has ended.
+    /// Signals `token` on `arrivals` when an event arrives after `try_next` found none, or when the reader ends.
     fn ring(&self, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
         self.owner.check()?;
         self.bell.event_loop.set(arrivals.get(), token);
-        // There may be something already.
+        // An event may already be available.
         self.bell.ring();
         Ok(())
     }
 
-    /// The next event. None after `timeout` seconds (None: wait for ever), or when the reader has ended.
+    /// Returns the next event, or None after `timeout` seconds (None waits forever) or when the reader has ended.
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<RawEvent<'py>>> {
         let until = seconds(timeout)?.map(|time| Instant::now() + time);
         loop {
-            // Before the look, so that no event is overlooked that came before the end.
+            // Check before reading, so that an event that arrived just before the end is not missed.
             let has_ended = self.ended()?;
             let next = self.pop(py)?;
             let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
@@ -515,8 +516,8 @@ impl LogReader {
         }
     }
 
-    /// How many events are missing after the last one that was returned, and the position after them. `take`: no later event reports
-    /// them again. -1: the disk has lost an unknown number.
+    /// Returns the number of events missing after the last one returned (-1 if unknown), and the position after them. With
+    /// `take`, no later event reports them again.
     fn trailing_gap(&self, py: Python<'_>, take: bool) -> PyResult<(i64, u64)> {
         self.owner.check()?;
         Ok(py.detach(|| {
@@ -530,20 +531,20 @@ impl LogReader {
         }))
     }
 
-    /// Does the reader wait for the repair of a damaged record?
+    /// True if the reader is waiting for a damaged record to be repaired.
     #[getter]
     fn is_stalled(&self, py: Python<'_>) -> PyResult<bool> {
         self.owner.check()?;
         Ok(py.detach(|| self.reader().is_stalled()))
     }
 
-    /// Has it read to the end, or was it closed itself? The end of the log or the node does not count.
+    /// True if the reader has reached its end or was closed. Closing the log or the node does not count.
     #[getter]
     fn is_finished(&self) -> bool {
         self.has_ended.load(Acquire)
     }
 
-    /// Ends the reader, and wakes those that wait for it.
+    /// Closes the reader and wakes its waiters.
     fn close(&self, py: Python<'_>) {
         if !self.owner.is_forked() {
             self.has_ended.store(true, Release);
@@ -552,7 +553,7 @@ impl LogReader {
         }
     }
 
-    /// Is the reader at its end or closed, or is the log closed, or has the node stopped?
+    /// True if the reader has finished, the log is closed, or the node has stopped.
     #[getter]
     fn ended(&self) -> PyResult<bool> {
         self.owner.check()?;

@@ -1,7 +1,7 @@
-//! Passes questions for addresses to functions of the Python program.
+//! Bridges the node's address lookups to the Python `seeds` and `resolver` callbacks.
 //!
-//! The library asks on a thread that it has for such a call, and waits there for the answer. Threads of Python take the
-//! questions from a queue, and call the functions.
+//! The node submits each lookup on a dedicated thread and blocks there. Python threads take lookups from a queue and run the
+//! callbacks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -10,10 +10,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use pyo3::prelude::*;
 
-/// The addresses, or why there are none.
+/// The addresses, or an error message.
 type Answer = Result<Vec<String>, String>;
 
-/// The questions of one node.
+/// One node's pending lookups.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Searches(pub Arc<Desk>);
 
@@ -27,7 +27,7 @@ pub struct Desk {
 struct State {
     closed: bool,
     last: u64,
-    /// The number of each question, and the host name that it is about. None: it is about seeds.
+    /// The ID and host name of each lookup. None asks for seeds.
     waiting: VecDeque<(u64, Option<String>)>,
     askers: BTreeMap<u64, Sender<Answer>>,
 }
@@ -37,15 +37,15 @@ impl Desk {
         self.state.lock().expect("no thread panics under this lock")
     }
 
-    /// Asks the program for the addresses of a host, and waits for them.
+    /// Asks the application to resolve a host name, and waits for the result.
     pub fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, String> {
         let ip = |text: &String| text.parse().map_err(|_| format!("{text:?}: expected an IP address"));
         self.ask(Some(host.to_owned()))?.iter().map(ip).collect()
     }
 
-    /// Asks the program for the addresses of a host, or of seeds, and waits for its answer.
+    /// Asks the application for a host's addresses or for seeds, and waits for the result.
     pub fn ask(&self, host: Option<String>) -> Answer {
-        let over = || Err("the node has ended".to_owned());
+        let over = || Err("the node has stopped".to_owned());
         let (answer, answered) = channel();
         {
             let mut state = self.state();
@@ -69,8 +69,8 @@ impl Searches {
         Searches(Arc::default())
     }
 
-    /// Waits for the next question, and returns its number and the host name, or None for seeds. None: there will be no more
-    /// questions. It does not check for signals, so call it on a thread of its own.
+    /// Waits for the next lookup and returns its ID and host name (None for seeds), or None once closed. It does not check for
+    /// signals, so call it on a dedicated thread.
     fn take(&self, py: Python<'_>) -> Option<(u64, Option<String>)> {
         let desk = &self.0;
         py.detach(|| {
@@ -80,15 +80,15 @@ impl Searches {
         })
     }
 
-    /// Answers a question with addresses, or with the reason why there are none.
+    /// Completes a lookup with addresses or an error message.
     #[pyo3(signature = (number, found, failure = None))]
     fn answer(&self, number: u64, found: Vec<String>, failure: Option<String>) {
         let asker = self.0.state().askers.remove(&number);
-        // Without an asker, or after an error, the node has ended.
+        // A missing requester or a send error means that the node has stopped.
         let _ = asker.map(|asker| asker.send(failure.map_or(Ok(found), Err)));
     }
 
-    /// Ends all questions.
+    /// Cancels all lookups.
     fn close(&self) {
         let mut state = self.0.state();
         state.closed = true;

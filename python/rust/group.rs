@@ -1,4 +1,4 @@
-//! Rings that say who owns a key, and the changes of a group of members. core's `view::ring` and `view::group` do the work.
+//! Bindings for consistent-hashing rings and group change tracking.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,13 +14,13 @@ use crate::collection::key_bytes;
 use crate::errors::{OrRaise, error};
 use crate::members::{Member, Members, state_named};
 
-/// Says which members own a key: ``bruit.Ring(members, "role=cache").owner("user:42")``.
+/// Maps keys to members by consistent hashing: ``bruit.Ring(members, "role=cache").owner("user:42")``.
 ///
-/// `Node.ring` makes one from the members of a node. A ring never changes. Members with equal lists agree without a message, and
-/// when a member ends, only its own keys move. docs/guides/groups.md says what is promised.
+/// `Node.ring` builds one from a node's membership. A ring is immutable. Nodes with the same membership list agree on owners
+/// without communicating, and when a member goes away, only its keys move. See docs/guides/groups.md for the guarantees.
 ///
-/// members: `Members`, or any `Member` objects, in a test for example.
-/// tags: the ring has only members with all of these tags, as for `Node.ring`.
+/// members: a `Members` snapshot or, for example in tests, any iterable of `Member`.
+/// tags: include only members with all of these tags, as in `Node.ring`.
 #[pyclass(frozen, module = "bruit")]
 pub struct Ring(view::Ring);
 
@@ -37,23 +37,23 @@ impl Ring {
         ring.map(Ring).or_raise()
     }
 
-    /// The member that owns the key, which is `str` or `bytes`. None if the ring has no members.
+    /// Return the member that owns `key` (`str` or `bytes`), or None if the ring is empty.
     fn owner(&self, key: &Bound<'_, PyAny>) -> PyResult<Option<Member>> {
         let key = key_bytes(key)?;
         Ok(self.0.owner(key.as_bytes()).cloned().map(Member::new))
     }
 
-    /// The owner of the key and its replicas, the best first: `count` members, or all if there are fewer.
+    /// Return up to `count` members for `key` in preference order: the owner, then its replicas.
     ///
-    /// If the owner ends, the next one owns the key.
+    /// If the owner goes away, the next member in the list owns the key.
     fn owners(&self, key: &Bound<'_, PyAny>, count: isize) -> PyResult<Vec<Member>> {
         let key = key_bytes(key)?;
         let count = usize::try_from(count)
-            .map_err(|_| error(Code::Invalid, &format!("count = {count}: expected how many members, 0 or more")))?;
+            .map_err(|_| error(Code::Invalid, &format!("count = {count}: expected a number of members, 0 or more")))?;
         Ok(self.0.owners(key.as_bytes(), count).into_iter().cloned().map(Member::new).collect())
     }
 
-    /// Those of the keys that have another owner than in the ring `before`.
+    /// Return those of `keys` whose owner differs from their owner in the ring `before`.
     fn moved<'py>(&self, before: &Bound<'py, Ring>, keys: &Bound<'py, PyAny>) -> PyResult<Vec<Bound<'py, PyAny>>> {
         let mut moved = Vec::new();
         for key in keys.try_iter()? {
@@ -80,15 +80,15 @@ impl Ring {
     }
 }
 
-/// ``bruit._convert.tags``, which explains what is wrong.
+/// Calls ``bruit._convert.tags``, which has the better error messages.
 fn tags_of(given: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
     static TAGS: PyOnceLock<Py<PyFunction>> = PyOnceLock::new();
     TAGS.import(given.py(), "bruit._convert", "tags")?.call1((given, "tags"))?.extract()
 }
 
-/// A view of these members, which may come from different snapshots.
+/// Builds a view from members that may come from different snapshots.
 fn view_of(members: &Bound<'_, PyAny>) -> PyResult<View> {
-    // Later than any member can be old.
+    // Far enough from zero to subtract any member's age.
     let taken = Instant::from_nanos(1 << 62);
     let mut all = Vec::new();
     for member in members.try_iter()? {
@@ -101,14 +101,14 @@ fn view_of(members: &Bound<'_, PyAny>) -> PyResult<View> {
     if let Some(two) = all.windows(2).find(|two| two[0].name == two[1].name) {
         return Err(error(
             Code::Invalid,
-            &format!("members: expected each name once, and {:?} is there twice", &*two[0].name),
+            &format!("members: expected each name once, and {:?} appears twice", &*two[0].name),
         ));
     }
     let rtt = vec![Duration::ZERO; all.len()];
     Ok(View { version: 0, taken, members: all.into(), rtt, local: 0 })
 }
 
-/// What `bruit.Group` knows of the members that match.
+/// Tracks the matching members for a `bruit.Group`.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct GroupChanges(Mutex<Group>);
 
@@ -127,7 +127,7 @@ impl GroupChanges {
         Ok(GroupChanges(Mutex::new(Group::new(filter))))
     }
 
-    /// What has changed since the last call: "joined", "left" or "updated", and the member.
+    /// Returns the changes since the last call, as "joined", "left" or "updated" with the member.
     fn update(&self, members: &Bound<'_, Members>) -> Vec<(&'static str, Member)> {
         let changes = self.0.lock().expect("no thread panics under this lock").update(&members.get().0);
         let named = |change| match change {

@@ -5,30 +5,30 @@ use pyo3::prelude::*;
 
 use crate::errors::OrRaise;
 
-/// Makes stamps that order what happens at several members: a hybrid logical clock.
+/// A hybrid logical clock, whose timestamps order events across members.
 ///
 ///     clock = bruit.HybridClock()
-///     question = clock.stamp()         # a number: send it along
-///     answer = clock.stamp(question)   # at the other member: above the question
+///     question = clock.stamp()         # an int to send with the message
+///     answer = clock.stamp(question)   # on the other member: greater than question
 ///
-/// A stamp is near the time of day, and above every stamp that its clock has made or seen, also if the clocks of the machines
-/// differ. Stamps of different members can be equal: let their names decide then. ``stamp >> 16`` is the time in milliseconds since
-/// 1970. Threads may share a clock.
+/// A timestamp stays close to wall-clock time, and exceeds every timestamp that its clock has issued or seen, despite clock skew.
+/// Different members can issue equal timestamps; break ties by member name. ``stamp >> 16`` is the Unix time in milliseconds. The
+/// clock is thread-safe.
 #[pyclass(frozen, module = "bruit")]
 pub struct HybridClock(runtime::HybridClock);
 
 #[pymethods]
 impl HybridClock {
-    /// after: the last stamp of an earlier clock, so that stamps also rise over a restart.
+    /// after: the last timestamp of an earlier clock, to keep timestamps increasing across a restart.
     #[new]
     #[pyo3(signature = (after = 0))]
     fn new(after: u64) -> HybridClock {
         HybridClock(runtime::HybridClock::after(after))
     }
 
-    /// Make a stamp above all earlier ones, and above `seen`, which another member has sent.
+    /// Return a timestamp greater than all earlier ones and than `seen`, a timestamp from another member.
     ///
-    /// `InvalidError`: `seen` is more than a minute ahead of this machine's clock. Nothing has changed then.
+    /// Raises `InvalidError`, changing nothing, if `seen` is more than a minute ahead of this machine's clock.
     #[pyo3(signature = (seen = 0))]
     fn stamp(&self, seen: u64) -> PyResult<u64> {
         self.0.stamp(seen).or_raise()

@@ -1,4 +1,4 @@
-//! Files with the identities of members.
+//! Member identity files and certificates.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub fn identity(file: PathBuf) -> PyResult<String> {
     runtime::identity(file).or_raise()
 }
 
-/// `lifetime`: in seconds, or `None` for ever.
+/// `lifetime` is in seconds. `None` never expires.
 #[pyfunction]
 pub fn certify(authority: PathBuf, member: PathBuf, cluster: &str, name: &str, lifetime: Option<f64>) -> PyResult<()> {
     let lifetime = lifetime.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));

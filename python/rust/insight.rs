@@ -1,4 +1,4 @@
-//! What the gossip of a node does, for one reader: a thread or an event loop.
+//! A node's gossip activity feed, for a single reader: a thread or an event loop.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub struct GossipWatch {
     owner: Arc<Owner>,
 }
 
-/// (kind, members, numbers, seconds, error): `bruit._insight` makes the public classes of them.
+/// (kind, members, numbers, seconds, error), which `bruit._insight` converts to the public classes.
 type RawGossip = (u32, Vec<String>, (u64, u64, u64), f64, Option<Py<PyAny>>);
 
 impl GossipWatch {
@@ -42,7 +42,7 @@ impl Drop for GossipWatch {
 
 #[pymethods]
 impl GossipWatch {
-    /// What happened next, or None if there is nothing.
+    /// Returns the next item, or None if there is none yet.
     fn try_next(&self, py: Python<'_>) -> PyResult<Option<RawGossip>> {
         self.owner.check()?;
         let mut next = self.watch().try_next();
@@ -53,8 +53,7 @@ impl GossipWatch {
         Ok(next.map(|event| raw(py, event)))
     }
 
-    /// From now on, `arrivals` gets `token` when something happens after `try_next` has found nothing, and when the watch has
-    /// ended.
+    /// Signals `token` on `arrivals` when an item arrives after `try_next` found none, or when the watch ends.
     fn ring(&self, py: Python<'_>, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
         self.owner.check()?;
         let (ringer, arrivals) = (self.ringer.clone(), arrivals.get());
@@ -65,21 +64,21 @@ impl GossipWatch {
         Ok(())
     }
 
-    /// What happened next. None after `timeout` seconds (None: wait for ever), or when the watch has ended.
+    /// Returns the next item, or None after `timeout` seconds (None waits forever) or at the end of the watch.
     fn next(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Option<RawGossip>> {
         self.owner.check()?;
         let next = await_next(py, timeout, |wait| self.watch().next(wait))?;
         Ok(next.map(|event| raw(py, event)))
     }
 
-    /// Ends the watch, and wakes its reader.
+    /// Closes the watch and wakes its reader.
     fn close(&self, py: Python<'_>) {
         if !self.owner.is_forked() {
             py.detach(|| self.watch().close());
         }
     }
 
-    /// Is the watch closed, or has the node stopped?
+    /// True if the watch is closed or the node has stopped.
     #[getter]
     fn ended(&self) -> PyResult<bool> {
         self.owner.check()?;
@@ -97,7 +96,7 @@ fn raw(py: Python<'_>, event: GossipEvent) -> RawGossip {
             (2, vec![member.to_string()], (learned, told, broadcasts), took.as_secs_f64(), error)
         }
         GossipEvent::Missed(count) => (3, Vec::new(), (count, 0, 0), 0.0, None),
-        // The library of this module has no other.
+        // Unreachable with the core version that this module is built against.
         _ => (3, Vec::new(), (0, 0, 0), 0.0, None),
     }
 }

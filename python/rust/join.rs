@@ -1,7 +1,7 @@
-//! Passes nodes that want to join to a Python handler, which accepts or refuses them.
+//! Passes join requests to a Python handler, which accepts or refuses them.
 //!
-//! The library asks on its dispatcher thread, and waits there for the decision. In a Python program this thread has nothing
-//! else to do, except to pass on log lines.
+//! The node blocks its dispatcher thread until the decision arrives. In a Python program, that thread's only other job is
+//! forwarding log records.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{Sender, channel};
@@ -32,12 +32,12 @@ impl Joiner {
     /// Accepts the joiner, or refuses it if there is a reason.
     #[pyo3(signature = (refusal = None))]
     fn decide(&self, refusal: Option<String>) {
-        // An error means that the node has ended.
+        // An error means that the node has stopped.
         let _ = self.decision.send(refusal.map_or(Ok(()), Err));
     }
 }
 
-/// The joiners that wait for the reader of one queue. None after the queue was closed.
+/// The joiners waiting for one queue's reader. None after the queue is closed.
 pub struct Joiners(Mutex<Option<VecDeque<Joiner>>>);
 
 impl Default for Joiners {

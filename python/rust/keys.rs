@@ -8,14 +8,14 @@ use pyo3::prelude::*;
 
 use crate::errors::error;
 
-/// The keys of the members. They are there after the call that asks the members has ended.
+/// The members' keyrings, available once the call that collects them has finished.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Keys(Arc<OnceLock<KeyReport>>);
 
 /// `Node::install_key`, `Node::use_key` or `Node::remove_key`.
 type Change = fn(&Node, &[u8], KeyScope) -> Result<KeyReport>;
 
-/// The call that asks the members, and the place where their answers will be. Without a `change` their keys stay as they are.
+/// Returns the pending call and the slot for its results. Without a `change`, it only lists the keys.
 pub fn ask(
     node: Node,
     change: Option<(Change, [u8; 32])>,
@@ -44,7 +44,7 @@ pub fn change(name: &str) -> PyResult<Change> {
     }
 }
 
-/// (name, whether the member has answered, all its keys, the key that it seals with)
+/// (name, whether it answered, all key IDs, the encryption key's ID)
 type MemberKeys = (String, bool, Vec<String>, Option<String>);
 
 #[pymethods]

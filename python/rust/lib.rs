@@ -1,14 +1,13 @@
-//! The Python module `bruit._native`: the node of bruit-core, its members, events and messages, as thin Python objects.
+//! The extension module `bruit._native`: thin Python bindings for the node, its members, events and messages.
 //!
-//! The public package is written in Python, in `src/bruit`, and uses this module. Three rules keep the interpreter and
-//! the library apart:
+//! The public package in `src/bruit` is written in Python on top of this module. Three rules keep the interpreter and the library
+//! from blocking each other:
 //!
-//! 1. No thread of the library ever waits for the interpreter. Python threads read events and messages from queues, and
-//!    log lines from a ring.
-//! 2. No thread waits for the library while it holds the interpreter's lock. A call that may block runs inside `detach`, in
-//!    slices. After each slice it checks for signals, so that Ctrl-C interrupts it. (`collection` has the only exception: reads
-//!    and writes of one key, which take microseconds at most.)
-//! 3. A forked child does not touch the objects of its parent: calls raise, and objects are forgotten instead of dropped.
+//! 1. No native thread waits for the interpreter. Python threads read events and messages from queues, and log records from
+//!    a ring buffer.
+//! 2. No thread blocks on the library while it holds the GIL. A blocking call runs inside `detach` in time slices, and checks
+//!    for signals after each so that Ctrl-C interrupts it. Only the short single-key calls in `collection` keep the GIL.
+//! 3. A forked child never touches its parent's objects: calls raise, and objects are leaked instead of dropped.
 
 mod activity;
 mod agreed;
@@ -111,7 +110,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))
 }
 
-/// Python 3.12 itself refuses the import in an interpreter that has its own lock, but not in one that shares the main lock.
+/// Python 3.12 refuses the import in a subinterpreter with its own GIL, but not in one that shares the main GIL.
 fn main_interpreter_only() -> PyResult<()> {
     // SAFETY: the thread is attached to an interpreter, because it is importing a module.
     let id = unsafe { pyo3::ffi::PyInterpreterState_GetID(pyo3::ffi::PyInterpreterState_Get()) };

@@ -1,4 +1,4 @@
-//! Passes the library's log lines to Python: a bounded ring between the threads of the library and a thread of Python.
+//! A bounded ring buffer that carries log records from native threads to a Python thread.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,9 +33,9 @@ impl LogRing {
 }
 
 impl Ring {
-    /// Adds a line, or drops it and counts it. Never waits for room, and tries only twice to get the lock.
+    /// Adds a record, or drops and counts it. Never waits for space, and tries the lock only twice.
     pub fn push(&self, line: Line) {
-        // Other threads hold the lock only for a push or a take. In a forked child it may be held for ever.
+        // Other threads hold the lock only briefly, but in a forked child it may be held forever.
         let free = || self.state.try_lock().ok();
         let Some(mut state) = free().or_else(|| {
             std::thread::yield_now();
@@ -61,10 +61,10 @@ impl LogRing {
         LogRing { ring: Arc::new(Ring { capacity, state, filled: Condvar::new(), dropped: AtomicU64::new(0) }) }
     }
 
-    /// Waits for lines and takes at most `most` of them, with the number of lines that were dropped since the last call.
-    /// None if the ring is closed and empty.
+    /// Waits for records and returns up to `most`, with the number dropped since the last call. Returns None once the ring is
+    /// closed and empty.
     ///
-    /// Does not check for signals: call it on a thread of its own.
+    /// It does not check for signals, so call it on a dedicated thread.
     fn take(&self, py: Python<'_>, most: usize) -> Option<(Vec<Line>, u64)> {
         py.detach(|| {
             let state = self.ring.state.lock().expect("no thread panics under this lock");
@@ -81,7 +81,7 @@ impl LogRing {
         })
     }
 
-    /// Takes no more lines. `take` returns the lines that are left, and then None.
+    /// Stops accepting records. `take` returns the remaining ones, then None.
     fn close(&self, py: Python<'_>) {
         py.detach(|| {
             self.ring.state.lock().expect("no thread panics under this lock").closed = true;

@@ -1,4 +1,4 @@
-//! Events of a log on their way to Python.
+//! Converts log events for Python.
 
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub type RawEvent<'py> =
 
 pub fn raw_event<'py>(py: Python<'py>, event: &LogEvent, missing: i64, position: u64) -> RawEvent<'py> {
     (
-        // Core takes no other topics than UTF-8.
+        // The core accepts only UTF-8 topics.
         PyString::new(py, &String::from_utf8_lossy(&event.topic)),
         PyBytes::new(py, &event.data),
         PyString::new(py, &event.member),
@@ -28,7 +28,7 @@ pub fn raw_event<'py>(py: Python<'py>, event: &LogEvent, missing: i64, position:
     )
 }
 
-/// Tells a thread and an event loop that there may be something to read.
+/// Notifies a thread or an event loop that there may be something to read.
 #[derive(Default)]
 pub struct Bell {
     has_rung: Mutex<bool>,

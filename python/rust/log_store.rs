@@ -1,7 +1,7 @@
-//! A store of the application for event logs, written in Python.
+//! Adapts an event log store written in Python.
 //!
-//! The thread that works for logs, and threads that append, call its methods. They hold no lock of the log then, so a method may take as
-//! long as a disk does. A call needs the interpreter's lock. So no thread may wait for a log while it holds that lock.
+//! The log's worker thread and appending threads call its methods without holding any of the log's locks, so a method may block
+//! on disk I/O. Each call needs the GIL, so no thread may wait for a log while holding the GIL.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
@@ -14,14 +14,14 @@ use pyo3::types::{PyBytes, PyList};
 
 use crate::errors::error;
 
-/// What reading returns for each record: its position, and its bytes or None if it is damaged.
+/// One record from a read: its position, and its bytes or None if it is damaged.
 type Item<'py> = (u64, Option<Bound<'py, PyBytes>>);
 
 pub struct OwnStore {
     store: Py<PyAny>,
-    /// Held while the store changes.
+    /// Serializes the calls that modify the store.
     changes: Mutex<()>,
-    /// Why [`Store::range`], which cannot fail, has no answer. All that follows fails with it.
+    /// An error from [`Store::range`], which cannot return one. All later calls fail with it.
     failure: Mutex<Option<StoreError>>,
     has_ended: AtomicBool,
 }
@@ -31,14 +31,14 @@ impl OwnStore {
         OwnStore { store, changes: Mutex::default(), failure: Mutex::default(), has_ended: AtomicBool::new(false) }
     }
 
-    /// The log is closed: its store can be, too. The caller does not hold the interpreter's lock.
+    /// Closes the store after its log has closed. The caller must not hold the GIL.
     pub fn end(&self) {
         let _one_at_a_time = self.changes.lock().expect("no thread panics under this lock");
         if self.has_ended.swap(true, AcqRel) {
             return;
         }
         *self.failure.lock().expect("no thread panics under this lock") = Some(StoreError("the log is closed".into()));
-        // An error has nobody who could hear of it. The store was told all there was to keep.
+        // No caller is left to receive an error, and all data has already been stored.
         let _ = Python::try_attach(|py| self.store.bind(py).call_method0("close").map(drop).map_err(|e| e.print(py)));
     }
 
@@ -50,12 +50,12 @@ impl OwnStore {
             f(py, self.store.bind(py)).map_err(|e| StoreError(format!("{name}() of the application's store: {e}")))
         });
         called.unwrap_or_else(|| {
-            Err(StoreError(format!("{name}() of the application's store: the interpreter has ended")))
+            Err(StoreError(format!("{name}() of the application's store: the interpreter has exited")))
         })
     }
 
     fn change<T>(&self, name: &str, f: impl FnOnce(Python<'_>, &Bound<'_, PyAny>) -> PyResult<T>) -> Stored<T> {
-        // The other thread needs the interpreter's lock, which the caller of this one does not hold.
+        // The lock's holder needs the GIL, so the caller must not hold it.
         let _one_at_a_time = self.changes.lock().expect("no thread panics under this lock");
         self.call(name, f)
     }
@@ -119,7 +119,7 @@ impl Store for OwnStore {
     }
 }
 
-/// Tries whether a store keeps all promises. `open` returns the same store each time, opened again.
+/// Checks a store against the `Store` contract. `open` reopens the same store on each call.
 #[pyfunction]
 pub fn check_store(py: Python<'_>, open: Py<PyAny>) -> PyResult<()> {
     let open = || {

@@ -1,5 +1,4 @@
-//! Members, and snapshots of all members. They share the immutable data of the library. A Python value is made when it is
-//! read first.
+//! Members and membership snapshots. They share the core's immutable data, and create Python values on first access.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +16,9 @@ use serde::de::DeserializeOwned;
 
 use crate::errors::{OrRaise, error};
 
-/// One member as it was when the snapshot or the event was made.
+/// An immutable record of one member, from a snapshot or an event.
 ///
-/// Two `Member` objects are equal if they are about the same run of the same name. They are compared and hashed by
-/// (name, epoch).
+/// Equality and hashing use (name, epoch), so two `Member` objects are equal if they describe the same instance of a node.
 #[pyclass(frozen, module = "bruit")]
 pub struct Member {
     inner: Arc<view::Member>,
@@ -40,7 +38,7 @@ impl Member {
         &self.inner
     }
 
-    /// How long the member had been in its state. None in events.
+    /// The time that the member had been in its state. None in events.
     pub fn age(&self) -> Option<Duration> {
         self.age
     }
@@ -60,7 +58,7 @@ fn to_json(value: &impl Serialize) -> String {
 
 /// `what`: such as "member".
 fn from_json<T: DeserializeOwned>(text: &str, what: &str) -> PyResult<T> {
-    serde_json::from_str(text).map_err(|e| error(Code::Invalid, &format!("no JSON of {what}: {e}")))
+    serde_json::from_str(text).map_err(|e| error(Code::Invalid, &format!("found no JSON of {what}: {e}")))
 }
 
 #[pymethods]
@@ -126,20 +124,20 @@ impl Member {
         Ok(Member { rtt: duration(rtt)?, age: duration(state_age)?, ..Member::new(Arc::new(inner)) })
     }
 
-    /// The name of the member, unique in the cluster: 1 to 255 bytes.
+    /// The member's name: 1 to 255 bytes, unique in the cluster.
     #[getter]
     fn name(&self) -> &str {
         &self.inner.name
     }
 
-    /// The state of the member: alive, suspect, dead or left.
+    /// The member's state: alive, suspect, dead or left.
     #[getter]
     fn state<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         static STATE: PyOnceLock<Py<PyType>> = PyOnceLock::new();
         STATE.import(py, "bruit._states", "MemberState")?.call1((self.inner.state.name(),))
     }
 
-    /// The address that others reach the member at, by UDP and TCP: ``"ip:port"``.
+    /// The member's advertised UDP and TCP address, as ``"ip:port"``.
     #[getter]
     fn address(&self) -> String {
         self.inner.address.to_string()
@@ -157,19 +155,19 @@ impl Member {
         self.inner.address.port()
     }
 
-    /// Orders the runs of one name. A restarted node has a higher epoch.
+    /// Orders successive instances with the same name. A restarted node has a higher epoch.
     #[getter]
     fn epoch(&self) -> u64 {
         self.inner.epoch.0
     }
 
-    /// A random number that identifies the run.
+    /// A random ID for this instance of the member.
     #[getter]
     fn run(&self) -> u64 {
         self.inner.run.get()
     }
 
-    /// How many suspicions and other claims that it is gone the member has refuted in this run.
+    /// The SWIM incarnation number: how often this instance has refuted a suspicion or a report that it is gone.
     #[getter]
     fn incarnation(&self) -> u64 {
         self.inner.incarnation.0
@@ -181,13 +179,13 @@ impl Member {
         self.inner.protocol
     }
 
-    /// The member's option `app_version`.
+    /// The member's `app_version` option.
     #[getter]
     fn app_version(&self) -> u32 {
         self.inner.app_version
     }
 
-    /// The member's metadata as text. Bytes that are not UTF-8 are read as surrogate escapes.
+    /// The member's metadata as str. Bytes that are not valid UTF-8 are read as surrogate escapes.
     #[getter]
     fn meta<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyMappingProxy>> {
         let made = self.meta.get_or_try_init(py, || {
@@ -217,31 +215,31 @@ impl Member {
         Ok(made.bind(py).clone())
     }
 
-    /// Is this the node that returned the object?
+    /// True if this member is the local node.
     #[getter]
     fn is_local(&self) -> bool {
         self.inner.is_local
     }
 
-    /// Does the node that returned the object have a link with this member in the overlay?
+    /// True if the local node has a direct link to this member in the overlay.
     #[getter]
     fn is_neighbour(&self) -> bool {
         self.inner.is_neighbour
     }
 
-    /// The round-trip time in seconds. None while it is unknown, and in events.
+    /// The round-trip time in seconds. None if it is unknown, and always in events.
     #[getter]
     fn rtt(&self) -> Option<f64> {
         self.rtt.map(|d| d.as_secs_f64())
     }
 
-    /// How many seconds the member had been in its state when the snapshot was made. None in events.
+    /// The seconds that the member had been in its state when the snapshot was taken. None in events.
     #[getter]
     fn state_age(&self) -> Option<f64> {
         self.age.map(|d| d.as_secs_f64())
     }
 
-    /// Does the member have this tag: ``key``, or ``key=value``?
+    /// Return True if the member has `tag`, given as ``key`` or ``key=value``.
     fn has(&self, tag: &str) -> bool {
         self.inner.has(tag)
     }
@@ -261,12 +259,12 @@ impl Member {
         format!("<bruit.Member {} {} {} epoch={}>", m.name, m.state.name(), m.address, m.epoch.0)
     }
 
-    /// The member as JSON, for `from_json` and other programs. A value of metadata that is no text is a list of bytes.
+    /// Serialize the member as JSON. A metadata value that is not text becomes a list of bytes.
     fn to_json(&self) -> String {
         to_json(&Listed { member: self.inner.clone(), rtt: self.rtt, state_age: self.age })
     }
 
-    /// Read a member that `to_json` has written. `InvalidError` says what is wrong with the text.
+    /// Parse a member from the output of `to_json`. Raises `InvalidError` if it is malformed.
     #[staticmethod]
     fn from_json(text: &str) -> PyResult<Member> {
         Ok(Member::listed(from_json(text, "a member")?))
@@ -301,7 +299,7 @@ pub fn state_named(name: &str) -> PyResult<MemberState> {
         .ok_or_else(|| PyValueError::new_err(format!("state {name:?}: expected alive, suspect, dead or left")))
 }
 
-/// All members at one moment, sorted by name: an immutable sequence of `Member`.
+/// A membership snapshot: an immutable sequence of `Member`, sorted by name.
 #[pyclass(frozen, sequence, module = "bruit")]
 pub struct Members(pub Arc<View>);
 
@@ -314,13 +312,13 @@ impl Members {
 
 #[pymethods]
 impl Members {
-    /// The version of the member table. The snapshot contains every event with the same or a lower `view`.
+    /// The version of the membership list. The snapshot reflects every event with an equal or lower `view`.
     #[getter]
     fn view(&self) -> u64 {
         self.0.version
     }
 
-    /// The node that made the snapshot.
+    /// The node that took the snapshot.
     #[getter]
     fn local(&self) -> Member {
         Member::in_view(&self.0, self.0.local)
@@ -332,26 +330,26 @@ impl Members {
         self.which(|m| m.state == MemberState::Alive)
     }
 
-    /// The member with this name, or None.
+    /// Return the member with this name, or None.
     fn get(&self, name: &str) -> Option<Member> {
         self.0.position(name).map(|at| Member::in_view(&self.0, at))
     }
 
-    /// The members with this tag, ``key`` or ``key=value``, that are alive or suspect.
+    /// Return the alive or suspect members that have `tag`, given as ``key`` or ``key=value``.
     fn tagged(&self, tag: &str) -> Vec<Member> {
         self.which(|m| m.state <= MemberState::Suspect && m.has(tag))
     }
 
-    /// The index of a member. `ValueError`: the member is not in this snapshot.
+    /// Return a member's index. Raises `ValueError` if it is not in this snapshot.
     fn index(&self, member: &Bound<'_, PyAny>) -> PyResult<usize> {
         let found = self.0.position(&member.cast::<Member>()?.get().inner.name);
         match found {
             Some(at) if self.0.members[at].epoch == member.cast::<Member>()?.get().inner.epoch => Ok(at),
-            _ => Err(PyValueError::new_err("not in these members")),
+            _ => Err(PyValueError::new_err("the member is not in this snapshot")),
         }
     }
 
-    /// 1 if the member is in this snapshot, else 0.
+    /// Return 1 if the member is in this snapshot, otherwise 0.
     fn count(&self, member: &Bound<'_, PyAny>) -> usize {
         usize::from(self.index(member).is_ok())
     }
@@ -369,7 +367,9 @@ impl Members {
             return picked.collect::<Vec<_>>().into_pyobject(py);
         }
         let Ok(index) = index.extract::<isize>() else {
-            return Err(PyTypeError::new_err("expected an index or a slice; get(name) finds a member by its name"));
+            return Err(PyTypeError::new_err(
+                "expected an index or a slice; use get(name) to look up a member by name",
+            ));
         };
         let at = if index < 0 { index + len as isize } else { index };
         if !(0..len as isize).contains(&at) {
@@ -378,7 +378,7 @@ impl Members {
         Ok(Member::in_view(&self.0, at as usize).into_pyobject(py)?.into_any())
     }
 
-    /// Takes a member or a name.
+    /// Accepts a member or a name.
     fn __contains__(&self, what: &Bound<'_, PyAny>) -> bool {
         match what.extract::<String>() {
             Ok(name) => self.0.position(&name).is_some(),
@@ -386,12 +386,12 @@ impl Members {
         }
     }
 
-    /// All members as JSON, for `from_json` and other programs.
+    /// Serialize the snapshot as JSON.
     fn to_json(&self, py: Python<'_>) -> String {
         py.detach(|| to_json(&*self.0))
     }
 
-    /// Read members that `to_json` has written. `InvalidError` says what is wrong with the text.
+    /// Parse a snapshot from the output of `to_json`. Raises `InvalidError` if it is malformed.
     #[staticmethod]
     fn from_json(py: Python<'_>, text: &str) -> PyResult<Members> {
         py.detach(|| from_json(text, "members")).map(|view| Members(Arc::new(view)))

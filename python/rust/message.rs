@@ -1,4 +1,4 @@
-//! Messages as Python objects, and requests whose caller waits for the answer.
+//! Messages as Python objects, and blocking requests.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
@@ -17,16 +17,15 @@ use crate::wait::SLICE;
 
 /// A message from a member.
 ///
-/// As long as it is kept, it counts towards the option `inbox_bytes`, and senders may wait for that room. So keep its `data`
-/// instead. If a request is deleted without `reply` or `fail`, the requester gets a `NoReplyError`. The message may outlive
-/// its node.
+/// While you hold a message, it counts toward `inbox_bytes` and can cause backpressure on senders, so keep its `data` instead. If
+/// you drop a request without calling `reply` or `fail`, the requester gets a `NoReplyError`. A message may outlive its node.
 #[pyclass(frozen, module = "bruit")]
 pub struct Message {
     /// None only while it is being dropped.
     inner: Option<runtime::Message>,
     owner: Arc<Owner>,
     data: OnceLock<Py<PyBytes>>,
-    /// The application has to validate it.
+    /// The application must validate it.
     needs_verdict: bool,
 }
 
@@ -55,94 +54,97 @@ impl Drop for Message {
 
 #[pymethods]
 impl Message {
-    /// The data of the message.
+    /// The payload.
     #[getter]
     fn data<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
         if let Some(data) = self.data.get() {
             return data.bind(py).clone();
         }
-        // Made outside the cell, so that no thread waits there for Python. PyO3's own cell would release the GIL for each message.
+        // Build it outside the cell, so that no thread blocks there on Python. PyO3's cell would release the GIL per message.
         let data = PyBytes::new(py, self.inner().data()).unbind();
         self.data.get_or_init(|| data).bind(py).clone()
     }
 
-    /// The topic of the message. "" is the default topic.
+    /// The topic. The default topic is "".
     #[getter]
     fn topic(&self) -> &str {
         self.inner().topic()
     }
 
-    /// The name of the member that sent the message.
+    /// The sender's name.
     #[getter]
     fn sender(&self) -> &str {
         self.inner().sender()
     }
 
-    /// The epoch of the sender: see `Member.epoch`.
+    /// The sender's epoch. See `Member.epoch`.
     #[getter]
     fn epoch(&self) -> u64 {
         self.inner().epoch().0
     }
 
-    /// Is this a request, which expects an answer?
+    /// True if this is a request, which expects a reply.
     #[getter]
     fn is_request(&self) -> bool {
         self.inner().is_request()
     }
 
-    /// Does the request have its answer, from this handler or another one?
+    /// True if any handler has already answered the request.
     #[getter]
     fn is_answered(&self) -> bool {
         self.inner().is_answered()
     }
 
-    /// The number that `broadcast` returned at the sender, or that of the receipt that the sender wants. 0: there is none.
+    /// The sequence number that `broadcast` returned to the sender, or the ID of a requested receipt. Otherwise 0.
     #[getter]
     fn number(&self) -> u64 {
         self.inner().number()
     }
 
-    /// When the message arrived, as `time.time()` of this machine, up to some milliseconds.
+    /// The arrival time as `time.time()` on this machine, accurate to a few milliseconds.
     #[getter]
     fn received(&self) -> f64 {
         timestamp(self.inner().received())
     }
 
-    /// When a broadcast or a query was sent, as `time.time()` of this machine. The clock of the sender does not matter. None for
-    /// messages to one member.
+    /// When a broadcast or a query was sent, as `time.time()` on this machine and independent of the sender's clock.
+    ///
+    /// None for direct messages.
     #[getter]
     fn sent(&self) -> Option<f64> {
         self.inner().sent().map(timestamp)
     }
 
-    /// The name of the member from which this node got the message. For a broadcast that is the member that passed it on last.
-    /// None: this node itself, or a member that is not listed any more.
+    /// The name of the member that this node received the message from. For a broadcast, that is the last hop.
+    ///
+    /// None if it came from this node, or from a member that is no longer listed.
     #[getter]
     fn through(&self, py: Python<'_>) -> PyResult<Option<String>> {
         self.owner.check()?;
         Ok(py.detach(|| self.inner().through()).map(|name| name.to_string()))
     }
 
-    /// For the package only: the listener whose history the broadcast belongs to, or 0.
+    /// Internal: the listener whose history this broadcast belongs to, or 0.
     #[getter]
     fn _history_of(&self) -> u64 {
         self.inner().history_of()
     }
 
-    /// For the package only: the history of that listener is complete.
+    /// Internal: marks the end of that listener's history.
     #[getter]
     fn _ends_history(&self) -> bool {
         self.inner().is_end_of_history()
     }
 
-    /// For the package only.
+    /// Internal.
     #[getter]
     fn _is_broadcast(&self) -> bool {
         matches!(self.inner().manner(), Manner::Broadcast { .. })
     }
 
-    /// Answers a request, in its handler or later, from any thread. `StateError`: the message is not a request, or has its
-    /// answer already. The other errors are those of `Node.send`.
+    /// Reply to a request, from its handler or later from any thread.
+    ///
+    /// Raises `StateError` if the message is not a request or is already answered. Other errors are as for `Node.send`.
     fn reply(&self, py: Python<'_>, data: &Bound<'_, PyAny>) -> PyResult<()> {
         self.owner.check()?;
         let data = payload(data)?;
@@ -150,23 +152,26 @@ impl Message {
         py.detach(|| self.inner().reply(data)).or_raise()
     }
 
-    /// Answers a request with an error. The requester gets a `RemoteError` with this text, or the exception with this `code`.
-    /// Codes about a node or object of the caller (`StateError`, `DeadlockError`, …) arrive as a `RemoteError`.
+    /// Reply to a request with an error.
+    ///
+    /// The requester gets a `RemoteError` with `text`, or the exception for `code`. Codes that would describe the requester's own
+    /// node or objects (`StateError`, `DeadlockError`, …) arrive as `RemoteError`.
     #[pyo3(signature = (text = "", *, code = Code::Remote as i32))]
     fn fail(&self, py: Python<'_>, text: &str, code: i32) -> PyResult<()> {
         self.owner.check()?;
         let code = Code::from_number(code.into());
-        let code = code.ok_or_else(|| error(Code::Invalid, "code: expected a number of bruit.BruitError.codes()"))?;
+        let code =
+            code.ok_or_else(|| error(Code::Invalid, "code: expected an error code from bruit.BruitError.codes()"))?;
         py.detach(|| self.inner().fail(code, text)).or_raise()
     }
 
-    /// For the package only: is this a broadcast to validate, instead of a message to handle?
+    /// Internal: true for a broadcast to validate, false for a message to handle.
     #[getter]
     fn _needs_verdict(&self) -> bool {
         self.needs_verdict
     }
 
-    /// For the package only: ends the validation.
+    /// Internal: submits the validation verdict.
     #[pyo3(signature = (accept, here = false))]
     fn _validate(&self, py: Python<'_>, accept: bool, here: bool) -> PyResult<()> {
         self.owner.check()?;
@@ -189,7 +194,7 @@ fn timestamp(time: SystemTime) -> f64 {
     time.duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64())
 }
 
-/// The bytes of any object with a buffer, such as `bytearray` and `memoryview`. `bytes` are not copied.
+/// Converts any buffer, such as a `bytearray` or `memoryview`, to bytes. `bytes` objects are not copied.
 pub fn payload<'py>(data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
     match data.cast::<PyBytes>() {
         Ok(bytes) => Ok(bytes.clone()),
@@ -203,11 +208,10 @@ pub fn payload<'py>(data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
 fn no_bytes(data: &Bound<'_, PyAny>) -> PyErr {
     let hint = if data.is_instance_of::<PyString>() { "; write text.encode()" } else { "" };
     let kind = data.get_type().name().map_or_else(|_| "this".into(), |name| name.to_string());
-    PyTypeError::new_err(format!("data: expected bytes, or another object with a buffer, not {kind}{hint}"))
+    PyTypeError::new_err(format!("data: expected bytes or a bytes-like object, not {kind}{hint}"))
 }
 
-/// Calls a function exactly once: with the answer to a request, or with E_CANCELED if the library drops the request with the
-/// node.
+/// Calls a function exactly once: with the reply, or with `E_CANCELED` if the node drops the request as it stops.
 struct AnswerOnce<F: FnOnce(Result<Body>) + Send>(Option<F>);
 
 impl<F: FnOnce(Result<Body>) + Send> AnswerOnce<F> {
@@ -224,8 +228,8 @@ impl<F: FnOnce(Result<Body>) + Send> Drop for AnswerOnce<F> {
     }
 }
 
-/// Starts a request. `on_answer` is then called exactly once, with the answer or an error. If the request cannot start, it may
-/// be called as well.
+/// Starts a request, and later calls `on_answer` exactly once with the reply or an error. It may also be called if the request
+/// fails to start.
 pub fn ask(
     node: &runtime::Node,
     (to, topic, data): (&str, &str, &[u8]),
@@ -233,13 +237,13 @@ pub fn ask(
     on_answer: impl FnOnce(Result<Body>) + Send + 'static,
 ) -> Result<u64> {
     if timeout == Some(Duration::ZERO) {
-        return Err(Error::new(Code::Invalid, "timeout = 0: expected more than 0, or None to wait for ever"));
+        return Err(Error::new(Code::Invalid, "timeout = 0: expected more than 0, or None to wait forever"));
     }
     let mut once = AnswerOnce(Some(on_answer));
     node.request_start(to, topic, data, timeout, Box::new(move |answer| once.end(answer)))
 }
 
-/// Sends a request and waits for the answer. If a signal handler raises, the request is canceled.
+/// Sends a request and waits for the reply. An exception from a signal handler cancels the request.
 pub fn request<'py>(
     py: Python<'py>,
     node: &runtime::Node,

@@ -1,4 +1,4 @@
-//! Changes of metadata over all members, for one reader: a thread or an event loop.
+//! Watches all members' metadata, for a single reader: a thread or an event loop.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub struct MetaWatch {
 type RawChange<'py> = (String, String, Option<Bound<'py, PyBytes>>, Option<Bound<'py, PyBytes>>);
 
 impl MetaWatch {
-    /// `own`: only the changes of this node.
+    /// With `own`, reports only this node's changes.
     pub fn open(node: &runtime::Node, owner: &Arc<Owner>, prefix: &str, own: bool) -> PyResult<MetaWatch> {
         let watch = if own { node.watch_own_meta(prefix) } else { node.watch_meta(prefix) };
         Ok(MetaWatch { watch: Some(watch.or_raise()?), ringer: Arc::default(), owner: owner.clone() })
@@ -45,7 +45,7 @@ impl Drop for MetaWatch {
 
 #[pymethods]
 impl MetaWatch {
-    /// The next change, or None if there is none.
+    /// Returns the next change, or None if there is none yet.
     fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<RawChange<'py>>> {
         self.owner.check()?;
         let mut next = py.detach(|| self.watch().try_next());
@@ -56,8 +56,7 @@ impl MetaWatch {
         Ok(next.map(|change| raw(py, &change)))
     }
 
-    /// From now on, `arrivals` gets `token` when something may have changed after `try_next` has found nothing, and when the watch
-    /// has ended.
+    /// Signals `token` on `arrivals` when a change may have arrived after `try_next` found none, or when the watch ends.
     fn ring(&self, py: Python<'_>, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
         self.owner.check()?;
         let (ringer, arrivals) = (self.ringer.clone(), arrivals.get());
@@ -68,21 +67,21 @@ impl MetaWatch {
         Ok(())
     }
 
-    /// The next change. None after `timeout` seconds (None: wait for ever), or when the watch has ended.
+    /// Returns the next change, or None after `timeout` seconds (None waits forever) or at the end of the watch.
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<RawChange<'py>>> {
         self.owner.check()?;
         let next = await_next(py, timeout, |wait| self.watch().next(wait))?;
         Ok(next.map(|change| raw(py, &change)))
     }
 
-    /// Ends the watch, and wakes its reader.
+    /// Closes the watch and wakes its reader.
     fn close(&self, py: Python<'_>) {
         if !self.owner.is_forked() {
             py.detach(|| self.watch().close());
         }
     }
 
-    /// Is the watch closed, or has the node stopped?
+    /// True if the watch is closed or the node has stopped.
     #[getter]
     fn ended(&self) -> PyResult<bool> {
         self.owner.check()?;

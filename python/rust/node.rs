@@ -34,7 +34,7 @@ use crate::stream::Stream;
 use crate::synced::{self, Synced};
 use crate::wait::{SLICE, seconds, wait};
 
-/// Threads that several nodes share. Pass the same runtime to each of these nodes. Its threads end with the last node.
+/// Background threads that several nodes share. Pass it to each node as `runtime`. The threads exit with the last node.
 #[pyclass(frozen, module = "bruit")]
 pub struct Runtime(runtime::Runtime);
 
@@ -54,7 +54,7 @@ pub struct Node {
     /// None only while it is being dropped.
     node: Option<runtime::Node>,
     owner: Arc<Owner>,
-    /// How many events may wait for the handlers.
+    /// The capacity of the handler queue, in events.
     handlers_capacity: usize,
     /// The name in log lines. A generated name is final only after the start.
     name: Arc<Mutex<String>>,
@@ -101,8 +101,8 @@ impl Node {
             })
         });
         let runtime = runtime.map(|r| r.get().0.clone());
-        // The same as in the library's own inbox. If many membership events wait, those about one member are merged, so there
-        // is room for all of them. But in this queue other events count as well.
+        // Sized like the core's inbox. Under load, membership events about one member are merged, so they all fit; but other
+        // events count toward this queue too.
         let handlers_capacity = config.inbox_capacity.max(4 * config.max_members);
         let node =
             runtime::Node::new_with(&config, runtime, Adopt { udp: sockets.0, tcp: sockets.1 }, sink).or_raise()?;
@@ -121,7 +121,7 @@ impl Node {
         })
     }
 
-    /// Joins the members at these addresses. With a `timeout` of 0 the result is 0 at once.
+    /// Joins through these addresses. With a `timeout` of 0, the result is 0 immediately.
     fn join(&self, addresses: Vec<String>, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
         self.begin(wait, move || {
@@ -130,28 +130,28 @@ impl Node {
         })
     }
 
-    /// Asks for seeds there. None: nowhere any more.
+    /// Sets the queue for seed lookups, or removes it.
     #[pyo3(signature = (searches))]
     fn on_seeds(&self, py: Python<'_>, searches: Option<&Searches>) -> PyResult<()> {
         let (node, desk) = (self.node()?, searches.map(|searches| searches.0.clone()));
         py.detach(|| node.on_seeds(desk.map(|desk| Box::new(move || desk.ask(None)) as _))).or_raise()
     }
 
-    /// Has host names resolved there. None: by the system.
+    /// Sets the queue for host name lookups. None uses the system resolver.
     #[pyo3(signature = (searches))]
     fn on_resolve(&self, py: Python<'_>, searches: Option<&Searches>) -> PyResult<()> {
         let (node, desk) = (self.node()?, searches.map(|searches| searches.0.clone()));
         py.detach(|| node.on_resolve(desk.map(|desk| Box::new(move |host: &str| desk.resolve(host)) as _))).or_raise()
     }
 
-    /// Has the program connect to members. None: the node connects by TCP.
+    /// Sets the queue for connection requests. With None, the node connects over TCP itself.
     #[pyo3(signature = (dials))]
     fn on_dial(&self, py: Python<'_>, dials: Option<&Dials>) -> PyResult<()> {
         let (node, desk) = (self.node()?, dials.map(|dials| dials.0.clone()));
         py.detach(|| node.on_dial(desk.map(|desk| Box::new(move |address: &str| desk.dial(address)) as _))).or_raise()
     }
 
-    /// Has the program carry all packets. None: the sockets do.
+    /// Sets the queue for a custom transport. None uses the node's sockets.
     #[pyo3(signature = (packets))]
     fn on_send(&self, py: Python<'_>, packets: Option<&Packets>) -> PyResult<()> {
         let (node, desk) = (self.node()?, packets.map(|packets| packets.0.clone()));
@@ -159,40 +159,40 @@ impl Node {
         py.detach(|| node.on_send(carrier)).or_raise()
     }
 
-    /// Passes on a packet of another node.
+    /// Delivers a packet from another node's custom transport.
     fn deliver(&self, py: Python<'_>, sender: &str, packet: &Bound<'_, PyAny>) -> PyResult<()> {
         let (node, packet) = (self.node()?, payload(packet)?);
         let packet = packet.as_bytes();
         py.detach(|| node.deliver(sender, packet)).or_raise()
     }
 
-    /// Uses a connection that the program has accepted. The program keeps its descriptor.
+    /// Adopts a duplicate of a connection that the application has accepted.
     fn accept(&self, py: Python<'_>, descriptor: RawFd) -> PyResult<()> {
         let node = self.node()?;
         let own = duplicate(descriptor).map_err(|e| Error::new(Code::Invalid, format!("connection: {e}")));
         py.detach(|| node.accept(own?)).or_raise()
     }
 
-    /// Waits until the first view is complete.
+    /// Waits until the initial membership view is complete.
     fn settled(&self, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
         self.begin(wait, move || node.settled(wait).map(|()| 0))
     }
 
-    /// Pings a member. The result is the round trip in nanoseconds.
+    /// Pings a member. The result is the round-trip time in nanoseconds.
     fn ping(&self, member: String, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
         self.begin(wait, move || Ok(node.ping(&member, wait)?.as_nanos() as u64))
     }
 
-    /// Compares notes with a member, or with a random one.
+    /// Synchronizes with the given member, or with a random one.
     fn sync(&self, member: Option<String>, timeout: Option<f64>) -> PyResult<(Pending, Synced)> {
         let wait = wait(timeout)?;
         let (synced, call) = synced::ask(self.node()?.clone(), member, wait);
         Ok((self.begin(wait, call)?, synced))
     }
 
-    /// (reliability, heard, rtt, phi, messages and bytes that were sent, were received, and wait, accusers, whether lists differ)
+    /// (reliability, heard, rtt, phi, sent, received, queued, accusers, lists differ). Amounts are (messages, bytes).
     fn about(&self, py: Python<'_>, member: &str) -> PyResult<RawAbout> {
         let node = self.node()?;
         let about = py.detach(|| node.about(member)).or_raise()?;
@@ -267,7 +267,7 @@ impl Node {
             wait,
             move || node.leave(wait).map(|()| 0),
             move || match same.state() {
-                // The first poll begins to leave.
+                // The first poll starts the leave.
                 NodeState::Running => same.leave(Wait::Now).err().map(Err),
                 NodeState::Leaving => None,
                 _ => Some(same.leave(Wait::Now).map(|()| 0)),
@@ -279,7 +279,7 @@ impl Node {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
         if wait == Wait::Now {
             return self.begin(wait, move || match node.stop(wait) {
-                // The node is still stopping, which is no error: the caller did not want to wait.
+                // The node is still stopping. That is not an error, because the caller asked not to wait.
                 Err(Error { code: Code::Timeout, .. }) => Ok(0),
                 result => result.map(|()| 0),
             });
@@ -333,7 +333,7 @@ impl Node {
         py.detach(|| node.set(key, value)).or_raise()
     }
 
-    /// Applies all of the configuration, or nothing. Returns the options that differ and need a restart.
+    /// Applies the configuration atomically. Returns the changed options that need a restart.
     fn configure(
         &self,
         py: Python<'_>,
@@ -346,7 +346,7 @@ impl Node {
         py.detach(|| node.configure(&config)).or_raise()
     }
 
-    /// Installs, uses or removes a key. Without a `change` it only reads the keys.
+    /// Installs, activates or removes a key. Without a `change`, it only lists the keys.
     fn keys(
         &self,
         change: Option<&str>,
@@ -369,7 +369,7 @@ impl Node {
         py.detach(|| node.get(key)).or_raise()
     }
 
-    /// With `ttl`: the keys expire after that many seconds.
+    /// With `ttl`, the keys expire after that many seconds.
     #[pyo3(signature = (changes, ttl = None))]
     fn set_meta(
         &self,
@@ -387,7 +387,7 @@ impl Node {
         .or_raise()
     }
 
-    /// How many seconds ago a key of a member's metadata changed.
+    /// Returns the seconds since a member's metadata key changed.
     fn meta_age(&self, py: Python<'_>, member: &str, key: &str) -> PyResult<f64> {
         let node = self.node()?;
         Ok(py.detach(|| node.meta_age(member, key)).or_raise()?.as_secs_f64())
@@ -416,7 +416,7 @@ impl Node {
         py.detach(|| node.metrics()).or_raise()
     }
 
-    /// Sends a message. `timeout` is how long to wait for room (None: for ever).
+    /// Sends a message, waiting up to `timeout` for queue space (None waits forever).
     #[expect(clippy::too_many_arguments, reason = "keywords in Python")]
     fn send(
         &self,
@@ -483,7 +483,7 @@ impl Node {
         Ok(Query::new(query, self.owner.clone()))
     }
 
-    /// Sends a message to all members, except to those in `exclude`. `timeout` is how long to wait for room (None: for ever).
+    /// Broadcasts to all members except `exclude`, waiting up to `timeout` for queue space (None waits forever).
     #[expect(clippy::too_many_arguments, reason = "keywords in Python")]
     fn broadcast(
         &self,
@@ -504,8 +504,7 @@ impl Node {
         })
     }
 
-    /// Sends a message to all members, and waits until they have it. The lower half of the result is how many members are
-    /// listed, and the upper half is how many of them have the message.
+    /// Broadcasts and waits for receipts. The result packs members listed in its low half and members reached in its high half.
     fn broadcast_wait(
         &self,
         data: &Bound<'_, PyAny>,
@@ -523,7 +522,7 @@ impl Node {
         })
     }
 
-    /// Sends a request, and waits for the answer.
+    /// Sends a request and waits for the reply.
     fn request<'py>(
         &self,
         py: Python<'py>,
@@ -536,7 +535,7 @@ impl Node {
         message::request(py, node, (to, topic, data.as_bytes()), seconds(timeout)?)
     }
 
-    /// Sends a request. `arrivals` gets the answer, with `token`. Returns a number for `cancel`.
+    /// Sends a request. `arrivals` gets `token` with the reply. Returns an ID for `cancel`.
     #[expect(clippy::too_many_arguments, reason = "keywords in Python")]
     fn request_start(
         &self,
@@ -565,7 +564,7 @@ impl Node {
         Ok(Queue::new(Of::Events(queue), self.owner.clone()))
     }
 
-    /// With `history` the queue begins with the broadcasts that the cluster still keeps.
+    /// With `history`, the queue starts with the broadcasts that the cluster still retains.
     fn message_queue(&self, py: Python<'_>, topic: &str, history: bool) -> PyResult<Queue> {
         let node = self.node()?;
         let open = || if history { node.message_queue_with_history(topic) } else { node.message_queue(topic) };
@@ -573,22 +572,22 @@ impl Node {
         Ok(Queue::new(Of::Messages(queue), self.owner.clone()))
     }
 
-    /// The broadcasts that this node keeps.
+    /// Returns the broadcasts that this node retains.
     fn kept(&self, py: Python<'_>, topic: &str) -> PyResult<Vec<Message>> {
         let node = self.node()?;
         let kept = py.detach(|| node.kept(topic)).or_raise()?;
         Ok(kept.into_iter().map(|message| Message::new(message, self.owner.clone())).collect())
     }
 
-    /// The queue for handlers. It has all events, and the messages and streams that it is told to `listen` to. It is large
-    /// enough to lose no membership event.
+    /// The handler queue: all events, plus the messages and streams selected with `listen`. It is large enough never to drop a
+    /// membership event.
     fn handler_queue(&self, py: Python<'_>) -> PyResult<Queue> {
         let (node, capacity) = (self.node()?, self.handlers_capacity);
         let queue = py.detach(|| node.mixed_queue(u32::MAX, capacity)).or_raise()?;
         Ok(Queue::new(Of::Mixed(queue), self.owner.clone()))
     }
 
-    /// A queue of the byte streams that members open under a topic.
+    /// A queue of incoming byte streams on a topic.
     fn stream_queue(&self, py: Python<'_>, topic: &str) -> PyResult<Queue> {
         let node = self.node()?;
         let queue = py.detach(|| {
@@ -598,7 +597,7 @@ impl Node {
         Ok(Queue::new(Of::Mixed(queue.or_raise()?), self.owner.clone()))
     }
 
-    /// A queue of the broadcasts of other members under a topic, before this node passes them on.
+    /// A queue of other members' broadcasts on a topic, before this node forwards them.
     fn validation_queue(&self, py: Python<'_>, topic: &str) -> PyResult<Queue> {
         let node = self.node()?;
         let queue = py.detach(|| {
@@ -608,13 +607,13 @@ impl Node {
         Ok(Queue::new(Of::Mixed(queue.or_raise()?), self.owner.clone()))
     }
 
-    /// Passes the nodes that want to join through this node to a queue. Each of them waits there for a decision.
+    /// Routes join requests to a queue, where each waits for a decision.
     fn listen_to_joiners(&self, py: Python<'_>, queue: &Bound<'_, Queue>) -> PyResult<()> {
         let (node, on_join) = (self.node()?, queue.get().on_join()?);
         py.detach(|| node.on_join(Box::new(on_join))).map(drop).or_raise()
     }
 
-    /// Opens a collection: a map (1), a set (2) or counters (3), which may count for some seconds only.
+    /// Opens a map (1), a set (2), counters (3) or a text (6). Counters may have a `window` in seconds.
     #[pyo3(signature = (kind, name, window = None))]
     fn collection(&self, py: Python<'_>, kind: u32, name: &str, window: Option<f64>) -> PyResult<Collection> {
         let (node, owner, window) = (self.node()?, &self.owner, seconds(window)?);
@@ -634,7 +633,7 @@ impl Node {
         Ok(voters.iter().map(ToString::to_string).collect())
     }
 
-    /// `anew`: a majority of the old voters is lost.
+    /// `anew` resets the voters, after a majority of the old ones is lost.
     fn set_voters(&self, names: Vec<String>, anew: bool, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
         Pending::spawn(move || {
@@ -705,7 +704,7 @@ fn sending(reliable: bool, receipt: bool) -> Sending {
     }
 }
 
-/// Waits for room in slices, and checks for signals after each. If a signal handler raises, nothing was sent.
+/// Waits for queue space in time slices, checking for signals after each. If a signal handler raises, nothing is sent.
 fn patiently<T: Send>(py: Python<'_>, timeout: Option<f64>, send: impl Fn(Wait) -> Result<T> + Sync) -> PyResult<T> {
     let until = seconds(timeout)?.map(|d| Instant::now() + d);
     loop {

@@ -1,4 +1,4 @@
-//! The process that started a node. In a forked child, the objects of the parent's node raise, and are never dropped.
+//! Fork detection. In a forked child, the objects of the parent's node raise and are never dropped.
 
 use bruit_core::error::Code;
 use bruit_core::runtime::Born;
@@ -11,12 +11,12 @@ use crate::errors::error;
 pub struct Owner(Born);
 
 impl Owner {
-    /// The current process has started the node.
+    /// Records the current process as the owner.
     pub fn started_here(&self) {
         self.0.here();
     }
 
-    /// Is this a forked child of that process? Then even dropping an object would touch what belongs to the parent.
+    /// True in a forked child of the owner, where even dropping an object would touch the parent's resources.
     pub fn is_forked(&self) -> bool {
         self.0.elsewhere()
     }

@@ -1,4 +1,4 @@
-//! Packets on their way to a function of the Python program that carries them.
+//! Bridges outgoing packets to a Python `send` callback.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -6,11 +6,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-/// How many packets wait for the function. The thread that brings further ones waits, and then the library's own queue
-/// fills, which has a limit in bytes.
+/// The maximum number of packets queued for the callback. Beyond that the producer blocks, and the core's own byte-limited queue
+/// fills up.
 const WAITING_MAX: usize = 64;
 
-/// The packets of one node.
+/// One node's outgoing packets.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Packets(pub Arc<Desk>);
 
@@ -31,7 +31,7 @@ impl Desk {
         self.state.lock().expect("no thread panics under this lock")
     }
 
-    /// Passes a packet to the program, and waits until there is room for it.
+    /// Queues a packet for the application, blocking until there is space.
     pub fn carry(&self, to: &str, packet: &[u8]) {
         let is_full = |state: &mut State| !state.closed && state.waiting.len() == WAITING_MAX;
         let mut state = self.changed.wait_while(self.state(), is_full).expect("no thread panics under this lock");
@@ -49,8 +49,8 @@ impl Packets {
         Packets(Arc::default())
     }
 
-    /// Waits for the next packet, and returns the receiver's address and the packet. None: there will be no more. It does
-    /// not check for signals, so call it on a thread of its own.
+    /// Waits for the next packet and returns it with its destination, or None once closed. It does not check for signals, so call
+    /// it on a dedicated thread.
     fn take<'py>(&self, py: Python<'py>) -> Option<(String, Bound<'py, PyBytes>)> {
         let desk = &self.0;
         let taken = py.detach(|| {
@@ -62,7 +62,7 @@ impl Packets {
         taken.map(|(to, packet)| (to, PyBytes::new(py, &packet)))
     }
 
-    /// No packet is carried any more.
+    /// Stops carrying packets.
     fn close(&self) {
         let mut state = self.0.state();
         state.closed = true;

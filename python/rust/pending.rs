@@ -1,9 +1,9 @@
-//! A call that takes time, while it runs: start, join, leave, stop and similar calls.
+//! A long-running call in progress, such as start, join, leave or stop.
 //!
-//! It runs on a short-lived thread of its own, because the interpreter's thread may have to check for signals or run an event
-//! loop in the meantime. If the caller stops waiting, the call continues until its timeout, or until the node stops.
+//! The call runs on its own short-lived thread, so that the Python thread can check for signals or run an event loop. If the
+//! caller stops waiting, the call continues until it times out or the node stops.
 //!
-//! If the system has no thread left, a node can still leave and stop: the caller polls it instead.
+//! If no thread can be started, a node can still leave and stop: the caller polls instead.
 
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
@@ -20,10 +20,10 @@ use crate::wait::{SLICE, seconds};
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Pending {
     shared: Arc<Shared>,
-    /// At end of file after the call has ended, and so readable.
+    /// Reaches end of file, and so becomes readable, when the call finishes.
     done: UnixStream,
     born: Born,
-    /// Only if there was no thread for the call.
+    /// Set only if no thread could be started for the call.
     poll: Option<Poll>,
 }
 
@@ -51,7 +51,7 @@ impl Pending {
         }
     }
 
-    /// Runs `call` on a thread. If the system has no thread left, `wait` polls `look` instead.
+    /// Runs `call` on a thread. If none can be started, `wait` polls `look` instead.
     pub fn spawn_or_poll(
         wait: Wait,
         call: impl FnOnce() -> Result<u64> + Send + 'static,
@@ -61,7 +61,7 @@ impl Pending {
         if pending.run(notify, call).is_err() {
             let until = if let Wait::For(time) = wait { Instant::now().checked_add(time) } else { None };
             pending.poll = Some(Poll { look: Box::new(look), until });
-            // The first poll begins the work, even if the caller never waits.
+            // The first poll starts the work, even if the caller never waits.
             pending.look();
         }
         Ok(pending)
@@ -88,18 +88,19 @@ impl Pending {
         if result.is_none() {
             *result = (poll.look)().or_else(|| {
                 let is_late = poll.until.is_some_and(|until| Instant::now() >= until);
-                is_late.then(|| Err(Error::new(Code::Timeout, "not finished in time")))
+                is_late.then(|| Err(Error::new(Code::Timeout, "the call timed out")))
             });
         }
     }
 
-    /// A call that has ended already.
+    /// Wraps a call that has already finished.
     pub fn ready(result: Result<u64>) -> PyResult<Pending> {
         Ok(Pending::new(Some(result))?.0)
     }
 
     fn new(result: Option<Result<u64>>) -> PyResult<(Pending, UnixStream)> {
-        let (done, notify) = UnixStream::pair().map_err(|e| exception(&Error::io("cannot make a socket pair", &e)))?;
+        let (done, notify) =
+            UnixStream::pair().map_err(|e| exception(&Error::io("cannot create a socket pair", &e)))?;
         let shared = Arc::new(Shared { result: Mutex::new(result), ended: Condvar::new() });
         let born = Born::default();
         born.here();
@@ -109,16 +110,16 @@ impl Pending {
 
 #[pymethods]
 impl Pending {
-    /// A descriptor that is readable after the call has ended. None if the call has no thread, and `wait` has to poll it.
+    /// A descriptor that becomes readable when the call finishes. None if the call has no thread, so `wait` must poll it.
     fn fileno(&self) -> Option<i32> {
         self.poll.is_none().then(|| self.done.as_raw_fd())
     }
 
-    /// Waits until the call has ended, for at most `timeout` seconds (None: for ever). Returns whether it has ended. Ctrl-C
-    /// interrupts the wait, but not the call.
+    /// Waits up to `timeout` seconds (None waits forever), and returns whether the call has finished. Ctrl-C interrupts the wait,
+    /// but not the call.
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<bool> {
         if self.born.elsewhere() {
-            return Err(error(Code::Forked, "another process has started this call"));
+            return Err(error(Code::Forked, "this call was started by another process, before a fork"));
         }
         let until = seconds(timeout)?.map(|d| Instant::now() + d);
         loop {
@@ -137,11 +138,11 @@ impl Pending {
         }
     }
 
-    /// The result of the call, or its exception. `StateError` while the call runs.
+    /// Returns the call's result or raises its exception. Raises `StateError` while the call is running.
     fn result(&self) -> PyResult<u64> {
         match &*self.shared.result.lock().expect("no thread panics under this lock") {
             Some(result) => result.clone().or_raise(),
-            None => Err(error(Code::State, "the call has not ended yet")),
+            None => Err(error(Code::State, "the call has not finished yet")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! A query: a request to many members. Python reads the answers one by one, as from a queue.
+//! Scatter-gather queries. Python reads the replies one at a time, as from a queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ pub struct Query {
     closed: AtomicBool,
 }
 
-/// (the member that answers, its answer, or else an exception)
+/// (member, reply data, exception)
 type Answer<'py> = (String, Bound<'py, PyBytes>, Option<Bound<'py, PyAny>>);
 
 impl Query {
@@ -36,7 +36,7 @@ impl Query {
         self.closed.load(Ordering::Acquire) || self.query().is_over()
     }
 
-    /// The next answer. The query itself counts confirmations and its end.
+    /// Returns the next reply. The query tracks acknowledgements and completion itself.
     fn pop<'py>(&self, py: Python<'py>, wait: Wait) -> Option<Answer<'py>> {
         if self.closed.load(Ordering::Acquire) {
             return None;
@@ -66,13 +66,13 @@ impl Drop for Query {
 
 #[pymethods]
 impl Query {
-    /// The next answer, or None if none is there.
+    /// Returns the next reply, or None if there is none yet.
     fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<Answer<'py>>> {
         self.owner.check()?;
         Ok(self.pop(py, Wait::Now))
     }
 
-    /// The next answer. None after `timeout` seconds (None: wait for ever), or when the query has ended.
+    /// Returns the next reply, or None after `timeout` seconds (None waits forever) or when the query has ended.
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<Answer<'py>>> {
         self.owner.check()?;
         let until = seconds(timeout)?.map(|d| Instant::now() + d);
@@ -104,13 +104,13 @@ impl Query {
         Ok(self.is_over())
     }
 
-    /// A descriptor that is readable while an answer waits, and after the query has ended. Never read or close it.
+    /// A descriptor that is readable while a reply is queued, and after the query ends. Never read or close it.
     fn fileno(&self) -> PyResult<i32> {
         self.owner.check()?;
         self.query().fd().or_raise()
     }
 
-    /// The members that have confirmed the query so far.
+    /// The members that have acknowledged the query so far.
     fn heard(&self) -> Vec<String> {
         self.query().heard().iter().map(ToString::to_string).collect()
     }

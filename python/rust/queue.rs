@@ -29,11 +29,11 @@ pub struct Queue {
     of: Option<Arc<Of>>,
     owner: Arc<Owner>,
     closed: AtomicBool,
-    /// The thread that calls `take` handles an item, or looks for one.
+    /// True while the thread that calls `take` is handling or fetching an item.
     busy: AtomicBool,
     ringer: Arc<Ringer>,
     joiners: Arc<Joiners>,
-    /// What `post` has put here for the reader.
+    /// Objects queued by `post`.
     posted: Mutex<VecDeque<Py<PyAny>>>,
 }
 
@@ -99,7 +99,7 @@ impl Queue {
         self.owner.check()?;
         match self.of() {
             Of::Mixed(queue) => Ok(queue),
-            _ => Err(error(Code::Invalid, "this queue always listens to the same things")),
+            _ => Err(error(Code::Invalid, "this queue's subscriptions cannot be changed")),
         }
     }
 
@@ -114,7 +114,7 @@ impl Queue {
             return Some(item);
         }
         let Some(heard) = self.of().try_next() else {
-            // `try_next` has used up the wake-up of a joiner or a posted object that arrived meanwhile.
+            // `try_next` may have consumed the wake-up for a joiner or posted object that arrived meanwhile.
             return self.joiners.pop().map(Got::Joiner).or_else(|| self.pop_posted());
         };
         match heard {
@@ -166,7 +166,7 @@ pub fn raw(event: Event) -> Raw {
 
 #[pymethods]
 impl Queue {
-    /// The next item, or None if none is there.
+    /// Returns the next item, or None if there is none yet.
     fn try_next(&self) -> PyResult<Option<Got>> {
         self.owner.check()?;
         Ok(self.pop().or_else(|| {
@@ -175,7 +175,7 @@ impl Queue {
         }))
     }
 
-    /// From now on, `arrivals` gets `token` when an item arrives after `try_next` has found none, and when the queue has ended.
+    /// Signals `token` on `arrivals` when an item arrives after `try_next` found none, or when the queue ends.
     fn ring(&self, py: Python<'_>, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
         self.owner.check()?;
         let (ringer, arrivals) = (self.ringer.clone(), arrivals.get());
@@ -190,7 +190,7 @@ impl Queue {
         Ok(())
     }
 
-    /// The next item. None after `timeout` seconds (None: wait for ever), or when the queue has ended.
+    /// Returns the next item, or None after `timeout` seconds (None waits forever) or when the queue has ended.
     fn next(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Option<Got>> {
         self.owner.check()?;
         let until = seconds(timeout)?.map(|d| Instant::now() + d);
@@ -206,7 +206,7 @@ impl Queue {
         }
     }
 
-    /// As `next`, but waits until the queue ends, and does not check for signals. Call it on a thread of its own.
+    /// Like `next`, but has no timeout and does not check for signals. Call it on a dedicated thread.
     fn take(&self, py: Python<'_>) -> PyResult<Option<Got>> {
         self.owner.check()?;
         loop {
@@ -221,7 +221,7 @@ impl Queue {
         }
     }
 
-    /// Gives the reader an object, before all items that wait.
+    /// Queues an object for the reader, ahead of all other items.
     fn post(&self, item: Py<PyAny>) -> PyResult<()> {
         self.owner.check()?;
         if !self.is_over() {
@@ -232,17 +232,17 @@ impl Queue {
         Ok(())
     }
 
-    /// For a queue of `handler_queue`: from now on it gets the messages of this topic as well. Each call needs its own `ignore`.
+    /// Subscribes a handler queue to a topic. Each call needs a matching `ignore`.
     fn listen(&self, topic: &str) -> PyResult<()> {
         self.mixed()?.listen(topic).or_raise()
     }
 
-    /// A number for `listen_with_history`.
+    /// Allocates a listener ID for `listen_with_history`.
     fn late_listener(&self) -> PyResult<u64> {
         Ok(self.mixed()?.late_listener())
     }
 
-    /// As `listen`, with the history of the topic for that listener.
+    /// Like `listen`, and replays the topic's history for that listener.
     fn listen_with_history(&self, py: Python<'_>, topic: &str, listener: u64) -> PyResult<()> {
         let queue = self.mixed()?;
         py.detach(|| queue.listen_with_history(topic, listener)).or_raise()
@@ -253,7 +253,7 @@ impl Queue {
         Ok(())
     }
 
-    /// As `listen`, for the byte streams that members open.
+    /// Like `listen`, for incoming byte streams.
     fn listen_to_streams(&self, topic: &str) -> PyResult<()> {
         self.mixed()?.listen_to_streams(topic).or_raise()
     }
@@ -263,7 +263,7 @@ impl Queue {
         Ok(())
     }
 
-    /// As `listen`, for the broadcasts of other members, before this node passes them on.
+    /// Like `listen`, for other members' broadcasts before this node forwards them.
     fn validate(&self, py: Python<'_>, topic: &str) -> PyResult<()> {
         let queue = self.mixed()?;
         py.detach(|| queue.validate(topic)).or_raise()
@@ -275,7 +275,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Ends the queue: it takes no more items, drops the items that wait, and wakes its reader.
+    /// Closes the queue, discards its items and wakes its reader.
     fn close(&self, py: Python<'_>) {
         self.closed.store(true, Ordering::Release);
         self.joiners.close();
@@ -284,27 +284,27 @@ impl Queue {
         }
     }
 
-    /// Is the queue closed, or has the node stopped? Items that were queued before a stop can still be taken.
+    /// True if the queue is closed or the node has stopped. Items queued before a stop remain readable.
     #[getter]
     fn ended(&self) -> PyResult<bool> {
         self.owner.check()?;
         Ok(self.is_over())
     }
 
-    /// How many items wait.
+    /// The number of queued items.
     #[getter]
     fn waiting(&self) -> PyResult<usize> {
         self.owner.check()?;
         Ok(self.of().len())
     }
 
-    /// Does the thread that calls `take` still handle the item that it took?
+    /// True while the thread that calls `take` is still handling its item.
     #[getter]
     fn is_busy(&self) -> bool {
         self.busy.load(Ordering::SeqCst)
     }
 
-    /// How many items were dropped so far because the queue was full.
+    /// The number of items dropped so far because the queue was full.
     #[getter]
     fn lost(&self) -> PyResult<u64> {
         self.owner.check()?;

@@ -1,4 +1,4 @@
-//! How many events there were in the last second, or in another window of time, at all members: a counter with a window.
+//! Cluster-wide rates: counters over a sliding time window.
 
 use bruit_core::error::Code;
 use pyo3::prelude::*;
@@ -6,13 +6,13 @@ use pyo3::prelude::*;
 use crate::collection::{Collection, key_bytes};
 use crate::errors::{OrRaise, error};
 
-/// Counts the events of all members in a window of time: ``requests = node.rate("api", window=1.0)``.
+/// A cluster-wide sliding-window counter, for rate limiting: ``requests = node.rate("api", window=1.0)``.
 ///
-///     if requests.add() > 100: ...                     # of all clients
-///     if requests.add(key=client_address) > 5: ...     # of this client
+///     if requests.add() > 100: ...                     # across all clients
+///     if requests.add(key=client_address) > 5: ...     # for this client
 ///
-/// An event counts for at least the window, and for at most a tenth of it longer. Events of other members count as soon as this
-/// node has them. The members' clocks need not agree.
+/// An event counts for at least the window, and at most a tenth longer. Other members' events count as soon as they reach this
+/// node. Members' clocks do not need to be synchronized.
 #[pyclass(frozen, module = "bruit")]
 pub struct Rate(Py<Collection>);
 
@@ -23,10 +23,10 @@ impl Rate {
         Rate(counter)
     }
 
-    /// Adds events, and returns how many there are in the window, with these.
+    /// Record events, and return the count in the current window, including them.
     ///
-    /// number: how many. 0 adds none, and only returns how many there are.
-    /// key: each key is counted for itself.
+    /// number: the number of events. 0 only reads the count.
+    /// key: each key has its own count.
     #[pyo3(signature = (number = 1, *, key = None))]
     fn add(&self, number: i64, key: Option<&Bound<'_, PyAny>>) -> PyResult<u64> {
         if u32::try_from(number).is_err() {

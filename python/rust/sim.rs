@@ -1,7 +1,7 @@
-//! The simulator: scenarios, which run on a thread of their own, and a `World`, whose clock the caller moves.
+//! Simulator bindings: scenarios, which run on their own thread, and a `World`, whose clock the caller advances.
 //!
-//! Python passes a scenario as text, which the core parses and checks. The core returns a report as JSON, from which Python
-//! makes its own objects. Both simulations run without the interpreter's lock, and a signal interrupts them.
+//! Python passes a scenario as text for the core to parse and validate, and builds its report objects from the JSON that the core
+//! returns. Simulations run without the GIL, and a signal interrupts them.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +24,7 @@ use crate::message::payload;
 use crate::queue::{Raw, raw};
 use crate::wait::{SLICE, seconds};
 
-/// How many simulated steps run between two looks at the clock. They take a fraction of a millisecond.
+/// Simulation steps between wall-clock checks. They take a fraction of a millisecond in total.
 const STEPS: u32 = 256;
 
 #[pyclass(frozen, module = "bruit._native")]
@@ -98,7 +98,7 @@ pub fn sim_run(
                     return Err(signal);
                 }
             }
-            Err(RecvTimeoutError::Disconnected) => return Err(error(Code::Panic, "a trial of the simulator panicked")),
+            Err(RecvTimeoutError::Disconnected) => return Err(error(Code::Panic, "a simulator trial panicked")),
         }
     }
 }
@@ -115,7 +115,7 @@ pub fn sim_compare(runs: Vec<(String, Bound<'_, SimReport>)>) -> (String, String
 pub struct SimWorld(Mutex<bruit_sim::World>);
 
 impl SimWorld {
-    /// Calls a function with the world. It does not hold the interpreter's lock while it waits for the lock of the world.
+    /// Calls a function with the world, releasing the GIL before it takes the world's lock.
     fn with<T: Send>(&self, py: Python<'_>, call: impl FnOnce(&mut bruit_sim::World) -> T + Send) -> T {
         py.detach(|| call(&mut self.lock()))
     }
@@ -124,7 +124,7 @@ impl SimWorld {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// As `with`, for a node. `IndexError`: there is no such node.
+    /// Like `with`, for one node. Raises `IndexError` if there is no such node.
     fn at<T: Send>(
         &self,
         py: Python<'_>,
@@ -139,7 +139,7 @@ impl SimWorld {
         nodes.iter().try_for_each(|&i| self.at(py, i, |_, _| ()))
     }
 
-    /// Runs for `time`, or until `done` returns true, in slices. Returns how long that took if `done` returned true.
+    /// Runs in slices for `time`, or until `done` returns true, in which case it returns the elapsed time.
     fn run(
         &self,
         py: Python<'_>,
@@ -236,7 +236,7 @@ impl SimWorld {
         .map_err(|count| PyIndexError::new_err(format!("message {message} of {count}")))
     }
 
-    /// The packets on their way: sender, receiver, time of arrival, whether it was delayed, kind.
+    /// The packets in flight: (sender, receiver, arrival time, delayed, kind).
     fn pending(&self, py: Python<'_>) -> Vec<(usize, Option<usize>, f64, bool, &'static str)> {
         let packets = self.with(py, |world| world.pending_packets());
         let shown = |p: PendingPacket| {
@@ -245,7 +245,7 @@ impl SimWorld {
         packets.into_iter().map(shown).collect()
     }
 
-    /// What became of all packets: sent, lost, duplicated, damaged, received, delayed; and how many messages were new.
+    /// Packet counts: sent, lost, duplicated, damaged, received and delayed, then the number of new messages.
     fn fates(&self, py: Python<'_>) -> [u64; 7] {
         let Fates { sent, lost, duplicated, damaged, received, delayed, new_messages } =
             self.with(py, |world| world.fates());
@@ -293,7 +293,7 @@ impl SimWorld {
         self.at(py, i, |world, i| world.call(i, |engine, now, out| engine.set_meta(now, &changes, out)))?.or_raise()
     }
 
-    /// Sets the properties of the network, with the names of a scenario file. Properties that are not given get their defaults.
+    /// Sets network properties by their names in a scenario file. Omitted properties revert to their defaults.
     fn network(&self, py: Python<'_>, lines: Vec<(String, String)>) -> PyResult<()> {
         let mut network = Network::default();
         for (key, value) in &lines {
@@ -324,7 +324,7 @@ impl SimWorld {
         self.run(py, time, |_| false).map(drop)
     }
 
-    /// How many seconds it took until all nodes agree. None if they did not agree within `time`.
+    /// Returns the seconds until membership converged, or None if it did not within `time`.
     fn run_until_agree(&self, py: Python<'_>, time: f64) -> PyResult<Option<f64>> {
         let time = seconds(Some(time))?.unwrap_or_default();
         Ok(self.run(py, time, bruit_sim::World::agree)?.map(|took| took.as_secs_f64()))
@@ -377,7 +377,7 @@ impl SimWorld {
         Ok(found)
     }
 
-    /// From now on, `transcript` gets a line for each frame.
+    /// Starts recording frames for `transcript`.
     fn record(&self, py: Python<'_>) {
         self.with(py, |world| world.transcript = Some(Vec::new()));
     }

@@ -1,4 +1,4 @@
-//! A byte stream as a Python object. Reads and writes wait without the interpreter's lock.
+//! Byte streams. Reads and writes release the GIL while they block.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::wait::{SLICE, seconds};
 /// The largest buffer for one read. The library sends a stream in parts that are not larger.
 const READ_MAX: usize = 64 << 10;
 
-/// It needs no `Owner`: the library's own stream is safe in a forked child, also when it is dropped there.
+/// Needs no `Owner`, because the core's stream is safe to use and drop in a forked child.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Stream(pub runtime::Stream);
 
@@ -35,28 +35,28 @@ impl Stream {
         self.0.is_compressed()
     }
 
-    /// Reads at least one byte, or `b""` at the end of the stream. None: there is no data yet, with a `timeout` of 0.
+    /// Reads at least one byte, or `b""` at the end of the stream. Returns None if it would block and `timeout` is 0.
     fn read<'py>(&self, py: Python<'py>, size: usize, timeout: Option<f64>) -> PyResult<Option<Bound<'py, PyBytes>>> {
         let mut data = vec![0; size.min(READ_MAX)];
         let count = patiently(py, timeout, |wait| self.0.read(&mut data, wait))?;
         Ok(count.map(|count| PyBytes::new(py, &data[..count])))
     }
 
-    /// Writes as many bytes as there is room for, at least one. None: there is no room, with a `timeout` of 0.
+    /// Writes as many bytes as fit, at least one. Returns None if it would block and `timeout` is 0.
     fn write(&self, py: Python<'_>, data: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<Option<usize>> {
         let data = payload(data)?;
         let data = data.as_bytes();
         patiently(py, timeout, |wait| self.0.write(data, wait))
     }
 
-    /// Writes a whole message, or goes on with one. False: there is no room, with a `timeout` of 0.
+    /// Writes a whole message, or resumes one. Returns false if it would block and `timeout` is 0.
     fn write_message(&self, py: Python<'_>, data: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<bool> {
         let data = payload(data)?;
         let data = data.as_bytes();
         Ok(patiently(py, timeout, |wait| self.0.write_message(data, wait))?.is_some())
     }
 
-    /// Reads a whole message. `b""` and `True` at the end of the stream, and None if there is none yet, with a `timeout` of 0.
+    /// Reads a whole message. Returns `(b"", True)` at the end of the stream, or None if it would block and `timeout` is 0.
     fn read_message<'py>(
         &self,
         py: Python<'py>,
@@ -79,12 +79,12 @@ impl Stream {
         py.detach(|| self.0.fail(Code::Remote, text));
     }
 
-    /// A descriptor that is readable while `read` would not wait. Never read or close it.
+    /// A descriptor that is readable whenever `read` would not block. Never read or close it.
     fn read_fd(&self) -> PyResult<i32> {
         self.0.read_fd().or_raise()
     }
 
-    /// A descriptor that is readable, not writable, while `write` would not wait.
+    /// A descriptor that is readable (not writable) whenever `write` would not block.
     fn write_fd(&self) -> PyResult<i32> {
         self.0.write_fd().or_raise()
     }

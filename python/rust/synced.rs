@@ -1,4 +1,4 @@
-//! The result of a sync. It is there after the call has ended.
+//! The result of a sync, available once the call has finished.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Synced(Arc<OnceLock<runtime::Synced>>);
 
-/// The call, and the place where its result will be.
+/// Returns the pending call and the slot for its result.
 pub fn ask(
     node: runtime::Node,
     member: Option<String>,

@@ -1,4 +1,4 @@
-//! For tests of applications: the network between two nodes of the process breaks, and works again.
+//! Test support: partitions and reconnects nodes within the process.
 
 use bruit_core::runtime::testing;
 use pyo3::prelude::*;

@@ -1,4 +1,4 @@
-//! Texts that members edit together, as Python objects. `bruit._text` makes the public classes of them.
+//! Collaboratively edited text. `bruit._text` wraps it in the public classes.
 
 use bruit_core::runtime::{Anchor, SharedText};
 use pyo3::prelude::*;
@@ -7,7 +7,7 @@ use pyo3::types::PyTuple;
 use crate::collection::Collection;
 use crate::errors::OrRaise;
 
-/// A text reads characters. All positions count code points, as those of a `str` do.
+/// A text. Positions count code points, as in a `str`.
 #[pyclass(frozen, subclass, extends = Collection, module = "bruit._native")]
 pub struct Text;
 

@@ -1,4 +1,4 @@
-//! The command-line tool, for `python -m bruit`.
+//! The CLI entry point for `python -m bruit`.
 
 use std::ffi::OsString;
 

@@ -10,15 +10,15 @@ use pyo3::types::{PyBytes, PyDict, PyString, PyType};
 
 use crate::errors::OrRaise;
 
-/// Tells whether one thing happened before another, or both at the same time.
+/// A vector clock, which tells whether one event happened before another or the two are concurrent.
 ///
 ///     mine = bruit.VectorClock()
 ///     mine.increment("a")              # each participant counts its own events
-///     mine.merge(theirs)               # and takes over what it learns from others
+///     mine.merge(theirs)               # and merges the clocks that it receives
 ///     mine.compare(theirs)             # "before", "after", "concurrent" or "equal"
 ///
-/// `a < b` is true if `a` is before `b`. Concurrent clocks are neither ``<`` nor ``>``. ``clock["a"]`` is how many events of `a`
-/// are known, and 0 if there are none. ``dict(clock.items())`` has all counts.
+/// `a < b` is true if `a` happened before `b`. Concurrent clocks are neither ``<`` nor ``>``. ``clock["a"]`` is the number of
+/// known events of participant `a`, 0 by default. ``dict(clock.items())`` gives all counts.
 #[pyclass(frozen, module = "bruit")]
 pub struct VectorClock(Mutex<vector_clock::VectorClock>);
 
@@ -34,13 +34,13 @@ impl VectorClock {
 
 #[pymethods]
 impl VectorClock {
-    /// counts: the events of each participant that are known: ``{"a": 3, "b": 1}``.
+    /// counts: the initial count for each participant: ``{"a": 3, "b": 1}``.
     #[new]
     #[pyo3(signature = (counts = None, /))]
     fn new(counts: Option<&Bound<'_, PyAny>>) -> PyResult<VectorClock> {
         let mut clock = vector_clock::VectorClock::new();
         if let Some(counts) = counts {
-            // Whatever a dict can be made from.
+            // Accept anything that a dict can be built from.
             let dict = PyDict::new(counts.py());
             dict.call_method1("update", (counts,))?;
             for (name, count) in dict {
@@ -50,22 +50,24 @@ impl VectorClock {
         Ok(VectorClock::of(clock))
     }
 
-    /// Counts one more event of a participant, and returns its number: 1, 2, 3, …
+    /// Record an event of participant `name`, and return its new count: 1, 2, 3, …
     ///
-    /// A name has 1 to 255 bytes without control characters. Otherwise this is an `InvalidError`, and nothing has changed.
+    /// Raises `InvalidError`, changing nothing, unless the name is 1 to 255 bytes long without control characters.
     fn increment(&self, name: &str) -> PyResult<u64> {
         self.clock().increment(name).or_raise()
     }
 
-    /// Takes over what the other clock has and this one lacks.
+    /// Merge `other` into this clock, taking the maximum of each count.
     fn merge(&self, other: &Bound<'_, VectorClock>) {
-        // Copied first, because it may be this clock.
+        // Copy it first, because it may be this same clock.
         let other = other.get().clock().clone();
         self.clock().merge(&other);
     }
 
-    /// ``"before"``: the other clock has all that this one has, and more. ``"after"``: the other way round. ``"concurrent"``: each
-    /// of them has something that the other one lacks. ``"equal"``.
+    /// Return this clock's causal order relative to `other`.
+    ///
+    /// The result is ``"before"`` if `other` has all of this clock's events and more, ``"after"`` for the reverse,
+    /// ``"concurrent"`` if each has events that the other lacks, and otherwise ``"equal"``.
     fn compare(&self, other: &Bound<'_, VectorClock>) -> &'static str {
         let other = other.get().clock().clone();
         match self.clock().compare(&other) {
@@ -76,33 +78,33 @@ impl VectorClock {
         }
     }
 
-    /// Another clock with the same counts.
+    /// Return a copy of the clock.
     fn copy(&self) -> VectorClock {
         VectorClock::of(self.clock().clone())
     }
 
-    /// The participants with events and their counts, in the order of their names.
+    /// Return the participants that have events, with their counts, sorted by name.
     fn items(&self) -> Vec<(String, u64)> {
         self.clock().iter().map(|(name, count)| (name.to_owned(), count)).collect()
     }
 
-    /// The clock as bytes, for `from_bytes` in any language.
+    /// Serialize the clock to bytes that `from_bytes` can read in any language.
     fn to_bytes<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
         PyBytes::new(py, &self.clock().to_bytes())
     }
 
-    /// Reads what `to_bytes` returned. `InvalidError` for anything else.
+    /// Parse the output of `to_bytes`. Raises `InvalidError` if it is malformed.
     #[classmethod]
     fn from_bytes(_cls: &Bound<'_, PyType>, data: &[u8]) -> PyResult<VectorClock> {
         vector_clock::VectorClock::from_bytes(data).map(VectorClock::of).or_raise()
     }
 
-    /// The clock as JSON: ``'{"a":3,"b":1}'``. Equal clocks have the same text.
+    /// Serialize the clock as canonical JSON, so that equal clocks give equal text: ``'{"a":3,"b":1}'``.
     fn to_json(&self) -> String {
         self.clock().to_string()
     }
 
-    /// Reads a JSON object of names and whole numbers. `InvalidError` for anything else.
+    /// Parse a JSON object that maps names to counts. Raises `InvalidError` for anything else.
     #[classmethod]
     fn from_json(_cls: &Bound<'_, PyType>, text: &str) -> PyResult<VectorClock> {
         text.parse().map(VectorClock::of).or_raise()
@@ -136,12 +138,12 @@ impl VectorClock {
         Ok(holds.into_pyobject(py)?.to_owned().into_any().unbind())
     }
 
-    /// It changes, so it is no key of a dict.
+    /// The clock is mutable, so it is not hashable.
     fn __hash__(&self) -> PyResult<isize> {
         Err(PyTypeError::new_err("unhashable type: 'VectorClock'; use to_bytes()"))
     }
 
-    /// `copy` and `pickle`.
+    /// Supports `copy` and `pickle`.
     fn __reduce__<'py>(this: &Bound<'py, Self>) -> PyResult<(Bound<'py, PyAny>, (Bound<'py, PyString>,))> {
         let text = PyString::new(this.py(), &this.get().to_json());
         Ok((this.get_type().getattr("from_json")?, (text,)))

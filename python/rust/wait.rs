@@ -1,4 +1,4 @@
-//! How long a call waits, and how Ctrl-C interrupts it.
+//! Timeouts, and how Ctrl-C interrupts a blocking call.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,10 @@ use pyo3::prelude::*;
 
 use crate::errors::error;
 
-/// A call that waits checks for signals after each slice. So this is how long Ctrl-C takes at most.
+/// A blocking call checks for signals after each slice, so this bounds the latency of Ctrl-C.
 pub const SLICE: Duration = Duration::from_millis(100);
 
-/// A duration in seconds. The Python side has checked that it is not negative and not too large. None stands for ever.
+/// Converts seconds to a duration; None means forever. Python has already checked the range.
 pub fn seconds(timeout: Option<f64>) -> PyResult<Option<Duration>> {
     let checked = timeout.map(|s| Duration::try_from_secs_f64(s).map_err(|e| error(Code::Invalid, &e.to_string())));
     checked.transpose()
@@ -25,8 +25,8 @@ pub fn wait(timeout: Option<f64>) -> PyResult<Wait> {
     })
 }
 
-/// What a reader finds next. None after `timeout` seconds (None: it waits for ever), or when the reader has ended. `next` is called
-/// without the interpreter's lock.
+/// Returns a reader's next item, or None after `timeout` seconds (None waits forever) or when the reader has ended. `next` is
+/// called without the GIL.
 pub fn await_next<T: Send>(
     py: Python<'_>,
     timeout: Option<f64>,

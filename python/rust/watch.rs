@@ -1,4 +1,4 @@
-//! The changes of a collection, for one reader: a thread or an event loop. And its entries as Python gets them.
+//! Watches a collection, for a single reader: a thread or an event loop. Also converts entries for Python.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -18,27 +18,27 @@ pub struct Watch {
     /// None only while it is being dropped.
     watch: Option<runtime::Watch>,
     kind: CollectionKind,
-    /// How many bytes of each key are not shown.
+    /// The length of the nesting prefix to strip from each key.
     skipped: usize,
-    /// The first change and the position before it, if it was read to see whether the watch can begin there.
+    /// The first change and the position before it, if it was read ahead to validate the starting position.
     first: Mutex<Option<(Change, u64)>>,
     ringer: Arc<Ringer>,
     owner: Arc<Owner>,
 }
 
 impl Watch {
-    /// `position` is where the watch begins. `LostError`: that is not known any more.
+    /// Starts at `position`. Raises `LostError` if it has expired.
     pub fn new(
         watch: runtime::Watch,
         (kind, skipped): (CollectionKind, usize),
         position: Option<u64>,
         owner: Arc<Owner>,
     ) -> PyResult<Watch> {
-        // A gap is always the first thing that a watch tells.
+        // A watch always reports a gap first.
         let first = position.and_then(|position| Some((watch.try_next()?, position)));
         if matches!(first, Some((Change::Gap, _))) {
             let text =
-                "position: too much has changed since, or the collection was opened anew; watch without a position";
+                "position: too much has changed since then, or the collection was reopened; watch without a position";
             return Err(error(Code::Lost, text));
         }
         Ok(Watch { watch: Some(watch), kind, skipped, first: Mutex::new(first), ringer: Arc::default(), owner })
@@ -72,7 +72,7 @@ impl Drop for Watch {
 
 #[pymethods]
 impl Watch {
-    /// The next change, or None if there is none.
+    /// Returns the next change, or None if there is none yet.
     fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<RawEntry<'py>>> {
         self.owner.check()?;
         let next = self.pop(py)?;
@@ -83,7 +83,7 @@ impl Watch {
         self.pop(py)
     }
 
-    /// From now on, `arrivals` gets `token` when a change arrives after `try_next` has found none, and when the watch has ended.
+    /// Signals `token` on `arrivals` when a change arrives after `try_next` found none, or when the watch ends.
     fn ring(&self, py: Python<'_>, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
         self.owner.check()?;
         let (ringer, arrivals) = (self.ringer.clone(), arrivals.get());
@@ -94,7 +94,7 @@ impl Watch {
         Ok(())
     }
 
-    /// The next change. None after `timeout` seconds (None: wait for ever), or when the watch has ended.
+    /// Returns the next change, or None after `timeout` seconds (None waits forever) or at the end of the watch.
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<RawEntry<'py>>> {
         self.owner.check()?;
         let until = seconds(timeout)?.map(|time| Instant::now() + time);
@@ -116,21 +116,21 @@ impl Watch {
         }
     }
 
-    /// Ends the watch, and wakes its reader.
+    /// Closes the watch and wakes its reader.
     fn close(&self, py: Python<'_>) {
         if !self.owner.is_forked() {
             py.detach(|| self.watch().close());
         }
     }
 
-    /// Is the watch or its collection closed, or has the node stopped?
+    /// True if the watch or its collection is closed, or the node has stopped.
     #[getter]
     fn ended(&self) -> PyResult<bool> {
         self.owner.check()?;
         Ok(self.watch().is_closed())
     }
 
-    /// Where a later watch goes on after what was read. None: at the beginning, because not all of that was read yet.
+    /// The position from which a later watch can resume. None until the initial keys have all been read.
     #[getter]
     fn position(&self) -> PyResult<Option<u64>> {
         self.owner.check()?;
@@ -140,12 +140,12 @@ impl Watch {
     }
 }
 
-/// (key, value or None if it is gone, version, member). Of a text: (what was inserted, where, how much was deleted, None).
+/// (key, value or None if deleted, version, member). For a text: (inserted text, index, deleted count, None).
 pub type RawEntry<'py> = (Bound<'py, PyString>, Option<Bound<'py, PyAny>>, u64, Option<String>);
 
-/// None for what is no change of a key.
+/// Converts a change to a key, or returns None for any other item.
 ///
-/// `skipped`: how many bytes of the key are not shown.
+/// `skipped` is the length of the nesting prefix to strip from the key.
 pub fn raw_entry(
     py: Python<'_>,
     kind: CollectionKind,
@@ -162,7 +162,7 @@ pub fn raw_entry(
             let at = PyInt::new(py, edit.at).into_any();
             Some((PyString::new(py, &edit.inserted), Some(at), edit.deleted as u64, None))
         }
-        // The whole text follows, so all of the old one goes.
+        // The full text follows, so delete all of the old one.
         Change::Gap if kind == CollectionKind::Text => {
             Some((PyString::new(py, ""), Some(PyInt::new(py, 0).into_any()), i64::MAX as u64, None))
         }
@@ -170,7 +170,7 @@ pub fn raw_entry(
     })
 }
 
-/// The value as Python shows it: bytes, a number, or True for an element of a set.
+/// Converts a value for Python: bytes, a number, or True for a set element.
 pub fn shown<'py>(py: Python<'py>, kind: CollectionKind, entry: &DataEntry) -> Bound<'py, PyAny> {
     match kind {
         CollectionKind::Counter => PyInt::new(py, entry.number).into_any(),
@@ -183,7 +183,7 @@ pub fn value_bytes<'py>(py: Python<'py>, entry: EntryView<'_>) -> Bound<'py, PyB
     PyBytes::new(py, entry.value.map_or(&[], |value| value))
 }
 
-/// A key as text. Bytes that are not UTF-8 become surrogate escapes, which `key_bytes` turns back.
+/// Decodes a key. Bytes that are not valid UTF-8 become surrogate escapes, which `key_bytes` reverses.
 pub fn key_text<'py>(py: Python<'py>, key: &[u8]) -> PyResult<Bound<'py, PyString>> {
     PyString::from_bytes(py, key)
         .or_else(|_| PyString::from_encoded_object(&PyBytes::new(py, key), Some(c"utf-8"), Some(c"surrogateescape")))

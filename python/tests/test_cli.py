@@ -32,7 +32,7 @@ def test_wrong_words_have_their_exit_code():
 
 def test_a_word_that_is_no_text_is_refused_like_other_wrong_words() -> None:
     done = run("event", os.fsdecode(b"\xff"))
-    assert (done.returncode, "a word is not UTF-8" in done.stderr) == (2, True), done.stderr
+    assert (done.returncode, "is not UTF-8" in done.stderr) == (2, True), done.stderr
 
 
 def test_top_follows_keys_and_leaves_the_terminal_as_it_was() -> None:

@@ -238,7 +238,7 @@ def test_stopping_the_node_waits_for_a_handler_that_runs(node):
 
     orders.append(b"1")
     assert begun.wait(20)
-    with pytest.raises(bruit.TimeoutError, match="still runs"):
+    with pytest.raises(bruit.TimeoutError, match="is still running"):
         node.stop(0.01)
     node.stop()
     assert got == [b"1"] and not slow.active

@@ -148,7 +148,7 @@ def typed(table):
     types["http"] = "Union[int, str]"  # A port alone is a number.
     lines = {key: f"    {key}: {kind}\n" for key, kind in types.items() if key != "dispatch"}
     named = "".join(lines.pop(key) for key in ("advertise", "bind", "cluster", "name", "profile"))
-    return f'''"""The types of all options, from the library's table. ``BRUIT_UPDATE=1 pytest test_options.py`` renews it."""
+    return f'''"""Option types, generated from the native table. Regenerate with ``BRUIT_UPDATE=1 pytest test_options.py``."""
 
 from __future__ import annotations
 
@@ -159,12 +159,12 @@ from bruit._convert import Duration
 
 
 class Options(TypedDict, total=False):
-    """The options that `Node` takes as further keywords."""
+    """The options that `Node` accepts as extra keyword arguments."""
 
 {"".join(lines.values())}
 
 class AllOptions(Options, total=False):
-    """All options, with those that are named arguments of `Node`."""
+    """All options, including the named parameters of `Node`."""
 
 {named}'''
 

@@ -379,7 +379,7 @@ def test_pictures_are_written_as_png_and_svg(report, tmp_path):
     assert colors(plot.staleness(both)) == [2, 2]
     quiet = Scenario(3, form=0, sample=0, phases=[Phase("a", 1)]).run(trials=1)
     for draw in (plot.infection, plot.staleness, plot.detection):
-        with pytest.raises(ValueError, match="does|has one"):
+        with pytest.raises(ValueError, match="add a phase|run the scenario"):
             draw(quiet)
     apart = Scenario(3, [Phase("a", 1, tell=1, kill=1)], topology="none", form=1).run(trials=1)
     for draw in (plot.infection, plot.staleness, plot.detection):

@@ -1,4 +1,4 @@
-"""bruit: gossip membership, failure detection, shared metadata and messages, as a library inside your program.
+"""An embeddable gossip library: SWIM membership, messaging, CRDTs, a replicated log and Raft-backed locks.
 
     import bruit
 
@@ -10,9 +10,8 @@
                 case bruit.MemberDead(member):
                     print(member.name, "is gone")
 
-`Node` is the handle of one member, and `bruit.aio.Node` is the same for asyncio. ``node.map("flags")`` is a dict that all members
-share; there are sets, counters and more. `bruit.testing` makes clusters for tests, and `bruit.sim` simulates them. There is no
-server: the nodes talk to each other by UDP and TCP.
+Start with `Node`, or with `bruit.aio.Node` for asyncio. Nodes talk to each other directly over UDP and TCP, so there is no server
+to run. `bruit.testing` starts clusters for tests, and `bruit.sim` simulates them.
 """
 
 from __future__ import annotations
@@ -112,7 +111,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name):
-        """Imports `bruit.aio` and other modules at their first use, so that other programs do not pay for them."""
+        """Import submodules such as `bruit.aio` on first use, to keep ``import bruit`` fast."""
         if name in ("aio", "projections", "sim", "testing", "typed"):
             import importlib
 
@@ -257,5 +256,5 @@ _Sequence.register(Members)
 
 
 def stats_doc() -> dict[str, str]:
-    """The meaning of each counter of `Node.stats`."""
+    """Return a description of each counter in `Node.stats`."""
     return _native.stat_docs()

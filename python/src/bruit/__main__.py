@@ -1,4 +1,4 @@
-"""The command-line tool: ``python -m bruit members``. docs/reference/cli.md describes it."""
+"""The CLI: ``python -m bruit members``. See docs/reference/cli.md."""
 
 import signal
 import sys
@@ -7,8 +7,8 @@ from bruit import _native
 
 
 def main() -> int:
-    """Runs the command in ``sys.argv``, and returns its exit code."""
-    # Python's own handler would wait until the command has ended.
+    """Run the command in ``sys.argv`` and return its exit code."""
+    # Python's SIGINT handler would not run until the native command returns.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     return _native.run_tool(sys.argv[1:])
 

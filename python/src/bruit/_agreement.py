@@ -1,10 +1,9 @@
-"""Locks, elections and agreed keys: what a majority of voters decides.
+"""Consensus-backed locks, leader election and agreed keys.
 
-Collections accept a write at every member, also while members cannot reach each other. Here nothing changes without a majority of
-the voters, which are the members that the option `quorum` names. So two members never hold one lock, and only one of two writes
-succeeds if they expect the same version.
+Unlike a collection, which accepts writes on both sides of a partition, these change only with a quorum: a majority of the voters
+named by the `quorum` option. That gives mutual exclusion and compare-and-swap.
 
-`bruit.aio` has the same classes. They differ only in what waits, so the common parts are here in classes of their own.
+The base classes here hold the non-blocking methods, which `bruit.aio` shares.
 """
 
 from __future__ import annotations
@@ -42,13 +41,13 @@ L = TypeVar("L", bound="Lock")
 E = TypeVar("E", bound="Election")
 MayLead = Callable[[Member], bool]
 
-# A lock and an election are claims of this key, among the agreed keys of their name.
+# A lock or an election is a claim on this key, within the agreed keys of the same name.
 ONLY = b""
 
-# A lock that does not wait for its holder still has to ask the voters. This is how long they may take.
+# Seconds to wait for the voters when trying a lock with timeout=0.
 ASKING = 5.0
 
-# How often an election looks whether this node still leads. Nobody can tell a node that it was cut off.
+# Seconds between leadership checks in a watch. It has to poll, because a partitioned node gets no notification.
 LOOK = 0.1
 
 
@@ -62,19 +61,19 @@ def as_bytes(given: Value, what: str) -> bytes:
 
 @dataclass(frozen=True)
 class AgreedEntry:
-    """One agreed key, as this node's copy has it or as a change left it."""
+    """An agreed key, as read from the local replica or reported by a watch."""
 
     key: str
     value: Optional[bytes]
-    """None: the key was deleted, or members hold it and nobody has written it."""
+    """None if the key was deleted, or is held as a lock and has no value."""
     version: int
-    """Grows with each change of the key. 0 if the key is gone."""
+    """Increases with each change to the key. 0 if the key no longer exists."""
     member: Optional[str]
     """The member that wrote the value."""
     holders: Mapping[str, int] = field(default_factory=dict)
-    """The members that hold the key as a lock, and their fences."""
+    """The members that hold the key as a lock, with their fencing tokens."""
     is_old: bool = False
-    """True if the voters have lost their majority since. Writes that came after this one may have been lost with it."""
+    """True if the voters have lost their majority since this write, so later writes may have been lost."""
 
 
 def made(raw: tuple[Any, ...]) -> AgreedEntry:
@@ -83,10 +82,10 @@ def made(raw: tuple[Any, ...]) -> AgreedEntry:
 
 
 class AgreedWatch(Stream[AgreedEntry]):
-    """The changes of agreed keys, for ``for`` and ``async for``: an `AgreedEntry` for each key that has changed.
+    """An iterator (``for`` or ``async for``) that yields an `AgreedEntry` for each changed key.
 
-    The keys that are there come first, then all changes. A slow reader gets the newest state of each key, and misses no key. The
-    iteration ends when the watch is closed, when the node has stopped, or after `timeout` without a change.
+    It yields the existing keys first, then changes. A slow reader may skip intermediate states, but gets the latest state of
+    every key. Iteration ends when the watch is closed, the node stops, or `timeout` passes without a change.
     """
 
     def __init__(self, node: NodeBase, keys: _native.Agreed, timeout: Optional[Duration]) -> None:
@@ -103,7 +102,7 @@ class AgreedWatch(Stream[AgreedEntry]):
 def native_writes(
     changes: Mapping[Any, Optional[Value]], if_versions: Mapping[Any, int]
 ) -> list[tuple[bytes, Optional[bytes], Optional[int]]]:
-    """The writes as the native module takes them."""
+    """Convert writes to the native module's format."""
     unknown = [key for key in if_versions if key not in changes]
     if unknown:
         raise InvalidError(f"if_versions: {unknown[0]!r} is not among the keys to write; nothing was written")
@@ -114,7 +113,7 @@ def native_writes(
 
 
 class Agreed(Mapping[str, bytes]):
-    """The common part of `bruit.AgreedKeys` and `bruit.aio.AgreedKeys`: reading."""
+    """The read methods shared by `bruit.AgreedKeys` and `bruit.aio.AgreedKeys`."""
 
     def __init__(self, node: NodeBase, name: str, keys: _native.Agreed) -> None:
         self._node = node
@@ -122,18 +121,18 @@ class Agreed(Mapping[str, bytes]):
         self._native = keys
 
     def __reduce__(self) -> Any:
-        raise TypeError(f"{type(self).__name__} cannot be copied or pickled: they are shared by the members of a cluster")
+        raise TypeError(f"{type(self).__name__} cannot be copied or pickled: it is a handle to cluster state; use snapshot()")
 
     def __repr__(self) -> str:
         return f"<{type(self).__module__.replace('._agreement', '')}.{type(self).__name__} {self._name!r} of {self._node!r}>"
 
     @property
     def name(self) -> str:
-        """The name under which the members share the keys."""
+        """The cluster-wide name of these keys."""
         return self._name
 
     def entry(self, key: Key) -> Optional[AgreedEntry]:
-        """A key with its version, its writer and its holders. None: nobody has written or holds it."""
+        """Return a key's value, version, writer and holders, or None if it has neither a value nor a holder."""
         raw = self._native.entry(as_bytes(key, "key"))
         return None if raw is None else made(raw)
 
@@ -150,125 +149,130 @@ class Agreed(Mapping[str, bytes]):
         return len(self.snapshot())
 
     def snapshot(self, prefix: Key = "") -> dict[str, bytes]:
-        """All keys that begin with a prefix, and their values, in the order of the keys' bytes."""
+        """Return the keys that start with `prefix` and their values, in byte order of the keys."""
         entries = map(made, self._native.entries(as_bytes(prefix, "prefix")))
         return {entry.key: entry.value for entry in entries if entry.value is not None}
 
     def keys(self) -> KeysView[str]:
-        """The keys, as a snapshot."""
+        """Return a snapshot of the keys."""
         return self.snapshot().keys()
 
     def values(self) -> ValuesView[bytes]:
-        """The values, as a snapshot."""
+        """Return a snapshot of the values."""
         return self.snapshot().values()
 
     def items(self) -> ItemsView[str, bytes]:
-        """The keys and values, as a snapshot."""
+        """Return a snapshot of the keys and values."""
         return self.snapshot().items()
 
     def watch(self, *, timeout: Optional[Duration] = None) -> AgreedWatch:
-        """Watch all keys.
+        """Watch all keys for changes.
 
             for change in keys.watch():
                 print(change.key, change.value)        # None: deleted
 
-        timeout: the iteration ends after this time without a change. None: never.
+        timeout: stop iterating after this long without a change. None waits forever.
         """
         return AgreedWatch(self._node, self._native, timeout)
 
 
 class AgreedKeys(Agreed):
-    """Small values that a majority of voters decides about: ``keys = node.agreed("config").refresh()``.
+    """A small key-value store replicated by Raft consensus: ``keys = node.agreed("config").refresh()``.
 
         keys.put("limit", "100")
         entry = keys.entry("limit")
-        keys.put("limit", "200", if_version=entry.version)      # ChangedError: another member was faster
+        keys.put("limit", "200", if_version=entry.version)      # ChangedError if another write came first
 
-    Reading needs no network: it reads this node's copy, which begins with the first read, is empty then, and may be a little old.
-    After `refresh` it has everything that was agreed on before. Writing takes a round trip or two. Keys and values are written
-    and read as those of a `Map`.
+    Reads use the local replica, which starts empty at the first read and may lag. Call `refresh` first to see every write
+    committed so far. A write takes one or two round trips. Keys and values have the same types as in a `Map`.
 
-    The values are in the memory of the voters, for configuration and decisions. Use a `Map` for data.
+    The voters keep the values in memory only. Use agreed keys for configuration and decisions, and a `Map` for data.
     """
 
     def put(self, key: Key, value: Value, *, if_version: Optional[int] = None, timeout: Optional[Duration] = 10.0) -> int:
-        """Write a value. Returns the new version of the key.
+        """Write a value and return the key's new version.
 
-        if_version: write only if the key still has this `AgreedEntry.version`, or 0: if nobody has written or holds it.
-        timeout: None: wait for ever. 0: do not wait, and return 0. Unacknowledged writes can commit in any order.
+        if_version: compare-and-swap: write only if the key still has this `AgreedEntry.version`. 0 requires that the key has
+            neither a value nor a holder.
+        timeout: None waits forever. 0 returns 0 without waiting. Unacknowledged writes can commit in any order.
 
-        `ChangedError`: the key has another version. `TooBigError`: the key has more than 1 KiB, or both have more than 16 KiB.
-        `LimitError`: the voters keep no more. `StateError`: the node does not run, or the option `quorum` names no voters. After
-        these errors nothing was written.
+        Nothing is written if the call raises:
 
-        `NoQuorumError`: too few voters have answered in time. `TimeoutError`: they have, but not about this. The value may still
-        be written later. Pass `if_version` to repeat the call safely.
+        - `ChangedError`: the key has a different version.
+        - `TooBigError`: the key exceeds 1 KiB, or the key and value together exceed 16 KiB.
+        - `LimitError`: the voters' store is full.
+        - `StateError`: the node is not running, or the `quorum` option names no voters.
+
+        After `NoQuorumError` (too few voters answered in time) or `TimeoutError` (the voters are reachable but have not confirmed
+        this write), the write may still commit. Pass `if_version` to make a retry safe.
         """
         return self.write({key: value}, if_versions={} if if_version is None else {key: if_version}, timeout=timeout)
 
     def delete(self, key: Key, *, if_version: Optional[int] = None, timeout: Optional[Duration] = 10.0) -> int:
-        """Delete a value, if there is one. The arguments and errors are those of `put`."""
+        """Delete a key's value, if it has one. Arguments and errors are as for `put`."""
         return self.write({key: None}, if_versions={} if if_version is None else {key: if_version}, timeout=timeout)
 
     def write(
         self,
         changes: Mapping[Any, Optional[Value]],
         *,
-        if_versions: Mapping[Any, int] = {},  # noqa: B006 - nobody changes it
+        if_versions: Mapping[Any, int] = {},  # noqa: B006 - never mutated
         timeout: Optional[Duration] = 10.0,
     ) -> int:
-        """Write several keys: all of them, or none. None deletes a key. Returns the version of the last one.
+        """Write several keys atomically and return the version of the last. A value of None deletes the key.
 
             keys.write({"from": "70", "to": "30"}, if_versions={"from": 7, "to": 9})
 
-        The commit is atomic, but a read of a member's copy can see part of it. The errors are those of `put`.
+        The commit is all or nothing, but a read from a member's replica can observe part of it. Errors are as for `put`.
         """
         return self._native.write(native_writes(changes, if_versions), seconds(timeout, "timeout")).wait_result()
 
     def refresh(self: A, timeout: Optional[Duration] = 10.0) -> A:
-        """Wait until this node's copy has everything that was agreed on before this call, and return this object.
+        """Wait until the local replica has every write committed before this call, and return `self`.
 
-        `NoQuorumError`: too few voters have answered in time. `TimeoutError`: they have, but the copy is not complete. It can be
-        read all the same.
+        Raises `NoQuorumError` if too few voters answer in time, or `TimeoutError` if they answer but the replica has not caught
+        up. The replica remains readable.
         """
         self._native.refresh(seconds(timeout, "timeout")).wait_result()
         return self
 
     def lock(self, key: Key, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0) -> Lock:
-        """A lock of one key, as `Node.lock`. `AgreedEntry.holders` shows who holds it. Its value can be written all the same.
+        """Return a lock on one key, like `Node.lock`.
 
-        priority: of those that wait, the highest gets the lock next, and among equals the one that came first.
+        `AgreedEntry.holders` lists the holders. The lock does not prevent writes to the key's value.
+
+        priority: the waiter with the highest priority gets the lock next. Ties go to the earliest.
         """
         return Lock(self._node, f"{self._name}/{key!r}", self._native, timeout, permits, as_bytes(key, "key"), priority)
 
     def election(self, key: Key, *, priority: int = 0, tags: Tags = (), may_lead: Optional[MayLead] = None) -> Election:
-        """An election under one key, as `Node.election`."""
+        """Return a leader election on one key, like `Node.election`."""
         name, bytes_ = f"{self._name}/{key!r}", as_bytes(key, "key")
         return Election(self._node, name, self._native, bytes_, priority=priority, tags=tags, may_lead=may_lead)
 
 
 _claimants: dict[Claimant, None] = {}
-"""The locks and elections that have a claim. They and their nodes stay alive, because garbage collection must not release it."""
+"""Locks and elections with a claim. Keeps them and their nodes alive, because garbage collection must not release a claim."""
 
-# From this size on, each new claim removes the lost ones. A node has at most 1,024 claims that are not lost.
+# Above this size, each new claim prunes the lost ones. A node has at most 1,024 live claims.
 _PRUNE_AT = 4096
 
 
 def forget_claimants(node: NodeBase) -> None:
-    """The node has stopped, so its claims are over."""
+    """Drop the claimants of a node that has stopped."""
     for claimant in list(_claimants):
         if claimant._node is node:
             _claimants.pop(claimant, None)
 
 
 class Claimant:
-    """What locks and elections have in common: a claim of one key."""
+    """The base class of locks and elections: manages a claim on one key."""
 
     def __init__(
         self, node: NodeBase, name: str, keys: _native.Agreed, key: bytes = ONLY, permits: int = 1, priority: int = 0
     ) -> None:
         if isinstance(priority, bool) or not isinstance(priority, int) or not 0 <= priority < 1 << 32:
-            raise InvalidError(f"priority = {priority!r}: expected a number from 0 to 2 ** 32 - 1")
+            raise InvalidError(f"priority = {priority!r}: expected an integer from 0 to 2 ** 32 - 1")
         self._node = node
         self._name = name
         self._native = keys
@@ -286,18 +290,18 @@ class Claimant:
 
     @property
     def name(self) -> str:
-        """The name under which the members share it."""
+        """The cluster-wide name of this lock or election."""
         return self._name
 
     def _claimed(self, waits: bool = True) -> _native.Claim:
-        """Claim the key. The claim is not granted yet."""
+        """Submit a claim on the key, without waiting for the grant."""
         with self._lock:
             if self._claim is not None:
                 raise self._in_use()
             return self._new_claim(waits)
 
     def _new_claim(self, waits: bool = True) -> _native.Claim:
-        """Called under the lock. Replaces the claim, unless it raises."""
+        """Replace the claim, or raise and keep the old one. The caller holds `_lock`."""
         claim = self._claim = self._native.claim(self._key, self._permits, self._priority, waits)
         if len(_claimants) >= _PRUNE_AT:
             for claimant in [claimant for claimant in list(_claimants) if claimant._is_lost()]:
@@ -314,15 +318,15 @@ class Claimant:
 
     def _in_use(self) -> StateError:
         what = type(self).__name__.lower()
-        return StateError(f"this {what} object is in use; make another one, also for another thread: node.{what}(…)")
+        return StateError(f"this {what} object is in use; make another one for each concurrent user with node.{what}(…)")
 
     def _give_back(self) -> None:
-        """End the claim, if there is one."""
+        """Release the claim, if there is one."""
         with self._lock:
             claim, self._claim = self._claim, None
             _claimants.pop(self, None)
         if claim is not None:
-            # A forked child has nothing to give back.
+            # A forked child holds nothing to release.
             with contextlib.suppress(ForkedError):
                 claim.release()
 
@@ -333,26 +337,29 @@ class Claimant:
         return claim
 
     def check(self) -> int:
-        """The fence, as long as this node is not known to have lost its claim. This takes less than a microsecond.
+        """Return the fencing token, unless this node is known to have lost its claim. The check is local and cheap.
 
-        `LostError`: it is lost. The process was stopped, or cut off from the voters, for longer than the option `quorum_lease`.
-        `BusyError`: it is not granted yet, or it is being handed over, and the voters have not answered.
-        `StateError`: there is no claim.
+        The process can be paused at any moment, even right after this call. Pass the token to the resource you protect, and have
+        that resource reject any token lower than one it has already seen.
 
-        The process can be stopped at any moment, also right after this call. So pass the fence on to what you protect, and let
-        that refuse a fence that is lower than one it has seen.
+        Raises:
+
+        - `LostError`: the claim is lost, because the process was paused or cut off from the voters for longer than
+          `quorum_lease`.
+        - `BusyError`: the claim is not granted yet, or the voters have not confirmed a hand-over.
+        - `StateError`: this object has no claim.
         """
         return self._current().check()
 
 
 def lock_patience(timeout: Optional[Duration]) -> tuple[bool, Optional[float]]:
-    """Does the claim wait for other holders, and for how many seconds does the caller?"""
+    """Return whether the claim queues behind other holders, and how many seconds the caller waits."""
     patience = seconds(timeout, "timeout")
     return (False, ASKING) if patience == 0 else (True, patience)
 
 
 class LockBase(Claimant):
-    """The common part of `bruit.Lock` and `bruit.aio.Lock`."""
+    """The base class of `bruit.Lock` and `bruit.aio.Lock`."""
 
     def __init__(
         self,
@@ -366,7 +373,7 @@ class LockBase(Claimant):
     ) -> None:
         seconds(timeout, "timeout")
         if isinstance(permits, bool) or not isinstance(permits, int) or not 0 < permits < 1 << 32:
-            raise InvalidError(f"permits = {permits!r}: expected how many may hold the lock at a time, at least 1")
+            raise InvalidError(f"permits = {permits!r}: expected the number of concurrent holders, at least 1")
         super().__init__(node, name, keys, key, permits, priority)
         self._timeout = timeout
         self._fence = 0
@@ -376,29 +383,32 @@ class LockBase(Claimant):
         return fence
 
     def _held_by_others(self, error: BusyError) -> TimeoutError:
-        return TimeoutError(f"lock {self._name!r}: {error}; it is not held, and was not waited for")
+        return TimeoutError(f"lock {self._name!r}: {error}; not acquired, because timeout=0 does not wait")
 
     @property
     def fence(self) -> int:
-        """The number of this grant. Each later grant of the lock has a higher one. `StateError`: this object does not hold it."""
+        """The fencing token of this grant. Every later grant of the lock has a higher token.
+
+        Raises `StateError` if this object does not hold the lock.
+        """
         self._current()
         if self._fence == 0:
-            raise StateError(f"the lock {self._name!r} is not granted yet")
+            raise StateError(f"lock {self._name!r} has not been granted yet")
         return self._fence
 
     @property
     def is_held(self) -> bool:
-        """True if this object holds the lock, and the node is not known to have lost it."""
+        """True if this object holds the lock and the node is not known to have lost it."""
         try:
             return self.check() > 0
         except (BusyError, LostError, StateError):
             return False
 
     def release(self) -> None:
-        """Give the lock back. This does not wait.
+        """Release the lock without blocking.
 
-        `LostError`: this node had lost the lock before, so another member may have held it meanwhile. `StateError`: this object
-        does not hold it.
+        Raises `LostError` if the lock was already lost, in which case another member may have held it in the meantime. Raises
+        `StateError` if this object does not hold the lock.
         """
         claim = self._current()
         try:
@@ -412,39 +422,45 @@ class LockBase(Claimant):
         self._give_back()
 
     def _end(self, error: Optional[BaseException]) -> None:
-        """The end of a ``with`` block. An error of the block says more than a lost lock."""
+        """Release at the end of a ``with`` block. An exception from the block takes precedence over `LostError`."""
         try:
             self.release()
         except (ForkedError, StateError):
-            pass  # The block has given it back itself, or this is a forked child, which holds nothing.
+            pass  # The block already released the lock, or this is a forked child, which holds nothing.
         except LostError:
             if error is None:
                 raise
 
 
 class Lock(LockBase):
-    """A lock that one member of all holds at a time: ``node.lock("nightly", timeout=5)``.
+    """A distributed lock with a lease and fencing tokens: ``node.lock("nightly", timeout=5)``.
 
         with node.lock("nightly", timeout=5) as lock:
             store.write(data, fence=lock.fence)
 
-    Those that wait get the lock in the order in which they came. It is held until `release`, or until the node leaves or stops,
-    even if nothing refers to this object. If the holder is killed, others get the lock at once if a voter runs on the same
-    machine, and otherwise after the option `quorum_lease`.
+    Waiters of equal priority get the lock in arrival order. The lock is held until you call `release` or the node leaves or
+    stops; garbage collection never releases it. If the holder is killed, the lock passes on immediately when a voter runs on the
+    same machine, and otherwise after `quorum_lease`.
 
-    A holder that is cut off from the voters loses the lock after one lease. `check` raises `LostError` then, and so does the end
-    of the ``with`` block. Only a store that refuses lower fences is safe from a holder that was stopped and does not know it yet.
+    A holder that is cut off from the voters loses the lock after one lease. `check` and the end of the ``with`` block then raise
+    `LostError`. A paused holder may act before it notices, so only a resource that rejects stale fencing tokens is fully
+    protected.
 
-    One object is for one holder at a time. Make another one for another thread.
+    A `Lock` object serves one holder at a time. Create a separate object for each thread.
     """
 
     def acquire(self, timeout: Optional[Duration] = None) -> int:
-        """Wait for the lock, and return its `fence`. Unlike that of a `threading.Lock`, this never returns without the lock.
+        """Block until the lock is granted, and return its fencing token (`fence`).
 
-        timeout: None: wait for ever, whatever timeout the lock was created with. 0: do not wait for other holders.
+        Unlike `threading.Lock.acquire`, this raises an exception instead of returning without the lock.
 
-        `TimeoutError`: others hold it. `NoQuorumError`: too few voters can be reached. `StateError`: the node does not run, the
-        option `quorum` names no voters, or this object holds the lock already. This node claims nothing then.
+        timeout: None waits forever, regardless of the timeout passed to `Node.lock`. 0 does not wait for other holders.
+
+        A failed call leaves no new claim behind. It raises:
+
+        - `TimeoutError`: others hold the lock.
+        - `NoQuorumError`: too few voters are reachable.
+        - `StateError`: the node is not running, the `quorum` option names no voters, or this object already holds the lock.
         """
         waits, patience = lock_patience(timeout)
         claim = self._claimed(waits)
@@ -458,12 +474,15 @@ class Lock(LockBase):
             raise
 
     def hand_over(self, to: str, timeout: Optional[Duration] = 10.0) -> None:
-        """Give the lock to a member that waits for it, before all others that wait. This object does not hold it then.
+        """Transfer the lock to the waiting member `to`, ahead of all other waiters. This object then no longer holds it.
 
-        From the call on `check` raises `BusyError`, because nobody knows who holds the lock until the voters have answered.
+        Until the voters answer, the holder is unknown and `check` raises `BusyError`.
 
-        `NotFoundError`: that member does not wait for the lock, and this object still holds it. `LostError`: it had lost the lock
-        before. `NoQuorumError`, `TimeoutError`: the voters have not answered in time, and may do it later.
+        Raises:
+
+        - `NotFoundError`: `to` is not waiting for the lock. This object still holds it.
+        - `LostError`: the lock was already lost.
+        - `NoQuorumError`, `TimeoutError`: the voters did not answer in time. The transfer may still happen.
         """
         self._current().hand_over(to, seconds(timeout, "timeout")).wait_result()
         self._handed_over()
@@ -479,7 +498,7 @@ class Lock(LockBase):
 
 
 def only_one(make: Callable[[], Lock], fn: Callable[Concatenate[int, _P], T]) -> Callable[_P, Optional[T]]:
-    """`fn` under a lock of its own for each call."""
+    """Wrap `fn` so that each call runs under a new lock object."""
 
     @functools.wraps(fn)
     def call(*args: _P.args, **kwargs: _P.kwargs) -> Optional[T]:
@@ -501,18 +520,18 @@ def only_one(make: Callable[[], Lock], fn: Callable[Concatenate[int, _P], T]) ->
 
 @dataclass(frozen=True)
 class Leadership:
-    """Who leads, as far as this node knows."""
+    """The state of an election, as this node knows it."""
 
     is_me: bool
-    """True if this node leads."""
+    """True if this node is the leader."""
     leader: Optional[str]
-    """The member that leads. None: nobody, or this node does not know."""
+    """The leader's name. None if there is no leader, or this node does not know of one."""
     fence: int
-    """If this node leads: the number of its leadership. Each later one has a higher number. Otherwise 0."""
+    """The fencing token if this node is the leader, otherwise 0. Every later leadership has a higher token."""
 
 
 class Condition:
-    """Decides whether this member stands for election, by its metadata."""
+    """Decides from this member's metadata whether it is a candidate."""
 
     def __init__(self, tags: Tags, may_lead: Optional[MayLead]) -> None:
         if may_lead is not None and (not callable(may_lead) or inspect.iscoroutinefunction(may_lead)):
@@ -522,10 +541,10 @@ class Condition:
         self._holds = False
 
     def holds(self, members: Members) -> bool:
-        """Ask the program only if this member has changed."""
+        """Return whether this member is eligible. Calls `may_lead` only if the member has changed."""
         for change, member in self._having_tags.update(members):
             if member.is_local:
-                # If the program's function fails, the member does not stand.
+                # If `may_lead` raises, the member is not a candidate.
                 self._holds = False
                 self._holds = change != "left" and self._asked(member)
         return self._holds
@@ -533,18 +552,18 @@ class Condition:
     def _asked(self, member: Member) -> bool:
         answer = True if self._may_lead is None else self._may_lead(member)
         if not isinstance(answer, bool):
-            raise TypeError(f"may_lead returned {answer!r}: expected True or False; this member does not stand")
+            raise TypeError(f"may_lead returned {answer!r}: expected True or False; this member is not a candidate")
         return answer
 
 
 class Following(Protocol):
-    """The calls of a function for each change."""
+    """A cancellable subscription to metadata changes."""
 
     def cancel(self) -> None: ...
 
 
 class ElectionBase(Claimant):
-    """The common part of `bruit.Election` and `bruit.aio.Election`."""
+    """The base class of `bruit.Election` and `bruit.aio.Election`."""
 
     def __init__(
         self,
@@ -558,7 +577,7 @@ class ElectionBase(Claimant):
         may_lead: Optional[MayLead] = None,
     ) -> None:
         super().__init__(node, name, keys, key, priority=priority)
-        # Wrong tags raise here.
+        # Validates the tags early.
         self._condition = Condition(tags, may_lead)
         self._when = (tags, may_lead) if tags or may_lead is not None else None
         self._following: Optional[Following] = None
@@ -577,7 +596,7 @@ class ElectionBase(Claimant):
             else:
                 self._condition = Condition(*self._when)
                 changes = OwnMeta(self._node, "", None)
-                # From what is there now, a change counts.
+                # Skip the existing keys: only later changes trigger a review.
                 while changes.next(0) is not None:
                     pass
                 self._following = self._follow(changes)
@@ -591,7 +610,7 @@ class ElectionBase(Claimant):
         raise NotImplementedError
 
     def _review(self, _: object = None) -> None:
-        """Stand, or give the lead back, as the condition says now."""
+        """Re-evaluate the condition, and become a candidate or step down accordingly."""
         with self._reviewing:
             stands = False
             try:
@@ -606,16 +625,16 @@ class ElectionBase(Claimant):
     def _current(self) -> _native.Claim:
         claim = self._claim
         if claim is None and self._is_open:
-            raise LostError(f"{self._name!r}: this member is no candidate, because of its metadata")
+            raise LostError(f"election {self._name!r}: this member is not a candidate, because its metadata does not qualify")
         return super()._current()
 
     @property
     def state(self) -> Leadership:
-        """Who leads now. `StateError`: the ``with`` block has ended, or the node does not run."""
+        """The current `Leadership`. Raises `StateError` after the ``with`` block ends, or if the node is not running."""
         try:
             return Leadership(True, self._node.name, self.check())
         except BusyError:
-            pass  # It waits until the others are gone.
+            pass  # Still queued behind other candidates.
         except LostError:
             self._stand_again()
         entry = None if self._node.state in (NodeState.LEAVING, NodeState.LEFT) else self._native.entry(self._key)
@@ -623,31 +642,31 @@ class ElectionBase(Claimant):
         return Leadership(False, holders[0] if holders else None, 0)
 
     def _stand_again(self) -> None:
-        """Replace a claim that is lost. Another thread may have seen it, too."""
+        """Replace a lost claim, unless another thread already has."""
         with self._lock:
             lost = self._claim
             if lost is not None and self._is_lost():
-                # A node that leaves is no candidate any more.
+                # A leaving node cannot be a candidate.
                 with contextlib.suppress(StateError):
                     self._new_claim()
                     lost.release()
 
     @property
     def is_leader(self) -> bool:
-        """True if this node leads now. `StateError`: this node is no candidate, or does not run."""
+        """True if this node is the leader. Raises `StateError` outside the election, or if the node is not running."""
         return self.state.is_me
 
     def withdraw(self) -> None:
-        """Be no candidate any more. If this node leads, another one does so at once. Watches end."""
+        """Leave the election and end its watches. If this node is the leader, another candidate takes over immediately."""
         self._is_open = False
         following, self._following = self._following, None
-        # In a forked child nothing runs that could be ended.
+        # A forked child has no subscription thread to cancel.
         if following is not None and self._pid == os.getpid():
             following.cancel()
         self._give_back()
 
     def _looked(self) -> Optional[Leadership]:
-        """The state, or None if the watches have to end."""
+        """Return the state, or None if watches should end."""
         if not self._is_open:
             return None
         try:
@@ -657,21 +676,21 @@ class ElectionBase(Claimant):
 
 
 class Election(ElectionBase):
-    """One member of those that take part leads: ``node.election("scheduler")``.
+    """A leader election: ``node.election("scheduler")``.
 
         with node.election("scheduler") as election:
             for state in election.watch():
                 if state.is_me: run()
                 else: pause()
 
-    In the ``with`` block this node is a candidate. The one that came first leads until it withdraws, leaves or is gone, as with a
-    `Lock`. A leader that was cut off from the voters stops leading after the option `quorum_lease`. It becomes a candidate again
-    when you read `state` or `is_leader`, or iterate over `watch`; `check` alone keeps raising `LostError`.
+    This node is a candidate inside the ``with`` block. As with a `Lock`, the first candidate leads until it withdraws, leaves or
+    fails. A leader that is cut off from the voters loses its leadership after `quorum_lease`. It becomes a candidate again when
+    you read `state` or `is_leader`, or iterate over `watch`; `check` alone keeps raising `LostError`.
 
-    With `tags` or `may_lead` the member is a candidate only while its metadata allows it. Otherwise it still learns who leads. A
-    leader that may not lead any more gives the lead back at once, and `check` raises `LostError`.
+    With `tags` or `may_lead`, the member is a candidate only while its metadata qualifies, and otherwise only observes the
+    election. A leader that stops qualifying steps down immediately, and `check` raises `LostError`.
 
-    While you work as the leader, ask `check` before each step, and pass its fence on to what you change.
+    As the leader, call `check` before each step and pass the fencing token to the resource you change.
     """
 
     def _follow(self, changes: OwnMeta) -> Following:
@@ -685,9 +704,9 @@ class Election(ElectionBase):
         self.withdraw()
 
     def watch(self, *, timeout: Optional[Duration] = None) -> Iterator[Leadership]:
-        """The state now, and then each time that it has changed.
+        """Yield the current `Leadership`, then each change.
 
-        The iteration ends when the ``with`` block or the node has ended, or after `timeout` without a change.
+        Iteration ends when the ``with`` block ends, the node stops, or `timeout` passes without a change.
         """
         patience = seconds(timeout, "timeout")
         with AgreedWatch(self._node, self._native, None) as news:
@@ -704,10 +723,10 @@ class Election(ElectionBase):
                 news.next(min(left, LOOK))
 
     def hand_over(self, to: str, timeout: Optional[Duration] = 10.0) -> None:
-        """Let another candidate lead, before all others that wait. This node is no candidate then.
+        """Transfer leadership to the candidate `to`, ahead of all others, and withdraw from the election.
 
-        `NotFoundError`: that member is no candidate. `LostError`: this node does not lead. Nothing has changed then.
-        `NoQuorumError`, `TimeoutError`: the voters have not answered in time, and may do it later.
+        Raises `NotFoundError` if `to` is not a candidate, or `LostError` if this node is not the leader; nothing changes in
+        either case. After `NoQuorumError` or `TimeoutError`, the transfer may still happen.
         """
         self._current().hand_over(to, seconds(timeout, "timeout")).wait_result()
         self.withdraw()

@@ -1,4 +1,4 @@
-"""Locks, elections and agreed keys of `bruit.aio`: those of `bruit`, where every method that waits is a coroutine."""
+"""Locks, elections and agreed keys for asyncio. Methods that block in `bruit` are coroutines here."""
 
 from __future__ import annotations
 
@@ -41,54 +41,58 @@ E = TypeVar("E", bound="Election")
 
 
 class AgreedKeys(Agreed):
-    """As `bruit.AgreedKeys`. Reading does not wait, so it is no coroutine: ``keys["limit"]``.
+    """The asyncio version of `bruit.AgreedKeys`.
 
-    keys = await node.agreed("config").refresh()
-    await keys.put("limit", "100")
+        keys = await node.agreed("config").refresh()
+        await keys.put("limit", "100")
+
+    Reads are local, so they need no ``await``: ``keys["limit"]``.
     """
 
     async def put(self, key: Key, value: Value, *, if_version: Optional[int] = None, timeout: Optional[Duration] = 10.0) -> int:
-        """As `bruit.AgreedKeys.put`. If it is cancelled, the value may be written all the same."""
+        """See `bruit.AgreedKeys.put`. A cancelled call may still commit."""
         return await self.write({key: value}, if_versions={} if if_version is None else {key: if_version}, timeout=timeout)
 
     async def delete(self, key: Key, *, if_version: Optional[int] = None, timeout: Optional[Duration] = 10.0) -> int:
-        """As `bruit.AgreedKeys.delete`. If it is cancelled, the key may be deleted all the same."""
+        """See `bruit.AgreedKeys.delete`. A cancelled call may still commit."""
         return await self.write({key: None}, if_versions={} if if_version is None else {key: if_version}, timeout=timeout)
 
     async def write(
         self,
         changes: Mapping[Any, Optional[Value]],
         *,
-        if_versions: Mapping[Any, int] = {},  # noqa: B006 - nobody changes it
+        if_versions: Mapping[Any, int] = {},  # noqa: B006 - never mutated
         timeout: Optional[Duration] = 10.0,
     ) -> int:
-        """As `bruit.AgreedKeys.write`. If it is cancelled, the keys may be written all the same."""
+        """See `bruit.AgreedKeys.write`. A cancelled call may still commit."""
         return await finished(self._native.write(native_writes(changes, if_versions), seconds(timeout, "timeout")))
 
     async def refresh(self: A, timeout: Optional[Duration] = 10.0) -> A:
-        """As `bruit.AgreedKeys.refresh`."""
+        """See `bruit.AgreedKeys.refresh`."""
         await finished(self._native.refresh(seconds(timeout, "timeout")))
         return self
 
     def lock(self, key: Key, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0) -> Lock:
-        """As `bruit.AgreedKeys.lock`."""
+        """See `bruit.AgreedKeys.lock`."""
         return Lock(self._node, f"{self._name}/{key!r}", self._native, timeout, permits, as_bytes(key, "key"), priority)
 
     def election(self, key: Key, *, priority: int = 0, tags: Tags = (), may_lead: Optional[MayLead] = None) -> Election:
-        """As `bruit.AgreedKeys.election`."""
+        """See `bruit.AgreedKeys.election`."""
         name, bytes_ = f"{self._name}/{key!r}", as_bytes(key, "key")
         return Election(self._node, name, self._native, bytes_, priority=priority, tags=tags, may_lead=may_lead)
 
 
 class Lock(LockBase):
-    """As `bruit.Lock`. Waiting for it is a coroutine, and giving it back is not.
+    """The asyncio version of `bruit.Lock`.
 
-    async with node.lock("nightly", timeout=5) as lock:
-        await store.write(data, fence=lock.fence)
+        async with node.lock("nightly", timeout=5) as lock:
+            await store.write(data, fence=lock.fence)
+
+    `acquire` is a coroutine. `release` is not, because it never blocks.
     """
 
     async def acquire(self, timeout: Optional[Duration] = None) -> int:
-        """As `bruit.Lock.acquire`. If it is cancelled, this node does not wait for the lock any more."""
+        """See `bruit.Lock.acquire`. Cancelling the call withdraws the claim."""
         waits, patience = lock_patience(timeout)
         claim = self._claimed(waits)
         try:
@@ -101,7 +105,7 @@ class Lock(LockBase):
             raise
 
     async def hand_over(self, to: str, timeout: Optional[Duration] = 10.0) -> None:
-        """As `bruit.Lock.hand_over`. If it is cancelled, this object does not hold the lock, and the other member may."""
+        """See `bruit.Lock.hand_over`. After cancellation this object no longer holds the lock, and `to` may hold it."""
         try:
             await finished(self._current().hand_over(to, seconds(timeout, "timeout")))
         except asyncio.CancelledError:
@@ -118,7 +122,7 @@ class Lock(LockBase):
 
 
 def only_one(make: Callable[[], Lock], fn: Callable[Concatenate[int, _P], Awaitable[T]]) -> Callable[_P, Awaitable[Optional[T]]]:
-    """`fn` under a lock of its own for each call."""
+    """Wrap `fn` so that each call runs under a new lock object."""
 
     @functools.wraps(fn)
     async def call(*args: _P.args, **kwargs: _P.kwargs) -> Optional[T]:
@@ -139,11 +143,13 @@ def only_one(make: Callable[[], Lock], fn: Callable[Concatenate[int, _P], Awaita
 
 
 class Election(ElectionBase):
-    """As `bruit.Election`.
+    """The asyncio version of `bruit.Election`.
 
-    async with node.election("scheduler") as election:
-        async for state in election.watch():
-            print(state.is_me, state.leader)
+    Example:
+
+        async with node.election("scheduler") as election:
+            async for state in election.watch():
+                print(state.is_me, state.leader)
     """
 
     def _follow(self, changes: OwnMeta) -> Following:
@@ -160,7 +166,7 @@ class Election(ElectionBase):
         self.withdraw()
 
     async def watch(self, *, timeout: Optional[Duration] = None) -> AsyncIterator[Leadership]:
-        """As `bruit.Election.watch`."""
+        """See `bruit.Election.watch`."""
         patience = seconds(timeout, "timeout")
         with AgreedWatch(self._node, self._native, None) as news:
             last, since = None, time.monotonic()
@@ -176,7 +182,7 @@ class Election(ElectionBase):
                 await news.anext(min(left, LOOK))
 
     async def hand_over(self, to: str, timeout: Optional[Duration] = 10.0) -> None:
-        """As `bruit.Election.hand_over`. If it is cancelled, this node is no candidate, and the other one may lead."""
+        """See `bruit.Election.hand_over`. After cancellation this node has withdrawn, and `to` may be the leader."""
         try:
             await finished(self._current().hand_over(to, seconds(timeout, "timeout")))
         except asyncio.CancelledError:

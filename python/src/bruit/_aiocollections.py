@@ -1,4 +1,4 @@
-"""The collections of `bruit.aio`: those of `bruit`, where every method that waits is a coroutine."""
+"""Collections for asyncio. Methods that block in `bruit` are coroutines here."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ async def confirmed(
     check: Callable[[], None],
     patience: Optional[float],
 ) -> None:
-    """Wait until other members have what this node wrote.
+    """Wait until other members acknowledge this node's writes.
 
-    `start` begins the wait in the library, and `stop` ends it. `check` raises the `TimeoutError` that says who is missing.
+    `start` registers the native wait and `stop` cancels it. `check` raises a `TimeoutError` that names the missing members.
     """
     loop = asyncio.get_running_loop()
     arrivals, answer = _arrivals.of(loop), loop.create_future()
@@ -64,7 +64,7 @@ async def confirmed(
 async def exchanged(
     start: Callable[[_native.Arrivals, int], int], stop: Callable[[int], None], patience: Optional[float]
 ) -> Exchange:
-    """Wait for the result of an exchange. `start` begins it in the library, and `stop` ends the wait."""
+    """Wait for the result of an exchange. `start` begins the exchange, and `stop` cancels the wait."""
     loop = asyncio.get_running_loop()
     arrivals, answer = _arrivals.of(loop), loop.create_future()
     number = arrivals.number()
@@ -74,7 +74,7 @@ async def exchanged(
         try:
             outcome = await asyncio.wait_for(answer, patience)
         except asyncio.TimeoutError:
-            raise TimeoutError("the exchange has begun, and what is missing comes in the background") from None
+            raise TimeoutError("the exchange did not finish in time; it continues in the background") from None
         finally:
             stop(begun)
     finally:
@@ -85,7 +85,7 @@ async def exchanged(
 
 
 class Write:
-    """As `bruit.Write`."""
+    """The asyncio version of `bruit.Write`."""
 
     __slots__ = ("_number", "_opened")
 
@@ -94,52 +94,54 @@ class Write:
         self._number = number
 
     async def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
-        """As `bruit.Write.wait`. If it is cancelled, the write stays."""
+        """See `bruit.Write.wait`. Cancelling the call does not undo the write."""
         start = functools.partial(self._opened._wait_start, self._number, others_number(others))
         check = functools.partial(self._opened._wait, self._number, others_number(others), 0.0)
         await confirmed(start, self._opened._stop_waiting, check, seconds(timeout, "timeout"))
 
 
 class Waits(Shared[V, Write]):
-    """What waits, for coroutines."""
+    """The coroutine methods of all asyncio collections."""
 
     def _wrote(self, number: int) -> Write:
         return Write(self._opened, number)
 
     async def settled(self: C, timeout: Optional[Duration] = None) -> C:
-        """As `bruit.Map.settled`: ``flags = await node.map("flags").settled(10)``."""
+        """See `bruit.Map.settled`: ``flags = await node.map("flags").settled(10)``."""
         await finished(self._opened._settled(seconds(timeout, "timeout")))
         return self
 
     async def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
-        """As `bruit.Map.exchange`."""
+        """See `bruit.Map.exchange`."""
         start = functools.partial(self._opened._exchange_start, member)
         return await exchanged(start, self._opened._stop_exchange, seconds(timeout, "timeout"))
 
 
 class Map(MapBase[Write], Waits[bytes]):
-    """As `bruit.Map`. Reading and writing do not wait, so they are no coroutines: ``flags["dark"] = b"1"``.
+    """The asyncio version of `bruit.Map`.
 
-    await flags.put("banner", "back at 10:00", ttl=600).wait("majority", timeout=1)
-    async for change in flags.watch(): ...
+        await flags.put("banner", "back at 10:00", ttl=600).wait("majority", timeout=1)
+        async for change in flags.watch(): ...
+
+    Reads and writes are local, so they need no ``await``: ``flags["dark"] = b"1"``.
     """
 
 
 class Set(SetBase[Write], Waits[bool]):
-    """As `bruit.Set`. Only what waits is a coroutine: ``await bans.add("10.0.0.7").wait()``."""
+    """The asyncio version of `bruit.Set`. Await only the calls that wait: ``await bans.add("10.0.0.7").wait()``."""
 
 
 class Counter(CounterBase[Write], Waits[int]):
-    """As `bruit.Counter`. Only what waits is a coroutine: ``await hits.add().wait()``."""
+    """The asyncio version of `bruit.Counter`. Await only the calls that wait: ``await hits.add().wait()``."""
 
 
 class Register(RegisterBase[Write], Waits[bytes]):
-    """As `bruit.Register`. Only what waits is a coroutine: ``await leader.put("n1").wait()``."""
+    """The asyncio version of `bruit.Register`. Await only the calls that wait: ``await leader.put("n1").wait()``."""
 
 
 class Flag(FlagBase[Write], Waits[bool]):
-    """As `bruit.Flag`. Only what waits is a coroutine: ``await maintenance.enable().wait()``."""
+    """The asyncio version of `bruit.Flag`. Await only the calls that wait: ``await maintenance.enable().wait()``."""
 
 
 class Text(TextBase[Write], Waits[str]):
-    """As `bruit.Text`. Only what waits is a coroutine: ``await notes.insert(0, "hello").wait()``."""
+    """The asyncio version of `bruit.Text`. Await only the calls that wait: ``await notes.insert(0, "hello").wait()``."""

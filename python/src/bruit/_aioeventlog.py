@@ -1,4 +1,4 @@
-"""The event log of `bruit.aio`: that of `bruit`, where every method that waits is a coroutine."""
+"""The event log for asyncio. Methods that block in `bruit` are coroutines here."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Appended:
-    """As `bruit.Appended`."""
+    """The asyncio version of `bruit.Appended`."""
 
     __slots__ = ("_log", "number")
 
@@ -33,14 +33,14 @@ class Appended:
         self.number = number
 
     async def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
-        """As `bruit.Appended.wait`. If it is cancelled, the events stay in the log."""
+        """See `bruit.Appended.wait`. Cancelling the call does not remove the events."""
         start = functools.partial(self._log.wait_start, self.number, others_number(others))
         check = functools.partial(self._log.wait, self.number, others_number(others), 0.0)
         await confirmed(start, self._log.stop_waiting, check, seconds(timeout, "timeout"))
 
 
 class EventLog(EventLogBase):
-    """As `bruit.EventLog`. Appending may wait for the disk, so it is a coroutine as well.
+    """The asyncio version of `bruit.EventLog`. `append` is a coroutine, because it may wait for the disk.
 
         appended = await orders.append(b"17", topic="paid")
         await appended.wait("majority", timeout=1)
@@ -51,13 +51,13 @@ class EventLog(EventLogBase):
     """
 
     async def append(self, data: Data, topic: str = "") -> Appended:
-        """As `bruit.EventLog.append`. If it is cancelled, the event may be added all the same."""
+        """See `bruit.EventLog.append`. A cancelled call may still append the event."""
         return await self.append_all([(topic, data)])
 
     async def append_all(self, events: Iterable[tuple[str, Data]]) -> Appended:
-        """As `bruit.EventLog.append_all`. If it is cancelled, the events may be added all the same.
+        """See `bruit.EventLog.append_all`. A cancelled call may still append the events.
 
-        What several coroutines append at the same time is written together.
+        Concurrent appends from several coroutines are written together (group commit).
         """
         loop = asyncio.get_running_loop()
         arrivals, answer = _arrivals.of(loop), loop.create_future()
@@ -73,7 +73,7 @@ class EventLog(EventLogBase):
         return Appended(self._log, int.from_bytes(outcome, "little"))
 
     async def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
-        """As `bruit.EventLog.exchange`."""
+        """See `bruit.EventLog.exchange`."""
         start = functools.partial(self._log.exchange_start, member)
         return await exchanged(start, self._log.stop_exchange, seconds(timeout, "timeout"))
 
@@ -109,10 +109,10 @@ class EventLog(EventLogBase):
         own: Optional[bool] = None,
         concurrency: int = 1,
     ) -> Any:
-        """As `bruit.EventLog.on_event`, in this event loop. If the handler returns an awaitable, it is awaited.
+        """Like `bruit.EventLog.on_event`, but runs the handler in this event loop and awaits its result if it is awaitable.
 
-        concurrency: how many calls of this handler may run at a time. With more than one, events may be `LogEvent.done` before
-            earlier ones are.
+        concurrency: the maximum number of concurrent calls to this handler. Above 1, an event may be marked `LogEvent.done`
+            before earlier events are.
         """
         if fn is None:
             return lambda given: self.on_event(

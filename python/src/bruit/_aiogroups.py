@@ -1,4 +1,4 @@
-"""`bruit.aio.Group`: as `bruit.Group`, with handlers that may be coroutines."""
+"""Groups for asyncio, whose handlers may be coroutines."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class MemberNews(Stream[object]):
-    """An item after each change of members. What it says does not matter: the group looks at a snapshot."""
+    """Yields an item after each membership change. The item is only a wake-up: the group reads a snapshot."""
 
     def _open(self, native: _native.Node) -> _native.Queue:
         return native.queue(EVENTS, 1)
@@ -27,7 +27,10 @@ class MemberNews(Stream[object]):
 
 
 class Group(GroupBase[T]):
-    """As `bruit.Group`. The handlers may be coroutines: ``pool = await node.group("role=db", joined=connect)``."""
+    """The asyncio version of `bruit.Group`: ``pool = await node.group("role=db", joined=connect)``.
+
+    Handlers may be coroutines.
+    """
 
     _subscription: Optional[Subscription] = None
 
@@ -38,7 +41,7 @@ class Group(GroupBase[T]):
         await self._update()
 
     async def _update(self, _: object = None) -> None:
-        """Call the handlers for what has changed, one after another."""
+        """Call the handler for each change, one at a time."""
         async with self._lock:
             for kind, member in self._changes.update(self._node.members()):
                 call = None if self._is_closed else self._call_for(kind, member)
@@ -51,7 +54,7 @@ class Group(GroupBase[T]):
                     self._failed(kind, member, error)
 
     def close(self) -> None:
-        """Call no more handlers. One that is running is cancelled. What the group has by now can still be read."""
+        """Stop calling handlers, and cancel any that is running. The group's contents remain readable."""
         super().close()
         if self._subscription is not None:
             self._subscription.cancel()

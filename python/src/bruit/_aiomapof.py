@@ -1,4 +1,4 @@
-"""The maps of collections of `bruit.aio`: those of `bruit`, where every method that waits is a coroutine."""
+"""Nested collections for asyncio. Methods that block in `bruit` are coroutines here."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from bruit._mapof import Inner, MapOfBase, S
 
 
 class MapOf(MapOfBase[S, Write], Waits[Any]):
-    """As `bruit.MapOf`. Only what waits is a coroutine: ``await carts["ann"].add("apple").wait()``."""
+    """The asyncio version of `bruit.MapOf`. Await only the calls that wait: ``await carts["ann"].add("apple").wait()``."""
 
 
 INNER: dict[str, Inner[Any]] = {"set": Set, "counter": Counter, "map": Map, "register": Register, "flag": Flag}

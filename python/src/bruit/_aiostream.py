@@ -1,4 +1,4 @@
-"""The byte stream for asyncio."""
+"""Byte streams for asyncio."""
 
 from __future__ import annotations
 
@@ -15,36 +15,36 @@ from bruit.errors import CorruptError, TimeoutError, TooBigError
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
-# At most this many bytes go into one call of the library: it may have to compress them, and the event loop waits meanwhile.
+# Maximum bytes per native call. The call may compress them, which blocks the event loop.
 _PART = 64 << 10
 
-# A task that never has to wait lets other tasks run after this many bytes.
+# A task that never has to wait yields to the event loop after this many bytes.
 _TURN = 256 << 10
 
-# The longest line. asyncio's own streams have the same limit.
+# Maximum line length, the same as in asyncio's streams.
 _LINE_MAX = 64 << 10
 
-# The length in front of a message.
+# Size of a message's length prefix.
 _HEADER = 4
 
 SelfStream = TypeVar("SelfStream", bound="ByteStream")
 
 
 class ByteStream(End):
-    """A byte stream to a member, in both directions, with methods like those of asyncio's own streams.
+    """A bidirectional byte stream to a member, with an interface like asyncio's streams.
 
         async with await node.open_stream("b", topic="chat") as stream:
             await stream.write(b"hello\\n")
             print(await stream.readline())
 
-    One task may read while another task writes. While a task waits, the event loop watches the stream's descriptors; there is no
-    thread in between. Data that a cancelled read has taken is kept for the next read. The errors are those of `bruit.ByteStream`.
+    One task may read while another writes. The event loop polls the stream's file descriptors directly, without a helper thread.
+    Cancelling a read loses no data: the next read returns it. Errors are as for `bruit.ByteStream`.
     """
 
     def __init__(self, native: _native.Stream, timeout: Optional[Duration] = None) -> None:
         super().__init__(native, timeout)
         self._ahead = bytearray()
-        """Data that was read from the library and not returned yet."""
+        """Read-ahead buffer: data taken from the native stream and not yet returned."""
         self._awaited: set[int] = set()
         self._since_turn = 0
         self._is_closed = False
@@ -53,9 +53,9 @@ class ByteStream(End):
     # Reading.
 
     async def read(self, size: int = -1) -> bytes:
-        """Read the data that is there: at least one byte and at most `size` bytes. ``b""`` at the end of the stream.
+        """Read between 1 and `size` bytes, or return ``b""`` at the end of the stream.
 
-        Without a size, read everything up to the end.
+        Without `size`, read until the end of the stream.
         """
         if size < 0:
             while part := await self._part(_PART):
@@ -66,9 +66,9 @@ class ByteStream(End):
         return await self._part(size)
 
     async def readexactly(self, size: int) -> bytes:
-        """Read exactly `size` bytes. If the stream ends first, `asyncio.IncompleteReadError` has the bytes that came."""
+        """Read exactly `size` bytes. Raises `asyncio.IncompleteReadError`, with the partial data, if the stream ends first."""
         if size < 0:
-            raise ValueError(f"readexactly: expected a size, not {size!r}")
+            raise ValueError(f"readexactly: expected a non-negative size, not {size!r}")
         while (missing := size - len(self._ahead)) > 0:
             part = await self._part(missing)
             if not part:
@@ -77,9 +77,9 @@ class ByteStream(End):
         return self._taken(size)
 
     async def readline(self) -> bytes:
-        """Read up to the next newline, or up to the end of the stream.
+        """Read through the next newline, or to the end of the stream.
 
-        `TooBigError` (a `ValueError`): there is no newline in 64 KiB. No data is lost then.
+        Raises `TooBigError` (a `ValueError`) if there is no newline within 64 KiB. The data remains readable.
         """
         seen = 0
         while (end := self._ahead.find(b"\n", seen)) < 0:
@@ -93,13 +93,13 @@ class ByteStream(End):
         return self._taken(end + 1)
 
     async def read_message(self, limit: int = MESSAGE_MAX) -> Optional[bytes]:
-        """Read the next message of `write_message`. None at the end of the stream: see `bruit.ByteStream.read_message`.
+        """Read the next message, or return None at the end of the stream. See `bruit.ByteStream.read_message`.
 
-        A call that is cancelled loses nothing.
+        Cancelling the call loses no data.
         """
         if not await self._has(_HEADER):
             if self._ahead:
-                raise CorruptError("the stream ended within the length of a message")
+                raise CorruptError("the stream ended inside a message's length prefix")
             return None
         size = int.from_bytes(self._ahead[:_HEADER], "little")
         if size > limit:
@@ -110,7 +110,7 @@ class ByteStream(End):
         return self._taken(_HEADER + size)[_HEADER:]
 
     async def _has(self, size: int) -> bool:
-        """Read ahead until there are `size` bytes. False: the stream ends before."""
+        """Buffer at least `size` bytes. Returns False if the stream ends first."""
         while (missing := size - len(self._ahead)) > 0:
             part = await self._part(min(missing, _PART))
             if not part:
@@ -119,7 +119,7 @@ class ByteStream(End):
         return True
 
     def __aiter__(self: SelfStream) -> SelfStream:
-        """Iterate over the lines, as over those of a file."""
+        """Iterate over lines, like a file."""
         return self
 
     async def __anext__(self) -> bytes:
@@ -134,7 +134,7 @@ class ByteStream(End):
         return data
 
     async def _part(self, size: int) -> bytes:
-        """The next data. There is no await after it was taken from the library. That makes cancelling safe."""
+        """Read the next chunk. It never awaits after taking the data, which makes it cancellation-safe."""
         until = self._until()
         await self._others_turn()
         while (data := self._native.read(size, 0.0)) is None:
@@ -145,9 +145,9 @@ class ByteStream(End):
     # Writing.
 
     async def write(self, data: ReadableBuffer) -> None:
-        """Write all of the data, no faster than the other side reads: see `bruit.ByteStream.write`.
+        """Write all of `data`, with backpressure from the reader. See `bruit.ByteStream.write`.
 
-        A call that is cancelled may have written a part of the data.
+        A cancelled call may have written part of the data.
         """
         given, written, until = flat(data), 0, self._until()
         while written < len(given):
@@ -164,27 +164,27 @@ class ByteStream(End):
                 raise
 
     async def write_message(self, data: ReadableBuffer) -> None:
-        """Write a message that the other side reads as a whole with `read_message`.
+        """Write a length-prefixed message, which the peer reads whole with `read_message`.
 
-        After a call that was cancelled or raised, the message may be written in part. Then end the stream with `fail`.
+        If the call is cancelled or raises, part of the message may have been written. End the stream with `fail` in that case.
         """
         given = flat(data)
         if len(given) >= 1 << 32:
-            raise TooBigError(f"a message of {len(given)} bytes: expected less than 4 GiB; nothing was written")
+            raise TooBigError(f"the message has {len(given)} bytes: expected less than 4 GiB; nothing was written")
         header = len(given).to_bytes(_HEADER, "little")
         await self.write(header + bytes(given[:_PART]))
         await self.write(given[_PART:])
 
     def write_eof(self) -> None:
-        """End the stream in this direction. The other side reads up to the end, and can continue to write."""
+        """Close the write direction. The peer reads to the end of the stream, and can still write."""
         self._native.shutdown()
 
     # Ending.
 
     def close(self) -> None:
-        """Close the stream in both directions. The other side can still read what was written before.
+        """Close both directions. The peer can still read the data already written.
 
-        A task that waits in a call of this stream gets a `StateError`.
+        A task that is waiting on this stream gets a `StateError`.
         """
         self._is_closed = True
         self._native.close()
@@ -195,12 +195,12 @@ class ByteStream(End):
                 pass  # That loop is closed.
 
     def fail(self, text: str) -> None:
-        """Close the stream, and tell the other side that the data is not complete: see `bruit.ByteStream.fail`."""
+        """Abort the stream and report an error to the peer. See `bruit.ByteStream.fail`."""
         self._native.fail(text)
         self.close()
 
     def is_closing(self) -> bool:
-        """Has this side closed the stream?"""
+        """Return True if this side has closed the stream."""
         return self._is_closed
 
     async def wait_closed(self) -> None:
@@ -254,4 +254,4 @@ class ByteStream(End):
                 timer.cancel()
         self._since_turn = 0
         if not in_time:
-            raise TimeoutError(f"{self!r}: nothing to read, or no room to write, within {self._timeout} s")
+            raise TimeoutError(f"{self!r}: read or write timed out after {self._timeout} s")

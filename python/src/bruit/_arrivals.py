@@ -1,6 +1,6 @@
-"""How an event loop waits for the library.
+"""Delivers native completions to an event loop.
 
-One descriptor for each event loop brings the answers to requests, and tells which streams have items to read.
+Each event loop polls one file descriptor, which signals replies to requests and streams that have items to read.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ _of: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, Arrivals] = weakref.We
 
 
 class Arrivals:
-    """The waiters of one event loop. It is used only in that loop.
+    """The waiters of one event loop. Use it only from that loop.
 
-    Each waiter has a number, and a function that is called with the answer, or with None if its stream has items.
+    Each waiter has a number and a callback. The callback receives the reply, or None if the waiter's stream is readable.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -36,13 +36,13 @@ class Arrivals:
     def _come(self) -> None:
         for number, answer in self.native.take():
             call = self.waiting.get(number)
-            # A waiter that gave up is no longer in the table.
+            # A waiter that timed out or was cancelled is no longer in the table.
             if call is not None:
                 call(answer)
 
 
 def of(loop: asyncio.AbstractEventLoop) -> Arrivals:
-    """The `Arrivals` of an event loop. Call it in that loop. `IoError`: the process has no descriptor left."""
+    """Return the `Arrivals` of `loop`; call it from that loop. Raises `IoError` if file descriptors are exhausted."""
     with _lock:
         found = _of.get(loop)
         if found is None:
@@ -51,12 +51,12 @@ def of(loop: asyncio.AbstractEventLoop) -> Arrivals:
 
 
 async def finished(pending: _native.Pending) -> int:
-    """Wait for a call that runs on a thread of the library. The event loop watches its descriptor."""
+    """Await a call that runs on a native thread, by watching its file descriptor."""
     loop = asyncio.get_running_loop()
     descriptor = pending.fileno()
     while not pending.wait(0.0):
         if descriptor is None:
-            # The system had no thread left for the call, so it has to be polled.
+            # No thread could be started for the call, so poll it.
             await asyncio.sleep(0.005)
             continue
         done = loop.create_future()
@@ -70,7 +70,7 @@ async def finished(pending: _native.Pending) -> int:
 
 
 def _after_fork_in_child() -> None:
-    """Drops all `Arrivals`: a loop that the child inherited shares its descriptors with the parent's loop."""
+    """Drop all `Arrivals`: an inherited event loop shares its file descriptors with the parent's."""
     global _lock, _of
     _lock, _of = _threads.Lock(), weakref.WeakKeyDictionary()
 

@@ -1,4 +1,4 @@
-"""The byte stream for threads, which is a file, and `End`, its common part with the byte stream for asyncio."""
+"""The blocking byte stream, and `End`, the base class that it shares with the asyncio version."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from bruit.errors import BusyError, TimeoutError
 if TYPE_CHECKING:
     from _typeshed import MaybeNone, ReadableBuffer, WriteableBuffer
 
-# At most this many bytes go into one call of the library.
+# Maximum bytes per native call.
 _PART = 256 << 10
 
-# The largest message that `read_message` accepts if no limit is given.
+# The default `limit` of `read_message`.
 MESSAGE_MAX = 4 << 20
 
 
 class End:
-    """One end of a byte stream: the common part of `bruit.ByteStream` and `bruit.aio.ByteStream`."""
+    """One end of a byte stream: the base class of `bruit.ByteStream` and `bruit.aio.ByteStream`."""
 
     def __init__(self, native: _native.Stream, timeout: Optional[Duration]) -> None:
         self._native = native
@@ -30,9 +30,9 @@ class End:
 
     @property
     def timeout(self) -> Optional[float]:
-        """How many seconds one call may wait; None: for ever.
+        """The timeout of each read or write, in seconds. None waits forever.
 
-        You can set it, also to a `timedelta` or to text such as "200ms".
+        You can assign seconds, a `timedelta`, or a string such as ``"200ms"``.
         """
         return self._timeout
 
@@ -47,12 +47,12 @@ class End:
 
     @property
     def topic(self) -> str:
-        """The topic under which the stream was opened."""
+        """The topic that the stream was opened with."""
         return self._native.topic
 
     @property
     def is_compressed(self) -> bool:
-        """Is data compressed on the network, in both directions?"""
+        """True if data is compressed on the wire, in both directions."""
         return self._native.is_compressed
 
     def __reduce__(self) -> Any:
@@ -64,25 +64,25 @@ class End:
 
 
 class ByteStream(End, io.RawIOBase):
-    """A byte stream to a member, in both directions. It is a raw binary file that cannot seek.
+    """A bidirectional byte stream to a member. It is a raw, non-seekable binary file.
 
         with node.open_stream("b", topic="copy") as stream, open("data", "rb") as file:
             shutil.copyfileobj(file, stream)
 
-    To read lines or exact sizes, wrap it in `io.BufferedReader`. For text, use `io.TextIOWrapper` over `io.BufferedRWPair`.
-    One thread may read while another thread writes.
+    To read lines or exact sizes, wrap it in `io.BufferedReader`. For text, use `io.TextIOWrapper` over `io.BufferedRWPair`. One
+    thread may read while another writes.
 
-    If the stream breaks, reading first returns the data that has arrived, and then raises the reason:
+    If the stream breaks, reads return the data that has already arrived and then raise the cause:
 
     - `UnreachableError`: the member is dead or has left.
-    - `NoHandlerError`: the member has no handler for streams of this topic.
-    - `LimitError`: the member has too many streams.
-    - `CanceledError`: this node was stopped; or, in a write, the other side has closed the stream.
-    - `RemoteError`: the other side has ended the stream with `fail`.
-    - `CorruptError`: compressed data was damaged.
+    - `NoHandlerError`: the member has no stream handler for this topic.
+    - `LimitError`: the member has too many open streams.
+    - `CanceledError`: this node was stopped or, in a write, the peer closed the stream.
+    - `RemoteError`: the peer aborted the stream with `fail`.
+    - `CorruptError`: compressed data was corrupt.
 
-    `StateError`: this side has closed the stream, or writes after `write_eof`. `TimeoutError`: `timeout` is over. With a
-    `timeout` of 0 a call that would have to wait returns None, as for any raw file.
+    Calls raise `StateError` after `close`, as do writes after `write_eof`, and `TimeoutError` when `timeout` expires. With a
+    `timeout` of 0 the stream is non-blocking: like any raw file, it returns None if a call would block.
     """
 
     def __init__(self, native: _native.Stream, timeout: Optional[Duration] = None) -> None:
@@ -90,24 +90,24 @@ class ByteStream(End, io.RawIOBase):
         End.__init__(self, native, timeout)
 
     def readable(self) -> bool:
-        """True."""
+        """Return True."""
         return True
 
     def writable(self) -> bool:
-        """True, also after `write_eof`."""
+        """Return True, even after `write_eof`."""
         return True
 
     def read(self, size: Optional[int] = -1, /) -> Union[bytes, MaybeNone]:
-        """Read the data that is there: at least one byte and at most `size` bytes. ``b""`` at the end of the stream.
+        """Read between 1 and `size` bytes, or return ``b""`` at the end of the stream.
 
-        Without a size, read everything up to the end.
+        Without `size`, read until the end of the stream.
         """
         if size is None or size < 0:
             return self.readall()
         return self._native.read(size, self._timeout)
 
     def readinto(self, buffer: WriteableBuffer, /) -> Union[int, MaybeNone]:
-        """As `read`, into a buffer. Returns how many bytes were read; 0 at the end of the stream."""
+        """Like `read`, but into a buffer. Returns the number of bytes read, or 0 at the end of the stream."""
         view = memoryview(buffer).cast("B")
         data = self._native.read(len(view), self._timeout)
         if data is None:
@@ -116,22 +116,21 @@ class ByteStream(End, io.RawIOBase):
         return len(data)
 
     def readall(self) -> Union[bytes, MaybeNone]:
-        """Read everything up to the end of the stream."""
+        """Read until the end of the stream."""
         parts: list[bytes] = []
         while data := self._native.read(_PART, self._timeout):
             parts.append(data)
         return b"".join(parts) if parts or data is not None else None
 
     def write(self, data: ReadableBuffer, /) -> Union[int, MaybeNone]:
-        """Write all of the data, which is copied. Returns how many bytes were written.
+        """Write a copy of all of `data`, and return the number of bytes written.
 
-        Writing is no faster than the other side reads: `stream_window` bounds how many unread bytes it keeps. If `timeout` is
-        over first, `characters_written` of the `TimeoutError` says how many bytes were written. With a `timeout` of 0 the call
-        may write less than was given.
+        The call blocks while the peer has `stream_window` unread bytes (backpressure). If `timeout` expires, the `TimeoutError`
+        reports the progress in `characters_written`. With a `timeout` of 0 the write may be partial.
         """
         given, written = flat(data), 0
         left = self._timeout
-        # 0 means that the call does not wait, and None that it waits for ever.
+        # 0 is non-blocking, and None waits forever.
         until = time.monotonic() + left if left else None
         while written < len(given):
             if until is not None:
@@ -147,47 +146,47 @@ class ByteStream(End, io.RawIOBase):
         return written
 
     def write_message(self, data: ReadableBuffer) -> None:
-        """Write a message that the other side reads as a whole with `read_message`.
+        """Write a length-prefixed message, which the peer reads whole with `read_message`.
 
-        `TimeoutError`, or `BusyError` with a `timeout` of 0: a part may be written. Write the same message again, and the call
-        goes on there; or end the stream with `fail`. `StateError`: another message is written in part.
+        After `TimeoutError`, or `BusyError` with a `timeout` of 0, part of the message may have been written. Write the same
+        message again to resume it, or end the stream with `fail`. Raises `StateError` if a different message is partly written.
         """
         if not self._native.write_message(flat(data), self._timeout):
-            raise BusyError("the other side has not read the earlier data (stream_window)")
+            raise BusyError("the peer's stream_window is full of unread data; write the same message again later")
 
     def read_message(self, limit: int = MESSAGE_MAX) -> Optional[bytes]:
-        """Read the next message of `write_message`. None at the end of the stream.
+        """Read the next message sent with `write_message`, or return None at the end of the stream.
 
-        limit: the largest message to accept, in bytes; 4 MiB if not given.
+        limit: the maximum message size in bytes, 4 MiB by default.
 
-        `TooBigError`: the message is larger. It can still be read with a larger limit. `CorruptError`: the stream ended within a
-        message. After a `TimeoutError`, or a `BusyError` with a `timeout` of 0, the next call goes on with the same message.
-        Between two messages `read` may be used.
+        Raises `TooBigError` if the message exceeds `limit`; you can still read it with a larger limit. Raises `CorruptError` if
+        the stream ends inside a message. After `TimeoutError`, or `BusyError` with a `timeout` of 0, the next call resumes the
+        same message. You may call `read` between messages.
         """
         found = self._native.read_message(limit, self._timeout)
         if found is None:
-            raise BusyError("there is no whole message yet")
+            raise BusyError("no complete message has arrived yet; try again later")
         data, is_end = found
         return None if is_end else data
 
     def write_eof(self) -> None:
-        """End the stream in this direction. The other side reads up to the end, and can continue to write."""
+        """Close the write direction. The peer reads to the end of the stream, and can still write."""
         self._native.shutdown()
 
     def close(self) -> None:
-        """Close the stream in both directions. The other side can still read what was written before.
+        """Close both directions. The peer can still read the data already written.
 
-        A thread that waits in a call of this stream gets a `StateError`.
+        A thread that is blocked on this stream gets a `StateError`.
         """
         if not self.closed:
             self._native.close()
             super().close()
 
     def fail(self, text: str) -> None:
-        """Close the stream in both directions, and tell the other side that the data is not complete.
+        """Abort the stream in both directions, and report to the peer that the data is incomplete.
 
-        The other side reads what was written before, and then gets a `RemoteError` with this text. A ``with`` block that ends
-        with an exception does the same.
+        The peer reads the data already written, then gets a `RemoteError` with `text`. A ``with`` block that exits with an
+        exception does the same.
         """
         self._native.fail(text)
         self.close()
@@ -203,24 +202,24 @@ class ByteStream(End, io.RawIOBase):
         self.close()
 
     def read_fd(self) -> int:
-        """A descriptor for `select` and similar functions. It is readable while `read` would not wait.
+        """Return a file descriptor for `select` or `poll` that is readable whenever `read` would not block.
 
-        Do not read or close it: it closes with the stream.
+        Do not read from it or close it. It closes with the stream.
         """
         return self._native.read_fd()
 
     def write_fd(self) -> int:
-        """As `read_fd`, for `write`. It is *readable*, not writable, while `write` would not wait."""
+        """Like `read_fd`, for `write`. The descriptor is *readable*, not writable, whenever `write` would not block."""
         return self._native.write_fd()
 
 
 def error_text(error: BaseException) -> str:
-    """The text that the other side gets for an exception of the application."""
+    """Format an application exception for the peer."""
     return f"{type(error).__name__}: {error}"
 
 
 def flat(data: ReadableBuffer) -> Union[bytes, memoryview]:
-    """The data as a flat sequence of bytes, so that it can be sliced. It is copied only if its buffer is not contiguous."""
+    """Return `data` as flat, sliceable bytes. Copies only if the buffer is not contiguous."""
     if isinstance(data, bytes):
         return data
     view = memoryview(data)

@@ -1,7 +1,7 @@
-"""Runs the handlers of a `bruit.Node`: one call at a time, on one Python thread for each node.
+"""Runs the handlers of a `bruit.Node`, one call at a time, on one Python thread per node.
 
-The thread takes events, messages, byte streams and joiners from a native queue. It is a thread of Python, so that no thread of
-the library ever waits for the interpreter. It refers to the queue, but not to the node.
+The thread takes events, messages, byte streams and join requests from a native queue. Using a Python thread means that no native
+thread ever waits for the GIL. The thread holds a reference to the queue, but not to the node.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ from bruit.events import Event, EventsLost, Raw, from_raw
 Handler = Callable[[Any], object]
 
 _numbers = itertools.count()
-_ASYNC = "this node calls handlers on a thread. Write def, or make a bruit.aio.Node"
+_ASYNC = "bruit.Node runs handlers on a thread: use a plain def, or a bruit.aio.Node"
 
 _kept: dict[Callbacks, object] = {}
-"""The running nodes that have handlers, so that they stay alive without any other reference."""
+"""Keeps running nodes that have handlers alive, even without any other reference."""
 
 
 class Subscription:
-    """The registration of a handler, as `on_event`, `on_message` and similar methods return it.
+    """A registered handler, as returned by `on_event`, `on_message` and similar methods.
 
-    Calling it calls the handler, so that these methods can be used as decorators.
+    Calling the subscription calls the handler, so a decorated function remains callable.
     """
 
     def __init__(
@@ -73,9 +73,9 @@ class Subscription:
         return self._active
 
     def cancel(self) -> None:
-        """End the subscription. After this the handler does not run: a call that runs on another thread is waited for.
+        """Unregister the handler, and wait for it to return if it is running on another thread.
 
-        Inside the handler itself `cancel` returns at once. You may call it again.
+        The handler is not called again. Inside the handler itself, `cancel` returns immediately. It is idempotent.
         """
         self._callbacks.cancel(self)
 
@@ -87,7 +87,7 @@ class Subscription:
 
 
 class OwnThread(Subscription):
-    """A subscription whose handler is called on a thread of its own, for each item of a stream. It may take its time."""
+    """A subscription that calls its handler for each item of a stream on a dedicated thread, where it may block."""
 
     def __init__(self, callbacks: Callbacks, fn: Handler, items: Stream[Any], name: str) -> None:
         super().__init__(callbacks, fn)
@@ -95,7 +95,7 @@ class OwnThread(Subscription):
         self._thread: Optional[_threads.Thread] = None
         self._is_calling = False
         self._work: list[_native.Work] = []
-        # Before the thread runs, because it removes itself.
+        # Register before starting the thread, which unregisters itself.
         callbacks._own_threads.add(self)
         try:
             self._thread = _threads.Thread(self._run, name)
@@ -105,12 +105,12 @@ class OwnThread(Subscription):
             raise
 
     def end(self) -> None:
-        """Start no further call."""
+        """Stop starting calls, without waiting for a running one."""
         self._active = False
         self._items.close()
 
     def cancel(self) -> None:
-        """End the subscription. After this the handler does not run: a call that runs on another thread is waited for."""
+        """Unregister the handler, and wait for it to return if it is running on another thread."""
         self.end()
         if self._thread is not None and not self._thread.is_current():
             self._thread.join(None)
@@ -133,33 +133,33 @@ class OwnThread(Subscription):
                 try:
                     check_outcome(self._fn(item))
                 except BaseException as error:
-                    # Never fatal, as for other handlers.
+                    # As with other handlers, an exception is never fatal.
                     _log.say(logging.ERROR, "handler %r failed on %r", self._fn, item, error=error)
                 self._is_calling = False
                 while self._work:
                     self._work.pop().release()
         except BaseException as error:
-            _log.say(logging.ERROR, "handler %r gets nothing more", self._fn, error=error)
+            _log.say(logging.ERROR, "handler %r stopped because reading its input failed", self._fn, error=error)
         finally:
             self._active = False
             self._callbacks._own_threads.discard(self)
 
 
 def check_is_function(call: str, fn: Callable[..., object]) -> None:
-    """Raises `TypeError` for a coroutine function: the thread of the handlers has no event loop."""
+    """Raise `TypeError` for a coroutine function, because the handler thread has no event loop."""
     if inspect.iscoroutinefunction(fn) or inspect.iscoroutinefunction(type(fn).__call__):
         raise TypeError(f"{call}: {fn!r} is a coroutine function; {_ASYNC}")
 
 
 def check_outcome(outcome: object) -> None:
-    """Raises `TypeError` for a coroutine, which a handler such as a lambda may return."""
+    """Raise `TypeError` if a handler, such as a lambda, returned a coroutine."""
     if inspect.iscoroutine(outcome):
         outcome.close()
         raise TypeError(f"the handler returned a coroutine; {_ASYNC}")
 
 
 class _ByTopic:
-    """Subscriptions by topic. A look-up takes no lock, and its time does not depend on the number of topics."""
+    """Subscriptions indexed by topic. Lookups are lock-free and take constant time in the number of topics."""
 
     def __init__(self) -> None:
         self._by_topic: dict[str, tuple[Subscription, ...]] = {}
@@ -175,7 +175,7 @@ class _ByTopic:
             self._by_topic.pop(topic, None)
 
     def of(self, topic: str) -> Sequence[Subscription]:
-        """The subscriptions to the topic and to all topics, in the order of their registration."""
+        """Return the subscriptions to `topic` and to all topics, in registration order."""
         own, all_topics = self._by_topic.get(topic, ()), self._by_topic.get(ALL_TOPICS, ())
         if not all_topics or topic == ALL_TOPICS:
             return own
@@ -185,23 +185,23 @@ class _ByTopic:
 class Callbacks:
     """The subscriptions of one node, and the thread that calls their handlers.
 
-    A call takes no lock, because there may be half a million calls a second. Instead, each side first writes and then reads:
+    Dispatch is the hot path, so it takes no lock. Instead, each side writes its own flag before it reads the other's:
 
-    - A call sets `_running`, and then checks that its subscription is active. `cancel` clears that, and then reads `_running`.
-    - The end of a call clears `_running`, and then releases `_waiters`. `cancel` joins these, and then reads `_running`.
+    - A call sets `_running`, then checks that its subscription is active. `cancel` deactivates it, then reads `_running`.
+    - A finished call clears `_running`, then releases `_waiters`. `cancel` adds itself to `_waiters`, then reads `_running`.
     """
 
     def __init__(self, queue: _native.Queue) -> None:
         self._queue = queue
         self._pid = os.getpid()
         self._lock = _threads.RLock()
-        # A dict, because it has an order, and because thousands of subscriptions may be canceled one by one.
+        # An ordered set with constant-time removal: thousands of subscriptions may be canceled one by one.
         self._subscriptions: dict[Subscription, None] = {}
         self._for_events: tuple[Subscription, ...] = ()
         self._for_joiners: tuple[Subscription, ...] = ()
         self._for_messages, self._for_validation, self._for_streams = _ByTopic(), _ByTopic(), _ByTopic()
         self._listens_to_joiners = False
-        # Handlers that wait for their history, by the number of their listener.
+        # Handlers that are still waiting for their history, by listener number.
         self._late: dict[int, Subscription] = {}
         self._running: Optional[Subscription] = None
         self._done = 0
@@ -210,10 +210,10 @@ class Callbacks:
         self._own_threads: set[OwnThread] = set()
         self._closed = False
 
-    # The thread's life.
+    # Thread lifecycle.
 
     def start(self, name: str) -> None:
-        """Start the thread, or rename it if it runs. `IoError`: the system has no thread left; the call can be tried again."""
+        """Start the thread, or rename it if it is running. Raises `IoError` if no thread can be started; you can retry."""
         with self._lock:
             if self._thread is not None:
                 self._thread.rename(f"bruit-py {name}")
@@ -227,16 +227,16 @@ class Callbacks:
                 _kept[self] = node
 
     def let_go(self) -> None:
-        """The node has stopped: do not keep it alive any more."""
+        """Stop keeping the node alive, once it has stopped."""
         with self._lock:
             _kept.pop(self, None)
 
     def is_current(self) -> bool:
-        """Is the caller in a callback of this node?"""
+        """Return True if the caller is running on this node's handler thread."""
         return self._thread is not None and self._thread.is_current()
 
     def finish(self, timeout: Optional[float]) -> None:
-        """Wait until the handlers have handled what has arrived by now, so that the requests among it get their answers."""
+        """Wait until the handlers have processed the items queued so far, so that pending requests get their replies."""
         if self._thread is None or self.is_current() or os.getpid() != self._pid:
             return
         until = None if timeout is None else time.monotonic() + timeout
@@ -245,13 +245,13 @@ class Callbacks:
         while (self._queue.waiting or self._queue.is_busy) and self._done < enough and not self._queue.ended:
             if until is not None and time.monotonic() >= until:
                 break
-            # Polled, because a notification by the queue would cost time for each message.
+            # Poll, because a notification from the queue would add overhead to every message.
             time.sleep(0.001)
 
     def declare_work(self, native: _native.Node, blocks: bool) -> None:
-        """Make a leave keep the node's claims until the running handlers have returned.
+        """Make a leave keep the node's claims until the running handlers return.
 
-        blocks: the caller will wait for the leave. If it is a handler itself, the claims are left to their lease.
+        blocks: the caller will wait for the leave. If the caller is itself a handler, the claims expire with their lease.
         """
         if self._running is not None:
             self._waiters.append(work := native.begin_work())
@@ -263,7 +263,7 @@ class Callbacks:
             one.declare_work(native, blocks)
 
     def close(self) -> None:
-        """Start no further call."""
+        """Stop starting calls, without waiting for a running one."""
         with self._lock:
             self._closed = True
         self._queue.close()
@@ -271,7 +271,7 @@ class Callbacks:
             one.end()
 
     def join(self, timeout: Optional[float]) -> bool:
-        """Wait until the calls that run have ended. Returns False if one did not end in time."""
+        """Wait for running calls to return. Returns False on timeout."""
         until = None if timeout is None else time.monotonic() + timeout
         for thread in (self._thread, *(one._thread for one in list(self._own_threads))):
             left = None if until is None else max(0.0, until - time.monotonic())
@@ -280,25 +280,25 @@ class Callbacks:
         return True
 
     def post(self, subscription: Subscription) -> None:
-        """Call the handler of this subscription soon, with None."""
+        """Schedule a call to this subscription's handler, with None as the argument."""
         self._queue.post(subscription)
 
     # Subscriptions.
 
     @property
     def subscriptions(self) -> list[Subscription]:
-        """All subscriptions, in the order of their registration."""
+        """All subscriptions, in registration order."""
         return list(self._subscriptions)
 
     def adopt(self, subscription: Subscription, native: _native.Node) -> None:
-        """Call the handler of this subscription from now on."""
+        """Start dispatching to this subscription."""
         subscription._callbacks = self
         with self._lock:
-            # Listed before the queue listens, so that the first message finds its handler.
+            # Register before the queue listens, so that the first message finds its handler.
             self._list(subscription)
             try:
                 if subscription._topic is not None and subscription._history:
-                    # Late before the queue listens: the broadcasts until the end of the history are part of it.
+                    # Mark it late before the queue listens: broadcasts up to the end marker belong to the history.
                     listener = self._queue.late_listener()
                     self._late[listener] = subscription
                     self._queue.listen_with_history(subscription._topic, listener)
@@ -309,7 +309,7 @@ class Callbacks:
                 if subscription._streams is not None:
                     self._queue.listen_to_streams(subscription._streams)
                 if subscription._joiners and not self._listens_to_joiners:
-                    # Once, and never undone: without a handler every joiner is accepted.
+                    # Never undone, which is harmless: without a handler, every joiner is accepted.
                     native.listen_to_joiners(self._queue)
                     self._listens_to_joiners = True
             except BaseException:
@@ -320,7 +320,7 @@ class Callbacks:
     def cancel(self, subscription: Subscription) -> None:
         """See `Subscription.cancel`."""
         if os.getpid() != self._pid:
-            # A thread that does not exist in this process may hold the lock. No handler runs here anyway.
+            # In a forked child the lock may be held by a thread that no longer exists, and no handlers run.
             subscription._active = False
             return
         kept = None
@@ -336,7 +336,7 @@ class Callbacks:
                     self._queue.ignore_streams(subscription._streams)
             if not self._subscriptions:
                 kept = _kept.pop(self, None)
-        # This may be the last reference to the node. The node must not be deleted under the lock.
+        # This may be the last reference to the node, which must not be finalized under the lock.
         del kept
         if not self.is_current():
             ended = _threads.Lock()
@@ -371,7 +371,7 @@ class Callbacks:
         )
         return [(table, topic) for table, topic in given if topic is not None]
 
-    # On the thread.
+    # Dispatch, on the handler thread.
 
     def _run(self) -> None:
         while True:
@@ -389,7 +389,7 @@ class Callbacks:
             else:
                 self._handle_event(item)
             self._done += 1
-            # Otherwise this item, and all that it refers to, would stay alive until the next item arrives.
+            # Do not keep the item alive while waiting for the next one.
             del item
 
     def _handle_event(self, raw: Raw) -> None:
@@ -399,7 +399,7 @@ class Callbacks:
             if subscription._kinds & bit:
                 self._call(subscription, event)
             elif isinstance(event, EventsLost):
-                _log.say(logging.WARNING, "%d events were dropped before handler %r got them", event.count, subscription._fn)
+                _log.say(logging.WARNING, "dropped %d events before handler %r received them", event.count, subscription._fn)
 
     def _handle_message(self, message: Message) -> None:
         if self._late and message._is_broadcast:
@@ -426,7 +426,7 @@ class Callbacks:
         for subscription in self._for_streams.of(stream.topic):
             if self._call(subscription, stream):
                 return
-        # The last handler was canceled while the stream waited.
+        # The last handler was canceled while the stream was queued.
         stream.close()
 
     def _validate(self, message: Message) -> None:
@@ -467,7 +467,7 @@ class Callbacks:
     def _call(
         self, subscription: Subscription, what: Union[Event, Message, ByteStream, Member, None], fn: Optional[Handler] = None
     ) -> bool:
-        """Call the handler, or `fn` in its place. Returns False if the subscription was canceled, and the handler did not run."""
+        """Call the handler, or `fn` in its place. Returns False if the subscription was canceled and nothing ran."""
         self._running = subscription
         try:
             if self._closed or not subscription._active:
@@ -479,7 +479,7 @@ class Callbacks:
             if isinstance(what, Message):
                 _message.answer(what, outcome)
         except BaseException as error:
-            # Never fatal, not even SystemExit: this thread has other handlers to call.
+            # Never fatal, not even SystemExit: this thread serves other handlers too.
             _log.say(logging.ERROR, "handler %r failed on %r", subscription._fn, what, error=error)
             if isinstance(what, Message):
                 _message.fail(what, error)

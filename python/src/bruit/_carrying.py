@@ -1,6 +1,6 @@
-"""Calls the function of a program that carries the packets of a node.
+"""Runs a node's custom packet transport, the `send` callback.
 
-It has a daemon thread of its own, and gets one packet after another. The thread does not refer to the node.
+A dedicated daemon thread passes it one packet at a time. The thread holds no reference to the node.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ Carrier = Callable[[str, bytes], object]
 
 
 class Carrying:
-    """The function of one node, and its thread."""
+    """A node's `send` callback and its thread."""
 
     def __init__(self, function: Optional[Carrier]) -> None:
         self._function = function
@@ -22,21 +22,21 @@ class Carrying:
         self._has_thread = False
 
     def attach(self, native: _native.Node) -> None:
-        """Let this node send, and no earlier one."""
+        """Attach to `native`, detaching from any previous native node."""
         self._packets.close()
         self._packets = _native.Packets()
         self._has_thread = False
         native.on_send(self._packets if self._function else None)
 
     def start(self) -> None:
-        """Carry packets from now on. `IoError`: the system has no thread left."""
+        """Start the thread. Raises `IoError` if no thread can be started."""
         if self._function and not self._has_thread:
             function, packets = self._function, self._packets
             _threads.Thread(lambda: _run(function, packets), "bruit-send")
             self._has_thread = True
 
     def close(self) -> None:
-        """Carry no further packet."""
+        """Stop passing packets to the callback."""
         self._packets.close()
 
 
@@ -45,5 +45,5 @@ def _run(function: Carrier, packets: _native.Packets) -> None:
         try:
             function(*item)
         except BaseException as error:
-            # Never fatal, as for handlers. The packet is lost.
-            _log.say(logging.ERROR, "the function for packets failed", error=error)
+            # As with handlers, an exception is never fatal. The packet is lost.
+            _log.say(logging.ERROR, "the send callback failed; the packet was dropped", error=error)

@@ -1,10 +1,10 @@
-"""Maps, sets and counters that all members share by name.
+"""Replicated collections (CRDTs): maps, sets, counters, registers and flags.
 
-Every member that opens a collection has a copy of it. Reading needs no network. A write is in the own copy when the call returns,
-and reaches the other members at once afterwards. Members may write at the same time, also while they cannot reach each other.
-Each class says what is left then.
+Every member that opens a collection holds a replica. Reads are local. A write is applied to the local replica before the call
+returns, and then replicates asynchronously. Members may write concurrently, even during a partition; each class documents how it
+resolves conflicts.
 
-`bruit.aio` has the same classes. They differ only in what waits, so the common part takes the class of a write as `W`.
+`bruit.aio` shares the base classes, which take the type of a write as the parameter `W`.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ if TYPE_CHECKING:
     from bruit._node import NodeBase
 
 Key = Union[str, bytes]
-"""A key, or an element of a set. A str stands for its UTF-8 bytes."""
+"""A key or a set element. A str is encoded as UTF-8."""
 
 Value = Union[str, bytes, bytearray, memoryview]
-"""What is written to a map. It is read back as bytes."""
+"""A value to write to a map. It is read back as bytes."""
 
 Others = Union[int, Literal["majority", "all"]]
-"""How many other members must have a write."""
+"""The number of other members that must acknowledge a write."""
 
 MAP, SET, COUNTER = 1, 2, 3
-"""The numbers of the kinds, in C as well."""
+"""The collection kinds, numbered as in the C API."""
 
-# A register is this key of a map, a flag is this element of a set, and a counter without keys is this key of counters.
+# The key under which a register, a flag or an unkeyed counter is stored in its map, set or counter.
 ONLY = ""
 
 T = TypeVar("T")
@@ -46,24 +46,24 @@ _MISSING: Any = object()
 
 @dataclass(frozen=True)
 class Entry(Generic[V]):
-    """One key of a collection, as it was read or as a change left it."""
+    """One key of a collection, as read from the local replica or reported by a watch."""
 
     key: str
     value: Optional[V]
-    """In a map: bytes. In a counter: a number. In a set: True. None: the key was deleted, or has expired."""
+    """Bytes in a map, an int in a counter, True in a set. None if the key was deleted or has expired."""
     version: int
-    """A later write of the key has a higher version. It is the same at all members. 0 if the key is gone."""
+    """Increases with later writes to the key, and is the same on all members. 0 if the key no longer exists."""
     member: Optional[str]
-    """The member that wrote the value. None if that is not known, or if the key is gone."""
+    """The member that wrote the value. None if it is unknown or the key no longer exists."""
 
 
 class Watch(Stream[Entry[V]]):
-    """The changes of a collection, for ``for`` and ``async for``: an `Entry` for each key that has changed.
+    """An iterator (``for`` or ``async for``) that yields an `Entry` for each changed key of a collection.
 
-    The keys that are there come first, then all changes, also those that this node makes. The changes of one key are in order. A
-    slow reader gets the newest value of each key, and misses no key.
+    It yields the existing keys first, then changes, including this node's own. Changes to one key arrive in order. A slow reader
+    may skip intermediate values, but gets the latest value of every key.
 
-    The iteration ends when the watch, the collection or the node is closed, or after `timeout` without a change. Cancelling an
+    Iteration ends when the watch, the collection or the node is closed, or `timeout` passes without a change. Cancelling
     ``__anext__`` loses no change.
     """
 
@@ -81,27 +81,27 @@ class Watch(Stream[Entry[V]]):
 
     @property
     def position(self) -> Optional[int]:
-        """Where another watch can go on: ``flags.watch(position=watch.position)``.
+        """A position from which another watch can resume: ``flags.watch(position=watch.position)``.
 
-        The position moves when all changes have been read. So the other watch misses nothing, but may repeat some changes. None:
-        the keys that were there at the beginning have not all been read.
+        The position advances only when all pending changes have been read, so the resumed watch misses nothing but may repeat
+        changes. None until all the initial keys have been read.
         """
         return self._native.position
 
 
 def others_number(given: Others) -> int:
-    """The number that the native module takes for `given`."""
+    """Convert `given` to the native module's encoding."""
     if given == "majority":
         return -1
     if given == "all":
         return -2
     if isinstance(given, int) and not isinstance(given, bool) and given >= 0:
         return given
-    raise InvalidError(f"others = {given!r}: expected 'majority', 'all', or how many other members must have the write")
+    raise InvalidError(f"others = {given!r}: expected 'majority', 'all', or the number of other members to wait for")
 
 
 class Write:
-    """A write of this node. This node has it, and it is on its way to the other members."""
+    """A write that has been applied locally and is replicating to the other members."""
 
     __slots__ = ("_number", "_opened")
 
@@ -110,15 +110,17 @@ class Write:
         self._number = number
 
     def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
-        """Wait until other members have this write, and all that this node wrote to the collection before.
+        """Block until other members acknowledge this write and all of this node's earlier writes to the collection.
 
-        others: ``"majority"``: this node and the others that have it are more than half of the replica set: the members that
-            have opened the collection. ``"all"``: all of them have it. A number: at least that many others have it. A member
-            that is down stays in the set until it is forgotten, and a node whose seeds have not answered does not know the set.
-        timeout: None: wait for ever.
+        others: ``"majority"`` waits until more than half of the replica set, counting this node, has the write. ``"all"`` waits
+            for the whole set. A number waits for at least that many other members.
+        timeout: None waits forever.
 
-        `TimeoutError`: not enough members have confirmed the write in time. It stays, and is still on its way. The text says
-        who is missing. `CanceledError`: the node was stopped or the collection was closed meanwhile.
+        The replica set consists of the members that have opened the collection. A member that is down stays in it until it is
+        forgotten, and a node does not know the set until its seeds have answered.
+
+        Raises `TimeoutError`, naming the missing members, if too few acknowledge in time; the write is not undone and keeps
+        replicating. Raises `CanceledError` if the node is stopped or the collection is closed during the wait.
         """
         self._opened._wait(self._number, others_number(others), seconds(timeout, "timeout"))
 
@@ -126,20 +128,20 @@ class Write:
 def lifetime(ttl: Optional[Duration]) -> Optional[float]:
     found = seconds(ttl, "ttl")
     if found == 0:
-        raise InvalidError(f"ttl = {ttl!r}: expected more than 0, or None to keep it for ever")
+        raise InvalidError(f"ttl = {ttl!r}: expected more than 0, or None for no expiry")
     return found
 
 
 class Shared(Generic[V, W]):
-    """The common part of all collections. `V` is the class of their values."""
+    """The base class of all collections. `V` is the value type."""
 
     def __init__(self, opened: _native.Collection, node: NodeBase) -> None:
         self._opened = opened
-        # A node that is in use must not go away.
+        # Keeps the node alive while the collection is in use.
         self._node = node
 
     def __reduce__(self) -> Any:
-        raise TypeError(f"a {type(self).__name__} cannot be copied or pickled: it is shared by the members of a cluster")
+        raise TypeError(f"a {type(self).__name__} cannot be copied or pickled: it is a handle to replicated state")
 
     def __repr__(self) -> str:
         return f"<bruit.{type(self).__name__} {self._opened._name!r} of {self._node!r}>"
@@ -149,28 +151,30 @@ class Shared(Generic[V, W]):
 
     @property
     def name(self) -> str:
-        """The name under which the members share it."""
+        """The cluster-wide name of the collection."""
         return self._opened._name
 
     @property
     def is_complete(self) -> bool:
-        """True if this node has had all that the other members have since it opened the collection. See `settled`."""
+        """True if the local replica has caught up with the other members since it was opened. See `settled`."""
         return self._opened._is_complete
 
     def choose_by(self, choice: Literal["any", "robin", "oldest", "reliable"]) -> None:
-        """Say how this node chooses the members that it compares with, from now on.
+        """Set how this node selects peers for anti-entropy exchanges.
 
-        ``"any"``: any of them, as at first. ``"robin"``: one after the other. ``"oldest"``: the one that waits for the longest
-        time. ``"reliable"``: mostly the one that has answered best; each of the others gets its turn as well.
+        - ``"any"``: any peer. This is the default.
+        - ``"robin"``: round-robin.
+        - ``"oldest"``: the peer that has waited longest for an exchange.
+        - ``"reliable"``: mostly the peer that has responded best, while every other peer still gets a turn.
         """
         self._opened._choose_by(choice)
 
     def close(self) -> None:
-        """Close the collection at this node, with all objects and watches for it. This node then no longer has a copy.
+        """Close the local replica, including every object and watch that refers to it.
 
-        The other members keep theirs. Without this call the collection stays open until the node is stopped.
+        Other members keep their replicas. A collection that you do not close stays open until the node stops.
 
-        `IoError`: the collection is closed, but its file in `data_dir` lacks the latest changes.
+        Raises `IoError` if the latest changes could not be saved to `data_dir`. The collection is still closed.
         """
         self._opened._close()
 
@@ -182,28 +186,34 @@ class Shared(Generic[V, W]):
 
 
 class Waits(Shared[V, Write]):
-    """What waits, for threads."""
+    """The blocking methods of all collections."""
 
     def _wrote(self, number: int) -> Write:
         return Write(self._opened, number)
 
     def settled(self: C, timeout: Optional[Duration] = None) -> C:
-        """Wait until this node has what the other members have, and return this object: ``node.map("flags").settled(10)``.
+        """Block until the local replica has caught up with the other members, and return `self`.
 
-        `TimeoutError`: it does not have everything yet. The rest is on its way.
+            flags = node.map("flags").settled(10)
+
+        Raises `TimeoutError` if it has not caught up in time. Replication continues.
         """
         self._opened._settled(seconds(timeout, "timeout")).wait_result()
         return self
 
     def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
-        """Compare with another member now, and return what came of it. Afterwards each of the two has what the other one had.
+        """Run an anti-entropy exchange with a member now, and return the result.
 
-        member: its name. None: one is chosen, as `choose_by` says.
-        timeout: None: wait for ever.
+        Afterwards each side has everything that the other had. Members also run exchanges automatically.
 
-        Members do this by themselves as well. `NotFoundError`: no such member has it open, as far as this node knows.
-        `UnreachableError`: the member is gone. `TimeoutError`: it does not answer, or the time is over. Then what is missing
-        comes in the background.
+        member: the peer's name. None selects one according to `choose_by`.
+        timeout: None waits forever.
+
+        Raises:
+
+        - `NotFoundError`: this node knows of no such member with a replica open.
+        - `UnreachableError`: the member is gone.
+        - `TimeoutError`: the member did not respond, or `timeout` expired. Replication continues in the background.
         """
         from bruit._exchange import exchange_of
 
@@ -211,51 +221,54 @@ class Waits(Shared[V, Write]):
 
 
 class MapBase(_native.Map, Shared[bytes, W], MutableMapping[str, bytes]):
-    """The common part of `bruit.Map` and `bruit.aio.Map`."""
+    """The base class of `bruit.Map` and `bruit.aio.Map`."""
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._keys(""))
 
     def snapshot(self, prefix: Key = "") -> dict[str, bytes]:
-        """All keys that begin with a prefix, and their values, in the order of the keys' bytes."""
+        """Return the keys that start with `prefix` and their values, in byte order of the keys."""
         return self._items(prefix)
 
-    # The views of `Mapping` look each key up when it is its turn. Until then another member may have deleted it.
+    # The default `Mapping` views look up each key lazily, by which time another member may have deleted it.
 
     def keys(self) -> KeysView[str]:
-        """The keys, as a snapshot."""
+        """Return a snapshot of the keys."""
         return self.snapshot().keys()
 
     def values(self) -> ValuesView[bytes]:
-        """The values, as a snapshot."""
+        """Return a snapshot of the values."""
         return self.snapshot().values()
 
     def items(self) -> ItemsView[str, bytes]:
-        """The keys and values, as a snapshot."""
+        """Return a snapshot of the keys and values."""
         return self.snapshot().items()
 
     def entry(self, key: Key) -> Optional[Entry[bytes]]:
-        """The value of a key, with its version and the member that wrote it. None: there is no such key."""
+        """Return a key's value, version and writer, or None if the key does not exist."""
         found = self._entry(key)
         return None if found is None else Entry(*found)
 
     def put(
         self, key: Key, value: Value, *, ttl: Optional[Duration] = None, if_local_version: Optional[int] = None
     ) -> W:
-        """Write a value, as ``map[key] = value`` does. Returns the write, to `wait` until other members have it.
+        """Write a value, like ``map[key] = value``, and return a `Write` that can `wait` for acknowledgements.
 
-        ttl: the key expires after this time, at all members. None: never.
-        if_local_version: write only if the key still has this `Entry.version`, or 0: if there is no such key. This compares with
-            this node's copy only. Another member may write at the same time, and then the later write wins.
+        ttl: the key expires on all members after this time. None never expires.
+        if_local_version: write only if the key still has this `Entry.version`; 0 requires that it does not exist. This checks the
+            local replica only. If another member writes concurrently, the last writer wins.
 
-        `ChangedError`: the key has another version here. `TooBigError`: the key has more than 4 KiB, or the value more than
-        256 KiB. `LimitError`: the option `collection_bytes` or `collection_own_bytes` is reached.
-        `StateError`: the node or the collection is closed. After these errors nothing has changed.
+        Nothing changes if the call raises:
+
+        - `ChangedError`: the key has a different version in the local replica.
+        - `TooBigError`: the key exceeds 4 KiB, or the value exceeds 256 KiB.
+        - `LimitError`: the `collection_bytes` or `collection_own_bytes` limit is reached.
+        - `StateError`: the node or the collection is closed.
         """
         return self._wrote(self._put(key, value, lifetime(ttl), if_local_version))
 
     def delete(self, key: Key) -> W:
-        """Delete a key, as ``del map[key]`` does. Returns the write. `KeyError`: there is no such key."""
+        """Delete a key, like ``del map[key]``, and return the `Write`. Raises `KeyError` if the key does not exist."""
         number = self._delete(key)
         if number is None:
             raise KeyError(key)
@@ -266,7 +279,7 @@ class MapBase(_native.Map, Shared[bytes, W], MutableMapping[str, bytes]):
     @overload
     def pop(self, key: Key, default: Union[bytes, T]) -> Union[bytes, T]: ...
     def pop(self, key: Key, default: Any = _MISSING) -> Any:
-        """Delete a key and return its value. Two members that do so at the same time may both get it."""
+        """Delete a key and return its value. Two members that pop concurrently may both get the value."""
         value = self.get(key)
         if value is not None and self._delete(key) is not None:
             return value
@@ -275,14 +288,14 @@ class MapBase(_native.Map, Shared[bytes, W], MutableMapping[str, bytes]):
         return default
 
     def popitem(self) -> tuple[str, bytes]:
-        """Delete some key, and return it with its value. `KeyError`: the map is empty."""
+        """Delete an arbitrary key and return it with its value. Raises `KeyError` if the map is empty."""
         for key, value in self.snapshot().items():
             if self._delete(key) is not None:
                 return key, value
         raise KeyError("popitem(): the map is empty")
 
     def setdefault(self, key: Key, default: Value = b"") -> bytes:
-        """The value of a key. If there is none in this node's copy, `default` is written."""
+        """Return a key's value, first writing `default` if the local replica does not have the key."""
         while True:
             value = self.get(key)
             if value is not None:
@@ -290,48 +303,48 @@ class MapBase(_native.Map, Shared[bytes, W], MutableMapping[str, bytes]):
             try:
                 self._put(key, default, None, 0)
             except ChangedError:
-                continue  # Another thread or member has just written it.
+                continue  # Another thread or member just wrote it.
 
     def clear(self) -> None:
-        """Delete all keys that this node sees, at once."""
+        """Delete all keys in the local replica, in one write."""
         self._delete_all()
 
     def watch(
         self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None
     ) -> Watch[bytes]:
-        """Watch the keys that begin with a prefix.
+        """Watch the keys that start with `prefix`.
 
             for change in flags.watch("user/"):
                 print(change.key, change.value)        # None: deleted, or expired
 
-        position: the `Watch.position` of an earlier watch of this map: only tell what has changed since.
-        timeout: the iteration ends after this time without a change. None: never.
+        position: the `Watch.position` of an earlier watch on this map. Only changes since then are reported.
+        timeout: stop iterating after this long without a change. None waits forever.
 
-        `LostError`: too much has changed since that position, or the map was opened anew. Watch without a position then, and
-        forget what you know of earlier keys: some may have been deleted.
+        Raises `LostError` if too much has changed since `position`, or the map was reopened. In that case discard your cached
+        keys, since some may have been deleted, and watch without a position.
         """
         return Watch(self._node, self, prefix, position, timeout)
 
 
 class Map(MapBase[Write], Waits[bytes]):
-    """A dict that all members share: ``flags = node.map("flags")``.
+    """A replicated dict (a last-writer-wins map CRDT): ``flags = node.map("flags")``.
 
         flags["dark"] = b"1"
         if flags.get("dark") == b"1": ...
         flags.put("banner", "back at 10:00", ttl=600).wait("majority", timeout=1)
 
-    Keys are read as str and values as bytes, whatever member wrote them in whatever language. Both may be written as str, which
-    stands for its UTF-8 bytes. Bytes of a key that are not UTF-8 are read as surrogate escapes, as in `os.fsdecode`.
+    Keys are read as str and values as bytes, whichever language wrote them. You can write either as str, which is encoded as
+    UTF-8. Key bytes that are not valid UTF-8 are read as surrogate escapes, as with `os.fsdecode`.
 
-    If members write a key at the same time, the last writer wins, by their clocks. A write always replaces what its member sees,
-    whatever the clocks say. A deletion deletes only what its member sees: a value that is written at the same time stays.
+    Concurrent writes to a key are resolved by the writers' clocks: the last writer wins. A write always replaces the value that
+    its member has seen, regardless of clocks. A delete removes only what its member has seen, so a concurrent write survives it.
 
-    Iterating, `keys`, `values`, `items` and `snapshot` read a snapshot, in the order of the keys' bytes.
+    Iteration, `keys`, `values`, `items` and `snapshot` all read a snapshot, in byte order of the keys.
     """
 
 
 class SetBase(_native.Collection, Shared[bool, W], MutableSet[str]):
-    """The common part of `bruit.Set` and `bruit.aio.Set`."""
+    """The base class of `bruit.Set` and `bruit.aio.Set`."""
 
     @classmethod
     def _from_iterable(cls, it: Iterable[T]) -> set[T]:
@@ -342,102 +355,101 @@ class SetBase(_native.Collection, Shared[bool, W], MutableSet[str]):
         return iter(self._keys(""))
 
     def snapshot(self, prefix: Key = "") -> set[str]:
-        """All elements that begin with a prefix."""
+        """Return the elements that start with `prefix`."""
         return set(self._keys(prefix))
 
     def add(self, value: Key, *, ttl: Optional[Duration] = None) -> W:  # type: ignore[override]
-        """Add an element. Returns the write, to `wait` until other members have it. The errors are those of `Map.put`.
+        """Add an element, and return a `Write` that can `wait` for acknowledgements. Errors are as for `Map.put`.
 
-        ttl: the element expires after this time, at all members. None: never. If it is in the set already, this is its new time.
+        ttl: the element expires on all members after this time. None never expires. Adding an element again replaces its TTL.
         """
         return self._wrote(self._insert(value, lifetime(ttl)))
 
     def discard(self, value: Key) -> Optional[W]:  # type: ignore[override]
-        """Remove an element. Returns the write, or None if the element is not in the set."""
+        """Remove an element and return the `Write`, or None if the element is not in the set."""
         number = self._delete(value)
         return None if number is None else self._wrote(number)
 
     def remove(self, value: Key) -> W:  # type: ignore[override]
-        """Remove an element. Returns the write. `KeyError`: the element is not in the set."""
+        """Remove an element and return the `Write`. Raises `KeyError` if the element is not in the set."""
         written = self.discard(value)
         if written is None:
             raise KeyError(value)
         return written
 
     def pop(self) -> str:
-        """Remove some element and return it. `KeyError`: the set is empty."""
+        """Remove and return an arbitrary element. Raises `KeyError` if the set is empty."""
         for value in self:
             if self._delete(value) is not None:
                 return value
         raise KeyError("pop(): the set is empty")
 
     def clear(self) -> None:
-        """Remove all elements that this node sees, at once."""
+        """Remove all elements in the local replica, in one write."""
         self._delete_all()
 
     def watch(
         self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None
     ) -> Watch[bool]:
-        """Watch the elements that begin with a prefix, as `Map.watch`. `Entry.value` is True, or None if the element is gone."""
+        """Watch the elements that start with `prefix`, like `Map.watch`. `Entry.value` is True, or None after removal."""
         return Watch(self._node, self, prefix, position, timeout)
 
 
 class Set(SetBase[Write], Waits[bool]):
-    """A set that all members share: ``bans = node.set("bans")``.
+    """A replicated set (an add-wins, observed-remove set CRDT): ``bans = node.set("bans")``.
 
         bans.add("10.0.0.7", ttl=3600)
         if address in bans: ...
 
-    Elements are read as str, and may be written as str or bytes, as the keys of a `Map`.
+    Like the keys of a `Map`, elements are read as str and can be written as str or bytes.
 
-    If one member adds an element and another one removes it at the same time, it is in the set: a removal removes only what its
-    member sees.
+    A removal affects only the additions that its member has seen, so an add wins over a concurrent remove.
     """
 
 
 class CounterBase(_native.Counters, Shared[int, W], Mapping[str, int]):
-    """The common part of `bruit.Counter` and `bruit.aio.Counter`."""
+    """The base class of `bruit.Counter` and `bruit.aio.Counter`."""
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._keys(""))
 
     def snapshot(self, prefix: Key = "") -> dict[str, int]:
-        """All keys that begin with a prefix, and their numbers, in the order of the keys' bytes."""
+        """Return the keys that start with `prefix` and their counts, in byte order of the keys."""
         return self._items(prefix)
 
     def keys(self) -> KeysView[str]:
-        """The keys, as a snapshot."""
+        """Return a snapshot of the keys."""
         return self.snapshot().keys()
 
     def values(self) -> ValuesView[int]:
-        """The numbers, as a snapshot."""
+        """Return a snapshot of the counts."""
         return self.snapshot().values()
 
     def items(self) -> ItemsView[str, int]:
-        """The keys and numbers, as a snapshot."""
+        """Return a snapshot of the keys and counts."""
         return self.snapshot().items()
 
     @property
     def value(self) -> int:
-        """What all members have added without a key, as far as this node knows."""
+        """The sum of all members' additions without a key, as far as they have reached this node."""
         return self[ONLY]
 
     def add(self, number: int = 1, *, key: Key = ONLY) -> W:
-        """Add a number, which may be negative. Returns the write, to `wait` until other members have it.
+        """Add `number`, which may be negative, and return a `Write` that can `wait` for acknowledgements.
 
-        `LimitError`: what this node has added would leave the range of 64 bits. The other errors are those of `Map.put`.
+        Raises `LimitError` if this node's total would overflow 64 bits. Other errors are as for `Map.put`.
         """
         return self._wrote(self._add(key, number))
 
     def watch(
         self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None
     ) -> Watch[int]:
-        """Watch the keys that begin with a prefix, as `Map.watch`. `Entry.value` is the number."""
+        """Watch the keys that start with `prefix`, like `Map.watch`. `Entry.value` is the count."""
         return Watch(self._node, self, prefix, position, timeout)
 
 
 class Counter(CounterBase[Write], Waits[int]):
-    """A counter that all members share, or many counters with keys: ``hits = node.counter("hits")``.
+    """A replicated counter (a PN-counter CRDT), or a family of counters by key: ``hits = node.counter("hits")``.
 
         hits.add(3)
         print(hits.value)
@@ -446,68 +458,68 @@ class Counter(CounterBase[Write], Waits[int]):
         pages.add(key="/index")
         print(pages["/index"], max(pages, key=pages.get))
 
-    The number is the sum of what all members have added, those included that are gone. Each addition counts exactly once, also if
-    members could not reach each other meanwhile. A key to which nobody has added is 0. Keys cannot be deleted.
+    The count is the sum of all members' additions, including those of members that are gone. Each addition counts exactly once,
+    even across a partition. An unused key reads as 0. Keys cannot be deleted.
     """
 
 
 class RegisterBase(Shared[bytes, W]):
-    """The common part of `bruit.Register` and `bruit.aio.Register`."""
+    """The base class of `bruit.Register` and `bruit.aio.Register`."""
 
     @property
     def value(self) -> Optional[bytes]:
-        """The value that was written last. None: there is none."""
+        """The last writer's value, or None if there is no value."""
         values = self.values
         return values[0] if values else None
 
     @property
     def values(self) -> list[bytes]:
-        """The values that members wrote at the same time, the newest first. One value, unless no member has written since."""
+        """All concurrently written values, newest first. A later write replaces the values that its member has seen."""
         return self._opened._siblings(ONLY)
 
     def put(self, value: Value, *, ttl: Optional[Duration] = None) -> W:
-        """Write the value. It replaces all `values` that this node sees. The arguments and errors are those of `Map.put`."""
+        """Write a value, replacing all `values` that this node has seen. Arguments and errors are as for `Map.put`."""
         return self._wrote(self._opened._put(ONLY, value, lifetime(ttl), None))
 
     def delete(self) -> Optional[W]:
-        """Delete the value. Returns the write, or None if there is no value."""
+        """Delete the value and return the `Write`, or None if there is no value."""
         number = self._opened._delete(ONLY)
         return None if number is None else self._wrote(number)
 
 
 class Register(RegisterBase[Write], Waits[bytes]):
-    """One value that all members share: ``leader = node.register("leader")``.
+    """A replicated value (a multi-value register CRDT): ``leader = node.register("leader")``.
 
         leader.put("n1")
         print(leader.value)
 
-    If members write at the same time, `value` is that of the last writer, as in a `Map`. `values` has them all, so that a program
-    can combine them, and write the result. Members in other languages find the value in the map of this name, under the key "".
+    After concurrent writes, `value` is the last writer's, as in a `Map`. `values` has all of them, so you can merge them and
+    write the result. In other languages, the register is the key "" of the map with the same name.
     """
 
 
 class FlagBase(Shared[bool, W]):
-    """The common part of `bruit.Flag` and `bruit.aio.Flag`."""
+    """The base class of `bruit.Flag` and `bruit.aio.Flag`."""
 
     def __bool__(self) -> bool:
         return ONLY in self._opened
 
     def enable(self, *, ttl: Optional[Duration] = None) -> W:
-        """Enable the flag. `ttl`: only for this time. Returns the write, to `wait` until other members have it."""
+        """Enable the flag, for `ttl` if given, and return a `Write` that can `wait` for acknowledgements."""
         return self._wrote(self._opened._insert(ONLY, lifetime(ttl)))
 
     def disable(self) -> Optional[W]:
-        """Disable the flag. Returns the write, or None if the flag is not enabled."""
+        """Disable the flag and return the `Write`, or None if the flag is not enabled."""
         number = self._opened._delete(ONLY)
         return None if number is None else self._wrote(number)
 
 
 class Flag(FlagBase[Write], Waits[bool]):
-    """A flag that all members share: ``maintenance = node.flag("maintenance")``.
+    """A replicated boolean (an enable-wins flag CRDT): ``maintenance = node.flag("maintenance")``.
 
         maintenance.enable(ttl=600)
         if maintenance: ...
 
-    If one member enables it and another one disables it at the same time, it is enabled. Members in other languages find it in
-    the set of this name, as the element "". For many flags use a `Set`, or a `Map` if they have values.
+    An enable wins over a concurrent disable. In other languages, the flag is the element "" of the set with the same name. For
+    many flags use a `Set`, or a `Map` if they carry values.
     """

@@ -1,4 +1,4 @@
-"""Converts Python values to the values that the library takes: options with units, durations, keys, metadata."""
+"""Validates and converts Python arguments for the native module: options, durations, keys and metadata."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ Duration = Union[int, float, str, timedelta]
 """Seconds, a `timedelta`, or a string with a unit: ``0.2``, ``timedelta(milliseconds=200)``, ``"200ms"``."""
 
 OptionValue = Union[str, bool, int, float, timedelta, "os.PathLike[str]"]
-"""The value of an option. A duration is a `Duration`. A size is a number of bytes, or text such as ``"64KiB"``."""
+"""An option's value. Durations take a `Duration`; sizes take a number of bytes or a string such as ``"64KiB"``."""
 
 Key = Union[bytes, str]
-"""A key of a cluster: 32 bytes, or the same as text. The text is base64, as `generate_key` returns it, or hex."""
+"""A cluster key: 32 bytes, or a string with their base64 (as `generate_key` returns) or hex encoding."""
 
 MetaValue = Union[str, bytes]
 
@@ -39,21 +39,21 @@ _DURATION = re.compile(r"\s*([0-9]+(?:\.[0-9]*)?|\.[0-9]+)\s*([a-zµ]+)\s*")
 
 @dataclass(frozen=True)
 class Option:
-    """One option of a node, as `bruit.options` lists them."""
+    """The description of a node option, as returned by `bruit.options`."""
 
     key: str
     kind: str
     """``"text"``, ``"bool"``, ``"count"``, ``"size"``, ``"duration"``, ``"ratio"`` or ``"choice"``."""
     unit: str
     lan: str
-    """The default in the profile ``"lan"``, which is the default profile."""
+    """The default in the ``"lan"`` profile, which is the default profile."""
     wan: str
-    """The default in the profile ``"wan"``."""
+    """The default in the ``"wan"`` profile."""
     local: str
-    """The default in the profile ``"local"``."""
+    """The default in the ``"local"`` profile."""
     bounds: str
     live: bool
-    """True if `Node.set` can change it while the node runs."""
+    """True if `Node.set` can change the option while the node is running."""
     choices: tuple[str, ...]
     source: str
     """Where the default comes from."""
@@ -62,26 +62,26 @@ class Option:
 
 
 PATHS = ("data_dir", "identity", "remember", "websocket_ca", "websocket_cert", "websocket_key")
-"""The options that also take a `pathlib.Path`."""
+"""The options that also accept a `pathlib.Path`."""
 
 OPTIONS: dict[str, Option] = {row[0]: Option(*row) for row in _native.options()}
 
 
 def options() -> dict[str, Option]:
-    """Every option that `Node` takes as a keyword: its kind, unit, defaults, bounds and meaning."""
+    """Return every option that `Node` accepts as a keyword, with its kind, unit, defaults, bounds and description."""
     return dict(OPTIONS)
 
 
 def generate_key() -> str:
-    """A new random key as base64 text (32 bytes), for the `keys` of every node of a cluster.
+    """Generate a random 32-byte cluster key, encoded as base64. Pass it to every node as `keys`.
 
-    Protect it like a password. Anybody who has the key can join the cluster, read its traffic and forge packets.
+    Protect it like a password: anyone who has the key can join the cluster, read its traffic and forge packets.
     """
     return base64.b64encode(secrets.token_bytes(KEY_LEN)).decode("ascii")
 
 
 def seconds(value: Optional[Duration], what: str) -> Optional[float]:
-    """A duration in seconds. None stands for ever, and stays None."""
+    """Convert a duration to seconds. None means forever, and is returned unchanged."""
     if value is None:
         return None
     if isinstance(value, timedelta):
@@ -102,11 +102,11 @@ def seconds(value: Optional[Duration], what: str) -> Optional[float]:
 
 
 def patience(timeout: Optional[Duration]) -> Optional[float]:
-    """How long to wait for room, in seconds. Unlike in `seconds`, None means that the call does not wait."""
+    """Convert a backpressure timeout to seconds. Unlike in `seconds`, a `timeout` of None means do not wait."""
     return 0.0 if timeout is None else seconds(timeout, "timeout")
 
 
-# Names of arguments in other libraries, and what to write here instead.
+# Argument names from other libraries, and their equivalents here.
 _INSTEAD = {
     "address": "bind='127.0.0.1:18946'",
     "host": "bind='127.0.0.1:18946'",
@@ -120,12 +120,12 @@ _INSTEAD = {
     "tags": "meta={'role': 'db'}",
 }
 
-# The arguments of `Node` that are not in the table of options.
+# The arguments of `Node` that are not in the option table.
 _ARGUMENTS = ("dial", "keys", "leave_timeout", "log_level", "meta", "resolver", "runtime", "seeds", "send", "sockets")
 
 
 def unknown_option(key: str) -> InvalidError:
-    """The error for an unknown option. It suggests what to write instead, if there is a similar name."""
+    """Build the error for an unknown option, suggesting a similar name if there is one."""
     near = difflib.get_close_matches(key, [*OPTIONS, *_ARGUMENTS], n=1)
     if key in _INSTEAD:
         hint = f"write {_INSTEAD[key]}"
@@ -139,7 +139,7 @@ def unknown_option(key: str) -> InvalidError:
 _EXAMPLES = {
     "text": "a str",
     "bool": "True or False",
-    "count": "a whole number",
+    "count": "an integer",
     "size": "a number of bytes, or a str such as '64KiB'",
     "duration": "seconds, a timedelta or a str such as '200ms'",
     "ratio": "a number",
@@ -147,7 +147,7 @@ _EXAMPLES = {
 
 
 def option(key: str, value: OptionValue) -> str:
-    """The value of an option as text. If there is no such option, the `InvalidError` suggests the nearest name."""
+    """Convert an option's value to a string. For an unknown option, the `InvalidError` suggests the closest name."""
     known = OPTIONS.get(key)
     if known is None:
         raise unknown_option(key)
@@ -174,20 +174,20 @@ def option(key: str, value: OptionValue) -> str:
 
 
 def keys(given: Union[Key, Iterable[Key]]) -> list[Key]:
-    """The keys of a node. It seals with the first key, and opens packets with any of them. The library checks each key."""
+    """Normalize the `keys` argument to a list. The native module validates each key."""
     if isinstance(given, (bytes, bytearray, memoryview, str)):
         return keys((given if isinstance(given, str) else bytes(given),))
     found: list[Key] = []
-    for key in _listed(given, "keys", "a list of keys as bruit.generate_key() makes them"):
+    for key in _listed(given, "keys", "a list of keys from bruit.generate_key()"):
         if not isinstance(key, (bytes, bytearray, memoryview, str)):
-            # The error does not contain the value: it is a secret, even if it is malformed.
-            raise TypeError(f"keys: expected 32 bytes or their base64 each, not {type(key).__name__}")
+            # Leave the value out of the error: even a malformed key is a secret.
+            raise TypeError(f"keys: expected 32 bytes or a base64 str for each key, not {type(key).__name__}")
         found.append(key if isinstance(key, str) else bytes(key))
     return found
 
 
 def addresses(given: Union[str, Iterable[str]], what: str) -> list[str]:
-    found = [given] if isinstance(given, str) else list(_listed(given, what, "'host:port', or a list of such"))
+    found = [given] if isinstance(given, str) else list(_listed(given, what, "'host:port' or a list of addresses"))
     for address in found:
         if not isinstance(address, str):
             is_pair = isinstance(address, tuple) and len(address) == 2
@@ -197,16 +197,16 @@ def addresses(given: Union[str, Iterable[str]], what: str) -> list[str]:
 
 
 def _listed(given: Iterable[T], what: str, expected: str) -> Iterable[T]:
-    """Raises `TypeError` if `given` cannot be iterated. The error does not contain the value, because it may be a key."""
+    """Raise `TypeError` unless `given` is iterable. The error omits the value, which may be a secret key."""
     if given is None:
-        raise TypeError(f"{what}: expected {expected}, not None; leave it out, or write {what}=[], for none")
+        raise TypeError(f"{what}: expected {expected}, not None; omit it, or write {what}=[]")
     if not isinstance(given, Iterable):
         raise TypeError(f"{what}: expected {expected}, not {type(given).__name__}")
     return given
 
 
 def names(given: Iterable[str], what: str) -> list[str]:
-    """A list of member names. A single str is an error: it would be read as one name for each of its letters."""
+    """Validate a list of member names. A bare str is rejected, since it would iterate as one name per character."""
     if isinstance(given, str):
         raise TypeError(f"{what}: expected a list of names, not {given!r}; write {what}=[{given!r}]")
     found = list(_listed(given, what, "a list of names"))
@@ -218,22 +218,22 @@ def names(given: Iterable[str], what: str) -> list[str]:
 def member_name(name: str, what: str) -> str:
     if not isinstance(name, str):
         hint = f"; write {name.name!r}, its name" if isinstance(name, _native.Member) else ""
-        raise TypeError(f"{what}: expected the name of a member, not {name!r}{hint}")
+        raise TypeError(f"{what}: expected a member name, not {name!r}{hint}")
     return name
 
 
 Tags = Union[str, Iterable[str], Mapping[str, Optional[str]]]
-"""Tags that members have: ``"role"`` or ``"role=db"``, several of these, or ``{"role": "db"}``."""
+"""A metadata filter: ``"role"``, ``"role=db"``, a list of these, or ``{"role": "db"}``."""
 
 
 def tags(given: Tags, what: str) -> list[str]:
     if isinstance(given, str):
         return [given]
     if isinstance(given, Mapping):
-        # None stands for any value.
+        # None matches any value.
         found = [key if value is None else f"{key}={value}" for key, value in given.items()]
     else:
-        found = list(_listed(given, what, "'key=value', a list of such, or a dict"))
+        found = list(_listed(given, what, "'key=value', a list of tags, or a dict"))
     for tag in found:
         if not isinstance(tag, str):
             raise TypeError(f"{what}: expected 'key' or 'key=value', not {tag!r}")
@@ -241,7 +241,7 @@ def tags(given: Tags, what: str) -> list[str]:
 
 
 def level(given: int) -> int:
-    """Checks that `given` is a level of `logging`."""
+    """Check that `given` is a `logging` level."""
     if isinstance(given, int) and not isinstance(given, bool):
         return given
     name = given.upper() if isinstance(given, str) else ""
@@ -259,27 +259,28 @@ def meta_value(key: str, value: MetaValue) -> bytes:
 
 
 def to_meta(value: Union[str, bool, int, float, datetime, dict[str, Any], list[Any]]) -> str:
-    """The text of a value for metadata: ``node.meta["load"] = bruit.to_meta(0.7)``. All languages write and read the same text.
+    """Encode a value as metadata text: ``node.meta["load"] = bruit.to_meta(0.7)``. `from_meta` decodes it.
 
-    A datetime needs a time zone, and is kept to the millisecond. Dicts and lists become JSON. `from_meta` reads all of them.
+    The encoding is the same in every language. A datetime must be timezone-aware, and is truncated to milliseconds. Dicts and
+    lists become JSON.
 
-    `InvalidError`: a number of more than 64 bits, or a time without a time zone or before 1970.
+    Raises `InvalidError` for an integer that exceeds 64 bits, or a datetime that is naive or before 1970.
     """
-    # core/src/view/meta_value.rs has the same.
+    # Must match the encoding in the core's meta_value.rs.
     if isinstance(value, str):
         return value
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int):
         if not -(2**63) <= value < 2**63:
-            raise InvalidError(f"value = {value}: expected a number of at most 64 bits; write it as text")
+            raise InvalidError(f"value = {value}: expected an integer of at most 64 bits; pass larger ones as str")
         return int.__repr__(value)
     if isinstance(value, float):
-        # Python writes 1e+16 and 1e-05 where others write 1e16 and 1e-5.
+        # Python writes 1e+16 and 1e-05, where the other languages write 1e16 and 1e-5.
         return re.sub(r"e\+?(-?)0*", r"e\1", float.__repr__(value)).replace("nan", "NaN")
     if isinstance(value, datetime):
         if value.tzinfo is None:
-            raise InvalidError(f"value = {value!r}: expected a time with a time zone, as datetime.now(timezone.utc) has it")
+            raise InvalidError(f"value = {value!r}: expected a time with a time zone, such as datetime.now(timezone.utc)")
         if value < _1970:
             raise InvalidError(f"value = {value!r}: expected a time since 1970")
         return value.astimezone(timezone.utc).replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
@@ -305,21 +306,21 @@ def _time(text: str) -> datetime:
 
 _READERS: dict[type, tuple[str, Any]] = {
     bool: ("true or false", {"true": True, "false": False}.__getitem__),
-    int: ("a whole number such as -7", int),
+    int: ("an integer such as -7", int),
     float: ("a number such as 0.7", float),
-    datetime: ("a time in UTC such as 2026-12-20T06:03:42.123Z", _time),
-    dict: ("an object in JSON", json.loads),
-    list: ("a list in JSON", json.loads),
+    datetime: ("a UTC time such as 2026-12-20T06:03:42.123Z", _time),
+    dict: ("a JSON object", json.loads),
+    list: ("a JSON array", json.loads),
     str: ("text", str),
 }
 
 
 def from_meta(text: Optional[str], kind: type[T]) -> Optional[T]:
-    """Read a value of metadata with its type: ``bruit.from_meta(member.meta.get("load"), float)``.
+    """Decode a metadata value: ``bruit.from_meta(member.meta.get("load"), float)``.
 
-    kind: `int`, `float`, `bool`, `datetime`, or `dict` and `list` for JSON. Every language writes the same text for these.
+    kind: `int`, `float`, `bool`, `datetime`, or `dict` or `list` for JSON. The encoding is the same in every language.
 
-    None stays None, for keys that a member may not have. `InvalidError`: the value has another type.
+    Returns None if `text` is None, as it is for a missing key. Raises `InvalidError` if `text` is not a valid `kind`.
     """
     if text is None:
         return None

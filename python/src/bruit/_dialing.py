@@ -1,6 +1,6 @@
-"""Calls the function of a program that connects to members, instead of the node.
+"""Runs a node's `dial` callback, which opens connections on the node's behalf.
 
-A call may block, so each has a daemon thread of its own. The threads do not refer to the node.
+The callback may block, so each call gets its own daemon thread. The threads hold no reference to the node.
 """
 
 from __future__ import annotations
@@ -18,31 +18,31 @@ Dialer = Callable[[str], Union[socket.socket, Awaitable[socket.socket]]]
 
 
 class Dialing:
-    """The function of one node, and the thread that waits for the node's questions."""
+    """A node's `dial` callback, and the thread that waits for the node's connection requests."""
 
     def __init__(self, function: Optional[Dialer], finding: Finding) -> None:
         self._function = function
         self._finding = finding
-        """It runs coroutines."""
+        """Runs the callback's result if it is a coroutine."""
         self._dials = _native.Dials()
         self._has_thread = False
 
     def attach(self, native: _native.Node) -> None:
-        """Let this node ask, and no earlier one."""
+        """Attach to `native`, detaching from any previous native node."""
         self._dials.close()
         self._dials = _native.Dials()
         self._has_thread = False
         native.on_dial(self._dials if self._function else None)
 
     def start(self) -> None:
-        """Connect from now on. `IoError`: the system has no thread left."""
+        """Start the thread. Raises `IoError` if no thread can be started."""
         if self._function and not self._has_thread:
             dials = self._dials
             _threads.Thread(lambda: self._run(dials), "bruit-dial")
             self._has_thread = True
 
     def close(self) -> None:
-        """End all questions. The connection of a call that still runs is closed."""
+        """Cancel all requests. If a running call still returns a connection, that connection is closed."""
         self._dials.close()
 
     def _run(self, dials: _native.Dials) -> None:
@@ -60,9 +60,9 @@ class Dialing:
             if not isinstance(made, socket.socket):
                 raise TypeError(f"dial: expected a connected socket, not {made!r}")
         except BaseException as error:
-            # Never fatal, as for handlers. The library reports it.
+            # As with handlers, an exception is never fatal. The native node reports it.
             dials.failed(number, getattr(error, "errno", None) or 0, f"{type(error).__name__}: {error}")
         else:
             dials.connected(number, made.fileno())
-            # The node has a duplicate.
+            # The node has duplicated the descriptor.
             made.close()

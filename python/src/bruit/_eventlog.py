@@ -1,7 +1,4 @@
-"""Event logs: events that all members keep, and that each reader gets once and in order.
-
-`bruit.aio` has the same class. It differs only in what waits.
-"""
+"""Replicated event logs with causal ordering. `bruit.aio` shares the non-blocking base class."""
 
 from __future__ import annotations
 
@@ -34,22 +31,22 @@ class LogEvent:
     member: str
     """The member that wrote it."""
     created: float
-    """When it was written: seconds since 1970, as `time.time` has them, by the clock of that member."""
+    """When it was written, in Unix seconds by that member's clock."""
     writer: str
-    """Names the time during which that member had the log open. A later one has another name."""
+    """The writer ID, which identifies one period during which that member had the log open."""
     number: int
-    """How many events that writer had written with this one. `writer` and `number` name the event, at all members."""
+    """The sequence number within that writer, from 1. `writer` and `number` identify the event on all members."""
     is_own: bool
-    """True if this node has written it since it opened the log."""
+    """True if this node wrote the event since it opened the log."""
     missing: int
-    """How many events are missing before this one, because retention has removed them or no member has an intact copy.
+    """The number of events missing before this one, because retention removed them or no member has an intact copy.
 
-    The count covers all topics, whatever the reader's filter. 0: none. -1: the number is unknown, because this member's log does
-    not have the reader's position, or its disk has lost records of a compacted log.
-    Then this is the first event that is kept, and the reader may get events again.
+    The count covers all topics, regardless of the reader's filter. -1 means the number is unknown: this member's log does not
+    have the reader's position, or its disk has lost records of a compacted log. This is then the oldest retained event, and the
+    reader may receive events again.
     """
     position: int
-    """Where a reader goes on after this event. It is valid only for this member's copy of the log."""
+    """The offset at which a reader resumes after this event. It is valid only for this member's replica."""
 
     def __init__(self, log: _native.EventLog, reader: Optional[str], raw: _native._RawLogEvent) -> None:
         self._log = log
@@ -58,13 +55,15 @@ class LogEvent:
         self.writer = f"{writer:016x}"
 
     def done(self) -> None:
-        """The named reader has handled this event, and all before it. So it goes on after this one the next time.
+        """Commit the named reader's position: this event and all earlier ones are handled, and the reader resumes after it.
 
-        The place is stored within a second, and when the log is closed. If the process is killed, the reader gets the events of
-        that second again. `InvalidError`: the reader has no name. `StateError`: the log is closed.
+        The position is saved within a second, and when the log is closed. If the process is killed, the reader receives the
+        events of that last second again.
+
+        Raises `InvalidError` if the reader has no name, or `StateError` if the log is closed.
         """
         if self._reader is None:
-            raise InvalidError("done(): this reader has no name; write follow('name')")
+            raise InvalidError("done(): this reader has no name to save its position under; use follow('name')")
         self._log.done(self._reader, self.position)
 
     def __repr__(self) -> str:
@@ -76,19 +75,21 @@ EventHandler = Callable[[LogEvent], object]
 
 
 class LogReader(Stream[LogEvent]):
-    """Reads an `EventLog`, with ``for`` or ``async for``.
+    """An iterator (``for`` or ``async for``) over the events of an `EventLog`.
 
-    Each event comes once, and never before an event that its writer had read. Missing events are counted in the next event's
-    `LogEvent.missing`. At a damaged record the reader waits until the record is repaired, or no member turns out to have it.
+    It yields each event once, in causal order: never before an event that its writer had read. The next event reports any gap in
+    `LogEvent.missing`. At a damaged record, the reader waits until the record is repaired or no member turns out to have it.
 
-    `EventLog.follow` ends when the reader, the log or the node is closed, or after `timeout` without an event. `EventLog.read`
-    ends after the last event. Cancelling an ``__anext__`` loses no event. An iteration raises instead of ending early:
+    A reader from `EventLog.read` ends after the last event. A reader from `EventLog.follow` ends when it, the log or the node is
+    closed, or `timeout` passes without an event. Cancelling ``__anext__`` loses no event.
 
-    - `LostError`: the last events are missing, so no event can report them. The error's `missing` and `position` say how many,
-      and where to continue. `follow` with a `topic` or `own` leaves this to its next event.
-    - `TimeoutError`: `timeout` passed during a repair, or before `read` reached the end. You can iterate again.
+    Rather than end early, iteration raises:
+
+    - `LostError`: the last events are missing, so no event can report the gap. The error's `missing` and `position` give the
+      count and where to resume. `follow` with a `topic` or `own` filter reports the gap with its next event instead.
+    - `TimeoutError`: `timeout` expired during a repair, or before `read` reached the end. You can iterate again.
     - `CanceledError`: the log or the node was closed before `read` reached the end.
-    - `IoError`: the store cannot be read, or it has failed and cannot take the events of other members.
+    - `IoError`: the store is unreadable, or has failed and cannot accept other members' events.
     """
 
     def __init__(
@@ -112,11 +113,11 @@ class LogReader(Stream[LogEvent]):
 
     @property
     def missing(self) -> int:
-        """How many events are missing after the last event that was returned. The next event reports them too."""
+        """The number of events missing after the last one returned. The next event reports them too."""
         return self._native.trailing_gap(False)[0]
 
     def close(self) -> None:
-        """End the reader. Threads and coroutines that wait for it return."""
+        """Close the reader, and wake any threads and coroutines that are waiting on it."""
         self._is_closed = True
         super().close()
 
@@ -166,46 +167,46 @@ class LogReader(Stream[LogEvent]):
 
 
 class Appended:
-    """Events that this node has added to a log. They are in its store, and on their way to the other members."""
+    """Events that this node has appended. They are in the local store and are replicating to the other members."""
 
     __slots__ = ("_log", "number")
 
     number: int
-    """The `LogEvent.number` of the last one."""
+    """The `LogEvent.number` of the last event."""
 
     def __init__(self, log: _native.EventLog, number: int) -> None:
         self._log = log
         self.number = number
 
     def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
-        """Wait until other members have these events in their stores, and all that this node has added before.
+        """Block until other members have stored these events and all that this node appended earlier.
 
-        others: ``"majority"``: this node and the others that have them are more than half of the replica set (see `Write.wait`).
-            ``"all"``: all of them. A number: at least that many others.
-        timeout: None: wait for ever.
+        others: ``"majority"`` waits until more than half of the replica set (see `Write.wait`), counting this node, has the
+            events. ``"all"`` waits for the whole set. A number waits for at least that many other members.
+        timeout: None waits forever.
 
-        `TimeoutError`: not enough members have confirmed them in time. They stay in the log, and are still on their way.
-        `CanceledError`: the node was stopped or the log was closed meanwhile.
+        Raises `TimeoutError` if too few members acknowledge in time; the events stay in the log and keep replicating. Raises
+        `CanceledError` if the node is stopped or the log is closed during the wait.
         """
         self._log.wait(self.number, others_number(others), seconds(timeout, "timeout"))
 
 
 class EventLogBase:
-    """The common part of `bruit.EventLog` and `bruit.aio.EventLog`."""
+    """The base class of `bruit.EventLog` and `bruit.aio.EventLog`."""
 
     def __init__(self, log: _native.EventLog, node: NodeBase) -> None:
         self._log = log
-        # A node that is in use must not go away.
+        # Keeps the node alive while the log is in use.
         self._node = node
 
     def __reduce__(self) -> Any:
-        raise TypeError("an EventLog cannot be copied or pickled: it is shared by the members of a cluster")
+        raise TypeError("an EventLog cannot be copied or pickled: it is a handle to replicated state")
 
     def __repr__(self) -> str:
         return f"<bruit.EventLog {self._log.name!r} of {self._node!r}>"
 
     def __len__(self) -> int:
-        """About how many events this member keeps."""
+        """Return the approximate number of events that this member retains."""
         return len(self._log)
 
     def __bool__(self) -> bool:
@@ -213,12 +214,12 @@ class EventLogBase:
 
     @property
     def name(self) -> str:
-        """The name under which the members share it."""
+        """The cluster-wide name of the log."""
         return self._log.name
 
     @property
     def is_complete(self) -> bool:
-        """True if this node has all events that the others kept when it opened the log, or if it is alone."""
+        """True if this node has every event that the others retained when it opened the log, or if it is alone."""
         return self._log.is_complete
 
     def read(
@@ -229,12 +230,13 @@ class EventLogBase:
         own: Optional[bool] = None,
         timeout: Optional[Duration] = None,
     ) -> LogReader:
-        """Read the events that the members keep, and then end: ``events = list(orders.read())``.
+        """Read the retained events, then stop: ``events = list(orders.read())``.
 
-        If this member has just opened the log, the reader first waits for what the others have. The arguments are those of
-        `follow`. With `one_order` it ends at the last ordered event, which can precede an acknowledged append.
+        If this member has just opened the log, the reader first waits to catch up with the others. With `one_order` it stops at
+        the last ordered event, which can precede an acknowledged append. Arguments are as for `follow`.
 
-        It never ends early in silence: `LogReader` lists the errors. In particular, `timeout` raises `TimeoutError`.
+        The reader never stops early silently. In particular, an expired `timeout` raises `TimeoutError`; `LogReader` lists all
+        the errors.
         """
         return LogReader(self._node, self._log, self._log.read(topic, position, own, True), None, timeout, to_end=True)
 
@@ -247,36 +249,37 @@ class EventLogBase:
         own: Optional[bool] = None,
         timeout: Optional[Duration] = None,
     ) -> LogReader:
-        """Read the events that are kept, and then those to come.
+        """Read the retained events, then wait for new ones.
 
             for event in orders.follow("billing"):
                 handle(event)
                 event.done()
 
-        reader: a name. The reader goes on after the last event that was `LogEvent.done`, also after a restart of the node if it
-            has a `data_dir`. Each member has its own readers. None: begin with the first event that is kept.
-        topic: only events whose topic begins with this.
-        position: go on after an event with this `LogEvent.position`, instead of a name. If the log does not have that position,
-            the reader begins with the first event that is kept, and the event's `LogEvent.missing` is -1. If retention has passed
-            the position, `missing` says by how many events.
-        own: True: only events of this node. False: only those of others.
-        timeout: the iteration ends after this time without an event, or raises as `LogReader` says. None: never.
+        reader: a name for a durable position. The reader resumes after the last event marked `LogEvent.done`, even across
+            restarts if the node has a `data_dir`. Reader names are local to each member. None starts at the oldest retained
+            event.
+        topic: only events whose topic starts with this prefix.
+        position: instead of `reader`, resume after the event with this `LogEvent.position`. If the log does not have that
+            position, the reader starts at the oldest retained event, whose `LogEvent.missing` is -1. If retention has passed the
+            position, `missing` counts the events removed.
+        own: True for only this node's events, False for only those of other members.
+        timeout: stop iterating after this long without an event, or raise as `LogReader` describes. None waits forever.
         """
         if reader is None:
             native = self._log.read(topic, position, own, False)
         elif position is None:
             native = self._log.follow(reader, topic, own)
         else:
-            raise InvalidError("follow: expected either a reader's name or a position, not both; the name has a position")
+            raise InvalidError("follow: expected a reader name or a position, not both; a named reader keeps its own position")
         return LogReader(self._node, self._log, native, reader, timeout, is_filtered=bool(topic) or own is not None)
 
     def compare(self, a: LogEvent, b: LogEvent) -> Literal["before", "after", "concurrent", "equal"]:
-        """Which of two events of this log came first.
+        """Return the causal (happened-before) order of two events of this log, independent of clocks.
 
-        ``"before"``: the writer of `b` had `a` when it wrote. ``"after"``: the other way round. ``"concurrent"``: neither writer
-        had the other's event. The clocks of the members do not matter.
+        The result is ``"before"`` if the writer of `b` had `a` when it wrote `b`, ``"after"`` for the reverse, and
+        ``"concurrent"`` if neither writer had the other's event.
 
-        `NotFoundError`: this member does not keep one of them any more.
+        Raises `NotFoundError` if this member no longer retains one of the events.
         """
         return self._log.compare((int(a.writer, 16), a.number), (int(b.writer, 16), b.number))
 
@@ -290,16 +293,16 @@ class EventLogBase:
         member: str = "",
         timeout: Optional[Duration] = None,
     ) -> LogActivity:
-        """What happens from now on: events that this node adds, events that come from others, and what members exchange.
+        """Observe the log from now on: local appends, events received from other members, and exchanges.
 
             for activity in orders.activity(created=False, exchanged=False):
                 print(activity.event, "came from", activity.sender)
 
-        topic: only events whose topic begins with this.
+        topic: only events whose topic starts with this prefix.
         member: only events that this member wrote, and exchanges with it.
-        timeout: the iteration ends after this time without anything. None: never.
+        timeout: stop iterating after this long without activity. None waits forever.
 
-        Unlike `follow` this has nothing that was there before, and a slow reader may miss something (`ActivityLost`).
+        Unlike `follow`, this does not replay earlier events, and a slow reader may miss items (see `ActivityLost`).
         """
         from bruit._exchange import LogActivity
 
@@ -307,17 +310,19 @@ class EventLogBase:
         return LogActivity(self._node, self._log, native, timeout)
 
     def choose_by(self, choice: Literal["any", "robin", "oldest", "reliable"]) -> None:
-        """Say how this node chooses the members that it compares with, from now on.
+        """Set how this node selects peers for anti-entropy exchanges.
 
-        ``"any"``: any of them, as at first. ``"robin"``: one after the other. ``"oldest"``: the one that waits for the longest
-        time. ``"reliable"``: mostly the one that has answered best; each of the others gets its turn as well.
+        - ``"any"``: any peer. This is the default.
+        - ``"robin"``: round-robin.
+        - ``"oldest"``: the peer that has waited longest for an exchange.
+        - ``"reliable"``: mostly the peer that has responded best, while every other peer still gets a turn.
         """
         self._log.choose_by(choice)
 
     def close(self) -> None:
-        """Close the log at this node, with all objects and readers for it.
+        """Close the local replica, including every object and reader that refers to it.
 
-        The other members keep theirs. Without this call the log stays open until the node is stopped.
+        Other members keep their replicas. A log that you do not close stays open until the node stops.
         """
         self._log.close()
 
@@ -329,7 +334,7 @@ class EventLogBase:
 
 
 class EventLog(EventLogBase):
-    """A log of events that all members share: ``orders = node.log("orders")``.
+    """A replicated, append-only event log: ``orders = node.log("orders")``.
 
         orders.append(b"17", topic="paid").wait("majority", timeout=1)
 
@@ -337,35 +342,44 @@ class EventLog(EventLogBase):
             handle(event)
             event.done()
 
-    Every member that has the log open keeps all events. Each reader gets each event once, and never before an event that its
-    writer had read. With the option `data_dir` the events are on disk.
+    Every member that opens the log holds a full replica, which is on disk if the node has a `data_dir`. Each reader receives each
+    event once, in causal order: never before an event that its writer had read.
     """
 
     def append(self, data: Data, topic: str = "") -> Appended:
-        """Add an event. When this returns, it is in this member's store: on disk if the node has a `data_dir`.
+        """Append an event. On return it is in this member's store, and fsynced if the node has a `data_dir`.
 
-        `InvalidError`: the topic has more than 64 bytes, or control characters. `TooBigError`: the event has more than 256 KiB.
-        `StateError`: the log or the node is closed. After these errors nothing was added. `IoError`: the store has failed. The
-        text says what became of the event, and nothing is added any more until the log is opened again.
+        Nothing is appended if the call raises:
+
+        - `InvalidError`: the topic exceeds 64 bytes or contains control characters.
+        - `TooBigError`: the event exceeds 256 KiB.
+        - `StateError`: the log or the node is closed.
+
+        `IoError` means that the store has failed. Its message says what happened to the event, and further appends fail until you
+        reopen the log.
         """
         return Appended(self._log, self._log.append([(topic, data)]))
 
     def append_all(self, events: Iterable[tuple[str, Data]]) -> Appended:
-        """Add several events in this order, each with its topic: ``orders.append_all([("paid", b"17"), ("sent", b"17")])``.
+        """Append a batch of ``(topic, data)`` events in order: ``orders.append_all([("paid", b"17"), ("sent", b"17")])``.
 
-        This is much faster than one after another. The errors are those of `append`. If one event is refused, none is added.
+        This is much faster than separate appends. If one event is rejected, none is appended. Errors are as for `append`.
         """
         return Appended(self._log, self._log.append(list(events)))
 
     def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
-        """Compare with another member now, and return what came of it. Afterwards each of the two has what the other one had.
+        """Run an anti-entropy exchange with a member now, and return the result.
 
-        member: its name. None: one is chosen, as `choose_by` says.
-        timeout: None: wait for ever.
+        Afterwards each side has everything that the other had. Members also run exchanges automatically.
 
-        Members do this by themselves as well. `NotFoundError`: no such member has it open, as far as this node knows.
-        `UnreachableError`: the member is gone. `TimeoutError`: it does not answer, or the time is over. Then what is missing
-        comes in the background.
+        member: the peer's name. None selects one according to `choose_by`.
+        timeout: None waits forever.
+
+        Raises:
+
+        - `NotFoundError`: this node knows of no such member with a replica open.
+        - `UnreachableError`: the member is gone.
+        - `TimeoutError`: the member did not respond, or `timeout` expired. Replication continues in the background.
         """
         from bruit._exchange import exchange_of
 
@@ -400,15 +414,15 @@ class EventLog(EventLogBase):
         position: Optional[int] = None,
         own: Optional[bool] = None,
     ) -> Any:
-        """Call ``fn(event)`` for each event that `follow` would return. Can be used as a decorator.
+        """Call ``fn(event)`` for each event that `follow` would yield. Also works as a decorator.
 
             @orders.on_event(reader="billing", topic="paid")
             def bill(event):
                 ...
                 event.done()
 
-        Each handler has a thread of its own, so a slow one delays no other. An exception is logged, and the next event follows.
-        `Subscription.cancel` ends it, and so does the end of the log or of the node.
+        Each handler runs on its own thread, so a slow handler does not delay others. If it raises, the exception is logged and
+        delivery continues with the next event. Delivery ends on `Subscription.cancel`, or when the log or the node is closed.
         """
         if fn is None:
             return lambda given: self.on_event(given, reader=reader, topic=topic, position=position, own=own)

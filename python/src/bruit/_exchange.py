@@ -1,4 +1,4 @@
-"""Exchanges with another member, and what happens in an event log."""
+"""Anti-entropy exchanges, and the activity feed of an event log."""
 
 from __future__ import annotations
 
@@ -16,41 +16,41 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Exchange:
-    """What this node has exchanged with another member."""
+    """The result of an anti-entropy exchange with another member."""
 
     member: str
-    """The other member."""
+    """The peer's name."""
     received: int
-    """How many events, or entries of a collection, came from it and were new here."""
+    """The number of new events or collection entries received."""
     sent: int
-    """How many went to it. In the background a collection may also send entries that the other member has."""
+    """The number sent. In a background exchange, a collection may also send entries that the peer already has."""
     took: float
-    """In seconds."""
+    """The duration in seconds."""
     error: Optional[Exception] = None
-    """In `LogActivity`: why it has ended early."""
+    """In `LogActivity`, the reason that the exchange ended early."""
 
 
 @dataclass(frozen=True)
 class EventCreated:
-    """This node has added an event."""
+    """This node appended an event."""
 
     event: LogEvent
 
 
 @dataclass(frozen=True)
 class EventReceived:
-    """An event has come from another member, and is in the store now."""
+    """An event arrived from another member and is now in the local store."""
 
     event: LogEvent
     sender: str
-    """The member that sent it: its writer, or one that was asked for missing events."""
+    """The member that sent it: either its writer, or a peer that was asked for missing events."""
     at: float
-    """When, in seconds since 1970, by the clock of this node."""
+    """The arrival time, in Unix seconds by this node's clock."""
 
 
 @dataclass(frozen=True)
 class ActivityLost:
-    """The reader was too slow, and has missed this many."""
+    """The reader fell behind and missed `count` items."""
 
     count: int
 
@@ -59,10 +59,10 @@ Activity = Union[EventCreated, EventReceived, Exchange, ActivityLost]
 
 
 class LogActivity(Stream[Activity]):
-    """What happens in an `EventLog`, for ``for`` and ``async for``: `EventCreated`, `EventReceived`, `Exchange`, `ActivityLost`.
+    """An iterator (``for`` or ``async for``) over the activity of an `EventLog`.
 
-    The iteration ends when this, the log or the node is closed, or after `timeout` without anything. Cancelling an ``__anext__``
-    loses nothing.
+    It yields `EventCreated`, `EventReceived`, `Exchange` and `ActivityLost`. Iteration ends when it, the log or the node is
+    closed, or `timeout` passes without activity. Cancelling ``__anext__`` loses no item.
     """
 
     def __init__(self, node: NodeBase, log: _native.EventLog, native: _native.LogActivity, timeout: Optional[Duration]) -> None:

@@ -1,7 +1,7 @@
-"""Calls the functions of a program that find addresses for a node.
+"""Runs a node's discovery callbacks, `seeds` and `resolver`.
 
-Such a function may ask a server. So each call has a daemon thread of its own, and delays neither the node nor its handlers. The
-threads do not refer to the node.
+They may block on the network, so each call gets its own daemon thread and delays neither the node nor its handlers. The threads
+hold no reference to the node.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ Resolver = Callable[[str], Union[Addresses, Awaitable[Addresses]]]
 
 
 class Finding:
-    """The functions of one node, and the thread that waits for the node's questions."""
+    """A node's discovery callbacks, and the thread that waits for the node's lookups."""
 
     def __init__(self, seeds: Optional[SeedsFunction], resolver: Optional[Resolver]) -> None:
         self.seeds = seeds
         self._resolver = resolver
         self.loop: Optional[asyncio.AbstractEventLoop] = None
-        """The event loop in which coroutines run."""
+        """The event loop that runs coroutine callbacks."""
         self._searches = _native.Searches()
         self._has_thread = False
         self._awaited: set[Future[Any]] = set()
         self._entry: Optional[Entry] = None
 
     def attach(self, native: _native.Node) -> None:
-        """Let this node ask, and no earlier one."""
+        """Attach to `native`, detaching from any previous native node."""
         self.close()
         self._searches = _native.Searches()
         self._has_thread = False
@@ -45,14 +45,14 @@ class Finding:
         native.on_resolve(self._searches if self._resolver else None)
 
     def start(self) -> None:
-        """Answer questions from now on. `IoError`: the system has no thread left."""
+        """Start answering lookups. Raises `IoError` if no thread can be started."""
         if (self.seeds or self._resolver) and not self._has_thread:
             searches = self._searches
             _threads.Thread(lambda: self._run(searches), "bruit-find")
             self._has_thread = True
 
     def started(self, address: str) -> None:
-        """The node runs at this address. Other processes of this machine may look for it."""
+        """Publish the running node's address to other local processes, if its seeds are a `SameMachine`."""
         if isinstance(self.seeds, SameMachine):
             try:
                 self._entry = self.seeds.enter(address)
@@ -60,7 +60,7 @@ class Finding:
                 _log.say(logging.WARNING, "%r: other processes may not find %s: %s", self.seeds, address, error)
 
     def close(self) -> None:
-        """End all questions. The result of a call that still runs is ignored."""
+        """Cancel all lookups. The result of a call that is still running is ignored."""
         self._searches.close()
         if self._entry is not None:
             self._entry.close()
@@ -83,13 +83,13 @@ class Finding:
             else:
                 found = [] if self.seeds is None else _convert.addresses(self.result(self.seeds()), "seeds")
         except BaseException as error:
-            # Never fatal, as for handlers. The library logs it.
+            # As with handlers, an exception is never fatal. The native node logs it.
             searches.answer(number, [], f"{type(error).__name__}: {error}")
         else:
             searches.answer(number, found)
 
     def result(self, outcome: Any) -> Any:
-        """What a function has returned. Coroutines run in the event loop."""
+        """Return a callback's result, first running it in the event loop if it is awaitable."""
         if not inspect.isawaitable(outcome):
             return outcome
 

@@ -1,4 +1,4 @@
-"""`bruit.Group`: the members that match, with an object of the program for each."""
+"""`bruit.Group`: a live mapping from matching members to application objects."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ G = TypeVar("G", bound="GroupBase[Any]")
 States = Iterable[Union[MemberState, str]]
 
 EVENTS = mask((MemberEvent, EventsLost), KIND_BITS)
-"""After these a group looks at the members again."""
+"""The events that make a group re-read the membership."""
 
 
 def states_of(given: Optional[States]) -> Optional[list[str]]:
@@ -41,7 +41,7 @@ def states_of(given: Optional[States]) -> Optional[list[str]]:
 
 
 class GroupBase(Mapping[str, T]):
-    """The common part of `bruit.Group` and `bruit.aio.Group`."""
+    """The base class of `bruit.Group` and `bruit.aio.Group`."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class GroupBase(Mapping[str, T]):
         return value
 
     def __iter__(self) -> Iterator[str]:
-        # Of a copy, because members may join and leave meanwhile.
+        # Iterate over a copy, because members may join or leave meanwhile.
         return iter(list(self._values))
 
     def __len__(self) -> int:
@@ -82,47 +82,46 @@ class GroupBase(Mapping[str, T]):
         self.close()
 
     def close(self) -> None:
-        """Call no more handlers. What the group has by now can still be read."""
+        """Stop calling handlers. The group's contents remain readable."""
         self._is_closed = True
         self._node._groups = [other for other in self._node._groups if other is not self]
 
     def _look_again(self) -> None:
-        """Look at the members soon, where the handlers run. No event reports a change of the node's own metadata."""
+        """Schedule an update where the handlers run. Needed because no event reports a change to the node's own metadata."""
         raise NotImplementedError
 
     def _call_for(self, kind: str, member: Member) -> Optional[Callable[[], Any]]:
-        """The call of the handler for a change. None: there is nothing to call."""
+        """Return the handler call for a change, or None if there is nothing to call."""
         name, (joined, left, updated) = member.name, (self._joined, self._left, self._updated)
         if kind == "joined":
             return (lambda: joined(member)) if joined is not None else (lambda: None)
         if name not in self._values:
-            return None  # Its `joined` has failed.
+            return None  # Its `joined` handler failed.
         kept = self._values[name]
         value = member if isinstance(kept, Member) else kept
         if kind == "left":
-            # Before the call, so that no other thread takes what the handler is about to close.
+            # Remove it first, so that no other thread picks up a value that the handler is about to close.
             del self._values[name]
             return (lambda: left(value)) if left is not None else None
         self._values[name] = value
         return (lambda: updated(member, value)) if updated is not None else None
 
     def _keep(self, kind: str, member: Member, made: Any) -> None:
-        """Keep what the handler has returned for the member."""
+        """Store the value that a handler returned for the member."""
         if made is not None and kind != "left":
             self._values[member.name] = made
         elif kind == "joined":
             self._values[member.name] = member
 
     def _failed(self, kind: str, member: Member, error: Exception) -> None:
-        _log.say(logging.ERROR, "the handler %r of %r failed on %r", kind, self, member, error=error)
+        _log.say(logging.ERROR, "handler %r of %r failed on %r", kind, self, member, error=error)
 
 
 class Group(GroupBase[T]):
-    """The members that match, with an object of the program for each: ``group["db-1"]``. `Node.group` makes one.
+    """A live mapping from the names of matching members to your own objects: ``group["db-1"]``. See `Node.group`.
 
-    It is a mapping from the names of the members, and changes as members join and leave. The value is what the handler `joined`
-    has returned for the member. Without such a handler, or if it returned None, the value is the `Member`, as of the last change
-    of its metadata or address.
+    The mapping changes as members join and leave. Each value is what the `joined` handler returned for that member. If there is
+    no handler or it returned None, the value is the `Member` as of its last metadata or address change.
     """
 
     _subscription: Optional[Subscription] = None
@@ -130,14 +129,14 @@ class Group(GroupBase[T]):
     def _begin(self, subscribe: Callable[[Callable[[Any], None]], Subscription]) -> None:
         self._lock = _threads.Lock()
         self._is_stale = self._is_updating = False
-        # First for the members that are there, so that all of them are in the group when `Node.group` returns.
+        # Add the current members first, so that they are all in the group when `Node.group` returns.
         self._update()
         self._subscription = subscribe(self._update)
-        # And for what has changed before the subscription.
+        # Catch changes that happened before the subscription.
         self._update()
 
     def _update(self, _: object = None) -> None:
-        """Call the handlers for what has changed. If another thread does that now, it goes on with these changes."""
+        """Call the handler for each change. If another thread is already updating, leave the changes to it."""
         with self._lock:
             self._is_stale = True
             if self._is_updating:
@@ -167,7 +166,7 @@ class Group(GroupBase[T]):
                 self._failed(kind, member, error)
 
     def close(self) -> None:
-        """Call no more handlers, and wait for one that another thread is running. What the group has by now can still be read."""
+        """Stop calling handlers, and wait for any that is running on another thread. The contents remain readable."""
         super().close()
         if self._subscription is not None:
             self._subscription.cancel()

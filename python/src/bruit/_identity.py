@@ -1,4 +1,4 @@
-"""Files with the identities of members."""
+"""Member identity files and certificates."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Path = Union[str, "os.PathLike[str]"]
 
 
 def identity(file: Path) -> str:
-    """The public key of the identity in a file, as 64 hexadecimal digits. The file is made if there is none.
+    """Return the public key in an identity file as 64 hex digits, creating the file if it does not exist.
 
     Pass the file to a node as `identity`. Raises `AuthError` if other users can read it.
     """
@@ -20,9 +20,10 @@ def identity(file: Path) -> str:
 
 
 def certify(authority: Path, member: Path, *, name: str, cluster: str = "", lifetime: Optional[Duration] = None) -> None:
-    """Confirm as an authority that a name belongs to an identity. The certificate is written into the file `member`.
+    """Issue a certificate that binds `name` to the identity in the file `member`, and write it to that file.
 
-    `authority` is the file of the authority's own identity. Nodes with `identity_authority` accept only members with a
-    certificate of that authority. A member can join until `lifetime` is over; None: for ever.
+    authority: the identity file of the certificate authority. Nodes with `identity_authority` accept only members that this
+        authority has certified.
+    lifetime: how long the member can join with the certificate. None never expires.
     """
     _native.certify(os.fspath(authority), os.fspath(member), cluster, name, seconds(lifetime, "lifetime"))

@@ -1,4 +1,4 @@
-"""What a program learns about members and about gossip while it runs."""
+"""Runtime diagnostics: per-member statistics and a feed of gossip activity."""
 
 from __future__ import annotations
 
@@ -21,35 +21,36 @@ __all__ = ["About", "GossipExchange", "GossipRound", "GossipWatch"]
 
 @dataclass(frozen=True)
 class About:
-    """What a node knows of its dealings with a member: the result of `Node.about`.
+    """This node's statistics about one member, as returned by `Node.about`.
 
-    The counts begin anew when the member restarts. They contain requests, replies and answers, and what shared collections and
-    event logs exchange. Byte streams count with their bytes only.
+    The counts reset when the member restarts. They include requests, replies, query answers, and the replication traffic of
+    collections and event logs. Byte streams count only toward the byte totals.
     """
 
     member: str
     reliability: int
-    """From 100 down to 0. A ping without a direct answer in time takes 5, and each answer adds 1. With ``detector="phi"``,
-    silences and heartbeats count instead."""
+    """A score from 0 to 100. A ping without a timely direct reply subtracts 5, and each reply adds 1. With ``detector="phi"``,
+    silences and heartbeats count instead.
+    """
     heard: Optional[float]
-    """How many seconds ago the last packet of the member arrived, within a quarter of a second. None: none has arrived since the
-    member is listed."""
+    """Seconds since the member's last packet arrived, accurate to 0.25 s. None if none has arrived since the member was listed.
+    """
     rtt: Optional[float]
-    """The smoothed round-trip time in seconds. None: unknown."""
+    """The smoothed round-trip time in seconds, or None if unknown."""
     phi: Optional[float]
-    """How suspicious the member's silence is. None unless ``detector="phi"``."""
+    """The suspicion level of the phi accrual failure detector. None unless ``detector="phi"``."""
     messages_sent: int
     bytes_sent: int
-    """The size of topics and data."""
+    """The total size of topics and payloads."""
     messages_received: int
     bytes_received: int
     messages_queued: int
-    """Messages to the member that it has not acknowledged yet. Those in datagrams never wait."""
+    """Messages that the member has not acknowledged yet. Datagram messages are never queued."""
     bytes_queued: int
     accusers: tuple[str, ...] = ()
-    """The members that suspect it, while it is suspected: up to eight of them."""
+    """While the member is suspect, up to eight of the members that suspect it."""
     lists_differ: bool = False
-    """The member has another list of members than this node, or had one when the two compared theirs lately."""
+    """True if the member's membership list differs from this node's, or did at a recent comparison."""
 
 
 _Amount = tuple[int, int]
@@ -70,48 +71,48 @@ def how_many(count: int, what: str) -> int:
         raise TypeError(f"{what}: expected a number of members, not {count!r}")
     if count < 0:
         raise InvalidError(f"{what} = {count}: expected 0 or more")
-    # More than all members are all members.
+    # Clamp to a native integer. Any larger count selects all members anyway.
     return min(count, sys.maxsize)
 
 
 @dataclass(frozen=True)
 class GossipRound:
-    """This node has sent news of members to some others. News also travels in other packets, without a round."""
+    """This node gossiped membership updates to some peers. Updates also piggyback on other packets, outside rounds."""
 
     members: tuple[str, ...]
-    """The members that it went to."""
+    """The recipients."""
     news: int
-    """How many pieces of news there were, over all packets."""
+    """The number of updates across all packets."""
     bytes: int
-    """The size of the packets."""
+    """The total size of the packets."""
 
 
 @dataclass(frozen=True)
 class GossipExchange:
-    """This node has compared its members and their metadata with another member, and the two have exchanged what differed.
+    """This node synchronized membership and metadata with a peer (push-pull anti-entropy).
 
-    Members do this by themselves, and in `Node.sync`.
+    Members do this automatically, and on `Node.sync`.
     """
 
     member: str
-    """The other member."""
+    """The peer's name."""
     learned: int
-    """How many changes of members and their metadata this node has learned, also from others in that time."""
+    """The number of membership and metadata changes that this node learned, including from other peers meanwhile."""
     told: int
-    """How many members this node knew better than the other one."""
+    """The number of members about which this node had newer information than the peer."""
     broadcasts: int
-    """How many broadcasts arrived that this node had missed."""
+    """The number of missed broadcasts that this node recovered."""
     took: float
-    """How many seconds it took."""
+    """The duration in seconds."""
     error: Optional[Exception] = None
-    """Why it has ended early: a `TimeoutError`, or an `UnreachableError`. None: it was completed."""
+    """The `TimeoutError` or `UnreachableError` that ended the exchange early, or None if it completed."""
 
 
 class GossipWatch(Stream[Union[GossipRound, GossipExchange, ActivityLost]]):
-    """What the gossip of a node does, for ``for`` and ``async for``: `GossipRound`, `GossipExchange`, `ActivityLost`.
+    """An iterator (``for`` or ``async for``) over a node's gossip activity.
 
-    The iteration ends when the watch is closed or the node is stopped, or after `timeout` without anything. Cancelling an
-    ``__anext__`` loses nothing.
+    It yields `GossipRound`, `GossipExchange` and `ActivityLost`. Iteration ends when the watch is closed, the node stops, or
+    `timeout` passes without activity. Cancelling ``__anext__`` loses no item.
     """
 
     def __init__(self, node: NodeBase, timeout: Optional[Duration]) -> None:

@@ -1,7 +1,7 @@
-"""Iterators over the events of a node, over its messages, and over the answers to a query, for ``for`` and ``async for``.
+"""Iterators over events, messages and query replies, for both ``for`` and ``async for``.
 
-A thread waits in the native queue, without the GIL, and Ctrl-C interrupts it. In asyncio the event loop watches one descriptor
-for all of its streams, so there is no thread between the library and the loop.
+A thread blocks in the native queue with the GIL released, and Ctrl-C interrupts it. An event loop polls one file descriptor for
+all of its streams, without a helper thread.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ S = TypeVar("S", bound="Stream[Any]")
 
 
 class Stream(Generic[T]):
-    """The common part of `EventStream`, `MessageStream` and `Query`."""
+    """The base class of iterators that read a native queue, such as `EventStream`, `MessageStream` and `Query`."""
 
     def __init__(self, node: NodeBase, timeout: Optional[Duration]) -> None:
         self._node = node
@@ -51,11 +51,11 @@ class Stream(Generic[T]):
         raise NotImplementedError
 
     def _made(self, item: Any) -> T:
-        """Make what the reader gets from an item of the native queue."""
+        """Convert an item from the native queue to its public type."""
         raise NotImplementedError
 
     def __reduce__(self) -> Any:
-        raise TypeError(f"a {type(self).__name__} cannot be copied or pickled; make another one from the same node")
+        raise TypeError(f"a {type(self).__name__} cannot be copied or pickled; create another one from the same node")
 
     def __repr__(self) -> str:
         return f"<bruit.{type(self).__name__} of {self._node!r}>"
@@ -67,10 +67,10 @@ class Stream(Generic[T]):
         return queue
 
     def _reattach(self) -> None:
-        """Read the queue of the node's new native part. A reader that waits continues to wait, now for items of the new queue."""
+        """Switch to the queue of a rebuilt native node. A blocked reader continues waiting on the new queue."""
         queue = self._attached()
         if self._pid != os.getpid():
-            # The old waiters belong to the parent, and the descriptors of their loop are shared with the parent.
+            # After a fork, the old waiters and their loop's descriptors belong to the parent.
             self._pid, self._lock, self._arrivals, self._waiters = os.getpid(), _threads.RLock(), None, set()
         with self._lock:
             self._queue = queue
@@ -79,11 +79,11 @@ class Stream(Generic[T]):
 
     @property
     def ended(self) -> bool:
-        """True if the stream is closed or the node has stopped. Items that came before a stop can still be read."""
+        """True if the stream is closed or the node has stopped. Items that arrived before a stop remain readable."""
         return self._queue.ended
 
     def close(self) -> None:
-        """End the stream. Readers that wait return, and items that were not read are dropped."""
+        """Close the stream, wake any waiting readers, and discard unread items."""
         self._queue.close()
 
     def __enter__(self: S) -> S:
@@ -98,7 +98,7 @@ class Stream(Generic[T]):
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    # For threads.
+    # Blocking interface.
 
     def __iter__(self: S) -> S:
         return self
@@ -110,7 +110,7 @@ class Stream(Generic[T]):
         return item
 
     def next(self, timeout: Optional[Duration] = None) -> Optional[T]:
-        """The next item. None after `timeout`, or when the stream has ended. With a `timeout` of None, wait for ever."""
+        """Return the next item, or None if `timeout` expires or the stream has ended. A `timeout` of None waits forever."""
         return self._next(seconds(timeout, "timeout"))
 
     def _next(self, timeout: Optional[float]) -> Optional[T]:
@@ -122,7 +122,7 @@ class Stream(Generic[T]):
             if queue is self._queue:
                 return None
 
-    # For asyncio.
+    # asyncio interface.
 
     def __aiter__(self: S) -> S:
         return self
@@ -134,7 +134,7 @@ class Stream(Generic[T]):
         return item
 
     async def anext(self, timeout: Optional[Duration] = None) -> Optional[T]:
-        """As `next`, for coroutines. Cancelling it loses no item."""
+        """The coroutine version of `next`. Cancelling it loses no item."""
         # Imported here, so that programs without an event loop do not import asyncio.
         import asyncio
 
@@ -142,7 +142,7 @@ class Stream(Generic[T]):
         patience = seconds(timeout, "timeout")
         until = None if patience is None else loop.time() + patience
         while True:
-            # There is no await between taking an item and returning it. That makes cancelling safe.
+            # Cancellation-safe, because nothing is awaited between taking an item and returning it.
             queue = self._queue
             ended = queue.ended
             item = queue.try_next()
@@ -152,16 +152,16 @@ class Stream(Generic[T]):
                 return None
 
     def _ready(self) -> Optional[T]:
-        """An item that is there already. This takes a fraction of the time of a coroutine."""
+        """Return a queued item, if any, without the overhead of a coroutine."""
         item = self._queue.try_next()
         return None if item is None else self._made(item)
 
     def _reader(self) -> Callable[[], Optional[T]]:
-        """A function that does what `_ready` does, as fast as possible."""
+        """Return the fastest available equivalent of `_ready`."""
         return self._ready
 
     async def _readable(self, loop: asyncio.AbstractEventLoop, until: Optional[float]) -> bool:
-        """Wait until there may be an item. Returns False if `until` has passed."""
+        """Wait until an item may be available. Returns False if the deadline `until` passes first."""
         waiter: asyncio.Future[bool] = loop.create_future()
         self._watch(loop, waiter)
         timer = None if until is None else loop.call_at(until, resolve, waiter, False)
@@ -177,14 +177,14 @@ class Stream(Generic[T]):
     def _watch(self, loop: asyncio.AbstractEventLoop, waiter: asyncio.Future[bool]) -> None:
         arrivals = self._attend(loop)
         self._waiters.add(waiter)
-        # This reference keeps a task alive that nothing else refers to.
+        # This reference also keeps an otherwise unreferenced task alive.
         arrivals.waiting[self._number] = self._wake
 
     def _unwatch(self, loop: asyncio.AbstractEventLoop) -> None:
         del self._attend(loop).waiting[self._number]
 
     def _attend(self, loop: asyncio.AbstractEventLoop) -> Arrivals:
-        """From now on the native queue wakes this loop when it has an item."""
+        """Make the native queue wake this loop whenever it has an item."""
         from bruit._arrivals import of
 
         arrivals = of(loop)
@@ -197,25 +197,24 @@ class Stream(Generic[T]):
         return arrivals
 
     def _wake(self, _: object = None) -> None:
-        """Let every waiter look for an item again. Called in the loop."""
+        """Wake every waiter to check for an item. Runs in the event loop."""
         for waiter in self._waiters:
             resolve(waiter, True)
 
 
 class EventStream(Stream[E]):
-    """The events of one node, in order, from the moment at which the stream was made.
+    """An iterator (``for`` or ``async for``) over a node's events, in order, from the moment the stream is created.
 
-    Iterate it with ``for`` or with ``async for``. The iteration ends
+    Iteration ends when:
 
-    - when the node has stopped or failed, and all earlier events were read. A node that has left is not at its end: `Node.stop`
-      follows.
-    - when the stream was closed.
-    - after `timeout` without an event. The stream can then be iterated again.
+    - the node has stopped or failed, and you have read all earlier events. Leaving alone does not end it; `Node.stop` does.
+    - the stream is closed.
+    - `timeout` passes without an event. You can then iterate again.
 
-    At most `buffer` events wait in the stream. A reader that is too slow gets an `EventsLost` with the number of dropped events,
-    whatever `kinds` it asked for and whatever the type of the stream says. It should then look at `Node.members`.
+    The stream buffers up to `buffer` events. A reader that falls behind gets an `EventsLost` with the number of dropped events,
+    regardless of `kinds` and of the stream's static type, and should resynchronize from `Node.members`.
 
-    Cancelling an ``__anext__`` loses no event, because an event leaves the stream only when it is returned.
+    Cancelling ``__anext__`` loses no event.
     """
 
     def __init__(self, node: NodeBase, kinds: Kinds, timeout: Optional[Duration], buffer: int) -> None:
@@ -231,15 +230,14 @@ class EventStream(Stream[E]):
 
 
 class MessageStream(Stream[Message]):
-    """The messages that a node receives under one topic, or under all topics, from the moment at which the stream was made.
+    """An iterator (``for`` or ``async for``) over the messages of one topic or all topics, from the moment it is created.
 
-    Iterate it with ``for`` or with ``async for``. It ends as an `EventStream` does, and cancelling an ``__anext__`` loses no
-    message.
+    It ends like an `EventStream`. Cancelling ``__anext__`` loses no message.
 
-    `inbox_bytes` bounds what waits for a slow reader. Senders of reliable messages and of requests then wait. Of the best-effort
-    messages and broadcasts the oldest are dropped, and `lost` says how many.
+    `inbox_bytes` limits the backlog of a slow reader. At the limit, senders of reliable messages and requests get backpressure,
+    while the oldest best-effort messages and broadcasts are dropped and counted in `lost`.
 
-    The stream contains requests as well. The reader answers them with `Message.reply` or `Message.fail`.
+    The stream also yields requests. Answer them with `Message.reply` or `Message.fail`.
     """
 
     def __init__(self, node: NodeBase, topic: str, timeout: Optional[Duration], history: bool = False) -> None:
@@ -252,7 +250,7 @@ class MessageStream(Stream[Message]):
 
     @property
     def lost(self) -> int:
-        """How many messages were dropped so far because the reader was too slow."""
+        """The number of messages dropped so far because the reader fell behind."""
         return self._queue.lost
 
     def _made(self, item: Any) -> Message:
@@ -264,11 +262,11 @@ class MessageStream(Stream[Message]):
 
 
 class Query(Stream[Reply]):
-    """A request to many members. It iterates over the answers, with ``for`` or ``async for``, in the order in which they arrive.
+    """A scatter-gather request: an iterator (``for`` or ``async for``) over the replies, in arrival order.
 
-    It ends when every member that was asked has answered or is gone, or when its time is over. `gathered` then says how it ended.
-    For a member that gives no answer there is a `Reply` with an `error`. `close`, and the end of a ``with`` block, cancel the
-    query.
+    Iteration ends when every queried member has replied or is gone, or when the query times out; `gathered` then has the outcome.
+    A member that fails to answer is reported as a `Reply` with an `error`. Calling `close` or leaving a ``with`` block cancels
+    the query.
     """
 
     def __init__(self, node: NodeBase, topic: str, query: _native.Query) -> None:
@@ -283,7 +281,7 @@ class Query(Stream[Reply]):
         sender, data, error = item
         return Reply(data, sender, self._topic, error)
 
-    # Each query has a descriptor of its own. There are at most `max_queries` of them.
+    # Each query has its own file descriptor. `max_queries` bounds their number.
 
     def _watch(self, loop: asyncio.AbstractEventLoop, waiter: asyncio.Future[bool]) -> None:
         self._waiters.add(waiter)
@@ -294,11 +292,11 @@ class Query(Stream[Reply]):
 
     @property
     def heard(self) -> list[str]:
-        """The members that have confirmed the query (`acks`), as far as this query was read."""
+        """The members that have acknowledged the query (see `acks`), up to the point that you have read."""
         return self._query.heard()
 
     @property
     def gathered(self) -> Optional[Gathered]:
-        """How the query ended. None while it goes on, and if the node was stopped first."""
+        """The outcome of the query. None while it is in progress, or if the node stopped first."""
         result = self._query.gathered()
         return None if result is None else Gathered(*result[:4], in_time=result[4] == 0)

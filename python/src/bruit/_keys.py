@@ -1,4 +1,4 @@
-"""The keys of a running cluster."""
+"""Encryption key rotation in a running cluster."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ __all__ = ["MemberKeys"]
 
 
 class MemberKeys(NamedTuple):
-    """The keys of one member.
+    """One member's keyring.
 
-    A number stands for each key. It is the same at all members of a cluster and reveals nothing about the key.
+    Keys appear as IDs, which are the same on all members of a cluster and reveal nothing about the key.
     """
 
     name: str
     answered: bool
-    """False if the member did not answer in time. It may have made the change all the same."""
+    """False if the member did not answer in time. It may still have applied the change."""
     keys: tuple[str, ...]
-    """The numbers of the keys that the member opens packets with."""
+    """The IDs of the keys that the member decrypts with."""
     seals: Optional[str]
-    """The number of the key that the member seals packets with. None: it sends in clear, or did not answer."""
+    """The ID of the key that the member encrypts with. None if it sends plaintext or did not answer."""
 
 
 def ask(

@@ -1,8 +1,7 @@
-"""Passes the library's log to `logging`: to the logger ``bruit``, and to ``bruit.<part>`` below it.
+"""Forwards native log records to `logging`, under the logger ``bruit`` and its children.
 
-The library's threads write lines into a bounded native ring, and never wait for Python. A full ring drops lines, and the
-number of dropped lines is logged. One daemon thread of this module takes batches of lines out of the ring and logs them. It
-starts with the first node and ends with the process.
+Native threads write to a bounded ring buffer and never wait for Python. When the buffer is full, records are dropped and the
+number dropped is logged. One daemon thread drains the buffer in batches. It starts with the first node and runs until exit.
 """
 
 from __future__ import annotations
@@ -18,9 +17,9 @@ logger = logging.getLogger("bruit")
 
 
 class _Errors(logging.Handler):
-    """Writes errors to standard error if the program has not set up logging. Most of them are exceptions of its own handlers.
+    """Writes errors to stderr if the application has not configured logging. Most are exceptions from its own handlers.
 
-    `logging` itself would also write warnings, and a node on the loopback interface logs a warning at each start.
+    The default fallback of `logging` would also print warnings, and a node on the loopback interface logs one at every start.
     """
 
     def __init__(self) -> None:
@@ -39,12 +38,12 @@ class _Errors(logging.Handler):
 logger.addHandler(_Errors())
 
 TRACE = 5
-"""The level of the library's most detailed log lines, below `logging.DEBUG`."""
+"""The most verbose native log level, below `logging.DEBUG`."""
 
 _RING_LINES = 4096
 _BATCH_LINES = 256
 
-# The index is the syslog number; 8 is trace.
+# Indexed by syslog severity; 8 is trace.
 _LEVELS = (
     logging.CRITICAL,
     logging.CRITICAL,
@@ -63,7 +62,7 @@ _thread: Optional[_threads.Thread] = None
 
 
 def native_level(level: int) -> int:
-    """The highest syslog number that the library has to log, for a level of `logging`. -1: it logs nothing."""
+    """Return the highest syslog severity to log at a `logging` level, or -1 to log nothing."""
     return max((number for number, ours in enumerate(_LEVELS) if ours >= level), default=-1)
 
 
@@ -79,7 +78,7 @@ def start() -> None:
 
 
 def flush_and_end() -> None:
-    """Called at exit: logs the lines that are left, and waits until the thread has ended, before the interpreter ends."""
+    """At exit, log the remaining records and join the thread before the interpreter shuts down."""
     thread = _thread
     _ring.close()
     if thread is not None:
@@ -99,7 +98,7 @@ def _forward(ring: _native.LogRing) -> None:
 
 
 def _emit(level: int, target: str, text: str, node: str) -> None:
-    # The library's target `bruit::node` is the logger `bruit.node`.
+    # The native target `bruit::node` maps to the logger `bruit.node`.
     part = target.replace("::", ".")
     to = logging.getLogger(part) if part.startswith("bruit.") else logger
     say(level, "%s%s", f"{node}: " if node else "", text, to=to, node=node)
@@ -113,7 +112,7 @@ def say(
     node: str = "",
     error: Optional[BaseException] = None,
 ) -> None:
-    """Log a line. If a logging handler of the application raises, ignore that: it must not end one of this package's threads."""
+    """Log a record, ignoring exceptions from the application's log handlers, which must not kill bruit's threads."""
     try:
         if to.isEnabledFor(level):
             to.log(level, text, *args, exc_info=error, extra={"bruit_node": node})
@@ -122,7 +121,7 @@ def say(
 
 
 def _after_fork_in_child() -> None:
-    """Makes a new ring and a new lock: the child has no thread for the old ones."""
+    """Replace the ring buffer and the lock, because their thread does not exist in the child."""
     global _lock, _ring, _thread
     _lock = _threads.Lock()
     _ring = _native.LogRing(_RING_LINES)

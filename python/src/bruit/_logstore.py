@@ -1,4 +1,4 @@
-"""A store of your own for event logs."""
+"""The interface for custom event log storage."""
 
 from __future__ import annotations
 
@@ -7,66 +7,69 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Optional
 
 LogRules = Mapping[str, tuple[str, str]]
-"""Who reads and who writes the topics of an event log. See `Node.log`."""
+"""Read and write access rules for the topics of an event log. See `Node.log`."""
 
 
 class LogStore(ABC):
-    """Where an event log keeps its events, if not in memory or in `data_dir`: ``node.log("orders", store=MyStore())``.
+    """A custom storage backend for an event log, instead of memory or `data_dir`: ``node.log("orders", store=MyStore())``.
 
-    A store keeps records in the order of their positions, and a few small values by name. It need not know what is in them.
-    Positions have up to 64 bits, which SQLite has as signed numbers only, and may leave some out. `bruit.testing.check_log_store`
-    tries whether a store does everything that is written here. examples/python/sqlite_log.py keeps events in SQLite.
+    A store holds opaque records ordered by position, and a few small named values. Positions may have gaps and use all 64 bits;
+    note that SQLite's integers are signed. `bruit.testing.check_log_store` checks a store against this contract, and
+    examples/python/sqlite_log.py implements it on SQLite.
 
-    The methods are called on threads of bruit, and on those that append or read. `append`, `mend`, `cut`, `remove` and `set` are
-    called one at a time; the others may be called meanwhile, several at once. No method may use the log that it serves. An
-    exception is an error of the store, and its text becomes that of the `IoError`. If `append` fails, nothing is added any more
-    until the log is opened again.
+    Methods are called on bruit's threads and on threads that append or read. Calls to `append`, `mend`, `cut`, `remove` and `set`
+    are serialized; the other methods may run concurrently with them and with each other. A method must not use the log that it
+    serves.
+
+    An exception counts as a store failure, and its message appears in the `IoError`. If `append` fails, the log accepts no more
+    events until it is reopened.
     """
 
     @abstractmethod
     def range(self) -> tuple[int, int]:
-        """The position of the first record, and the one after the last.
+        """Return the position of the first record and the position after the last.
 
-        Without records both are the position after the last one that there was, or 0.
+        In an empty store, both are the position after the last record that it ever held, or 0.
         """
 
     @abstractmethod
     def append(self, position: int, records: Sequence[bytes]) -> None:
-        """Add records. The first gets this position, and the others follow it.
+        """Append records at consecutive positions, starting at `position`.
 
-        The position is not below the end of `range`, and may be above it. All records are on disk when this returns. After an
-        error none of them may be read.
+        `position` is at or beyond the end of `range`. All records must be durable when the call returns. If it fails, none of
+        them may be readable.
         """
 
     @abstractmethod
     def read(self, position: int) -> Iterable[tuple[int, Optional[bytes]]]:
-        """The records from a position on, in order, each with its position. None stands for a record that is damaged.
+        """Yield ``(position, record)`` pairs in order, starting at `position`. Yield None in place of a damaged record.
 
-        Best as a generator: often only the first records are taken.
+        Prefer a generator, because callers often consume only the first few records.
         """
 
     @abstractmethod
     def cut(self, before: int) -> None:
-        """Forget all records before a position. Some of the last ones may stay."""
+        """Discard the records before the position `before`. The store may keep the last few of them."""
 
     @abstractmethod
     def remove(self, positions: Sequence[int]) -> None:
-        """Forget single records, of which some may be gone already."""
+        """Discard individual records, some of which may already be gone."""
 
     @abstractmethod
     def set(self, name: str, value: bytes) -> None:
-        """Keep a value under a name, instead of the one before. It is on disk when this returns. ``b""``: forget the name."""
+        """Store a named value, replacing the old one. It must be durable on return. ``b""`` deletes the name."""
 
     @abstractmethod
     def get(self, name: str) -> Optional[bytes]:
-        """The value under a name. None: there is none."""
+        """Return a named value, or None if there is none."""
 
     def mend(self, position: int, record: bytes) -> bool:
-        """Write a damaged record again, with bytes of another member. False: these are not its bytes, and nothing has changed.
+        """Repair a damaged record with a copy from another member. If the copy is not that record, change nothing and return
+        False.
 
-        A store that never finds damage need not have this method.
+        A store that never reports damage does not need to override this.
         """
         return False
 
     def close(self) -> None:  # noqa: B027 - a store may have nothing to close
-        """The log was closed, or the node has stopped. No other method of this object is called any more."""
+        """Called when the log is closed or the node stops. No other method is called afterwards."""

@@ -1,7 +1,7 @@
-"""Maps whose values are themselves collections, such as a set for each user.
+"""Nested collections: maps whose values are collections, such as one set per user.
 
-Such a map is one collection of the inner kind, and its keys have two parts. So it costs no more than that collection, and
-programs in other languages read the same data (docs/guides/crdts.md).
+A nested map is a single collection of the inner kind with two-part keys. It costs no more than that collection, and other
+languages can read the same data (see docs/guides/crdts.md).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 S = TypeVar("S")
 Inner = Callable[[_native.Collection, "NodeBase"], S]
 
-# The kind of the collection that holds all values.
+# The kind of the underlying collection, by inner kind.
 NUMBERS = {
     "set": _collections.SET,
     "counter": _collections.COUNTER,
@@ -37,14 +37,14 @@ def number_of(kind: str) -> int:
 
 
 class MapOfBase(Shared[S, W], Mapping[str, S]):
-    """The common part of `bruit.MapOf` and `bruit.aio.MapOf`."""
+    """The base class of `bruit.MapOf` and `bruit.aio.MapOf`."""
 
     def __init__(self, opened: _native.Collection, node: NodeBase, inner: Inner[S]) -> None:
         super().__init__(opened, node)
         self._inner = inner
 
     def __getitem__(self, key: Key) -> S:
-        """What is under a key. If there is nothing yet, it is empty, and the key appears with the first thing that is added."""
+        """Return the collection under `key`. A missing key gives an empty collection, and appears on the first write."""
         return self._inner(self._opened._inside(key), self._node)
 
     def __contains__(self, key: object) -> bool:
@@ -62,9 +62,9 @@ class MapOfBase(Shared[S, W], Mapping[str, S]):
     __hash__ = object.__hash__
 
     def delete(self, key: Key) -> W:
-        """Delete a key with all that this node sees under it. Returns the write. `KeyError`: there is nothing.
+        """Delete everything that this node has seen under `key`, and return the `Write`.
 
-        What another member adds under the key at the same time stays.
+        Concurrent additions by other members survive. Raises `KeyError` if there is nothing under the key.
         """
         number = self._opened._inside(key)._delete_all()
         if number is None:
@@ -75,24 +75,24 @@ class MapOfBase(Shared[S, W], Mapping[str, S]):
         self.delete(key)
 
     def clear(self) -> Optional[W]:
-        """Delete all that this node sees. Returns the write, or None if there is nothing."""
+        """Delete everything that this node has seen, and return the `Write`, or None if the map is empty."""
         number = self._opened._delete_all()
         return None if number is None else self._wrote(number)
 
 
 class MapOf(MapOfBase[S, Write], Waits[Any]):
-    """A map whose values are collections that all members share: ``carts = node.map_of("carts", "set")``.
+    """A replicated map whose values are collections (nested CRDTs): ``carts = node.map_of("carts", "set")``.
 
         carts["ann"].add("apple")
         for user, cart in carts.items():
             print(user, sorted(cart))
         del carts["ann"]
 
-    The values are `Set`, `Counter`, `Map`, `Register` or `Flag` objects for what is under a key, with all their methods. Only
-    their `close` concerns the whole map.
+    Each value is a full `Set`, `Counter`, `Map`, `Register` or `Flag`, scoped to its key. The exception is `close`, which closes
+    the whole map.
 
-    Deleting a key deletes what this node sees under it, at once. What another member adds there at the same time stays, and the
-    key with it. In a counter that is all that this member has ever added there, because a member's additions are one number.
+    Deleting a key removes everything that this node has seen under it, in one write. A concurrent addition by another member
+    survives, and so does the key. In a counter, that member's entire contribution survives, because it is stored as one number.
     """
 
 

@@ -1,4 +1,4 @@
-"""The types around messages, and how the result of a handler becomes the answer to a request."""
+"""Message result types, and the conversion of a handler's result into a reply."""
 
 from __future__ import annotations
 
@@ -25,68 +25,68 @@ from bruit.errors import (
 __all__ = ["Data", "Gathered", "Message", "Reach", "Reply", "Sent", "Synced"]
 
 Data = Union[bytes, bytearray, memoryview]
-"""The data of a message. Any other object with a buffer works as well."""
+"""A message payload. Any object that supports the buffer protocol also works."""
 
 ALL_TOPICS = "*"
 
 Verdict = Union[bool, Literal["here"]]
-"""What a validator returns: True accepts, False rejects, and "here" accepts for this node only."""
+"""A validator's result: True accepts, False rejects, and "here" accepts for this node only."""
 
 
 @dataclass(frozen=True)
 class Reply:
-    """The answer to a request or to a query."""
+    """A reply to a request or a query."""
 
     data: bytes
-    """The data of the answer."""
+    """The reply's payload."""
     sender: str
     """The name of the member that was asked."""
     topic: str = ""
     """The topic of the request."""
     error: Optional[BruitError] = None
-    """Queries only: why this member gave no answer. `data` is empty then."""
+    """For queries only, the reason that this member did not answer. `data` is then empty."""
 
 
 @dataclass(frozen=True)
 class Gathered:
-    """How a query ended."""
+    """The outcome of a query."""
 
     asked: int
-    """How many members were asked, as far as this node knew them."""
+    """The number of members queried, according to this node's membership list."""
     answered: int
-    """How many members answered, also with an error."""
+    """The number of members that replied, including with an error."""
     heard: int
-    """How many members confirmed the query (`acks`)."""
+    """The number of members that acknowledged the query (see `acks`)."""
     gone: int
-    """How many members died or left before they answered."""
+    """The number of members that died or left before replying."""
     in_time: bool
-    """True if every member that was asked has answered or is gone. False if the time was over first, or after a cancel."""
+    """True if every queried member replied or is gone. False if the query timed out or was canceled."""
 
 
 @dataclass(frozen=True)
 class Reach:
-    """How many members a broadcast with a receipt has reached."""
+    """The delivery result of a broadcast sent with ``receipt=True``."""
 
     listed: int
-    """How many members, without this node, were listed as alive when it was sent."""
+    """The number of other members that were listed as alive when it was sent."""
     reached: int
-    """How many of them had delivered it to their application in time."""
+    """The number of those that delivered it to their application in time."""
 
 
 @dataclass(frozen=True)
 class Synced:
-    """What `Node.sync` has exchanged with a member."""
+    """The result of `Node.sync`."""
 
     member: str
-    """The name of the member."""
+    """The peer's name."""
     learned: int
-    """How many changes of members and their metadata this node has learned, also from others in that time."""
+    """The number of membership and metadata changes that this node learned, including from other peers meanwhile."""
     told: int
-    """How many members this node knew better than the other one."""
+    """The number of members about which this node had newer information than the peer."""
     broadcasts: int
-    """How many broadcasts arrived that this node had missed."""
+    """The number of missed broadcasts that this node recovered."""
     took: float
-    """How many seconds it took."""
+    """The duration in seconds."""
 
 
 @dataclass(frozen=True)
@@ -94,9 +94,9 @@ class Sent:
     """The result of `Node.send_each` for one member."""
 
     receipt: Optional[int] = None
-    """The number of the receipt, if one was requested."""
+    """The receipt ID, if a receipt was requested."""
     error: Optional[BruitError] = None
-    """Why the message was not sent, or None."""
+    """The reason that the message was not sent, or None."""
 
 
 def synced(result: _native.Synced) -> Synced:
@@ -108,13 +108,13 @@ def synced(result: _native.Synced) -> Synced:
 def topic_and_handler(
     call: str, what: Union[str, Callable[..., object], None], fn: Optional[Callable[..., object]], topic: Optional[str]
 ) -> tuple[str, Optional[Callable[..., object]]]:
-    """The topic and the handler from the arguments of `on_message` and similar methods.
+    """Extract the topic and the handler from the arguments of `on_message` and similar methods.
 
-    They can be given as ``(topic, handler)`` or as ``(handler, topic=topic)``, and either may be missing.
+    Accepts ``(topic, handler)`` or ``(handler, topic=topic)``. Either may be missing.
     """
     if isinstance(what, str):
         if topic is not None:
-            raise TypeError(f"{call}: two topics, {what!r} and {topic!r}")
+            raise TypeError(f"{call}: got two topics, {what!r} and {topic!r}; pass only one")
         topic = what
     elif what is not None:
         if fn is not None:
@@ -133,7 +133,7 @@ def check_handler(call: str, fn: Any) -> None:
 
 
 def answer(message: Message, outcome: object) -> None:
-    """Handles what a handler returned. Bytes become the answer to a request that has none yet."""
+    """Process a handler's return value. Bytes become the reply to a request that is still unanswered."""
     if not message.is_request:
         return
     if isinstance(outcome, (bytes, bytearray, memoryview)):
@@ -142,18 +142,18 @@ def answer(message: Message, outcome: object) -> None:
                 message.reply(outcome)
             except (CanceledError, NotFoundError, StateError, UnreachableError) as failed:
                 # Not the handler's fault: the requester is gone, this node has stopped, or another handler answered first.
-                _log.say(logging.DEBUG, "%r could not be answered: %s", message, failed)
+                _log.say(logging.DEBUG, "could not reply to %r: %s", message, failed)
             except (BusyError, TooBigError) as failed:
-                # The requester gets the same error, and can tell it from a handler's own error.
-                _fail(message, f"the answer could not be sent: {failed}", failed.code)
+                # Forward the same error code, so that the requester can tell it from a handler failure.
+                _fail(message, f"could not send the reply: {failed}", failed.code)
     elif isinstance(outcome, str):
-        raise TypeError("the handler of a request returned str; expected bytes, or None; write return text.encode()")
+        raise TypeError("the request handler returned str; expected bytes or None; write return text.encode()")
 
 
 def fail(message: Message, error: BaseException) -> None:
-    """Handles what a handler raised. The requester gets a `RemoteError`.
+    """Report a handler's exception to the requester as a `RemoteError`.
 
-    A `BusyError` stays a `BusyError`: with it a handler tells the requester to try again.
+    A `BusyError` keeps its type, so that a handler can ask the requester to retry.
     """
     if message.is_request and not message.is_answered:
         code = error.code if isinstance(error, BusyError) else None
@@ -161,7 +161,7 @@ def fail(message: Message, error: BaseException) -> None:
 
 
 def refusal(outcome: object, error: Optional[BaseException] = None) -> Optional[str]:
-    """The reason for which a joiner is refused, from what an `on_join` handler returned or raised. None accepts the joiner."""
+    """Turn an `on_join` handler's result or exception into a refusal reason, or None to accept the joiner."""
     if isinstance(error, Refuse):
         return error.reason
     if error is not None:
@@ -170,14 +170,14 @@ def refusal(outcome: object, error: Optional[BaseException] = None) -> Optional[
 
 
 def verdict(outcome: object) -> bool:
-    """Checks what a validator returned: it has to be a bool."""
+    """Check that a handler returned a bool."""
     if not isinstance(outcome, bool):
         raise TypeError(f"expected True or False, not {outcome!r}")
     return outcome
 
 
 def broadcast_verdict(outcome: object) -> Verdict:
-    """Checks what the validator of a broadcast returned."""
+    """Check that a broadcast validator returned a `Verdict`."""
     if isinstance(outcome, str) and outcome == "here":
         return "here"
     if not isinstance(outcome, bool):
@@ -186,22 +186,22 @@ def broadcast_verdict(outcome: object) -> Verdict:
 
 
 def send_verdict(message: Message, verdicts: Iterable[Verdict]) -> None:
-    """Ends the validation of a broadcast."""
+    """Submit the combined verdict on a broadcast."""
     try:
         message._validate(all(verdicts), "here" in verdicts)
     except BruitError as failed:
         # Another validator has rejected it, or this node is stopping.
-        _log.say(logging.DEBUG, "%r has a verdict already: %s", message, failed)
+        _log.say(logging.DEBUG, "%r already has a verdict: %s", message, failed)
 
 
 def fail_without_handler(message: Message) -> None:
-    """Ends a message whose last handler was canceled while the message waited. A request gets a `NoHandlerError`."""
+    """Fail a request with `NoHandlerError`, because its last handler was canceled while it was queued."""
     if message.is_request and not message.is_answered:
         _fail(message, f"the member has no handler for topic {message.topic!r} any more", NoHandlerError.code)
 
 
 def fail_cancelled(message: Message) -> None:
-    """Ends a message whose handler was cancelled. The traceback keeps the message, so its requester would go on waiting."""
+    """Fail a request whose handler was cancelled. The traceback keeps the message alive, so the requester would hang."""
     if message.is_request and not message.is_answered:
         _fail(message, "the handler was cancelled before it replied", NoReplyError.code)
 
@@ -213,5 +213,5 @@ def _fail(message: Message, text: str, code: Optional[int] = None) -> None:
         else:
             message.fail(text, code=code)
     except BruitError as failed:
-        # The requester is gone, this node is stopping, or the request has its answer by now.
-        _log.say(logging.DEBUG, "%r could not be answered with an error: %s", message, failed)
+        # The requester is gone, this node is stopping, or the request has been answered meanwhile.
+        _log.say(logging.DEBUG, "could not send an error reply to %r: %s", message, failed)

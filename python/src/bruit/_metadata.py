@@ -1,4 +1,4 @@
-"""Changes of metadata, over all members."""
+"""Watching member metadata for changes."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class MetaChange:
-    """A change of one key of one member's metadata."""
+    """A change to one key of a member's metadata."""
 
     member: str
     key: str
     before: Optional[str]
-    """The value before. None: the key is new."""
+    """The previous value, or None if the key is new."""
     value: Optional[str]
-    """The new value. None: the member has deleted the key, or is dead or has left."""
+    """The new value, or None if the member deleted the key, died or left."""
 
 
 class MetaWatch(Stream[MetaChange]):
-    """The changes of metadata over all members, for ``for`` and ``async for``: a `MetaChange` for each key that has changed.
+    """An iterator (``for`` or ``async for``) that yields a `MetaChange` for each changed metadata key of any member.
 
-    The keys that are there come first, then all changes, also those that this node makes. A slow reader gets the newest value of
-    each key, and misses no key. If a member dies or leaves, its keys are gone.
+    It yields the existing keys first, then changes, including this node's own. A slow reader may skip intermediate values, but
+    gets the latest value of every key. When a member dies or leaves, its keys are reported as deleted.
 
-    The iteration ends when the watch is closed or the node is stopped, or after `timeout` without a change. Cancelling an
-    ``__anext__`` loses no change.
+    Iteration ends when the watch is closed, the node stops, or `timeout` passes without a change. Cancelling ``__anext__`` loses
+    no change.
     """
 
     def __init__(self, node: NodeBase, prefix: str, timeout: Optional[Duration]) -> None:
@@ -48,7 +48,7 @@ class MetaWatch(Stream[MetaChange]):
 
 
 class OwnMeta(MetaWatch):
-    """The same for the metadata of this node alone."""
+    """A `MetaWatch` on this node's own metadata only."""
 
     def _open(self, native: _native.Node) -> Any:
         return native.watch_meta(self._prefix, True)

@@ -1,4 +1,4 @@
-# Written by hand. tests/test_types.py compares it with the module.
+# Not generated. tests/test_types.py checks these stubs against the native module.
 
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType

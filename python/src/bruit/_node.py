@@ -1,4 +1,4 @@
-"""`bruit.Node`, the handle of one member of a cluster, and `NodeBase`, its common part with `bruit.aio.Node`."""
+"""`bruit.Node`, a cluster member, and `NodeBase`, the base class that it shares with `bruit.aio.Node`."""
 
 from __future__ import annotations
 
@@ -66,24 +66,25 @@ StreamHandler = Callable[[ByteStream], object]
 JoinHandler = Callable[[Member], Optional[bool]]
 
 Want = Union[int, Callable[[Members], object]]
-"""What `wait_for` waits for: at least this many alive members, or a function of `Members` that returns true."""
+"""A `wait_for` condition: a minimum number of alive members, or a predicate on `Members`."""
 
 _MISSING: Any = object()
 
-# How many rings a node keeps, for programs that ask again and again.
+# The number of rings that a node caches.
 _RINGS_MAX = 64
 
-# How many seconds the exit of the interpreter may wait for one node, and for one callback that runs.
+# Seconds that interpreter exit waits for each node, and for each running callback.
 _EXIT_SECONDS = 2.0
 
 
 class Meta(MutableMapping[str, str]):
-    """The metadata that a node shows to all members: ``node.meta["role"] = "db"``.
+    """The metadata that a node publishes to all members: ``node.meta["role"] = "db"``.
 
-    Values are text or bytes. Bytes are read back as text with surrogate escapes, and `Member.meta_bytes` has them unchanged.
-    `to_meta` and `from_meta` write and read numbers, times and JSON.
-    All keys and values together take at most 64 KiB, and small metadata spreads faster. Each assignment sends one update to all
-    members. `update` sends several changes as one update.
+    Values are str or bytes. Bytes are read back as str with surrogate escapes; `Member.meta_bytes` has them unchanged. Use
+    `to_meta` and `from_meta` for numbers, times and JSON.
+
+    Keys and values are limited to 64 KiB in total, and small metadata propagates faster. Each assignment gossips one update, so
+    use `update` to batch several changes.
     """
 
     def __init__(self, node: NodeBase) -> None:
@@ -106,7 +107,7 @@ class Meta(MutableMapping[str, str]):
 
     def __setitem__(self, key: str, value: MetaValue) -> None:
         if value is None:
-            raise TypeError(f"meta[{key!r}]: expected str or bytes; use del, or update({key}=None)")
+            raise TypeError(f"meta[{key!r}]: expected str or bytes; to delete the key, use del or update({key}=None)")
         self.update({key: value})
 
     def __delitem__(self, key: str) -> None:
@@ -115,12 +116,12 @@ class Meta(MutableMapping[str, str]):
         self.update({key: None})
 
     def put(self, key: str, value: MetaValue, *, ttl: Optional[Duration] = None) -> None:
-        """Set a key, as ``meta[key] = value`` does: ``node.meta.put("load", "0.7", ttl=30)``.
+        """Set a key, like ``meta[key] = value``, with an optional TTL: ``node.meta.put("load", "0.7", ttl=30)``.
 
-        ttl: the key disappears at all members after this time, unless it is set again before. Set it again in good time: an equal
-            value sends nothing. None: it stays.
+        ttl: the key expires on all members unless you set it again within this time. Renewing with an equal value sends nothing.
+            None never expires.
 
-        `StateError`: there is a `ttl`, and the node is not started.
+        Raises `StateError` if you pass `ttl` before the node has started.
         """
         self._node._put_meta(key, value, lifetime(ttl))
 
@@ -130,7 +131,10 @@ class Meta(MutableMapping[str, str]):
         /,
         **more: Optional[MetaValue],
     ) -> None:
-        """Set several keys with one update. None deletes a key. `TooBigError`: it would be too large, and nothing has changed."""
+        """Set several keys in one update. A value of None deletes the key.
+
+        Raises `TooBigError`, changing nothing, if the metadata would exceed its limit.
+        """
         merged = {**dict(changes), **more}
         if merged:
             self._node._set_meta(
@@ -138,12 +142,12 @@ class Meta(MutableMapping[str, str]):
             )
 
     def clear(self) -> None:
-        """Delete all keys with one update."""
+        """Delete all keys in one update."""
         self.update({key: None for key in self._now()})
 
 
 class _Made(NamedTuple):
-    """The arguments of the native node. They are plain data, so that another native node can be made from them."""
+    """The native node's constructor arguments, kept as plain data so that the node can be rebuilt."""
 
     options: list[tuple[str, str]]
     seeds: list[str]
@@ -155,16 +159,16 @@ class _Made(NamedTuple):
 
 def _check_options(given: Mapping[str, object]) -> None:
     if "dispatch" in given:
-        raise InvalidError("dispatch: not an option here; use events(), aevents() or on_event()")
+        raise InvalidError("dispatch: not an option in Python; use events(), aevents() or on_event()")
 
 
 def _profile_first(given: dict[str, Any]) -> list[tuple[str, Any]]:
-    """The options with the profile first, because it sets the defaults of the others."""
+    """Sort the profile first, because it sets the defaults of the other options."""
     return sorted(given.items(), key=lambda item: item[0] != "profile")
 
 
 class NodeBase:
-    """The common part of `bruit.Node` and `bruit.aio.Node`: all methods that do not wait."""
+    """The non-blocking methods shared by `bruit.Node` and `bruit.aio.Node`."""
 
     def __init__(
         self,
@@ -187,7 +191,7 @@ class NodeBase:
         **options: Unpack[Options],
     ) -> None:
         plain = {"name": name, "bind": bind, "advertise": advertise, "cluster": cluster}
-        # The profile first: it sets the defaults of the others.
+        # The profile goes first, because it sets the defaults of the other options.
         given: dict[str, OptionValue] = {} if profile is None else {"profile": profile}
         given.update({key: value for key, value in plain.items() if value is not None})
         given.update(cast(Mapping[str, OptionValue], options))
@@ -219,14 +223,14 @@ class NodeBase:
         self._make()
 
     def _finders(self, seeds: Union[Addresses, SeedsFunction]) -> tuple[list[str], Optional[SeedsFunction]]:
-        """The seeds as addresses, or as a function that lists them."""
+        """Split the `seeds` argument into a list of addresses and an optional callback."""
         if isinstance(seeds, str) or not callable(seeds):
             return _convert.addresses(seeds, "seeds"), None
         self._check_function("seeds", seeds)
         return [], seeds
 
     def _check_function(self, what: str, fn: Callable[..., object]) -> None:
-        """Raises `TypeError` for a function that this node cannot call."""
+        """Raise `TypeError` for a function that this node cannot call."""
         check_is_function(what, fn)
 
     def _make(self) -> None:
@@ -238,22 +242,21 @@ class NodeBase:
         self._lock = _threads.RLock()
         self._callbacks: Optional[Callbacks] = None
         self._streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
-        # They keep the collections open.
-        # By kind, name and window.
+        # Keeps collections open, by kind, name and window.
         self._opened: dict[tuple[int, str, Optional[float]], _native.Collection] = {}
         self._rates: dict[tuple[str, float], Rate] = {}
         self._agreed: dict[str, _native.Agreed] = {}
-        # The periodic jobs that run under a lock, by thread.
+        # Periodic jobs that are running under a lock, by thread ID.
         self._jobs: dict[int, _native.Work] = {}
         self._logs: dict[str, _native.EventLog] = {}
         self._groups: list[GroupBase[Any]] = []
-        # By their tags, each with the view that it was made from.
+        # Cached rings by tags, each with the view that it was built from.
         self._rings: dict[tuple[str, ...], tuple[int, Ring]] = {}
 
     def _remake(self) -> None:
-        """Before the start: replace the native node by another one with the same subscriptions and streams.
+        """Rebuild the native node before it starts, keeping its subscriptions and streams.
 
-        A forked child needs this too, because it must not share the native node of its parent.
+        A forked child also needs this, because it must not share its parent's native node.
         """
         subscriptions = self._callbacks.subscriptions if self._callbacks else []
         streams = list(self._streams)
@@ -261,7 +264,7 @@ class NodeBase:
         self._make()
         for stream in streams:
             stream._reattach()
-        # The old queues end here, and not earlier: a reader that they wake has to find its stream at the new queue.
+        # Close the old queues only now, so that any reader they wake finds its stream attached to the new queue.
         del old
         for subscription in subscriptions:
             self._callbacks_made().adopt(subscription, self._native)
@@ -270,7 +273,7 @@ class NodeBase:
         if self._pid != os.getpid() and self._native.state == 0:
             self._remake()
         _log.start()
-        # Before the node runs, so that it is still new if a thread cannot be started.
+        # Start the threads first, so that the node remains new if one of them cannot be started.
         self._finding.start()
         self._dialing.start()
         self._carrying.start()
@@ -288,67 +291,71 @@ class NodeBase:
             self._callbacks.start(self.name)
             self._callbacks.keep_alive(self, self._native)
 
-    # The node itself.
+    # Identity and state.
 
     @property
     def name(self) -> str:
-        """The name of this node, unique in the cluster.
+        """This node's name, which is unique in the cluster.
 
-        Without a given name, bruit generates one from the host, the process id and a random part. It is final after `start`.
+        If you gave none, bruit generates it from the host name, the process ID and a random suffix. It is final after `start`.
         """
         return self._native.name
 
     @property
     def voters(self) -> list[str]:
-        """Who votes about locks, elections and agreed keys: the members that the option `quorum` names, or those that
-        `set_voters` has put in their place. `StateError`: the node does not run.
+        """The members that vote on locks, elections and agreed keys, as named by the `quorum` option or by `set_voters`.
+
+        Raises `StateError` if the node is not running.
         """
         return self._native.voters
 
     @property
     def is_ready_voter(self) -> bool:
-        """True if this node votes, and has what the others have decided. After a restart that takes a moment: wait for it
-        before you restart the next voter. `StateError`: the node does not run.
+        """True if this node is a voter and has caught up with the other voters.
+
+        In a rolling restart, wait for this before you restart the next voter. Raises `StateError` if the node is not running.
         """
         return self._native.is_ready_voter
 
     @property
     def address(self) -> str:
-        """The address that the other members use for this node, as ``"host:port"``. `StateError` before `start`.
+        """The address that other members use to reach this node, as ``"host:port"``. Raises `StateError` before `start`.
 
-        The address can change while the node runs, unless ``advertise`` is set. If the peers see the node at another address of
-        its machine, the node takes that address. So read the address again each time you pass it on.
+        Unless ``advertise`` is set, the address can change at runtime: if peers see the node at another of its machine's
+        addresses, it adopts that one. Read the property each time instead of caching it.
         """
         return self._native.address
 
     def accept(self, connection: socket.socket) -> None:
-        """Use a connection that the program has accepted for this node. Another node has made it with its argument `dial`, for
-        example. The socket is closed, because the node has a duplicate.
+        """Hand the node a connection that your application accepted, such as one opened by another node's `dial` callback.
 
-        `InvalidError`: it is no connected stream socket. `StateError`: the node does not run. The socket is as it was then.
+        The node duplicates the socket and closes `connection`.
+
+        Raises `InvalidError` if it is not a connected stream socket, or `StateError` if the node is not running. The socket is
+        left untouched in both cases.
         """
         self._native.accept(connection.fileno())
         connection.close()
 
     def deliver(self, sender: str, packet: Data) -> None:
-        """Pass on a packet that the function `send` of another node was given. This node needs such a function as well.
+        """Deliver a packet from another node's `send` callback. This node must have a `send` callback too.
 
         sender: the address that the other node advertises.
 
-        `BusyError`: too many packets wait for this node, and this one is lost. `StateError`: the node does not run, or has no
-        function `send`. A damaged packet is counted, and changes nothing else.
+        A corrupt packet is counted and otherwise ignored. Raises `BusyError` if the receive queue is full, in which case the
+        packet is lost, or `StateError` if the node is not running or has no `send` callback.
         """
         self._native.deliver(sender, packet)
 
     @property
     def state(self) -> NodeState:
-        """The state of this node. Reading it never fails, except in a forked child (`ForkedError`)."""
+        """The node's lifecycle state. Reading it raises only in a forked child (`ForkedError`)."""
         return NODE_STATES[self._native.state]
 
     def __reduce__(self) -> Any:
         raise TypeError(
-            "a node cannot be copied or pickled: it is one member, with its sockets and threads. Share the object itself, "
-            "or make another node with a name of its own"
+            "a node cannot be copied or pickled: it owns sockets and threads. Share the object itself, "
+            "or create another node with a different name"
         )
 
     def __repr__(self) -> str:
@@ -363,20 +370,20 @@ class NodeBase:
 
     @property
     def view(self) -> int:
-        """The current version of the member table. It grows with every change that an event reports."""
+        """The current version of the membership list. It increases with every change that an event reports."""
         return self._native.view
 
     def members(self) -> Members:
-        """All members in every state, with this node: an immutable snapshot, sorted by name.
+        """Return an immutable snapshot of all members in every state, including this node, sorted by name.
 
-        `StateError` before `start`. After `stop` this is the last snapshot.
+        Raises `StateError` before `start`. After `stop`, returns the last snapshot.
         """
         return self._native.members()
 
     def member(self, name: str) -> Member:
-        """The member with this name. `NotFoundError` (a `LookupError`): it is not listed.
+        """Return the member with this name, or raise `NotFoundError` (a `LookupError`) if it is not listed.
 
-        `members().get(name)` returns None in that case.
+        `members().get(name)` returns None instead of raising.
         """
         found = self.members().get(name)
         if found is None:
@@ -384,51 +391,54 @@ class NodeBase:
         return found
 
     def random_members(self, count: int, tags: Tags = ()) -> list[Member]:
-        """Choose different random members, without this node: ``node.random_members(2, tags="role=cache")``.
+        """Return up to `count` distinct random members, excluding this node: ``node.random_members(2, tags="role=cache")``.
 
-        The list is shorter if there are fewer. A suspected member comes only if there are too few others.
+        Suspect members are included only if there are too few others.
 
-        tags: only members with all of these tags, as for `ring`. `StateError` before `start`.
+        tags: only members with all of these tags, as in `ring`.
+
+        Raises `StateError` before `start`.
         """
         return self._native.random_members(_insight.how_many(count, "count"), _convert.tags(tags, "tags"))
 
     def about(self, member: str) -> About:
-        """When a member was last heard, how reliable it is, and how much was exchanged with it. See `About`.
+        """Return statistics about a member: last contact, reliability and traffic. See `About`.
 
-        `NotFoundError`: no such member is listed. `StateError`: the node does not run.
+        Raises `NotFoundError` if the member is not listed, or `StateError` if the node is not running.
         """
         return _insight.about(member, self._native.about(_convert.member_name(member, "member")))
 
     def watch_gossip(self, *, timeout: Optional[Duration] = None) -> GossipWatch:
-        """Observe which members this node sends news to, and what it exchanges with whom. See `GossipWatch`.
+        """Observe this node's gossip rounds and anti-entropy exchanges. See `GossipWatch`.
 
             for event in node.watch_gossip():          # or: async for
                 if isinstance(event, bruit.GossipExchange):
                     print(event.member, event.learned, event.took)
 
-        timeout: the iteration ends after this time without anything. None: never.
+        timeout: stop iterating after this long without activity. None waits forever.
 
-        Nodes that nobody observes make nothing for this. While one is observed, each exchange takes up to three pings more.
+        This costs nothing while no watch is open. While one is, each exchange takes up to three extra pings.
         """
         return GossipWatch(self, timeout)
 
     def ring(self, tags: Tags = ()) -> Ring:
-        """Say who owns a key: ``node.ring("role=cache").owner("user:42")``. See `Ring`.
+        """Return a consistent-hashing ring that maps keys to members: ``node.ring("role=cache").owner("user:42")``.
 
-        tags: the ring has the members with all of these tags that are alive or suspect: ``"key"``, ``"key=value"``,
-            ``"key*=part of the value"``, a list of them, or ``{"key": "value"}``. Without tags: all members.
+        tags: include only members with all of these tags: ``"key"``, ``"key=value"``, ``"key*=substring"``, a list of these, or
+            ``{"key": "value"}``.
 
-        The result shows the members of now and never changes, so call this again for the next key. That is cheap: as long as no
-        member changes, the call returns the same ring.
+        A `Ring` is an immutable snapshot of the matching members that are alive or suspect, so call this method for each lookup.
+        That is cheap, because the ring is cached until the membership changes.
 
-        `UnsupportedError`: the node has `membership` = partial, and does not know all members. `StateError` before `start`.
+        Raises `UnsupportedError` with ``membership="partial"``, where the node does not know all members, or `StateError` before
+        `start`.
         """
         wanted = tuple(_convert.tags(tags, "tags"))
         members = self.members()
         view, ring = self._rings.get(wanted, (None, None))
         if ring is None or view != members.view:
             if self._native.get("membership") == "partial":
-                raise UnsupportedError("ring: this node has membership = partial, so members would not agree who owns a key")
+                raise UnsupportedError("ring: requires membership = full; with partial views, members would disagree on owners")
             if len(self._rings) >= _RINGS_MAX:
                 self._rings = {}
             ring = Ring(members, wanted)
@@ -437,30 +447,30 @@ class NodeBase:
 
     @property
     def local(self) -> Member:
-        """This node, as the other members see it. `StateError` before `start`."""
+        """This node as other members see it. Raises `StateError` before `start`."""
         return self.members().local
 
     @property
     def meta(self) -> Meta:
-        """The metadata of this node. Every assignment reaches all members."""
-        # Made for each call: if the node kept it, the two would refer to each other.
+        """This node's metadata, as a mutable mapping. Every assignment propagates to all members."""
+        # Created on each access, because caching it would form a reference cycle.
         return Meta(self)
 
     def meta_age(self, member: str, key: str) -> float:
-        """How many seconds ago this node learned of the value that a key of a member's metadata has.
+        """Return the seconds since this node learned the current value of a member's metadata key.
 
-        An equal value that is set again is no change. A node that has just joined learns all values at once. `NotFoundError`: the
-        member is not listed, or does not have the key.
+        Setting an equal value does not reset the age, and a node that has just joined learns all values at once. Raises
+        `NotFoundError` if the member is not listed or does not have the key.
         """
         return self._native.meta_age(_convert.member_name(member, "member"), key)
 
     def watch_meta(self, prefix: str = "", *, timeout: Optional[Duration] = None) -> MetaWatch:
-        """Watch the metadata of all live members, of the keys that begin with a prefix. See `MetaWatch`.
+        """Watch the metadata keys that start with `prefix`, across all live members. See `MetaWatch`.
 
             for change in node.watch_meta("service/"):          # or: async for
                 print(change.member, change.key, change.value)  # None: the service is gone
 
-        timeout: the iteration ends after this time without a change. None: never.
+        timeout: stop iterating after this long without a change. None waits forever.
         """
         return MetaWatch(self, prefix, timeout)
 
@@ -474,7 +484,7 @@ class NodeBase:
             self._tell_groups()
 
     def _set_meta(self, changes: list[tuple[str, Optional[bytes]]]) -> None:
-        # Before the lock: in a forked child this raises, and a thread that does not exist there may hold the lock.
+        # Before taking the lock: in a forked child this raises, whereas the lock may be held by a thread that no longer exists.
         is_new = self._native.state == 0
         with self._lock:
             old = self._made
@@ -485,7 +495,7 @@ class NodeBase:
                 self._made = new
                 self._tell_groups()
                 return
-            # The node is not started: it will announce the metadata when it starts.
+            # The node has not started, so it will announce the metadata when it does.
             self._made = new
             try:
                 self._remake()
@@ -494,7 +504,7 @@ class NodeBase:
                 raise
 
     def _tell_groups(self) -> None:
-        """The node's own metadata has changed, which no event reports."""
+        """Notify groups of a change to the node's own metadata, which no event reports."""
         for group in self._groups:
             group._look_again()
 
@@ -509,10 +519,10 @@ class NodeBase:
         self._made.options.append((key, text))
 
     def get(self, key: str) -> str:
-        """The current value of an option, as text that `set` accepts: ``node.get("probe_interval")``.
+        """Return an option's current value, as a string that `set` accepts: ``node.get("probe_interval")``.
 
-        You can also read ``"seeds"``, ``"meta"`` (the keys of the metadata) and ``"meta.KEY"``. Cluster keys are never shown.
-        `NotFoundError`: there is no such option.
+        You can also read ``"seeds"``, ``"meta"`` (the metadata keys) and ``"meta.KEY"``. Cluster keys are never revealed. Raises
+        `NotFoundError` for an unknown option.
         """
         return self._native.get(key)
 
@@ -524,13 +534,14 @@ class NodeBase:
         meta: Optional[Mapping[str, MetaValue]] = None,
         **options: Unpack[AllOptions],
     ) -> list[str]:
-        """Change several options at once. The values are those of the constructor. If the call raises, nothing has changed.
+        """Change several options atomically, with the same values as the constructor. If the call raises, nothing changes.
 
             restart = node.configure(probe_interval="2s", probe_timeout="1s", seeds=["10.0.0.1"])
 
-        Returns the names of the options that take effect only after a restart. Options that are not given stay as they are.
-        `seeds`, `keys` and `meta` replace all earlier seeds, keys and metadata. A new `websocket_token` or `proxy` password
-        also needs a restart, but is not returned.
+        Returns the names of the options that take effect only after a restart. A new `websocket_token` or `proxy` password also
+        needs a restart, but is not listed.
+
+        Omitted options keep their values. `seeds`, `keys` and `meta` replace the previous ones entirely.
         """
         given = dict(options)
         _check_options(given)
@@ -539,7 +550,7 @@ class NodeBase:
             old, old_function = self._made, self._finding.seeds
             listed, function = (old.seeds, old_function) if seeds is None else self._finders(seeds)
             new = old._replace(
-                # The last value of an option counts.
+                # The last value of an option wins.
                 options=[*old.options, *((key, _convert.option(key, value)) for key, value in _profile_first(given))],
                 seeds=listed,
                 keys=old.keys if keys is None else _convert.keys(keys),
@@ -564,15 +575,15 @@ class NodeBase:
             return []
 
     def pause(self) -> None:
-        """Start nothing by itself until `resume`: no probes, no news about members, no calls to seeds. Nobody is declared dead.
+        """Suspend probing, membership gossip and contact with seeds until `resume`. The node declares no member dead meanwhile.
 
-        The node still answers everybody, so the others do not consider it dead. Messages, streams and shared data work as before.
-        The list of members may become old meanwhile. `leave` ends the pause. `StateError`: the node does not run.
+        The node still responds to others, so they do not declare it dead, but its membership list may become stale. Messages,
+        streams and replicated data keep working. `leave` ends the pause. Raises `StateError` if the node is not running.
         """
         self._native.pause()
 
     def resume(self) -> None:
-        """End a pause. The node compares its list with a member at once, and blames nobody for the time of the pause."""
+        """End a pause. The node synchronizes with a member immediately, and suspects no one for silence during the pause."""
         self._native.resume()
 
     @property
@@ -581,25 +592,27 @@ class NodeBase:
         return self._native.is_paused
 
     def forget(self, name: str) -> None:
-        """Remove a member that is dead or has left from the lists of all members now, instead of after `forget_dead`.
+        """Remove a dead or departed member from every membership list now, instead of after `forget_dead`.
 
-        The member also leaves the replica sets of collections and logs: of those open at this node, if it is no longer listed.
+        This also removes it from the replica sets of collections and logs. If the member is no longer listed, only those open on
+        this node are affected.
 
-        `NotFoundError`: the name is neither listed nor in such a set. `StateError`: the member is alive or suspect.
+        Raises `NotFoundError` if the name is neither listed nor in such a replica set, or `StateError` if the member is alive or
+        suspect.
         """
         self._native.forget(_convert.member_name(name, "name"))
 
     def stats(self) -> dict[str, int]:
-        """All counters by name. `bruit.stats_doc` has their meaning.
+        """Return all counters by name. `bruit.stats_doc` describes them.
 
-        Most counters only grow. Counters of the current state (links, sessions, waiting rumors, health) also go down.
+        Most only increase. Gauges, such as links, sessions, queued rumors and health, can also decrease.
         """
         return self._native.stats()
 
     def metrics(self) -> str:
-        """All counters, and what this node knows of its cluster, as text that Prometheus reads (format 0.0.4).
+        """Return all counters and this node's view of the cluster, in the Prometheus text format (0.0.4).
 
-        Serve it from the program's own web server, or let the node do that with the option `http`.
+        Serve it from your own web server, or set the `http` option to have the node serve it.
         """
         return self._native.metrics()
 
@@ -614,10 +627,10 @@ class NodeBase:
         self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: Union[type[E], Iterable[type[E]]]
     ) -> EventStream[E]: ...
     def events(self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: Kinds = None) -> EventStream[Any]:
-        """A stream of the events from now on. If you make it before `start`, it gets all events.
+        """Return a stream of events from now on. Create it before `start` to receive every event.
 
-        timeout: the iteration ends after this time without an event. None: never.
-        buffer: how many events may wait, 1 or more. An `EventsLost` counts the events that did not fit.
+        timeout: stop iterating after this long without an event. None waits forever.
+        buffer: the maximum number of queued events, at least 1. An `EventsLost` reports any overflow.
         kinds: only events of these classes.
         """
         if not isinstance(buffer, int):
@@ -635,43 +648,43 @@ class NodeBase:
         self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: Union[type[E], Iterable[type[E]]]
     ) -> EventStream[E]: ...
     def aevents(self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: Kinds = None) -> EventStream[Any]:
-        """The same as `events`, for ``async for``."""
+        """An alias of `events`, for ``async for``."""
         return self.events(timeout=timeout, buffer=buffer, kinds=kinds)
 
     # Messages.
 
     @property
     def neighbours(self) -> list[str]:
-        """The names of the members with which this node exchanges broadcasts directly.
+        """The names of this node's direct peers in the broadcast overlay.
 
-        There are none before the first broadcast of the cluster, and with ``broadcast="rumor"``.
+        The list is empty before the cluster's first broadcast, and with ``broadcast="rumor"``.
         """
         return self._native.neighbours
 
     @property
     def passive_view(self) -> list[str]:
-        """The addresses of the members that this node remembers, to replace a lost neighbour."""
+        """The addresses of the backup peers that this node keeps to replace a lost neighbour."""
         return self._native.passive_view
 
     def messages(
         self, topic: str = ALL_TOPICS, *, timeout: Optional[Duration] = None, history: bool = False
     ) -> MessageStream:
-        """A stream of the messages that arrive from now on under a topic. Without a topic it has those of all topics (``"*"``).
+        """Return a stream of the messages that arrive on `topic` from now on. The default, ``"*"``, matches all topics.
 
-        `on_message` differs: without a topic it gets only messages of the default topic ``""``.
+        Note that `on_message` has a different default: the topic ``""`` only.
 
-        timeout: the iteration ends after this time without a message. None: never.
-        history: the stream begins with the broadcasts that the cluster still keeps, as for `on_message`.
+        timeout: stop iterating after this long without a message. None waits forever.
+        history: first replay the broadcasts that the cluster still retains, as in `on_message`.
 
-        `InvalidError`: the topic is malformed.
+        Raises `InvalidError` if the topic is malformed.
         """
         return MessageStream(self, topic, timeout, history)
 
     def kept(self, topic: str = ALL_TOPICS) -> list[Message]:
-        """The broadcasts under a topic, or under all, that this node still keeps for others, with its own, in the order of time.
+        """Return the broadcasts that this node retains on `topic` or on all topics, including its own, oldest first.
 
-        A node keeps what it has received for `broadcast_keep`, and at most `broadcast_window` bytes of it. One that has just
-        joined has nothing from before, unless a handler or stream with ``history=True`` has fetched it.
+        A node retains broadcasts for `broadcast_keep`, up to `broadcast_window` bytes. It has none from before it joined, unless
+        a handler or stream with ``history=True`` has fetched them.
         """
         return self._native.kept(topic)
 
@@ -687,20 +700,23 @@ class NodeBase:
         acks: bool = False,
         loopback: bool = False,
     ) -> Query:
-        """Send a request to all other members, or to those that match. Iterate over the answers with ``for`` or ``async for``.
+        """Send a request to all other members or to matching ones, and return an iterator over the replies.
 
             for reply in node.query(b"load?", tags="role=db"):
                 print(reply.sender, reply.data)
 
-        names: ask only these members.
-        tags: ask only members with all of these tags: ``"key"``, ``"key=value"``, a list of them, or ``{"key": "value"}``.
-        timeout: how long to gather answers. None: the usual time in a cluster of this size (`query_timeout_mult`).
-        relay: how many other members pass on a copy of each answer, 0 to 8. It helps if packets get through only one way.
-        acks: each member confirms that it has the query, even if it does not answer. `Query.heard` lists them.
-        loopback: ask this node as well.
+        names: query only these members.
+        tags: query only members with all of these tags: ``"key"``, ``"key=value"``, a list of these, or ``{"key": "value"}``.
+        timeout: how long to collect replies. None scales with the cluster size (see `query_timeout_mult`).
+        relay: the number of other members, 0 to 8, that relay a copy of each reply. This helps with one-way connectivity.
+        acks: have each member acknowledge the query even if it does not reply. `Query.heard` lists them.
+        loopback: query this node too.
 
-        `LimitError`: the option `max_queries` is reached. `BusyError`: as for `broadcast`. `InvalidError`: a name, a tag or the
-        topic is malformed, or `relay` is too large.
+        Raises:
+
+        - `LimitError`: the `max_queries` limit is reached.
+        - `BusyError`: the broadcast queues are full, as in `broadcast`.
+        - `InvalidError`: a name, a tag or the topic is malformed, or `relay` is too large.
         """
         only, having = _convert.names(names, "names"), _convert.tags(tags, "tags")
         asked = self._native.query(data, topic, only, having, seconds(timeout, "timeout"), relay, acks, loopback)
@@ -716,16 +732,16 @@ class NodeBase:
         reliable: bool = False,
         receipt: bool = False,
     ) -> dict[str, Sent]:
-        """Send a message to several members, or to all other members with a tag. Returns the result for each member.
+        """Send a message to several members, or to all other members with a tag, and return the result for each.
 
-        to: the names of the members.
+        to: the members' names.
         tag: ``"key"`` or ``"key=value"``, instead of `to`.
 
-        The other arguments are those of `send`. The call never waits for room. If the message cannot be sent to one member, it is
-        still sent to the others, and `Sent.error` says why.
+        Other arguments are as for `send`. The call never waits for queue space. A failure for one member is reported in its
+        `Sent.error` and does not affect the others.
         """
         if (to is None) == (tag is None):
-            raise TypeError("send_each: expected either to or tag; write to=['a', 'b'], or tag='role=db'")
+            raise TypeError("send_each: expected either to or tag; write to=['a', 'b'] or tag='role=db'")
         if isinstance(to, str):
             raise TypeError(f"to: expected several names, not {to!r}; write to=[{to!r}], or send({to!r}, data)")
         if tag is not None and not isinstance(tag, str):
@@ -739,13 +755,13 @@ class NodeBase:
     def amessages(
         self, topic: str = ALL_TOPICS, *, timeout: Optional[Duration] = None, history: bool = False
     ) -> MessageStream:
-        """The same as `messages`, for ``async for``."""
+        """An alias of `messages`, for ``async for``."""
         return self.messages(topic, timeout=timeout, history=history)
 
     # Collections.
 
     def _collection(self, kind: int, name: str, window: Optional[float] = None) -> _native.Collection:
-        """Open a collection, or find it if it is open. It stays open, so that programs need not keep an object for it."""
+        """Open a collection or return the open one. The node keeps it open, so callers need not hold a reference."""
         if not isinstance(name, str):
             raise TypeError(f"name: expected a str, not {name!r}")
         self._check_fork()
@@ -756,13 +772,13 @@ class NodeBase:
             return opened
 
     def rate(self, name: str, window: Duration = 1.0) -> Rate:
-        """Count the events of all members in a window of time, for rate limits. See `Rate`; the errors are those of `map`.
+        """Return a cluster-wide counter over a time window, for rate limiting. See `Rate`.
 
             if node.rate("api", window=1.0).add() > 100:
                 return "429 Too Many Requests"
 
-        Rates with the same name and different windows count for themselves. Programs in other languages find a rate as a counter
-        with the option ``window``.
+        Rates with the same name and different windows are independent. In other languages, a rate is a counter with the
+        ``window`` option. Errors are as for `map`.
         """
         span = seconds(window, "window")
         if not span:
@@ -777,7 +793,7 @@ class NodeBase:
         rules: Optional[LogRules],
         store: Optional[LogStore],
     ) -> _native.EventLog:
-        """Open a log, or find it if it is open. It stays open, so that programs need not keep an object for it."""
+        """Open a log or return the open one. The node keeps it open, so callers need not hold a reference."""
         if not isinstance(name, str):
             raise TypeError(f"name: expected a str, not {name!r}")
         self._check_fork()
@@ -789,10 +805,10 @@ class NodeBase:
                 log = self._logs[name] = _native.EventLog(self._native, name, options, table, store)
             return log
 
-    # What a majority decides.
+    # Consensus.
 
     def _agreed_keys(self, name: str, keep: bool = False) -> _native.Agreed:
-        """The agreed keys under this name. With `keep` the node keeps them, and so their copy, until it is stopped."""
+        """Open the agreed keys with this name. With `keep`, the node retains them and their replica until it stops."""
         if not isinstance(name, str):
             raise TypeError(f"name: expected a str, not {name!r}")
         self._check_fork()
@@ -804,14 +820,14 @@ class NodeBase:
                 found = self._agreed[name] = self._native.agreed(name)
             return found
 
-    # Inside.
+    # Internals.
 
     def _must_start(self) -> bool:
-        """At the beginning of a ``with`` block: is the node to be started? For a stopped node `start` then raises the error."""
+        """Return True if entering a ``with`` block should call `start`, which raises for a stopped node."""
         return self._native.state not in (1, 2, 3)
 
     def _is_parents(self) -> bool:
-        """At the end of a ``with`` block: is this a forked child? The node runs in the parent, so there is nothing to end."""
+        """Return True in a forked child, where the node belongs to the parent and leaving a ``with`` block must not stop it."""
         return self._pid != os.getpid()
 
     def _callbacks_made(self) -> Callbacks:
@@ -823,16 +839,16 @@ class NodeBase:
 
     def _check_fork(self) -> None:
         if self._pid != os.getpid() and self._native.state != 0:
-            raise ForkedError("this node was started by another process; a forked child can make a node of its own")
+            raise ForkedError("this node was started by another process; create a new node after forking")
 
     def _check_stop(self, timeout: Optional[float]) -> None:
         if timeout != 0 and self._callbacks is not None and self._callbacks.is_current():
-            raise DeadlockError("stop() in a callback of the same node would wait for itself; use stop(timeout=0)")
+            raise DeadlockError("stop() would deadlock in a callback of the same node; use stop(timeout=0)")
 
     def _declare_work(self, blocks: bool = False) -> None:
-        """Before a leave or a stop: the node's locks must not be released while its handlers or jobs are running.
+        """Before a leave or a stop, keep the node's locks from being released while its handlers or jobs are running.
 
-        blocks: the caller will wait for a leave, so the leave cannot wait for the caller.
+        blocks: the caller will wait for the leave, so the leave cannot wait for the caller.
         """
         self._check_fork()
         if blocks and (job := self._jobs.get(_threads.current_id())) is not None:
@@ -841,7 +857,7 @@ class NodeBase:
             self._callbacks.declare_work(self._native, blocks)
 
     def _quiet(self) -> None:
-        """Start no further callback."""
+        """Stop starting callbacks."""
         self._finding.close()
         self._dialing.close()
         self._carrying.close()
@@ -849,7 +865,7 @@ class NodeBase:
             self._callbacks.close()
 
     def _stopped(self, has_ended: bool) -> None:
-        """`has_ended`: not only begun to stop, so the logs have written everything."""
+        """Clean up after a stop. `has_ended` means that the stop has completed, so the logs are fully written."""
         with _running_lock:
             _running.discard(self)
         forget_claimants(self)
@@ -859,7 +875,7 @@ class NodeBase:
             self._callbacks.let_go()
 
     def _at_exit(self) -> None:
-        """The interpreter ends while the node runs: stop, and let no thread run on that needs the interpreter.
+        """Stop a node that is still running at interpreter exit, along with every thread that needs the interpreter.
 
         The node leaves first only if its writes would otherwise be lost.
         """
@@ -893,60 +909,61 @@ class NodeBase:
 
 
 class Node(NodeBase):
-    """One member of a cluster.
+    """A member of a cluster.
 
         with bruit.Node("a", bind="127.0.0.1:0", seeds=["10.0.0.1:18946"], keys=[key]) as node:
             print(node.settled(timeout=10))
             for event in node.events():
                 ...
 
-    The ``with`` block starts the node. At its end the node leaves, which takes at most `leave_timeout`, and then stops, also
-    after an exception. After a `KeyboardInterrupt` it stops at once. The node binds no socket and starts no thread before
-    `start`, so it can be made before a process forks or drops its privileges.
+    ``with`` starts the node. On exit the node leaves the cluster, waiting up to `leave_timeout`, and then stops, even after an
+    exception. After a `KeyboardInterrupt` it stops immediately. The node binds no socket and starts no thread before `start`, so
+    you can create it before forking or dropping privileges.
 
-    name: unique in the cluster, 1 to 255 bytes. None: generated from the host, the process id and a random part.
-    bind: the address on which the node listens, by UDP and TCP: ``"host:port"``, or ``":port"`` for all IPv4 addresses. Port 0
-        takes any free port. Without keys it has to be a loopback address, unless `insecure_plaintext` is set.
-    advertise: the address that the other members use, if it is not `bind`.
-    seeds: addresses of some members, ``"host:port"``, ``"host"`` or ``":port"`` on this machine. The node never stops
-        trying them. Other seeds find addresses: ``"srv+_name._proto.domain"`` by DNS service records, ``"mdns+name"`` on this
-        link, ``"file:PATH"`` in a file, ``"exec:COMMAND"`` by a command. Or a function that returns such addresses, for example
-        from a registry. The node asks it each time that it contacts seeds. It runs on a thread of its own and may take its
-        time. After an exception the node asks again later.
-    keys: each 32 bytes, or the same as base64 (`bruit.generate_key`). The node seals packets with the first key, and opens
-        packets with any of them.
-    cluster: the name of the cluster. Nodes with different names ignore each other.
-    profile: the set of defaults: ``"lan"`` (default), ``"wan"`` or ``"local"``.
-    meta: the metadata that the node shows to all members; see `meta`.
-    leave_timeout: how long the end of the ``with`` block waits until the handlers have handled all messages and answered all
-        requests, and then how long it waits until the other members know that this node leaves.
-    runtime: a `bruit.Runtime`, whose threads the node shares with other nodes. None: the node has its own threads.
-    resolver: a function that returns the IP addresses of a host name: ``lambda host: ["10.0.0.7"]``. It runs on threads of its
-        own. After an exception the name does not resolve, and the node asks again later. None: the system resolves names.
-    sockets: a UDP and a TCP socket that are bound already, ``(udp, tcp)``, instead of `bind`. Each may be
-        a `socket.socket`, a descriptor, or None for one that the node opens on the same port. The program may close its own.
-    dial: a function that connects to a member, instead of the node: ``lambda address: socket.create_connection(...)``. It gets
-        the address that the member advertises, ``"host:port"``, and returns a connected stream socket of any family, which the
-        node then owns. It runs on threads of its own. Datagrams still go by UDP, unless ``transport="tcp"``.
-    send: a function that carries all packets of the node, instead of its sockets: ``lambda address, packet: ...``. Somebody
-        passes the packet to `deliver` of the node that advertises the address. Packets may be lost. It runs on a thread of its
-        own.
-    log_level: the most detailed level that the library logs to the logger ``bruit``, a level of `logging`.
-    options: every key of `bruit.options`. For an unknown key, `InvalidError` (a `ValueError`) suggests the nearest one.
+    name: a name of 1 to 255 bytes, unique in the cluster. By default it is generated from the host name, the process ID and a
+        random suffix.
+    bind: the UDP and TCP listen address: ``"host:port"``, or ``":port"`` for all IPv4 addresses. Port 0 picks a free port.
+        Without keys it must be a loopback address, unless `insecure_plaintext` is set.
+    advertise: the address that other members should use, if it differs from `bind`.
+    seeds: addresses of existing members, which the node retries indefinitely: ``"host:port"``, ``"host"``, or ``":port"`` on this
+        machine. For discovery, use ``"srv+_name._proto.domain"`` (DNS SRV), ``"mdns+name"`` (mDNS on the local link),
+        ``"file:PATH"`` or ``"exec:COMMAND"``. You can also pass a function that returns addresses, for example from a service
+        registry. It is called on its own thread each time the node contacts its seeds, may block, and is retried later if it
+        raises.
+    keys: encryption keys, each 32 bytes or their base64 encoding (see `bruit.generate_key`). The node encrypts with the first key
+        and decrypts with any of them.
+    cluster: the cluster's name. Nodes with different cluster names ignore each other.
+    profile: the set of defaults: ``"lan"`` (the default), ``"wan"`` or ``"local"``.
+    meta: the initial metadata; see `meta`.
+    leave_timeout: how long the end of the ``with`` block waits for handlers to finish pending messages and requests, and then
+        again for other members to confirm the leave.
+    runtime: a `bruit.Runtime` whose threads the node shares with other nodes. By default the node has its own threads.
+    resolver: a function that replaces the system resolver: ``lambda host: ["10.0.0.7"]``. Each call runs on its own thread. If it
+        raises, the lookup fails and is retried later.
+    sockets: already bound sockets, ``(udp, tcp)``, instead of `bind`. Each is a `socket.socket`, a file descriptor, or None to
+        have the node open it on the same port. The node duplicates them, so you can close yours.
+    dial: a function that opens connections for the node: ``lambda address: socket.create_connection(...)``. It receives the
+        member's advertised ``"host:port"`` and returns a connected stream socket of any family, which the node then owns. Each
+        call runs on its own thread. Datagrams still use UDP unless ``transport="tcp"``.
+    send: a custom transport that carries all packets instead of the node's sockets: ``lambda address, packet: ...``. Your code
+        passes each packet to `deliver` on the node that advertises `address`, and may lose packets. It runs on its own thread.
+    log_level: the most verbose `logging` level to emit on the ``bruit`` logger.
+    options: any option in `bruit.options`. An unknown name raises `InvalidError` (a `ValueError`), which suggests the closest
+        one.
 
-    If a running node has no handler and nothing refers to it any more, it is stopped with a `ResourceWarning`. A node with a
-    handler runs until it is stopped.
+    A running node without handlers is stopped with a `ResourceWarning` when its last reference is dropped. A node with a handler
+    runs until you stop it.
 
-    All methods may be called from any thread. In a callback everything is allowed except a `stop` that waits. After a fork every
-    method raises `ForkedError` in the child.
+    All methods are thread-safe. A callback may call any of them except a blocking `stop`. After a fork, every method of a started
+    node raises `ForkedError` in the child.
     """
 
     def start(self) -> Node:
-        """Bind the sockets, start the threads, and begin to join the seeds. The node never stops trying them.
+        """Bind the sockets, start the threads, and begin joining the seeds, which the node retries indefinitely.
 
-        `IoError`: the address is not available, or no thread can be started. `errno` says why. The node is still new then, and
-        can be started again, as after `BusyError`: another process uses the `data_dir`. If a signal handler raises an
-        exception, such as `KeyboardInterrupt`, the node is stopped.
+        Raises `IoError` if the address is unavailable or a thread cannot be started (see its `errno`), or `BusyError` if the
+        `data_dir` is in use. In both cases the node remains new, and you can call `start` again. If a signal handler raises, for
+        example `KeyboardInterrupt`, the node is stopped.
         """
         starting = self._starting()
         try:
@@ -960,104 +977,110 @@ class Node(NodeBase):
         return self
 
     def join(self, addresses: Union[str, Iterable[str]], timeout: Optional[Duration] = None) -> int:
-        """Ask the members at these addresses to accept this node. Returns how many of them did.
+        """Join the cluster through these addresses, and return the number of members that accepted this node.
 
-        addresses: written as `seeds`. ``"exec:COMMAND"`` needs the option `join_commands`.
-        timeout: None: wait until it is done, which takes at most the option `join_timeout`. 0: begin, and return 0 at once; a
+        addresses: in the same forms as `seeds`. ``"exec:COMMAND"`` requires the `join_commands` option.
+        timeout: None waits for the result, which takes at most `join_timeout`. 0 starts the join and returns 0 immediately; a
             `JoinDone` event follows.
 
-        `TimeoutError`: no member has answered yet, and the attempt continues until `join_timeout`. `RefusedError`: all members
-        that answered refused this node.
+        Raises `TimeoutError` if no member has answered yet; the attempt continues until `join_timeout`. Raises `RefusedError` if
+        every member that answered refused this node.
         """
         pending = self._native.join(_convert.addresses(addresses, "addresses"), seconds(timeout, "timeout"))
         return pending.wait_result()
 
     def settled(self, timeout: Optional[Duration] = None) -> Members:
-        """Wait until the first view is complete, and return its members.
+        """Block until the initial membership view is complete, and return it.
 
-        Use it in a program that has to know all members at its start:
+        Use this if your program needs to know all members at startup:
 
             with bruit.Node(seeds=["10.0.0.1"]) as node:
                 workers = node.settled(timeout=10).tagged("role=worker")
 
-        `RefusedError`: the cluster refuses this node, and the text says why. `TimeoutError`: the view is not complete yet, and
-        the node continues to join. `CanceledError`: the node left or was stopped meanwhile. If no seed answers, the node
-        settles alone.
+        If no seed answers, the node settles alone. Raises:
+
+        - `RefusedError`: the cluster refused this node. The message gives the reason.
+        - `TimeoutError`: the view is not complete yet. The node keeps joining.
+        - `CanceledError`: the node left or was stopped during the wait.
         """
         self._native.settled(seconds(timeout, "timeout")).wait_result()
         return self.members()
 
     def keys(self, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
-        """The keys of this node. With `everywhere`: the keys of all members, this node first."""
+        """List this node's encryption keys or, with `everywhere`, those of all members, starting with this node."""
         pending, keys = _keys.ask(self._native, None, None, everywhere, timeout)
         pending.wait_result()
         return _keys.answers(keys)
 
     def install_key(self, key: Key, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
-        """Open packets with one more key from now on. With `everywhere` all members do. `bruit.generate_key` makes a key.
+        """Add a key for decryption on this node or, with `everywhere`, on all members. `bruit.generate_key` creates one.
 
-        These three steps replace a key:
+        Key rotation takes three steps:
 
             node.install_key(new, everywhere=True)
             node.use_key(new, everywhere=True)
             node.remove_key(old, everywhere=True)
 
-        Before each step, check that all members have `answered` the step before. A member that is away takes the keys when it is
-        back, as long as the other members still open packets with its old key. A node that is started again begins with the
-        `keys` of its constructor, so add the new key there as well.
+        Before each step, check that every member has `answered` the previous one. A member that is offline picks up the keys when
+        it returns, provided that the others still accept its old key. A restarted node begins with the `keys` from its
+        constructor, so add the new key there too.
 
-        The new key is sent encrypted with the key that is in use. If that one has leaked, give the new key to each member by
+        The new key travels encrypted with the current one. If the current key has leaked, give each member the new key with
         `configure` instead.
 
-        `AuthError`: the members send in clear, and must not send keys like that. `LimitError`: there are already six keys. After
-        these errors nothing has changed.
+        Raises `AuthError` if the cluster uses plaintext, over which keys are never sent, or `LimitError` if six keys are already
+        installed. Nothing changes in either case.
         """
         pending, keys = _keys.ask(self._native, "install", key, everywhere, timeout)
         pending.wait_result()
         return _keys.answers(keys)
 
     def use_key(self, key: Key, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
-        """Seal packets with an installed key from now on. `NotFoundError`: the key is not installed."""
+        """Make an installed key the one used for encryption. Raises `NotFoundError` if it is not installed."""
         pending, keys = _keys.ask(self._native, "use", key, everywhere, timeout)
         pending.wait_result()
         return _keys.answers(keys)
 
     def remove_key(self, key: Key, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
-        """Refuse packets of this key from now on. `StateError`: the key is in use. `NotFoundError`: the key is not installed."""
+        """Stop accepting packets encrypted with this key.
+
+        Raises `StateError` if the key is in use for encryption, or `NotFoundError` if it is not installed.
+        """
         pending, keys = _keys.ask(self._native, "remove", key, everywhere, timeout)
         pending.wait_result()
         return _keys.answers(keys)
 
     def leave(self, timeout: Optional[Duration] = 5.0) -> None:
-        """Leave gracefully: the other members see LEFT, not DEAD. Stop the node afterwards.
+        """Leave the cluster gracefully, so that other members see LEFT instead of DEAD. Call `stop` afterwards.
 
-        First the node finishes its work. It delivers messages and broadcasts that it has accepted, and requests that its handlers
-        have received get their answers. It refuses new requests at once. Its locks stay valid until the running handlers and jobs
-        have returned; then `check` raises `LostError`, and the locks are released. Shortly before the timeout the node gives up
-        the work that is left. Its locks are then invalid, and other members get them after `quorum_lease`.
+        The node first drains: it refuses new requests, delivers the messages and broadcasts that it has accepted, and lets its
+        handlers answer the requests that they have received. Its locks stay valid until running handlers and jobs return; then
+        `check` raises `LostError` and the locks are released. Shortly before the timeout, the node abandons any remaining work.
+        Its locks then become invalid, and other members get them after `quorum_lease`.
 
-        It also waits until another replica has its writes to collections and logs, and warns if there is none.
+        The node also waits until another replica has its writes to collections and logs, and logs a warning if there is none.
 
-        timeout: 0: begin, and return at once; a `LeaveDone` event follows. Use that in a handler or job: with another timeout
-            the leave cannot wait for its caller, and the locks are left to their lease.
+        timeout: 0 starts the leave and returns immediately; a `LeaveDone` event follows. Use 0 in a handler or job. A blocking
+            leave cannot wait for its own caller, so the locks would be left to expire with their lease.
 
-        `TimeoutError`: messages or writes were given up, or not enough members have confirmed in time. The node has left
-        all the same.
+        Raises `TimeoutError` if messages or writes were abandoned, or too few members confirmed in time. The node has still left.
         """
         patience = seconds(timeout, "timeout")
         self._declare_work(blocks=patience != 0)
         self._native.leave(patience).wait_result()
 
     def stop(self, timeout: Optional[Duration] = 5.0) -> None:
-        """Stop the node at once. The other members will detect the failure: `leave` is the graceful way. You may call it again.
+        """Stop the node without notifying other members, which detect it as a failure. Call `leave` first to avoid that.
 
-        When the call returns, no callback runs, and none will start.
+        When the call returns, no callback is running and none will start. It is idempotent.
 
-        timeout: 0: begin to stop, and return at once, which is allowed anywhere.
+        timeout: 0 begins stopping and returns immediately, which is allowed anywhere.
 
-        `TimeoutError`: a callback did not end in time; call `stop` again to wait for it. `DeadlockError`: called with a timeout
-        in a callback of this node. `IoError`, raised once: the node has stopped, but a file in its `data_dir` lacks the latest
-        changes.
+        Raises:
+
+        - `TimeoutError`: a callback did not return in time. Call `stop` again to keep waiting.
+        - `DeadlockError`: you called it with a nonzero timeout from one of this node's callbacks.
+        - `IoError`: the node has stopped, but the latest changes could not be saved to `data_dir`. This is raised only once.
         """
         patience = seconds(timeout, "timeout")
         self._check_fork()
@@ -1075,15 +1098,15 @@ class Node(NodeBase):
         if self._callbacks is not None and patience != 0:
             left = None if patience is None else max(0.0, patience - (time.monotonic() - began))
             if not self._callbacks.join(left) and unflushed is None:
-                raise TimeoutError(f"stop: a callback of {self.name} still runs after {timeout!r}")
+                raise TimeoutError(f"stop: a callback of {self.name} is still running (timeout={timeout!r}); call stop() again")
         if unflushed is not None:
             raise unflushed
 
     def wait_for(self, want: Want, timeout: Optional[Duration] = None) -> Members:
-        """Wait until at least `want` members are alive, with this node, or until ``want(members)`` is true. Returns the members.
+        """Block until at least `want` members, counting this node, are alive, or ``want(members)`` is true. Returns the members.
 
-        `TimeoutError`: that did not happen in time. If the cluster refuses this node, the text says why. `StateError`: the node
-        was stopped meanwhile.
+        Raises `TimeoutError` if the condition is not met in time; if the cluster refuses this node, the message gives the reason.
+        Raises `StateError` if the node is stopped during the wait.
         """
         patience = seconds(timeout, "timeout")
         until = None if patience is None else time.monotonic() + patience
@@ -1104,14 +1127,14 @@ class Node(NodeBase):
     def on_event(
         self, fn: Optional[Handler] = None, *, kinds: Kinds = None
     ) -> Union[Subscription, Callable[[Handler], Subscription]]:
-        """Call ``fn(event)`` for every event of these kinds. Can be used as a decorator, with or without arguments.
+        """Call ``fn(event)`` for each event of the given `kinds`. Also works as a decorator, with or without arguments.
 
-        Each node has one daemon thread for its handlers. They run there one after another, in the order of registration. A
-        handler that is registered before `start` gets all events. Exceptions of handlers are logged, and never fatal. A handler
-        may call everything, except a `stop` of the same node that waits.
+        A node's handlers run on one daemon thread, one at a time, in registration order. A handler registered before `start`
+        receives every event. Exceptions from handlers are logged and are never fatal. A handler may call anything except a
+        blocking `stop` of the same node.
 
-        A running node with a handler runs until it is stopped or its last handler is canceled, even if nothing refers to it any
-        more.
+        A handler keeps a running node alive, even without other references, until the node is stopped or its last handler is
+        canceled.
         """
         if fn is None:
             return lambda given: self.on_event(given, kinds=kinds)
@@ -1141,23 +1164,23 @@ class Node(NodeBase):
     def group(
         self, tags: Tags = (), *, states: Optional[States] = None, joined: Any = None, left: Any = None, updated: Any = None
     ) -> Group[Any]:
-        """The members with some tags, with an object of your program for each. See `Group`.
+        """Track the members that have `tags`, with one object of yours for each, such as a connection. See `Group`.
 
             pool = node.group("role=db", joined=lambda member: connect(member.address), left=Connection.close)
             pool["db-1"].execute(...)
 
-        tags: as for `ring`.
-        states: the members in one of these states. None: ``["alive", "suspect"]``.
-        joined: called once for each member that joins the group, with the `Member`. What it returns becomes the member's value in
-            the group. If it raises, the error is logged, and the group does not have the member.
-        left: called once for each member that has joined and is not in the group any more, with its value.
-        updated: called with the `Member` and its value after its metadata or address has changed. What it returns replaces the
-            value, unless it is None.
+        tags: as in `ring`.
+        states: include members in these states, by default ``["alive", "suspect"]``.
+        joined: called once with each `Member` that enters the group. Its result becomes the member's value. If it raises, the
+            error is logged and the member is left out.
+        left: called once with the value of each member that has entered the group and then leaves it.
+        updated: called with the `Member` and its value when its metadata or address changes. A result other than None replaces
+            the value.
 
-        For the members that are there, `joined` runs in this call. Later calls are made where the handlers of events run, in
-        their order. A member that is restarted has left, and joins again. This node itself is a member as well.
+        For existing members, `joined` runs inside this call. Later calls run on the handler thread, in order with event handlers.
+        A restarted member leaves the group and joins it again. This node is included if it matches.
 
-        The handlers are called until `Group.close`, or until the node has stopped. `StateError` before `start`.
+        Handlers are called until `Group.close` or until the node stops. Raises `StateError` before `start`.
         """
         for handler in (joined, left, updated):
             if handler is not None:
@@ -1188,19 +1211,22 @@ class Node(NodeBase):
         receipt: bool = False,
         timeout: Optional[Duration] = None,
     ) -> Optional[int]:
-        """Send a message to a member, or to this node itself. When the call returns, the message is queued.
+        """Queue a message for a member, which may be this node.
 
-        data: bytes, or any object with a buffer. It is copied.
-        topic: at most 64 bytes. "" is the default topic.
-        reliable: the message is delivered once, and in order with the others of its topic, as long as both nodes run and list
-            each other. Otherwise a message that fits into a datagram is sent as one, which may be lost or overtaken.
-        receipt: as `reliable`. The call returns a number, and a `Receipt` event with this `id` follows when the other application
-            has the message.
-        timeout: how long to wait for room if the queue to the member is full (`send_queue`). None: the call does not wait.
+        data: bytes or any other buffer. It is copied.
+        topic: up to 64 bytes. The default topic is "".
+        reliable: deliver the message exactly once and in order within its topic, as long as both nodes are running and list each
+            other. Otherwise a message that fits in a datagram is sent as one, and may be lost or reordered.
+        receipt: like `reliable`, and also return an ID. A `Receipt` event with that `id` follows when the remote application has
+            the message.
+        timeout: how long to wait if the member's queue is full (see `send_queue`). None does not wait.
 
-        `BusyError`: there was no room in time; a `Writable` event follows. `NotFoundError`: no such member. `UnreachableError`:
-        the member is dead or has left. `TooBigError`: the message is larger than `max_message`. After these errors nothing was
-        sent.
+        Nothing is sent if the call raises:
+
+        - `BusyError`: the queue stayed full. A `Writable` event follows.
+        - `NotFoundError`: there is no such member.
+        - `UnreachableError`: the member is dead or has left.
+        - `TooBigError`: the message exceeds `max_message`.
         """
         return self._native.send(_convert.member_name(to, "to"), data, topic, reliable, receipt, _convert.patience(timeout))
 
@@ -1239,22 +1265,21 @@ class Node(NodeBase):
         exclude: Iterable[str] = (),
         timeout: Optional[Duration] = None,
     ) -> Union[int, Reach]:
-        """Send a message to all members. Each member that is alive receives it once. Returns its sequence number at this node.
+        """Broadcast a message to all members, and return its sequence number on this node.
 
-        If a member missed broadcasts that no member keeps any more, it gets a `Gap` event.
+        Each alive member receives it once. A member that missed broadcasts which no member retains any more gets a `Gap` event.
 
-        loopback: the handlers of this node receive the message as well.
-        ordered: delivered in the order in which this node sent its ordered broadcasts, per topic. A `Gap` event reports what was
-            lost, before the next one is delivered.
-        receipt: wait until every member with a handler for the topic has the message or is gone. The call then returns a `Reach`:
-            how many members are listed, and how many of them have the message.
-        exclude: names of members whose applications do not get the message. They pass it on all the same, so this keeps nothing
-            secret. `Reach` does not count them.
-        timeout: how long to wait for room. None: the call does not wait. With `receipt`: how long to wait for the members. None:
-            for ever.
+        loopback: also deliver it to this node's handlers.
+        ordered: deliver this node's ordered broadcasts in send order (FIFO) per topic. A `Gap` event reports any loss before the
+            next one is delivered.
+        receipt: block until every member with a handler for the topic has the message or is gone, and return a `Reach` instead.
+        exclude: members whose applications should not receive the message. They still forward it, so this provides no secrecy.
+            `Reach` does not count them.
+        timeout: how long to wait for queue space; None does not wait. With `receipt`, how long to wait for the members; None
+            waits forever.
 
-        `BusyError`: earlier broadcasts fill the queues to the neighbours; a `Writable` event about this node follows.
-        `TooBigError`: the message is larger than `max_broadcast`. After these errors nothing was sent.
+        Raises `BusyError` if earlier broadcasts fill the queues to this node's neighbours; a `Writable` event about this node
+        follows. Raises `TooBigError` if the message exceeds `max_broadcast`. Nothing is sent in either case.
         """
         names = _convert.names(exclude, "exclude")
         if receipt:
@@ -1263,21 +1288,24 @@ class Node(NodeBase):
         return self._native.broadcast(data, topic, loopback, ordered, names, _convert.patience(timeout))
 
     def ping(self, member: str, *, timeout: Optional[Duration] = 1.0) -> float:
-        """Ping a member. Returns how many seconds its answer took.
+        """Ping a member and return the round-trip time in seconds.
 
-        timeout: how long to wait for the answer. None: until the member answers, is dead or leaves.
+        timeout: how long to wait for the reply. None waits until the member replies, dies or leaves.
 
-        `TimeoutError`: there was no answer in time, or one of the two datagrams was lost. The other errors are those of
+        Raises `TimeoutError` if no reply arrives in time, which includes the loss of either datagram. Other errors are as for
         `request`.
         """
         patience = seconds(timeout, "timeout")
         return self._native.ping(_convert.member_name(member, "member"), patience).wait_result() / 1e9
 
     def sync(self, member: Optional[str] = None, *, timeout: Optional[Duration] = 10.0) -> Synced:
-        """Compare members, metadata and broadcasts with a member now, and exchange what differs. See `Synced`.
+        """Synchronize membership, metadata and broadcasts with a member now (push-pull anti-entropy). See `Synced`.
 
-        Members do this by themselves from time to time. None: a random member. The errors are those of `request`.
-        `NotFoundError`: also if there is no other member.
+        Members also do this periodically.
+
+        member: the peer's name. None picks a random member.
+
+        Errors are as for `request`. `NotFoundError` is also raised if there is no other member.
         """
         name = None if member is None else _convert.member_name(member, "member")
         pending, synced = self._native.sync(name, seconds(timeout, "timeout"))
@@ -1285,25 +1313,25 @@ class Node(NodeBase):
         return _message.synced(synced)
 
     def request(self, to: str, data: Data, *, topic: str = "", timeout: Optional[Duration] = 1.0) -> Reply:
-        """Send a request to a member, and wait for the answer: ``node.request("b", b"2+3", topic="sum").data``.
+        """Send a request to a member and block until it replies: ``node.request("b", b"2+3", topic="sum").data``.
 
-        timeout: how long to wait for the answer. None: until the member answers, is dead or leaves.
+        timeout: how long to wait for the reply. None waits until the member replies, dies or leaves.
 
-        Besides the errors of `send`:
+        Raises the errors of `send`, and:
 
-        - `TimeoutError`: there was no answer in time. The member may have acted, or may still act.
+        - `TimeoutError`: no reply arrived in time. The member may have acted on the request, or may still do so.
         - `NoHandlerError`: the member has no handler for the topic.
-        - `RemoteError`: the member's handler failed. The text says how.
-        - `NoReplyError`: the member's handler did not answer.
-        - `UnreachableError`: the member is dead or has left, or died or left before it answered.
-        - `LimitError`: the option `max_requests` is reached.
-        - `CanceledError`: this node was stopped meanwhile.
-        - `DeadlockError`: a request to this node itself, in one of its callbacks.
+        - `RemoteError`: the member's handler failed. The message has the details.
+        - `NoReplyError`: the member's handler did not reply.
+        - `UnreachableError`: the member died or left, before the call or before replying.
+        - `LimitError`: the `max_requests` limit is reached.
+        - `CanceledError`: this node was stopped during the wait.
+        - `DeadlockError`: a callback of this node sent a request to the node itself.
         """
         patience = seconds(timeout, "timeout")
         _convert.member_name(to, "to")
         if self._callbacks is not None and self._callbacks.is_current() and to == self.name:
-            raise DeadlockError("request() to the same node in its callback would wait for itself")
+            raise DeadlockError("request() to this node would deadlock in one of its own callbacks; use another thread")
         return Reply(self._native.request(to, data, topic, patience), to, topic)
 
     @overload
@@ -1321,23 +1349,23 @@ class Node(NodeBase):
         self, what: None = None, *, topic: Optional[str] = None, history: bool = False
     ) -> Callable[[MessageHandler], Subscription]: ...
     def on_message(self, what: Any = None, fn: Any = None, *, topic: Optional[str] = None, history: bool = False) -> Any:
-        """Call ``fn(message)`` for every message under a topic. Can be used as a decorator.
-
-        Without a topic the handler gets only messages of the default topic ``""``. ``"*"`` stands for all topics. (`messages`
-        differs: without a topic it has the messages of all topics.)
+        """Call ``fn(message)`` for each message on a topic. Also works as a decorator.
 
             @node.on_message("sum")
             def add(message):
                 return str(sum(map(int, message.data.split(b"+")))).encode()
 
-        Every handler that matches runs, in the order of registration. Handlers of messages and of events share one thread and one
-        order: the `MemberJoined` event of a member comes before its first message.
+        Without a topic, the handler receives only the default topic ``""``, unlike `messages`. Pass ``"*"`` for all topics.
 
-        The first handler that returns bytes answers a request (`Message.is_request`). A handler can also call `Message.reply` or
-        `Message.fail`, at once or later. If a handler raises, the exception is logged, and the requester gets a `RemoteError`.
+        Every matching handler runs, in registration order. Message and event handlers share one thread and one queue, so a
+        member's `MemberJoined` event precedes its first message.
 
-        history: before new broadcasts the handler gets those that the cluster still keeps under the topic, also from before this
-            node's start: each once, and in order. On a node that has just joined that takes a moment, and new broadcasts wait.
+        The first handler that returns bytes answers a request (see `Message.is_request`). A handler can also call `Message.reply`
+        or `Message.fail`, immediately or later. If a handler raises, the exception is logged and the requester gets a
+        `RemoteError`.
+
+        history: first replay the broadcasts that the cluster still retains on the topic, once each and in order, including those
+            from before this node started. On a node that has just joined this takes a moment, and new broadcasts wait.
         """
         topic, handler = _message.topic_and_handler("on_message", what, fn, topic)
         if handler is None:
@@ -1353,21 +1381,20 @@ class Node(NodeBase):
     @overload
     def on_validate(self, what: None = None, *, topic: Optional[str] = None) -> Callable[[Validator], Subscription]: ...
     def on_validate(self, what: Any = None, fn: Any = None, *, topic: Optional[str] = None) -> Any:
-        """Validate broadcasts: call ``fn(message)`` for each broadcast of another member before this node passes it on.
-
-        `fn` is called for the broadcasts of one topic, or of all topics (``"*"``).
+        """Call ``fn(message)`` to validate each broadcast from another member before this node forwards it.
 
             @node.on_validate("news")
             def is_signed(message):
                 return check(message.data)
 
-        True accepts the broadcast, and False rejects it. An exception rejects it as well, and is logged. ``"here"`` accepts it
-        for this node only: it is delivered here, and neither passed on nor kept for other members. This node does not deliver a
-        rejected broadcast to its handlers, and does not pass it on or offer it to other members. If several validators match, all
-        of them must accept.
+        The validator covers one topic, or all topics with ``"*"``. If several match, all must accept. It returns:
 
-        If there is no verdict within `validation_timeout`, this node offers the broadcast to its neighbours, but does not send it
-        to them unasked. After `Subscription.cancel`, broadcasts that still wait are accepted.
+        - True to accept the broadcast.
+        - False to reject it. This node does not deliver, forward or offer it. An exception is logged, and also rejects it.
+        - ``"here"`` to deliver it locally, without forwarding it or retaining it for other members.
+
+        Without a verdict within `validation_timeout`, this node announces the broadcast to its neighbours but sends it only on
+        request. `Subscription.cancel` accepts any broadcasts that are still pending.
         """
         topic, handler = _message.topic_and_handler("on_validate", what, fn, topic)
         if handler is None:
@@ -1375,19 +1402,19 @@ class Node(NodeBase):
         return self._subscribed("on_validate", handler, validates=topic)
 
     def on_join(self, fn: JoinHandler) -> Subscription:
-        """Call ``fn(member)`` for each node that wants to join through this node. Can be used as a decorator.
+        """Call ``fn(member)`` to admit or refuse each node that joins through this node. Also works as a decorator.
 
             @node.on_join
             def admit(member):
                 if member.meta.get("env") != "staging":
                     raise bruit.Refuse("staging only")
 
-        None and True accept the joiner. False refuses it. `Refuse` refuses it with a reason, which the joiner gets with its
-        `RefusedError`. Any other exception refuses it as well, and is logged. If there are several handlers, all of them must
-        accept.
+        Return None or True to accept the joiner, or False to refuse it. Raise `Refuse` to give a reason, which the joiner
+        receives in its `RefusedError`. Any other exception is logged, and also refuses it. If there are several handlers, all
+        must accept.
 
-        A joiner is a run that this node does not list yet. A node that joined through a member without such a handler is listed
-        here as well. So register a handler on each member that is a seed.
+        A joiner is a node instance that this node does not list yet. A node admitted by another member is listed here without a
+        check, so register the handler on every seed.
         """
         _message.check_handler("on_join", fn)
         return self._subscribed("on_join", fn, joiners=True)
@@ -1395,14 +1422,18 @@ class Node(NodeBase):
     def open_stream(
         self, member: str, topic: str = "", *, compress: bool = False, timeout: Optional[Duration] = None
     ) -> ByteStream:
-        """Open a byte stream to a member, or to this node itself: a file to read and write, as long as both nodes run.
+        """Open a file-like byte stream to a member, which may be this node. It works as long as both nodes are running.
 
-        compress: data is sent as lz4 blocks, in both directions, if that makes it shorter.
-        timeout: how long each read and each write may wait. None: for ever. See `ByteStream.timeout`.
+        compress: compress data with LZ4 in both directions, where that makes it smaller.
+        timeout: the timeout of each read and write. None waits forever. See `ByteStream.timeout`.
 
-        The call returns at once. If the member has no handler for the stream, reading and writing raise `NoHandlerError`.
-        `NotFoundError`: no such member. `UnreachableError`: the member is dead or has left. `LimitError`: the option
-        `max_streams` or `max_member_streams` is reached.
+        The call returns immediately. If the member has no handler for the topic, reads and writes raise `NoHandlerError`.
+
+        Raises:
+
+        - `NotFoundError`: there is no such member.
+        - `UnreachableError`: the member is dead or has left.
+        - `LimitError`: the `max_streams` or `max_member_streams` limit is reached.
         """
         patience = seconds(timeout, "timeout")
         return ByteStream(self._native.open_stream(_convert.member_name(member, "member"), topic, compress), patience)
@@ -1416,19 +1447,16 @@ class Node(NodeBase):
     @overload
     def on_stream(self, what: None = None, *, topic: Optional[str] = None) -> Callable[[StreamHandler], Subscription]: ...
     def on_stream(self, what: Any = None, fn: Any = None, *, topic: Optional[str] = None) -> Any:
-        """Call ``fn(stream)`` for each `ByteStream` that a member opens under a topic, or under any topic (``"*"``).
-
-        Can be used as a decorator:
+        """Call ``fn(stream)`` for each incoming `ByteStream` on a topic, or on any topic (``"*"``). Also works as a decorator.
 
             @node.on_stream("copy")
             def keep(stream):
                 threading.Thread(target=store, args=(stream,)).start()
 
-        If several handlers match, the first one gets the stream. The handler owns the stream and may keep it. The stream closes
-        when nothing refers to it any more. If the handler raises, the other side gets the error (`ByteStream.fail`).
+        The first matching handler gets the stream and owns it. The stream closes when its last reference is dropped. If the
+        handler raises, the peer receives the error (see `ByteStream.fail`).
 
-        All handlers of a node share one thread. A handler that reads or writes for a long time delays the others, and should pass
-        the stream to another thread.
+        All of a node's handlers share one thread, so hand long transfers to another thread.
         """
         topic, handler = _message.topic_and_handler("on_stream", what, fn, topic)
         if handler is None:
@@ -1436,14 +1464,17 @@ class Node(NodeBase):
         return self._subscribed("on_stream", handler, streams=topic)
 
     def map(self, name: str) -> Map:
-        """The map with this name: a dict that all members share. See `Map`.
+        """Open the replicated map with this name. See `Map`.
 
-        The first call opens the map at this node, which then has a copy of it until the node is stopped or the map is closed. A
-        new copy is empty at first: `Map.settled` waits until it has what the other members have.
+        The first call creates a local replica, which lasts until the map is closed or the node stops. A new replica starts empty;
+        `Map.settled` waits until it has caught up.
 
-        `StateError`: the node does not run, or has a collection of another kind open under this name. `InvalidError`: the name
-        does not have 1 to 255 bytes, or has control characters. `UnsupportedError`: the node has `membership` = partial.
-        `LimitError`: 1024 collections are open.
+        Raises:
+
+        - `StateError`: the node is not running, or has a different kind of collection open under this name.
+        - `InvalidError`: the name is not 1 to 255 bytes long, or contains control characters.
+        - `UnsupportedError`: the node has ``membership="partial"``.
+        - `LimitError`: 1,024 collections are already open.
         """
         return Map(self._collection(_collections.MAP, name), self)
 
@@ -1452,10 +1483,12 @@ class Node(NodeBase):
     @overload
     def set(self, key: str, value: OptionValue) -> None: ...
     def set(self, key: str, value: Any = _MISSING) -> Optional[Set]:
-        """``set(name)``: the set with this name, which all members share. See `Set`; the errors are those of `map`.
+        """Open a replicated set, or change an option.
 
-        ``set(key, value)``: change an option. The value is that of the constructor. `StateError`: the option is not live
-        (`Option.live`).
+        ``set(name)`` opens the `Set` with this name. Errors are as for `map`.
+
+        ``set(key, value)`` changes an option, with the same values as the constructor. Raises `StateError` if the option cannot
+        change at runtime (see `Option.live`).
         """
         if value is _MISSING:
             return Set(self._collection(_collections.SET, key), self)
@@ -1463,15 +1496,15 @@ class Node(NodeBase):
         return None
 
     def counter(self, name: str) -> Counter:
-        """The counter, or counters, with this name, which all members share. See `Counter`; the errors are those of `map`."""
+        """Open the replicated counter with this name. See `Counter`. Errors are as for `map`."""
         return Counter(self._collection(_collections.COUNTER, name), self)
 
     def register(self, name: str) -> Register:
-        """The register with this name: one value that all members share. See `Register`; the errors are those of `map`."""
+        """Open the replicated register with this name. See `Register`. Errors are as for `map`."""
         return Register(self._collection(_collections.MAP, name), self)
 
     def flag(self, name: str) -> Flag:
-        """The flag with this name, which all members share. See `Flag`; the errors are those of `map`."""
+        """Open the replicated flag with this name. See `Flag`. Errors are as for `map`."""
         return Flag(self._collection(_collections.SET, name), self)
 
     def log(
@@ -1487,7 +1520,7 @@ class Node(NodeBase):
         rules: Optional[LogRules] = None,
         store: Optional[LogStore] = None,
     ) -> EventLog:
-        """The event log with this name: events that all members keep, and that each reader gets once and in order.
+        """Open the replicated event log with this name. See `EventLog`.
 
             orders = node.log("orders")
             orders.append(b"17", topic="paid")
@@ -1495,21 +1528,22 @@ class Node(NodeBase):
                 handle(event)
                 event.done()
 
-        See `EventLog`. The first call opens the log at this node, which then keeps its events until the node is stopped or the
-        log is closed. The errors are those of `map`, and `IoError`: the store cannot be opened.
+        The first call opens a local replica, which lasts until the log is closed or the node stops.
 
-        Which events stay, if not all: those of the last `keep_time`, or so many `keep_bytes` or `keep_events`, or the newest
-        `keep_of_topic` of each topic, or `keep_of_member` of each member. `one_order`: readers get all events in one order, which
-        is the same at all members that set this; it needs a majority of the members that vote. These arguments count when the log
-        is opened. Without any of them the node's options of these names hold; with any of them, none of those is inherited.
-        docs/guides/event-log.md has the limits of retention and of `one_order`.
+        keep_time, keep_bytes, keep_events: retention by age, size or number of events. Without retention, all events are kept.
+        keep_of_topic, keep_of_member: compaction: keep only this many of the newest events per topic, or per member.
+        one_order: deliver events in a total order, which is the same on all members that set it. This requires a quorum.
+        rules: access rules by topic prefix, which must be the same on all members. Each rule lists readers and then writers:
+            ``rules={"salary": ("hr-*,boss", "hr-*")}``. A trailing ``*`` matches names by prefix, and topics without a rule are
+            open to all. Events that this member may not read arrive without their data, and readers skip them. `EventLog.append`
+            raises `RefusedError` for a topic that this member may not write.
+        store: a custom `LogStore`, instead of memory or `data_dir`. Ignored if the log is already open.
 
-        rules: who may read and write which topics, the same at all members. Each topic stands for all that begin with it, and has
-            two lists of names: ``rules={"salary": ("hr-*,boss", "hr-*")}``. A name that ends with ``*`` stands for all that begin
-            like it. Topics without a rule are for all members. An event that this member may not read comes without its data, and
-            readers pass over it. `EventLog.append` raises `RefusedError` for a topic that this member may not write. docs/guides/event-log.md
-            says what rules do not protect from.
-        store: keeps the events, instead of memory or `data_dir`. See `LogStore`. If the log is open already, its store stays.
+        The ``keep_*`` and `one_order` arguments apply only when the log is opened. If you pass none of them, the node's options
+        of the same names apply; if you pass any, none is inherited. See docs/guides/event-log.md for the limits of retention,
+        total order and access rules.
+
+        Raises the errors of `map`, and `IoError` if the store cannot be opened.
         """
         keep = {
             "keep_time": keep_time,
@@ -1531,61 +1565,72 @@ class Node(NodeBase):
     @overload
     def map_of(self, name: str, kind: Literal["flag"]) -> MapOf[Flag]: ...
     def map_of(self, name: str, kind: str) -> MapOf[Any]:
-        """The map with this name whose values are collections: ``node.map_of("carts", "set")["ann"].add("apple")``. See `MapOf`.
+        """Open a map whose values are collections: ``node.map_of("carts", "set")["ann"].add("apple")``. See `MapOf`.
 
-        kind: ``"set"``, ``"counter"``, ``"map"``, ``"register"`` or ``"flag"``. The errors are those of `map`.
+        kind: ``"set"``, ``"counter"``, ``"map"``, ``"register"`` or ``"flag"``.
+
+        Errors are as for `map`.
         """
         return MapOf(self._collection(_mapof.number_of(kind), name), self, _mapof.INNER[kind])
 
     def text(self, name: str) -> Text:
-        """The text with this name, which all members edit together. See `Text`; the errors are those of `map`."""
+        """Open the collaboratively edited text with this name. See `Text`. Errors are as for `map`."""
         return Text(self._collection(_text.TEXT, name), self)
 
     def set_voters(self, *names: str, timeout: Optional[Duration] = 30.0) -> None:
-        """Change who votes about locks, elections and agreed keys: ``node.set_voters("a", "b", "d")``. Locks and keys stay.
+        """Reconfigure the voters, preserving locks and agreed keys: ``node.set_voters("a", "b", "d")``.
 
-        The call returns when the new voters have what the old ones know, and decide without them. Change the option `quorum` as
-        well: it counts if all members restart together.
+        The call returns once the new voters have caught up and decide without the old ones. Update the `quorum` option too,
+        because it applies after all members restart together.
 
-        `NotFoundError`: a new voter is no live member. `InvalidError`: not 1 to 9 different names. `StateError`: nobody votes
-        yet. Nothing has changed then. `NoQuorumError`, `TimeoutError`: it may be done later. `ChangedError`: the voters have lost
-        their majority meanwhile, and the change with it.
+        Nothing changes if the call raises:
+
+        - `NotFoundError`: a new voter is not a live member.
+        - `InvalidError`: `names` are not 1 to 9 distinct names.
+        - `StateError`: there are no voters yet.
+
+        After `NoQuorumError` or `TimeoutError`, the change may still take effect. `ChangedError` means that the voters lost their
+        majority meanwhile, and the change with it.
         """
         self._native.set_voters(list(names), False, seconds(timeout, "timeout")).wait_result()
 
     def reset_voters(self, *names: str, timeout: Optional[Duration] = 30.0) -> None:
-        """Begin anew with these voters, this node among them, because a majority of the old ones is lost for good.
+        """Force a new set of voters, including this node, after a majority of the old voters is permanently lost.
 
-        All locks are lost. Keys stay if one of the new voters has them, and `AgreedEntry.is_old` marks them.
+        All locks are lost. Agreed keys survive if one of the new voters has them, and are marked with `AgreedEntry.is_old`. This
+        also forms the first group of voters if the `quorum` option is empty.
 
-        Switch the old voters off first. If they are only cut off from this node, both groups grant locks until they meet, and
-        only fences help. This also begins the first group where the option `quorum` names nobody.
+        Shut the old voters down first. If they are merely partitioned from this node, the result is split brain: both groups
+        grant locks until they meet, and only fencing tokens protect you.
 
-        `StateError`: the voters have a majority, so use `set_voters`. `NotFoundError`, `InvalidError`: as there. Nothing has
-        changed then. `TimeoutError`: not all of them have agreed. They may do so within a minute.
+        Raises `StateError` if the voters still have a majority (use `set_voters`), and `NotFoundError` or `InvalidError` as
+        `set_voters` does; nothing changes in these cases. `TimeoutError` means that not all new voters have agreed. They may
+        still do so within a minute.
         """
         self._native.set_voters(list(names), True, seconds(timeout, "timeout")).wait_result()
 
     def lock(self, name: str, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0) -> Lock:
-        """The lock with this name, which one member of all holds at a time. See `Lock`.
+        """Return the distributed lock with this name. See `Lock`.
 
             with node.lock("nightly", timeout=5) as lock:
                 store.write(data, fence=lock.fence)
 
-        timeout: how long the ``with`` block waits for the lock before it raises `TimeoutError`. None: for ever. 0: it does not
-            wait for other holders.
-        permits: how many may hold the lock at a time. All members have to pass the same number.
-        priority: of those that wait, the highest gets the lock next, and among equals the one that came first.
+        timeout: how long ``with`` waits for the lock before raising `TimeoutError`. None waits forever. 0 does not wait for other
+            holders.
+        permits: the number of concurrent holders, which makes the lock a semaphore. All members must pass the same number.
+        priority: the waiter with the highest priority gets the lock next. Ties go to the earliest.
 
-        A majority of the members that the option `quorum` names decides. Members in other languages find the lock as the key ""
-        of the agreed keys of this name. `InvalidError`: the name does not have 1 to 255 bytes, or has control characters.
+        Granting the lock takes a majority of the voters named by the `quorum` option. In other languages, the lock is the key ""
+        of the agreed keys with the same name.
+
+        Raises `InvalidError` if the name is not 1 to 255 bytes long, or contains control characters.
         """
         return Lock(self, name, self._agreed_keys(name), timeout, permits, priority=priority)
 
     def only_one(
         self, name: str, *, timeout: Duration = 0
     ) -> Callable[[Callable[Concatenate[int, _P], T]], Callable[_P, Optional[T]]]:
-        """A decorator: of all members, only one runs the function at a time. It holds the lock of this name meanwhile.
+        """Decorate a function so that it runs under the lock `name`, on only one member at a time.
 
             @node.only_one("nightly")
             def report(fence):
@@ -1593,34 +1638,32 @@ class Node(NodeBase):
 
             report()
 
-        The function gets the fence as its first argument. The call returns what the function returns, or None if the lock was
-        not granted within `timeout`: another member holds it, or the voters started less than `quorum_lease` ago. In the second
-        case nobody may have run the function. Errors are those of `Lock`.
+        The function receives the fencing token as its first argument. The call returns the function's result, or None if the lock
+        was not granted within `timeout`: either another member holds it, or the voters started less than `quorum_lease` ago. In
+        the second case, possibly no member has run the function. Errors are as for `Lock`.
 
-        A member that calls later runs the function again. ``examples/python/run_once.py`` shows how to remember what is done.
+        This gives mutual exclusion, not run-once semantics: a member that calls later runs the function again.
+        ``examples/python/run_once.py`` shows how to record completion.
         """
         return lambda fn: _agreement.only_one(lambda: self.lock(name, timeout=timeout), fn)
 
     def election(
         self, name: str, *, priority: int = 0, tags: Tags = (), may_lead: Optional[Callable[[Member], bool]] = None
     ) -> Election:
-        """The election with this name: one of those that take part leads. See `Election`; the errors are those of `lock`.
+        """Return the leader election with this name. See `Election`. Errors are as for `lock`.
 
-            with node.election("writer", tags={"role": "db"}) as election:      # all members can say this
+            with node.election("writer", tags={"role": "db"}) as election:      # every member can run this
                 for state in election.watch(): ...
 
-        priority: when the lead is free, the candidate with the highest one gets it. One that leads already keeps the lead.
-        tags: this member is a candidate only while its metadata has all of these tags, as for `ring`.
-        may_lead: a function that gets this `Member`, and returns whether it is a candidate. It is called at the beginning of the
-            ``with`` block, and again after each change of the member's metadata.
+        priority: when there is no leader, the candidate with the highest priority wins. It does not preempt a current leader.
+        tags: this member is a candidate only while it has all of these tags, as in `ring`.
+        may_lead: a predicate on this `Member` that decides whether it is a candidate. It is called on entering the ``with``
+            block, and after each change to the member's metadata.
         """
         return Election(self, name, self._agreed_keys(name), priority=priority, tags=tags, may_lead=may_lead)
 
     def agreed(self, name: str) -> AgreedKeys:
-        """The agreed keys under this name: small values that a majority decides about. See `AgreedKeys`.
-
-        The errors are those of `lock`.
-        """
+        """Open the consensus-backed key-value store with this name. See `AgreedKeys`. Errors are as for `lock`."""
         return AgreedKeys(self, name, self._agreed_keys(name, keep=True))
 
     def __enter__(self: SelfNode) -> SelfNode:
@@ -1643,7 +1686,7 @@ class Node(NodeBase):
                 try:
                     self.leave(self._leave_timeout)
                 except BruitError as failed:
-                    # No other member knows, or not enough in time. The node stops all the same.
+                    # Too few members confirmed the leave in time. The node stops regardless.
                     _log.say(logging.INFO, "%s: %s", self.name, failed)
         finally:
             self._end(error)
@@ -1659,7 +1702,7 @@ class Node(NodeBase):
 
 
 def reach(packed: int) -> Reach:
-    """The result of the native `broadcast_wait`: how many are listed in its lower half, how many have it in its upper half."""
+    """Unpack the result of the native `broadcast_wait`: members listed in the low half, members reached in the high half."""
     return Reach(listed=packed & 0xFFFF_FFFF, reached=packed >> 32)
 
 
@@ -1685,12 +1728,12 @@ def not_in_time(node: NodeBase, want: Want, members: Members, timeout: object) -
     more = ", …" if len(members) > 20 else ""
     refusal = node._native.refusal()
     why = "" if refusal is None else f"; the cluster refuses this node: {refusal}"
-    return TimeoutError(f"wait_for: not {what} within {timeout!r}; seen: {seen}{more}{why}")
+    return TimeoutError(f"wait_for: timed out waiting for {what} (timeout={timeout!r}); members: {seen}{more}{why}")
 
 
 _running_lock = _threads.RLock()
 _running: weakref.WeakSet[NodeBase] = weakref.WeakSet()
-"""All running nodes, to stop them when the interpreter ends."""
+"""All running nodes, so that they can be stopped at interpreter exit."""
 
 
 @atexit.register

@@ -1,4 +1,4 @@
-"""The types of all options, from the library's table. ``BRUIT_UPDATE=1 pytest test_options.py`` renews it."""
+"""Option types, generated from the native table. Regenerate with ``BRUIT_UPDATE=1 pytest test_options.py``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from bruit._convert import Duration
 
 
 class Options(TypedDict, total=False):
-    """The options that `Node` takes as further keywords."""
+    """The options that `Node` accepts as extra keyword arguments."""
 
     active_view: Union[int, str]
     anti_entropy: Union[bool, str]
@@ -134,7 +134,7 @@ class Options(TypedDict, total=False):
 
 
 class AllOptions(Options, total=False):
-    """All options, with those that are named arguments of `Node`."""
+    """All options, including the named parameters of `Node`."""
 
     advertise: str
     bind: str

@@ -1,7 +1,7 @@
-"""Lets the processes of one machine find each other, without fixed ports: `SameMachine`.
+"""`SameMachine`: discovery among processes on one machine, without fixed ports.
 
-Each node has a file in a folder, with its address, and holds a lock on it (`flock`). The system releases the lock when the
-process ends, however it ends. So a file without a lock is an old one, and whoever finds it deletes it.
+Each node writes its address to a file in a shared directory and holds an `flock` on it. The kernel releases the lock however the
+process exits, so an unlocked file is stale, and the next process to find it deletes it.
 """
 
 from __future__ import annotations
@@ -12,39 +12,39 @@ import os
 import secrets
 from typing import Union
 
-# Only files with this ending are read and deleted.
+# Only files with this suffix are read or deleted.
 _ENDING = ".bruit-node"
 
 
 class SameMachine:
-    """Seeds for processes of one machine, such as the workers of a web server: ``seeds=bruit.SameMachine("/run/shop")``.
+    """A seed provider for processes on one machine, such as the workers of a web server.
 
         node = bruit.Node(bind="127.0.0.1:0", seeds=bruit.SameMachine("/run/shop"))
 
-    All nodes with the same folder find each other, whatever their ports are and whichever starts first.
+    All nodes that use the same directory find each other, whatever their ports and start order.
 
-    folder: is made if it does not exist, for this user only. Whoever can write there can name members to call.
-    others: further seeds, for members on other machines.
+    folder: the directory. If it does not exist, it is created for this user only. Anyone who can write to it can add seeds.
+    others: additional seeds, for members on other machines.
 
-    `OSError`: the folder cannot be made or written.
+    Raises `OSError` if the directory cannot be created or is not writable.
     """
 
     def __init__(self, folder: Union[str, os.PathLike[str]], *others: str) -> None:
         self._folder, self._others = os.fspath(folder), others
         os.makedirs(self._folder, mode=0o700, exist_ok=True)
         if not os.access(self._folder, os.R_OK | os.W_OK | os.X_OK):
-            raise PermissionError(f"SameMachine: this user cannot write to the folder {self._folder!r}")
+            raise PermissionError(f"SameMachine: directory {self._folder!r} is not writable by this user")
 
     def __repr__(self) -> str:
         return f"bruit.SameMachine({', '.join(map(repr, (self._folder, *self._others)))})"
 
     def __call__(self) -> list[str]:
-        """The addresses of all nodes that run, and the further seeds."""
+        """Return the addresses of all running nodes, followed by the additional seeds."""
         paths = (entry.path for entry in os.scandir(self._folder) if entry.name.endswith(_ENDING))
         return [*filter(None, map(_address, paths)), *self._others]
 
     def enter(self, address: str) -> Entry:
-        """Let the others find a node at this address, until the entry is closed or the process ends."""
+        """Publish a node's address until the returned entry is closed or the process exits."""
         while True:
             entry = Entry(os.path.join(self._folder, secrets.token_hex(8) + _ENDING), address)
             if entry.is_listed:
@@ -53,7 +53,7 @@ class SameMachine:
 
 
 class Entry:
-    """The file of one node, open as long as the node runs, because the lock belongs to the open file."""
+    """One node's address file. It stays open while the node runs, because the lock belongs to the open file."""
 
     def __init__(self, path: str, address: str) -> None:
         self._path = path
@@ -63,7 +63,7 @@ class Entry:
 
     @property
     def is_listed(self) -> bool:
-        """False if another process has taken the file for an old one: it was there for a moment before its lock."""
+        """False if another process deleted the file as stale, in the moment between its creation and its locking."""
         return os.fstat(self._descriptor).st_nlink > 0
 
     def close(self) -> None:
@@ -73,7 +73,7 @@ class Entry:
 
 
 def _address(path: str) -> str:
-    """The address in a file. If its node does not run any more: "", and the file is deleted."""
+    """Return the address in a file. If its node is no longer running, delete the file and return an empty string."""
     # Another process may delete it first, or it may belong to another user.
     with contextlib.suppress(FileNotFoundError, PermissionError), open(path) as file:
         try:

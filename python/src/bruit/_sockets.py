@@ -1,4 +1,4 @@
-"""Sockets that the program has opened, for a node that is to use them."""
+"""Adopts sockets that the application has already bound."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from bruit.errors import InvalidError
 
 GivenSocket = Union[socket.socket, int, None]
 Sockets = tuple[GivenSocket, GivenSocket]
-"""A bound UDP socket and a bound TCP socket, or their descriptors. None: the node opens it."""
+"""A bound UDP socket and a bound TCP socket, or their descriptors. The node opens any that is None."""
 
 
 class Adopted:
-    """Duplicates of the program's sockets, until the node has started. So the program may close its own at any time."""
+    """Holds duplicates of the application's sockets until the node starts, so that the originals can be closed at any time."""
 
     def __init__(self, given: Optional[Sockets]) -> None:
         self._held: list[int] = []
         self.descriptors: tuple[Optional[int], Optional[int]] = (None, None)
-        """What the native node gets."""
+        """The descriptors to pass to the native node."""
         if given is None:
             return
         if not isinstance(given, (tuple, list)) or len(given) != 2:
-            raise TypeError(f"sockets: expected a UDP and a TCP socket, (udp, tcp), not {given!r}; write None for one to open")
+            raise TypeError(f"sockets: expected a (udp, tcp) pair, not {given!r}; use None for one that the node should open")
         udp, tcp = given
         self.descriptors = (self._hold(udp, "UDP", socket.SOCK_DGRAM), self._hold(tcp, "TCP", socket.SOCK_STREAM))
 
@@ -46,7 +46,7 @@ class Adopted:
         return own
 
     def close(self) -> None:
-        """The node has duplicates of its own now. With these open, the port would stay bound after a stop."""
+        """Close the duplicates once the node has its own. Left open, they would keep the port bound after a stop."""
         while self._held:
             os.close(self._held.pop())
 

@@ -1,4 +1,4 @@
-"""The states of members and nodes. The enums are also strings, so that ``member.state == "alive"`` works."""
+"""Member and node states. The enums are also strings, so ``member.state == "alive"`` works."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ class MemberState(str, enum.Enum):
 
     ALIVE = "alive"
     SUSPECT = "suspect"
-    """The member does not answer, but can still refute the suspicion."""
+    """The member is not responding, but can still refute the suspicion."""
     DEAD = "dead"
     LEFT = "left"
     """The member left gracefully."""
@@ -35,7 +35,7 @@ class NodeState(str, enum.Enum):
         return self.value
 
 
-# In the order of their numbers in the C interface.
+# Indexed by state number in the C API.
 NODE_STATES = (
     NodeState.NEW,
     NodeState.RUNNING,

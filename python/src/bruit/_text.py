@@ -1,4 +1,4 @@
-"""Texts that members edit together."""
+"""Collaboratively edited text."""
 
 from __future__ import annotations
 
@@ -12,30 +12,30 @@ from bruit._convert import Duration
 from bruit.errors import InvalidError, NotFoundError
 
 TEXT = 6
-"""The number of the kind, in C as well."""
+"""The collection kind, numbered as in the C API."""
 
 Anchor = tuple[int, int, int]
-"""Names a place in a text. It is plain data, which can be stored and sent to other members."""
+"""A stable position in a text. It is plain data that you can store or send to other members."""
 
 
 @dataclass(frozen=True)
 class Edit:
-    """One change of a text: `deleted` characters after the first `at` ones were replaced by `inserted`."""
+    """A change to a text: `deleted` characters starting at index `at` were replaced by `inserted`."""
 
     at: int
     deleted: int
     inserted: str
 
     def apply(self, text: str) -> str:
-        """The text after this change, made from the text before it."""
+        """Return `text` with this edit applied."""
         return text[: self.at] + self.inserted + text[self.at + self.deleted :]
 
 
 class TextWatch(Watch[Any]):
-    """The changes of a text, for ``for`` and ``async for``: each `Edit`, in order.
+    """An iterator (``for`` or ``async for``) that yields each `Edit` of a text, in order.
 
-    The text as it is comes first, as one insertion. If a reader falls behind by thousands of edits, one edit deletes everything,
-    and the next one inserts the present text. So a reader that begins with "" and applies each edit always gets the same text.
+    The first edit inserts the current text. A reader that falls thousands of edits behind gets one edit that deletes everything,
+    then one that inserts the current text. Applying every edit to an empty string therefore always reproduces the text.
     """
 
     def _made(self, item: Any) -> Any:
@@ -51,13 +51,13 @@ def number(given: SupportsIndex, what: str) -> int:
 
 
 class TextBase(_native.Text, Shared[str, W]):
-    """The common part of `bruit.Text` and `bruit.aio.Text`."""
+    """The base class of `bruit.Text` and `bruit.aio.Text`."""
 
     def __str__(self) -> str:
         return self._read(0, len(self))
 
     def __getitem__(self, key: Union[int, slice]) -> str:
-        """One character, or a slice, as of a `str`."""
+        """Return a character or a slice, like a `str`."""
         if isinstance(key, slice) and key.step in (None, 1):
             start, end, _ = key.indices(len(self))
             return self._read(start, max(start, end))
@@ -67,56 +67,60 @@ class TextBase(_native.Text, Shared[str, W]):
         return isinstance(text, str) and text in str(self)
 
     def insert(self, at: SupportsIndex, text: str) -> W:
-        """Insert characters after the first `at` ones. Returns the write, to `wait` until other members have it.
+        """Insert `text` at index `at`, and return a `Write` that can `wait` for acknowledgements.
 
-        `InvalidError`: the text is shorter. `LimitError`: the option `collection_bytes` is reached. `StateError`: the node or the
-        text is closed. After these errors nothing has changed.
+        Nothing changes if the call raises:
+
+        - `InvalidError`: `at` is out of range.
+        - `LimitError`: the `collection_bytes` limit is reached.
+        - `StateError`: the node or the text is closed.
         """
         return self._wrote(self._insert_at(number(at, "at"), text))
 
     def delete(self, at: SupportsIndex, count: SupportsIndex = 1) -> W:
-        """Delete characters. What others insert between them at the same time stays. Returns the write.
+        """Delete `count` characters starting at index `at`, and return the `Write`.
 
-        The errors are those of `insert`.
+        Concurrent insertions within the range survive. Errors are as for `insert`.
         """
         return self._wrote(self._delete_at(number(at, "at"), number(count, "count")))
 
     def anchor(self, at: SupportsIndex) -> Anchor:
-        """Name the place after the first `at` characters, for example that of a cursor. `position` finds it again after edits."""
+        """Return a stable reference to index `at`, for example for a cursor. `position` resolves it after later edits."""
         return self._anchor(number(at, "at"))
 
     def position(self, anchor: Anchor) -> int:
-        """How many characters stand before a place now. `anchor` may come from another member.
+        """Return the current index of `anchor`, which may come from another member.
 
-        `NotFoundError`: what was written there has not arrived yet.
+        Raises `NotFoundError` if the edit that it refers to has not reached this node yet.
         """
         found = self._position(anchor)
         if found is None:
-            raise NotFoundError("what was written at this place has not arrived yet")
+            raise NotFoundError("the anchor refers to an edit that has not reached this node yet")
         return found
 
     def watch(self, *, position: Optional[int] = None, timeout: Optional[Duration] = None) -> TextWatch:
-        """Watch the text.
+        """Watch the text for edits.
 
             copy = ""
             for edit in notes.watch():
                 copy = edit.apply(copy)
 
-        position: the `Watch.position` of an earlier watch of this text: only tell later edits.
-        timeout: the iteration ends after this time without an edit. None: never.
+        position: the `Watch.position` of an earlier watch on this text. Only later edits are reported.
+        timeout: stop iterating after this long without an edit. None waits forever.
 
-        `LostError`: the edits since that position are not known any more. Watch without a position then, from an empty text on.
+        Raises `LostError` if the edits since `position` are no longer available. In that case start from an empty string, and
+        watch without a position.
         """
         return TextWatch(self._node, self, "", position, timeout)
 
 
 class Text(TextBase[Write], Waits[str]):
-    """A text that members edit together: ``notes = node.text("notes")``.
+    """A collaboratively edited text (a sequence CRDT): ``notes = node.text("notes")``.
 
         notes.insert(0, "hello")
         notes.delete(0, 1)
         print(notes, len(notes), notes[1:3])
 
-    All positions count characters, as those of a `str`. Members may edit at the same time, also while they cannot reach each
-    other. What they type at the same place stands one after the other, and is not mixed. A deletion deletes what its member saw.
+    Indexes count characters, as in a `str`. Members may edit concurrently, even during a partition. Concurrent insertions at the
+    same position do not interleave, and a deletion removes only the characters that its member has seen.
     """

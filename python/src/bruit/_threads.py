@@ -1,7 +1,7 @@
-"""Threads and locks of the operating system, also in a program that gevent or eventlet has patched.
+"""Real OS threads and locks, even under gevent or eventlet monkey-patching.
 
-These two can replace Python's threads and locks with greenlets, which all run on one thread. A call that waits in the library
-would then block the whole process. So this package takes its threads and locks from here.
+Those libraries can replace threads with greenlets that share one OS thread, where a blocking native call would stall the whole
+process. The rest of the package therefore gets its threads and locks from this module.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from bruit.errors import IoError
 
 
 def _unpatched() -> Any:
-    """Python's own `_thread`, even if its functions were replaced before this package was imported."""
+    """Return the original `_thread` module, even if it was patched before this package was imported."""
     if isinstance(_thread.start_new_thread, BuiltinFunctionType):
         return _thread
     patched = dict(vars(_thread))
@@ -41,9 +41,9 @@ current_id: Callable[[], int] = _own.get_ident
 
 
 class Thread:
-    """A daemon thread that runs `target`. `IoError`: the system has no thread left.
+    """A daemon thread that runs `target`. Raises `IoError` if no thread can be started.
 
-    `threading.enumerate` lists it, unless `threading` is patched.
+    It appears in `threading.enumerate` unless `threading` is patched.
     """
 
     def __init__(self, target: Callable[[], None], name: str) -> None:
@@ -76,11 +76,11 @@ class Thread:
         return self._id == current_id()
 
     def join(self, timeout: Optional[float]) -> bool:
-        """Wait until the thread has ended. Returns False if it did not end in time."""
+        """Wait for the thread to exit. Returns False on timeout."""
         if not self._running.acquire(timeout=-1 if timeout is None else timeout):
             return False
         self._running.release()
         if self._listed is not None and _thread.start_new_thread is _start:
-            # The thread only has to remove itself from the list of `threading`.
+            # Brief: the thread only has to unregister itself from `threading`.
             self._listed.join()
         return True

@@ -1,4 +1,4 @@
-"""bruit for asyncio. The names are those of `bruit`, and every method that waits is a coroutine.
+"""The asyncio API. It mirrors `bruit`, with a coroutine in place of every method that waits.
 
     async with bruit.aio.Node("a", bind="127.0.0.1:0", seeds=[...]) as node:
         print(await node.settled(timeout=10))
@@ -6,15 +6,14 @@
             ...
         print((await node.request("b", b"2+3", topic="sum")).data)
 
-No call blocks the event loop. Events, messages and answers reach the loop through one descriptor that it watches, without a
-thread in between. Other waits, such as `settled`, locks and agreed writes, each occupy a thread.
-`_iterators.py` has the streams that ``async for`` reads, and `_arrivals.py` watches the descriptor.
+No call blocks the event loop. Events, messages and replies reach the loop through one file descriptor, without a helper thread.
+Other waits, such as `settled`, locks and agreed writes, each occupy a thread.
 
-Cancelling is safe everywhere:
+Every call is safe to cancel:
 
-- A cancelled wait for an event or a message loses no event and no message.
-- A cancelled `request` is cancelled in the library as well.
-- A cancelled `join`, `leave` or `stop` continues in the background, as after its `TimeoutError`.
+- A cancelled wait for an event or a message loses no item.
+- A cancelled `request` also cancels the underlying request.
+- A cancelled `join`, `leave` or `stop` continues in the background, as it does after a `TimeoutError`.
 - A cancelled `start` stops the node.
 """
 
@@ -87,22 +86,22 @@ _MISSING: Any = object()
 
 
 class Node(NodeBase):
-    """One member of a cluster, for asyncio. Its arguments and methods are those of `bruit.Node`.
+    """A cluster member for asyncio, with the same arguments and methods as `bruit.Node`.
 
-    The ``async with`` block starts the node. At its end the node leaves, which takes at most `leave_timeout`, and then stops,
-    also after an exception or when its task is cancelled. After a `KeyboardInterrupt` it stops at once.
+    ``async with`` starts the node. On exit the node leaves the cluster, waiting up to `leave_timeout`, and then stops, even after
+    an exception or a cancellation. After a `KeyboardInterrupt` it stops immediately.
     """
 
     def _make(self) -> None:
         super()._make()
-        # Before the start, the native node may be replaced. The handlers and their streams stay.
+        # The native node may be rebuilt before the start. Handlers and their streams carry over.
         self._handlers: set[Subscription] = getattr(self, "_handlers", set())
 
     def _check_function(self, what: str, fn: Callable[..., object]) -> None:
-        """Coroutine functions run in the event loop of the node."""
+        """Accept coroutine functions too: they run in the node's event loop."""
 
     async def start(self) -> Node:
-        """As `bruit.Node.start`. If it is cancelled, the node is stopped."""
+        """See `bruit.Node.start`. Cancelling the call stops the node."""
         self._finding.loop = asyncio.get_running_loop()
         starting = self._starting()
         try:
@@ -118,40 +117,40 @@ class Node(NodeBase):
         return self
 
     async def join(self, addresses: Union[str, Iterable[str]], timeout: Optional[Duration] = None) -> int:
-        """As `bruit.Node.join`. If it is cancelled, it continues in the background."""
+        """See `bruit.Node.join`. A cancelled call continues in the background."""
         return await finished(self._native.join(_convert.addresses(addresses, "addresses"), seconds(timeout, "timeout")))
 
     async def settled(self, timeout: Optional[Duration] = None) -> Members:
-        """As `bruit.Node.settled`."""
+        """See `bruit.Node.settled`."""
         await finished(self._native.settled(seconds(timeout, "timeout")))
         return self.members()
 
     async def keys(self, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
-        """As `bruit.Node.keys`. If it is cancelled, it continues in the background."""
+        """See `bruit.Node.keys`. A cancelled call continues in the background."""
         pending, keys = _keys.ask(self._native, None, None, everywhere, timeout)
         await finished(pending)
         return _keys.answers(keys)
 
     async def install_key(self, key: Key, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
-        """As `bruit.Node.install_key`. If it is cancelled, it continues in the background."""
+        """See `bruit.Node.install_key`. A cancelled call continues in the background."""
         pending, keys = _keys.ask(self._native, "install", key, everywhere, timeout)
         await finished(pending)
         return _keys.answers(keys)
 
     async def use_key(self, key: Key, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
-        """As `bruit.Node.use_key`. If it is cancelled, it continues in the background."""
+        """See `bruit.Node.use_key`. A cancelled call continues in the background."""
         pending, keys = _keys.ask(self._native, "use", key, everywhere, timeout)
         await finished(pending)
         return _keys.answers(keys)
 
     async def remove_key(self, key: Key, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
-        """As `bruit.Node.remove_key`. If it is cancelled, it continues in the background."""
+        """See `bruit.Node.remove_key`. A cancelled call continues in the background."""
         pending, keys = _keys.ask(self._native, "remove", key, everywhere, timeout)
         await finished(pending)
         return _keys.answers(keys)
 
     async def leave(self, timeout: Optional[Duration] = 5.0) -> None:
-        """As `bruit.Node.leave`. If it is cancelled, it continues in the background."""
+        """See `bruit.Node.leave`. A cancelled call continues in the background."""
         patience = seconds(timeout, "timeout")
         self._declare_work_in_loop(blocks=patience != 0)
         await finished(self._native.leave(patience))
@@ -162,9 +161,9 @@ class Node(NodeBase):
             subscription._declare_work(self._native, blocks)
 
     async def stop(self, timeout: Optional[Duration] = 5.0) -> None:
-        """As `bruit.Node.stop`. Streams end, and a handler that still runs after the timeout is cancelled.
+        """See `bruit.Node.stop`. Streams end, and handlers that are still running after `timeout` are cancelled.
 
-        If this call is cancelled, it continues in the background.
+        A cancelled call continues in the background.
         """
         self._check_fork()
         loop = asyncio.get_running_loop()
@@ -188,7 +187,7 @@ class Node(NodeBase):
             raise unflushed
 
     async def wait_for(self, want: Want, timeout: Optional[Duration] = None) -> Members:
-        """As `bruit.Node.wait_for`."""
+        """See `bruit.Node.wait_for`."""
         loop = asyncio.get_running_loop()
         patience = seconds(timeout, "timeout")
         until = None if patience is None else loop.time() + patience
@@ -211,15 +210,15 @@ class Node(NodeBase):
     def on_event(
         self, fn: Optional[Handler] = None, *, kinds: Kinds = None, concurrency: int = 1
     ) -> Union[Subscription, Callable[[Handler], Subscription]]:
-        """Call ``fn(event)`` in this event loop for every event of these kinds. If it returns an awaitable, it is awaited.
+        """Call ``fn(event)`` in this event loop for each event of the given `kinds`, awaiting the result if it is awaitable.
 
-        concurrency: how many calls of this handler may run at a time. With 1, each call starts when the call before has ended.
+        concurrency: the maximum number of concurrent calls to this handler. With 1, calls run one after another.
 
-        Exceptions of the handler are logged, and never fatal. Before `start` you need no event loop to register a handler: it is
-        called in the loop in which the node starts, and gets all events.
+        Exceptions from the handler are logged and are never fatal. Before `start`, you can register a handler without an event
+        loop: it runs in the loop that starts the node, and receives every event.
 
-        A running node with a handler runs until it is stopped or its last handler is canceled, even if nothing refers to it any
-        more.
+        A handler keeps a running node alive, even without other references, until the node is stopped or its last handler is
+        canceled.
         """
         if fn is None:
             return lambda given: self.on_event(given, kinds=kinds, concurrency=concurrency)
@@ -259,9 +258,11 @@ class Node(NodeBase):
     async def group(
         self, tags: Tags = (), *, states: Optional[States] = None, joined: Any = None, left: Any = None, updated: Any = None
     ) -> Group[Any]:
-        """As `bruit.Node.group`, in this event loop. If a handler returns an awaitable, it is awaited before the next call.
+        """Like `bruit.Node.group`, but runs the handlers in this event loop.
 
-        pool = await node.group("role=db", joined=connect, left=Connection.close)
+            pool = await node.group("role=db", joined=connect, left=Connection.close)
+
+        If a handler returns an awaitable, it is awaited before the next call.
         """
         group: Group[Any] = Group(self, tags, states, joined, left, updated)
         await group._begin(lambda update: self._subscribed(Subscription(self, update, MemberNews(self, None), 1)))
@@ -274,9 +275,9 @@ class Node(NodeBase):
             asyncio.get_running_loop()
         except RuntimeError:
             if self._native.state == 0:
-                return subscription  # It begins in the loop in which the node starts.
+                return subscription  # Deferred to the loop that starts the node.
             subscription.cancel()
-            raise RuntimeError("a running bruit.aio.Node takes handlers in an event loop: call this in a coroutine") from None
+            raise RuntimeError("register handlers of a running bruit.aio.Node in an event loop, from a coroutine") from None
         try:
             subscription._begin()
         except BaseException:
@@ -294,7 +295,7 @@ class Node(NodeBase):
         receipt: bool = False,
         timeout: Optional[Duration] = None,
     ) -> Optional[int]:
-        """As `bruit.Node.send`. If it is cancelled while it waits for room, nothing was sent."""
+        """See `bruit.Node.send`. If the call is cancelled while it waits for queue space, nothing is sent."""
         _convert.member_name(to, "to")
         return await self._when_there_is_room(lambda: self._native.send(to, data, topic, reliable, receipt, 0.0), timeout)
 
@@ -333,9 +334,9 @@ class Node(NodeBase):
         exclude: Iterable[str] = (),
         timeout: Optional[Duration] = None,
     ) -> Union[int, Reach]:
-        """As `bruit.Node.broadcast`. If it is cancelled while it waits for room, nothing was sent.
+        """See `bruit.Node.broadcast`. If the call is cancelled while it waits for queue space, nothing is sent.
 
-        With `receipt` the message was sent, and only the waiting ends.
+        With `receipt`, the message has already been sent, and cancelling only ends the wait.
         """
         names = _convert.names(exclude, "exclude")
         if receipt:
@@ -346,7 +347,7 @@ class Node(NodeBase):
         )
 
     async def _when_there_is_room(self, now: Callable[[], T], timeout: Optional[Duration]) -> T:
-        """Call `now` until it raises no `BusyError`, or until the timeout."""
+        """Retry `now` until it stops raising `BusyError` or the timeout expires."""
         patience = _convert.patience(timeout)
         try:
             return now()
@@ -363,23 +364,23 @@ class Node(NodeBase):
                     left = None if until is None else max(0.0, until - loop.time())
                     if left == 0:
                         raise
-                # The event may be about another member, or the node may have stopped. The next try will show it.
+                # The event may concern another member, or the node may have stopped. The next attempt will tell.
                 await room.anext(left)
 
     async def ping(self, member: str, *, timeout: Optional[Duration] = 1.0) -> float:
-        """As `bruit.Node.ping`."""
+        """See `bruit.Node.ping`."""
         patience = seconds(timeout, "timeout")
         return await finished(self._native.ping(_convert.member_name(member, "member"), patience)) / 1e9
 
     async def sync(self, member: Optional[str] = None, *, timeout: Optional[Duration] = 10.0) -> Synced:
-        """As `bruit.Node.sync`."""
+        """See `bruit.Node.sync`."""
         name = None if member is None else _convert.member_name(member, "member")
         pending, synced = self._native.sync(name, seconds(timeout, "timeout"))
         await finished(pending)
         return _message.synced(synced)
 
     async def request(self, to: str, data: Data, *, topic: str = "", timeout: Optional[Duration] = 1.0) -> Reply:
-        """As `bruit.Node.request`. If it is cancelled, so is the request, but the member may act on it all the same."""
+        """See `bruit.Node.request`. Cancelling the call cancels the request, but the member may still act on it."""
         patience = seconds(timeout, "timeout")
         _convert.member_name(to, "to")
         loop = asyncio.get_running_loop()
@@ -419,18 +420,17 @@ class Node(NodeBase):
     def on_message(
         self, what: Any = None, fn: Any = None, *, topic: Optional[str] = None, history: bool = False, concurrency: int = 1
     ) -> Any:
-        """As `bruit.Node.on_message`, in this event loop. If the handler returns an awaitable, it is awaited.
+        """Like `bruit.Node.on_message`, but runs the handler in this event loop and awaits its result if it is awaitable.
 
             @node.on_message("report", concurrency=10)
             async def report(message):
                 return await database.fetch(message.data)
 
-        concurrency: how many calls of this handler may run at a time. By default it is one: the handler gets its messages in
-            order, and each call starts when the call before has ended. Ten requests that take 0.2 s each then take two seconds.
-            Different handlers do not wait for each other.
+        concurrency: the maximum number of concurrent calls to this handler. With the default of 1 it handles messages one at a
+            time, in order, so ten requests of 0.2 s each take two seconds. Different handlers do not wait for each other.
 
-        If a call raises, or if it awaits a task that is cancelled, only its own request fails. Before `start` you need no event
-        loop to register a handler, as for `on_event`.
+        If a call raises or awaits a cancelled task, only its own request fails. As with `on_event`, you can register a handler
+        before `start` without an event loop.
         """
         topic, handler = _message.topic_and_handler("on_message", what, fn, topic)
         if handler is None:
@@ -448,11 +448,11 @@ class Node(NodeBase):
         self, what: None = None, *, topic: Optional[str] = None, concurrency: int = 1
     ) -> Callable[[Validator], Subscription]: ...
     def on_validate(self, what: Any = None, fn: Any = None, *, topic: Optional[str] = None, concurrency: int = 1) -> Any:
-        """As `bruit.Node.on_validate`, in this event loop. If the handler returns an awaitable, it is awaited for the verdict.
+        """Like `bruit.Node.on_validate`, but runs the handler in this event loop and awaits its verdict if it is awaitable.
 
-        concurrency: how many broadcasts the handler may validate at a time.
+        concurrency: the maximum number of broadcasts that the handler validates concurrently.
 
-        A call that is cancelled accepts its broadcast, whether `Subscription.cancel` or the handler itself cancels it.
+        A cancelled call accepts its broadcast, whether `Subscription.cancel` or the handler itself cancelled it.
         """
         topic, handler = _message.topic_and_handler("on_validate", what, fn, topic)
         if handler is None:
@@ -460,9 +460,9 @@ class Node(NodeBase):
         return self._subscribed(_ValidationSubscription(self, handler, _BroadcastsToValidate(self, topic), concurrency))
 
     def on_join(self, fn: JoinHandler) -> Subscription:
-        """As `bruit.Node.on_join`, in this event loop. If the handler returns an awaitable, it is awaited for the decision.
+        """Like `bruit.Node.on_join`, but runs the handler in this event loop and awaits its decision if it is awaitable.
 
-        The handler is called for one joiner at a time.
+        The handler decides on one joiner at a time.
         """
         _message.check_handler("on_join", fn)
         return self._subscribed(_JoinSubscription(self, fn, _Joiners(self), 1))
@@ -470,7 +470,7 @@ class Node(NodeBase):
     async def open_stream(
         self, member: str, topic: str = "", *, compress: bool = False, timeout: Optional[Duration] = None
     ) -> ByteStream:
-        """As `bruit.Node.open_stream`. The stream is read and written with ``await``."""
+        """See `bruit.Node.open_stream`. Returns a `bruit.aio.ByteStream`."""
         patience = seconds(timeout, "timeout")
         return ByteStream(self._native.open_stream(_convert.member_name(member, "member"), topic, compress), patience)
 
@@ -483,31 +483,27 @@ class Node(NodeBase):
     @overload
     def on_stream(self, what: None = None, *, topic: Optional[str] = None) -> Callable[[StreamHandler], Subscription]: ...
     def on_stream(self, what: Any = None, fn: Any = None, *, topic: Optional[str] = None) -> Any:
-        """Call ``fn(stream)`` in this event loop for each `ByteStream` that a member opens under a topic.
-
-        The topic ``"*"`` stands for all topics.
+        """Call ``fn(stream)`` in this event loop for each incoming `ByteStream` on a topic, or on any topic (``"*"``).
 
             @node.on_stream("echo")
             async def echo(stream):
                 async for line in stream:
                     await stream.write(line)
 
-        Each call is a task of its own, as in asyncio's servers, so that calls do not wait for each other. The handler owns the
-        stream. The stream closes when nothing refers to it any more. If the handler raises, the other side gets the error
-        (`ByteStream.fail`).
+        As in an asyncio server, each call runs in its own task. The handler owns the stream, which closes when its last reference
+        is dropped. If the handler raises, the peer receives the error (see `ByteStream.fail`).
 
-        `Subscription.cancel` does not end calls that are running. `Node.stop` waits for them, and cancels those that still run
-        after its timeout.
+        `Subscription.cancel` does not cancel running calls. `Node.stop` waits for them, and cancels any that outlast its timeout.
         """
         topic, handler = _message.topic_and_handler("on_stream", what, fn, topic)
         if handler is None:
             return lambda given: self.on_stream(given, topic=topic)
         return self._subscribed(_StreamSubscription(self, handler, _OpenedStreams(self, topic), None))
 
-    # Opening a collection waits for nobody, so these are no coroutines.
+    # Opening a collection does not wait for other members, so these are plain methods.
 
     def map(self, name: str) -> Map:
-        """As `bruit.Node.map`."""
+        """See `bruit.Node.map`."""
         return Map(self._collection(_collections.MAP, name), self)
 
     @overload
@@ -515,22 +511,22 @@ class Node(NodeBase):
     @overload
     def set(self, key: str, value: OptionValue) -> None: ...
     def set(self, key: str, value: Any = _MISSING) -> Optional[Set]:
-        """As `bruit.Node.set`: ``set(name)`` is a set, and ``set(key, value)`` changes an option."""
+        """See `bruit.Node.set`: ``set(name)`` opens a replicated set, and ``set(key, value)`` changes an option."""
         if value is _MISSING:
             return Set(self._collection(_collections.SET, key), self)
         self._set_option(key, value)
         return None
 
     def counter(self, name: str) -> Counter:
-        """As `bruit.Node.counter`."""
+        """See `bruit.Node.counter`."""
         return Counter(self._collection(_collections.COUNTER, name), self)
 
     def register(self, name: str) -> Register:
-        """As `bruit.Node.register`."""
+        """See `bruit.Node.register`."""
         return Register(self._collection(_collections.MAP, name), self)
 
     def flag(self, name: str) -> Flag:
-        """As `bruit.Node.flag`."""
+        """See `bruit.Node.flag`."""
         return Flag(self._collection(_collections.SET, name), self)
 
     def log(
@@ -546,7 +542,7 @@ class Node(NodeBase):
         rules: Optional[LogRules] = None,
         store: Optional[LogStore] = None,
     ) -> EventLog:
-        """As `bruit.Node.log`."""
+        """See `bruit.Node.log`."""
         keep = {
             "keep_time": keep_time,
             "keep_bytes": keep_bytes,
@@ -567,43 +563,43 @@ class Node(NodeBase):
     @overload
     def map_of(self, name: str, kind: Literal["flag"]) -> MapOf[Flag]: ...
     def map_of(self, name: str, kind: str) -> MapOf[Any]:
-        """As `bruit.Node.map_of`."""
+        """See `bruit.Node.map_of`."""
         return MapOf(self._collection(_mapof.number_of(kind), name), self, _aiomapof.INNER[kind])
 
     def text(self, name: str) -> Text:
-        """As `bruit.Node.text`."""
+        """See `bruit.Node.text`."""
         return Text(self._collection(_text.TEXT, name), self)
 
     async def set_voters(self, *names: str, timeout: Optional[Duration] = 30.0) -> None:
-        """As `bruit.Node.set_voters`. If it is cancelled, it may be done all the same."""
+        """See `bruit.Node.set_voters`. A cancelled call may still take effect."""
         await finished(self._native.set_voters(list(names), False, seconds(timeout, "timeout")))
 
     async def reset_voters(self, *names: str, timeout: Optional[Duration] = 30.0) -> None:
-        """As `bruit.Node.reset_voters`. If it is cancelled, it may be done all the same."""
+        """See `bruit.Node.reset_voters`. A cancelled call may still take effect."""
         await finished(self._native.set_voters(list(names), True, seconds(timeout, "timeout")))
 
     def lock(self, name: str, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0) -> Lock:
-        """As `bruit.Node.lock`: ``async with node.lock("nightly", timeout=5) as lock``."""
+        """See `bruit.Node.lock`: ``async with node.lock("nightly", timeout=5) as lock``."""
         return Lock(self, name, self._agreed_keys(name), timeout, permits, priority=priority)
 
     def only_one(
         self, name: str, *, timeout: Duration = 0
     ) -> Callable[[Callable[Concatenate[int, _P], Awaitable[T]]], Callable[_P, Awaitable[Optional[T]]]]:
-        """As `bruit.Node.only_one`, for coroutines."""
+        """Like `bruit.Node.only_one`, for coroutine functions."""
         return lambda fn: _aioagreement.only_one(lambda: self.lock(name, timeout=timeout), fn)
 
     def election(
         self, name: str, *, priority: int = 0, tags: Tags = (), may_lead: Optional[Callable[[Member], bool]] = None
     ) -> Election:
-        """As `bruit.Node.election`. `may_lead` is no coroutine, and is called in this event loop."""
+        """See `bruit.Node.election`. `may_lead` must be a plain function, and is called in this event loop."""
         return Election(self, name, self._agreed_keys(name), priority=priority, tags=tags, may_lead=may_lead)
 
     def agreed(self, name: str) -> AgreedKeys:
-        """As `bruit.Node.agreed`."""
+        """See `bruit.Node.agreed`."""
         return AgreedKeys(self, name, self._agreed_keys(name, keep=True))
 
     async def _finish(self, timeout: Optional[float]) -> None:
-        """Wait until the handlers have handled the messages that have arrived by now, so that requests get their answers."""
+        """Wait until the handlers have processed the messages queued so far, so that pending requests get their replies."""
         if timeout == 0:
             return
         here, loop = asyncio.current_task(), asyncio.get_running_loop()
@@ -660,18 +656,18 @@ class Node(NodeBase):
 
 
 class Subscription:
-    """The registration of a handler: a task in the event loop that reads a stream and calls the handler.
+    """A registered handler: a task in the event loop that reads a stream and calls the handler.
 
-    Calling the subscription calls the handler.
+    Calling the subscription calls the handler, so a decorated function remains callable.
     """
 
-    # Whether a result of None has a meaning.
+    # Whether a result of None is meaningful.
     _IS_DECISION = False
 
     def __init__(self, node: Node, fn: Handler, stream: Stream[Any], concurrency: Optional[int]) -> None:
         if concurrency is not None and (not isinstance(concurrency, int) or concurrency < 1):
             stream.close()
-            raise InvalidError(f"concurrency = {concurrency!r}: expected how many calls may run at a time, 1 or more")
+            raise InvalidError(f"concurrency = {concurrency!r}: expected the number of concurrent calls, 1 or more")
         self._others = node._handlers
         self._fn = fn
         self._stream = stream
@@ -696,15 +692,15 @@ class Subscription:
         return not self._is_over
 
     def cancel(self) -> None:
-        """End the subscription. A call of the handler that is running is cancelled, unless it is the call that cancels."""
+        """Unregister the handler and cancel its running calls, except the one that is calling `cancel`."""
         self._fail_the_rest()
         self._stream.close()
         self._give_up()
 
     def _begin(self) -> None:
-        """Start the task, in the event loop in which the handler is to be called."""
+        """Start the task in the current event loop, where the handler will run."""
         if self._task is None and not self._is_over:
-            # Raises if there is no event loop or no descriptor left. Then nothing is registered.
+            # Raises without registering anything if there is no event loop or no free file descriptor.
             loop = asyncio.get_running_loop()
             self._stream._attend(loop)
             self._task = loop.create_task(self._run())
@@ -713,14 +709,14 @@ class Subscription:
         return self._calls if self._task is None else {self._task, *self._calls}
 
     def _others_tasks(self) -> set[asyncio.Task[None]]:
-        """All tasks except the current one. If that is a call, also without the reader, which ends after its calls."""
+        """Return all tasks but the current one. From within a call, also omit the reader, which outlives its calls."""
         if self._task is None:
             return set()
         this = asyncio.current_task()
         return self._tasks() - ({this, self._task} if this in self._calls else {this})
 
     def _give_up(self) -> None:
-        """Cancel the calls that are running, except the current one."""
+        """Cancel all running calls except the current one."""
         self._is_over = self._gave_up = True
         for task in self._others_tasks():
             task.cancel()
@@ -728,15 +724,15 @@ class Subscription:
             self._others.discard(self)
 
     def _has_messages(self, loop: asyncio.AbstractEventLoop) -> bool:
-        """Does this subscription handle messages, in this event loop?"""
+        """Return True if this subscription handles messages in `loop`."""
         return isinstance(self._stream, MessageStream) and self._task is not None and self._task.get_loop() is loop
 
     def _declare_work(self, native: _native.Node, blocks: bool) -> None:
-        """As `Callbacks.declare_work`, for the calls that run in this event loop."""
+        """Like `Callbacks.declare_work`, for the calls that run in this event loop."""
         loop, here = asyncio.get_running_loop(), asyncio.current_task()
         if self._task is None or self._task.get_loop() is not loop:
             return
-        # For each call: what ends with it, and its task.
+        # For each call: a future that completes with it, and its task.
         running: list[tuple[asyncio.Future[None], object]] = [(call, call) for call in self._calls]
         if self._is_calling:
             self._waiters.append(ended := loop.create_future())
@@ -747,11 +743,11 @@ class Subscription:
                 work.abandon_claims()
 
     async def _finish(self) -> None:
-        """Wait until the handler has handled what has arrived by now."""
+        """Wait until the handler has processed the items queued so far."""
         queue = self._stream._queue
         enough = self._begun + queue.waiting
         while self._begun < enough and queue.waiting and not self._is_over:
-            # The next call starts when one has ended, or the reader is just about to start it.
+            # Either a running call has to end first, or the reader is about to start the next one.
             await (self._one_ends() if self._calls or self._is_calling else asyncio.sleep(0))
         begun = set(self._calls)
         while begun & self._calls or self._is_calling and self._begun <= enough:
@@ -771,26 +767,26 @@ class Subscription:
                         self._is_calling = False
                         self._one_ended()
                 else:
-                    # In a task of its own, so that a cancelled call does not end this task.
+                    # Use a separate task, so that cancelling the call does not end the reader.
                     call = asyncio.get_running_loop().create_task(self._call(what, outcome))
                     self._calls.add(call)
                     call.add_done_callback(self._one_ended)
                     del call
-                # Otherwise this item would stay alive until the next one arrives, and a request would wait for its answer.
+                # Drop the item now: an unanswered request fails only when its last reference is gone.
                 del what, outcome
                 while self._concurrency is not None and len(self._calls) >= self._concurrency:
                     await self._one_ends()
             while self._calls:
                 await self._one_ends()
         finally:
-            # In every case, so that no requester waits for a handler that gets no more messages.
+            # Always, so that no requester waits for a handler that has stopped reading.
             self._is_over = True
             self._fail_the_rest()
             self._stream.close()
             self._others.discard(self)
 
     async def _one_ends(self) -> None:
-        """Wait until a call of the handler has ended."""
+        """Wait until one call of the handler ends."""
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters.append(waiter)
         await waiter
@@ -802,19 +798,19 @@ class Subscription:
             resolve(self._waiters.pop(), None)
 
     def _fail_the_rest(self) -> None:
-        """Tell the requesters of all requests that still wait in the stream that there is no handler any more."""
+        """Fail all queued requests with `NoHandlerError`."""
         if isinstance(self._stream, MessageStream):
             while (message := self._stream._queue.try_next()) is not None:
                 _message.fail_without_handler(cast(Message, message))
 
     def _handler(self) -> Handler:
-        """The function that gets the items."""
+        """Return the function that receives the items."""
         return self._fn
 
     def _begin_calls(self, what: Any) -> tuple[Any, Optional[Awaitable[object]]]:
-        """Call the handler for this item and those that wait, until it returns an awaitable. Return the item and the awaitable.
+        """Call the handler for `what` and for queued items until it returns an awaitable. Return that item and the awaitable.
 
-        This loop runs for each message, so it calls nothing but the reader and the handler.
+        This is the hot path, so it calls nothing but the reader and the handler.
         """
         read, handler, is_decision = self._stream._reader(), self._handler(), self._IS_DECISION
         while what is not None:
@@ -828,7 +824,7 @@ class Subscription:
             except (KeyboardInterrupt, SystemExit):
                 raise
             except BaseException as error:
-                # `CancelledError` as well: the handler may ask for the result of a cancelled task.
+                # Includes `CancelledError`: the handler may ask for the result of a cancelled task.
                 self._failed(what, error)
             what = read()
         return None, None
@@ -866,12 +862,12 @@ _HAS_TASK_CANCELLING = sys.version_info >= (3, 11)
 
 
 def _is_cancelled(task: Any) -> bool:
-    """Was the task itself cancelled, and not only the awaitable that it waits for? Python 3.9 and 3.10 cannot tell."""
+    """Return True if the task itself was cancelled, not just what it awaits. Python 3.9 and 3.10 cannot tell."""
     return _HAS_TASK_CANCELLING and task.cancelling() > 0
 
 
 class _BroadcastsToValidate(Stream[Message]):
-    """The broadcasts of other members under a topic, before this node passes them on."""
+    """Other members' broadcasts on a topic, before this node forwards them."""
 
     def __init__(self, node: NodeBase, topic: str) -> None:
         self._topic = topic
@@ -885,7 +881,7 @@ class _BroadcastsToValidate(Stream[Message]):
 
 
 class _ValidationSubscription(Subscription):
-    """The handler validates broadcasts: it returns a verdict."""
+    """A subscription whose handler returns a verdict on each broadcast."""
 
     _IS_DECISION = True
 
@@ -908,7 +904,7 @@ class _ValidationSubscription(Subscription):
 
 
 class _Joiners(Stream[_native.Joiner]):
-    """The nodes that want to join through this node."""
+    """The nodes that ask to join through this node."""
 
     def __init__(self, node: NodeBase) -> None:
         super().__init__(node, None)
@@ -923,7 +919,7 @@ class _Joiners(Stream[_native.Joiner]):
 
 
 class _JoinSubscription(Subscription):
-    """The handler decides about joiners."""
+    """A subscription whose handler accepts or refuses joiners."""
 
     _IS_DECISION = True
 
@@ -940,7 +936,7 @@ class _JoinSubscription(Subscription):
 
 
 class _OpenedStreams(Stream[ByteStream]):
-    """The streams that members open under a topic."""
+    """Incoming byte streams on a topic."""
 
     def __init__(self, node: NodeBase, topic: str) -> None:
         self._topic = topic
@@ -954,10 +950,10 @@ class _OpenedStreams(Stream[ByteStream]):
 
 
 class _StreamSubscription(Subscription):
-    """The handler gets byte streams. Its calls do not wait for each other, and `cancel` does not end them."""
+    """A subscription to byte streams. Its calls run concurrently, and `cancel` does not end them."""
 
     def cancel(self) -> None:
-        """Take no more streams. Calls that are running continue."""
+        """Stop accepting streams. Running calls continue."""
         self._is_over = True
         self._stream.close()
         if self._task is None:

@@ -1,11 +1,9 @@
-"""The exceptions of bruit: one class for each error code of the library, all derived from `BruitError`.
+"""Exceptions: one class per error code, all derived from `BruitError`.
 
-Each class is also the matching built-in exception, so that ``except TimeoutError`` and ``except OSError`` catch it. `code`
-is the number of the same error in the C interface; `BruitError.codes()` lists all of them. `errno` is the error number of
-the operating system, if there is one.
+Each class also derives from the matching built-in exception, so ``except TimeoutError`` and ``except OSError`` work. `code` is
+the error code in the C API, and `errno` is the operating system's error number, if any.
 
-Unless the documentation of a call says otherwise, nothing has changed after an exception. After a `TimeoutError` the work may
-go on.
+Unless a call documents otherwise, it has changed nothing when it raises. After a `TimeoutError` the operation may still complete.
 """
 
 from __future__ import annotations
@@ -48,20 +46,21 @@ __all__ = [
 
 
 class BruitError(Exception):
-    """The base class of all exceptions of bruit. `str()` gives the text: what was wrong, and what was expected."""
+    """The base class of bruit's errors. `str()` returns a message that says what was wrong and what was expected."""
 
     code: ClassVar[int] = 0
-    """The number of this error in the C interface. It is negative and never reused. 0 for the base class."""
+    """The error code in the C API. Codes are negative and never reused. 0 for the base class."""
 
     name: ClassVar[str] = ""
-    """The name of this error in the C interface: ``"E_TIMEOUT"``."""
+    """The error's name in the C API, such as ``"E_TIMEOUT"``."""
 
     is_remote: ClassVar[bool] = False
-    """Whether the other member's application caused this error: its handler failed or did not reply, or it has none. False if a
-    handler failed with a code that this node uses as well, such as that of `NotFoundError`."""
+    """True if the remote application caused the error: its handler failed, did not reply, or does not exist. False if the handler
+    failed with a code that can also arise locally, such as that of `NotFoundError`.
+    """
 
     errno: Optional[int]
-    """The error number of the operating system (`errno.EADDRINUSE`, …), or None."""
+    """The operating system's error number, such as `errno.EADDRINUSE`, or None."""
 
     _default_errno: ClassVar[Optional[int]] = None
 
@@ -78,7 +77,7 @@ class BruitError(Exception):
 
     @staticmethod
     def codes() -> dict[int, type[BruitError]]:
-        """The exception class of each error code."""
+        """Return the exception class for each error code."""
         return dict(_BY_CODE)
 
 
@@ -97,34 +96,34 @@ class HandleError(BruitError, RuntimeError):
 
 
 class StateError(BruitError, RuntimeError):
-    """The call is not possible in this state: before `start`, after `stop`, or for an option that needs a restart."""
+    """The call is invalid in the current state, such as before `start`, after `stop`, or for an option that needs a restart."""
 
     code = -3
     name = "E_STATE"
 
 
 class DeadlockError(BruitError, RuntimeError):
-    """The call was made in a callback of the same node, where it would wait for itself."""
+    """The call would deadlock, because it was made from a callback of the same node."""
 
     code = -4
     name = "E_DEADLOCK"
 
 
 class ForkedError(BruitError, RuntimeError):
-    """The node was started by another process. A forked child cannot use it, but can make a node of its own."""
+    """The node was started before a fork. The child cannot use it, but can create its own node."""
 
     code = -5
     name = "E_FORKED"
 
 
 class TimeoutError(BruitError, builtins.TimeoutError):  # noqa: A001
-    """The call did not finish in time. The work may go on, or may be done already."""
+    """The call timed out. The operation may still complete, or may have completed already."""
 
     code = -6
     name = "E_TIMEOUT"
     _default_errno = _errno.ETIMEDOUT
     characters_written: int
-    """After a write to a byte stream: how many bytes were written in time. `BlockingIOError` has the same attribute."""
+    """After a write to a byte stream, the number of bytes written before the timeout, as in `BlockingIOError`."""
 
 
 class BufferError(BruitError, builtins.BufferError):  # noqa: A001
@@ -135,14 +134,14 @@ class BufferError(BruitError, builtins.BufferError):  # noqa: A001
 
 
 class TooBigError(BruitError, ValueError):
-    """The data is larger than the limit."""
+    """The data exceeds a size limit."""
 
     code = -8
     name = "E_TOO_BIG"
 
 
 class NotFoundError(BruitError, LookupError):
-    """There is no such member, option, key or other object."""
+    """The member, option, key or other object does not exist."""
 
     code = -9
     name = "E_NOT_FOUND"
@@ -156,7 +155,7 @@ class AddressError(BruitError, OSError, ValueError):
 
 
 class IoError(BruitError, OSError):
-    """The operating system refused a call. `errno` says why (`EADDRINUSE`, `EACCES`, …)."""
+    """A system call failed. `errno` gives the cause, such as `EADDRINUSE` or `EACCES`."""
 
     code = -11
     name = "E_IO"
@@ -171,7 +170,7 @@ class AuthError(BruitError, PermissionError):
 
 
 class BusyError(BruitError, BlockingIOError):
-    """There is no room, or another thread is in the same call. Try again."""
+    """A queue is full, or another thread is in the same call. Try again later."""
 
     code = -13
     name = "E_BUSY"
@@ -179,8 +178,11 @@ class BusyError(BruitError, BlockingIOError):
 
 
 class RefusedError(BruitError, ConnectionRefusedError):
-    """The cluster refused this node. The text says why: for example its name is in use, its version is not accepted, or a
-    handler of `Node.on_join` refused it."""
+    """The cluster refused this node.
+
+    The message gives the reason: for example, its name is in use, its version is not accepted, or a `Node.on_join` handler
+    refused it.
+    """
 
     code = -14
     name = "E_REFUSED"
@@ -188,35 +190,35 @@ class RefusedError(BruitError, ConnectionRefusedError):
 
 
 class NoQuorumError(BruitError, RuntimeError):
-    """Too few members can be reached."""
+    """Too few members are reachable to form a quorum."""
 
     code = -15
     name = "E_NO_QUORUM"
 
 
 class CorruptError(BruitError, OSError):
-    """Stored data is damaged."""
+    """Stored data is corrupt."""
 
     code = -16
     name = "E_CORRUPT"
 
 
 class FailedError(BruitError, RuntimeError):
-    """The node has failed, and every call raises this. Make a new node."""
+    """The node has failed, and every call raises this error. Create a new node."""
 
     code = -17
     name = "E_FAILED"
 
 
 class PanicError(BruitError, RuntimeError):
-    """There is a bug in bruit, and the node is unusable."""
+    """bruit hit an internal bug, and the node is unusable."""
 
     code = -18
     name = "E_PANIC"
 
 
 class NoHandlerError(BruitError, LookupError):
-    """The other member has no handler for the topic."""
+    """The remote member has no handler for the topic."""
 
     code = -19
     name = "E_NO_HANDLER"
@@ -239,7 +241,7 @@ class CanceledError(BruitError, RuntimeError):
 
 
 class RemoteError(BruitError, RuntimeError):
-    """The handler at the other member failed."""
+    """The remote member's handler failed."""
 
     code = -22
     name = "E_REMOTE"
@@ -247,7 +249,7 @@ class RemoteError(BruitError, RuntimeError):
 
 
 class NoReplyError(BruitError, RuntimeError):
-    """The handler at the other member did not reply."""
+    """The remote member's handler did not reply."""
 
     code = -23
     name = "E_NO_REPLY"
@@ -255,41 +257,41 @@ class NoReplyError(BruitError, RuntimeError):
 
 
 class LimitError(BruitError, RuntimeError):
-    """A configured limit is reached."""
+    """A configured limit was reached."""
 
     code = -24
     name = "E_LIMIT"
 
 
 class UnsupportedError(BruitError, NotImplementedError):
-    """This version of bruit, or the version of the other member, does not support the call."""
+    """This version of bruit, or the remote member's version, does not support the call."""
 
     code = -25
     name = "E_UNSUPPORTED"
 
 
 class ChangedError(BruitError, RuntimeError):
-    """The value has changed and is not what the caller expected."""
+    """A conditional operation failed, because the value has changed."""
 
     code = -26
     name = "E_CHANGED"
 
 
 class LostError(BruitError, LookupError):
-    """No member keeps the data any more. Or a lock or a leadership is lost: another member may have it."""
+    """No member retains the data any more, or a lock or leadership was lost and another member may now hold it."""
 
     code = -27
     name = "E_LOST"
     missing: int
-    """From a `LogReader`: how many events are missing after its last one. -1: the number is unknown."""
+    """From a `LogReader`, the number of events missing after the last one read, or -1 if unknown."""
     position: int
-    """From a `LogReader`: the position after those events."""
+    """From a `LogReader`, the position after the missing events."""
 
 
 class Refuse(Exception):
-    """Raise this in a handler of `Node.on_join` to refuse the joiner: ``raise bruit.Refuse("staging only")``.
+    """Raise this in a `Node.on_join` handler to refuse the joiner: ``raise bruit.Refuse("staging only")``.
 
-    The joiner gets the reason with its `RefusedError`.
+    The joiner receives the reason in its `RefusedError`.
     """
 
     def __init__(self, reason: str = "") -> None:
@@ -303,5 +305,5 @@ _BY_CODE: dict[int, type[BruitError]] = {
 
 
 def from_code(code: int, text: str, errno: int = 0) -> BruitError:
-    """The exception for an error code of the library. A code that this version does not know becomes a `BruitError`."""
+    """Build the exception for a native error code. An unknown code becomes a plain `BruitError`."""
     return _BY_CODE.get(code, BruitError)(text, errno or None)

@@ -1,8 +1,7 @@
-"""The events of a node, as small immutable objects.
+"""Membership and node events.
 
-Every event is a frozen dataclass: you can take it apart with ``match``, compare it with ``==``, and pickle it. `view` is the
-version of the member table that first contains the event. A snapshot with the same or a higher `Members.view` already shows
-it.
+Every event is a frozen dataclass that you can destructure with ``match``, compare and pickle. `view` is the first version of the
+membership list that reflects the event, so any snapshot with an equal or higher `Members.view` includes it.
 
     match event:
         case MemberJoined(member):
@@ -29,7 +28,7 @@ else:
     from typing import TypeVar as _TypeVar
 
     def TypeVar(name, *, default, **given):
-        """`typing.TypeVar` without the default: it takes one only since Python 3.13."""
+        """`typing.TypeVar` without `default`, which it accepts only from Python 3.13."""
         return _TypeVar(name, **given)
 
 __all__ = [
@@ -58,7 +57,7 @@ __all__ = [
 
 
 class Changed(enum.IntFlag):
-    """How a member differs from what it was before the event."""
+    """The attributes of a member that an event changed."""
 
     NOTHING = 0
     STATE = 1
@@ -71,16 +70,16 @@ class Changed(enum.IntFlag):
 class Event:
     """The base class of all events.
 
-    In a `kinds=` argument it stands for all events. `MemberEvent` stands for all events about a member.
+    In a `kinds` argument, `Event` selects all events and `MemberEvent` selects all events about members.
     """
 
     kind: ClassVar[str] = ""
-    """The event's name in the C interface: ``"JOIN"``. Empty for `Event` and `MemberEvent` themselves."""
+    """The event's name in the C API, such as ``"JOIN"``. Empty for `Event` and `MemberEvent` themselves."""
 
     view: int
 
     def to_json(self) -> str:
-        """The event as JSON, for log files and other programs: ``{"kind":"DEAD","member":{"name":"b",…},…}``."""
+        """Serialize the event as JSON: ``{"kind":"DEAD","member":{"name":"b",…},…}``."""
         fields = {"kind": self.kind, **vars(self)}
         if isinstance(self, MemberEvent):
             fields["changed"] = [bit.name for bit in Changed if bit & self.changed]
@@ -93,12 +92,12 @@ def _fields_of(member: Member) -> Any:
 
 @dataclass(frozen=True)
 class MemberEvent(Event):
-    """The base class of events about another member. None of them is about the node itself."""
+    """The base class of events about other members. A node never reports them about itself."""
 
     member: Member
-    """The member as it is now."""
+    """The member after the event."""
     before: Optional[Member] = None
-    """The member as it was, or None if it was not listed."""
+    """The member before the event, or None if it was not listed."""
     changed: Changed = Changed.NOTHING
     """How `member` differs from `before`."""
     view: int = 0
@@ -106,7 +105,7 @@ class MemberEvent(Event):
 
     @property
     def changed_keys(self) -> list[str]:
-        """The keys of the member's metadata that are new, have another value, or are deleted."""
+        """The metadata keys that were added, changed or deleted."""
         if self.before is None or Changed.META not in self.changed:
             return []
         before, now = self.before.meta, self.member.meta
@@ -115,7 +114,7 @@ class MemberEvent(Event):
 
 @dataclass(frozen=True)
 class MemberJoined(MemberEvent):
-    """A new name is in the list of members, and the member is alive."""
+    """A member with a previously unlisted name joined, and is alive."""
 
     kind = "JOIN"
     __match_args__ = ("member", "before", "changed", "view")
@@ -131,7 +130,7 @@ class MemberUpdated(MemberEvent):
 
 @dataclass(frozen=True)
 class MemberSuspect(MemberEvent):
-    """A member does not answer. It is suspected until it refutes the suspicion or is considered dead."""
+    """A member stopped responding. It is suspect until it refutes the suspicion or is declared dead."""
 
     kind = "SUSPECT"
     __match_args__ = ("member", "before", "changed", "view")
@@ -139,9 +138,9 @@ class MemberSuspect(MemberEvent):
 
 @dataclass(frozen=True)
 class MemberRecovered(MemberEvent):
-    """A member refuted a suspicion, or is back.
+    """A member is alive again.
 
-    It comes back after it was considered dead, or as a new run with a higher epoch (`restarted`).
+    It refuted a suspicion, returned after being declared dead, or restarted with a higher epoch (see `restarted`).
     """
 
     kind = "ALIVE"
@@ -149,13 +148,13 @@ class MemberRecovered(MemberEvent):
 
     @property
     def restarted(self) -> bool:
-        """True if a new run of the same name has replaced the earlier one."""
+        """True if a new instance with the same name replaced the previous one."""
         return Changed.EPOCH in self.changed
 
 
 @dataclass(frozen=True)
 class MemberDead(MemberEvent):
-    """A suspected member did not refute the suspicion in time, and is considered dead."""
+    """A suspect member did not refute the suspicion in time, and was declared dead."""
 
     kind = "DEAD"
     __match_args__ = ("member", "before", "changed", "view")
@@ -171,7 +170,7 @@ class MemberLeft(MemberEvent):
 
 @dataclass(frozen=True)
 class MemberForgotten(MemberEvent):
-    """A member that was dead or had left is no longer listed (options `forget_dead`, `forget_left`)."""
+    """A dead or departed member was removed from the membership list (see `forget_dead` and `forget_left`)."""
 
     kind = "FORGOTTEN"
     __match_args__ = ("member", "before", "changed", "view")
@@ -179,11 +178,11 @@ class MemberForgotten(MemberEvent):
 
 @dataclass(frozen=True)
 class NameConflict(Event):
-    """Another run with a higher epoch has this node's name. This node no longer announces itself."""
+    """Another instance with a higher epoch uses this node's name. This node has stopped announcing itself."""
 
     kind = "CONFLICT"
     member: Optional[Member] = None
-    """The other run, if it is known."""
+    """The other instance, if known."""
     text: str = ""
     view: int = 0
     __match_args__ = ("member", "text", "view")
@@ -191,9 +190,9 @@ class NameConflict(Event):
 
 @dataclass(frozen=True)
 class Settled(Event):
-    """The first view is complete.
+    """The initial membership view is complete.
 
-    This node has applied the member table of a seed, or every seed has failed once, and no new member appeared for three gossip
+    This node has applied a seed's membership list or every seed has failed once, and no new member has appeared for three gossip
     intervals.
     """
 
@@ -204,7 +203,7 @@ class Settled(Event):
 
 @dataclass(frozen=True)
 class JoinDone(Event):
-    """A join ended. `answered` is how many contacts accepted this node."""
+    """A join finished. `answered` is the number of contacts that accepted this node."""
 
     kind = "JOINED"
     answered: int = 0
@@ -216,7 +215,7 @@ class JoinDone(Event):
 
 @dataclass(frozen=True)
 class LeaveDone(Event):
-    """This node has left. `told` is true if enough other members know that, and false if the time for telling them is over."""
+    """This node has left. `told` is true if enough members confirmed the leave, and false if it timed out."""
 
     kind = "LEAVE_DONE"
     told: bool = True
@@ -226,9 +225,9 @@ class LeaveDone(Event):
 
 @dataclass(frozen=True)
 class EventsLost(Event):
-    """The reader was too slow, and this node dropped `count` events or best-effort messages.
+    """The reader fell behind, and this node dropped `count` events or best-effort messages.
 
-    `Node.members` shows the current state.
+    Resynchronize from `Node.members`.
     """
 
     kind = "OVERFLOW"
@@ -239,7 +238,7 @@ class EventsLost(Event):
 
 @dataclass(frozen=True)
 class Warned(Event):
-    """Something is wrong around this node, for example UDP is blocked. `text` says what."""
+    """This node detected a problem in its environment, such as blocked UDP. `text` describes it."""
 
     kind = "WARNING"
     text: str = ""
@@ -249,7 +248,7 @@ class Warned(Event):
 
 @dataclass(frozen=True)
 class BroadcastsLost(Event):
-    """A second name of `Gap`, with the same fields, for programs that import it. Nodes report a `Gap`."""
+    """A compatibility name with the same fields as `Gap`. Nodes always report `Gap`."""
 
     kind = "GAP"
     member: Optional[Member] = None
@@ -261,7 +260,7 @@ class BroadcastsLost(Event):
 
 @dataclass(frozen=True)
 class NodeFailed(Event):
-    """The node has failed because of a bug in bruit. Calls that need the node raise `FailedError`. `text` says why it failed."""
+    """The node failed because of a bug in bruit, which `text` describes. Calls that need the node raise `FailedError`."""
 
     kind = "FATAL"
     text: str = ""
@@ -271,10 +270,10 @@ class NodeFailed(Event):
 
 @dataclass(frozen=True)
 class Receipt(Event):
-    """Tells whether the application of `member` has a message. `id` is the number that `Node.send(..., receipt=True)` returned.
+    """Reports whether the application at `member` received a message. `id` is what `Node.send(..., receipt=True)` returned.
 
-    If `arrived` is false, nothing confirms that the application has it. Either the member is dead or has left, and may have the
-    message all the same, or it has no handler for the topic.
+    If `arrived` is false, delivery is unconfirmed. Either the member has no handler for the topic, or it died or left, in which
+    case it may still have received the message.
     """
 
     kind = "RECEIPT"
@@ -287,7 +286,7 @@ class Receipt(Event):
 
 @dataclass(frozen=True)
 class Gap(Event):
-    """This node missed `count` broadcasts of `member`, and no member keeps them any more. `first` is the number of the first."""
+    """This node missed `count` broadcasts from `member`, starting at number `first`, and no member retains them."""
 
     kind = "GAP"
     member: Optional[Member] = None
@@ -299,7 +298,7 @@ class Gap(Event):
 
 @dataclass(frozen=True)
 class Writable(Event):
-    """After a `BusyError`, there is room for messages to `member` again. If `member` is this node: room for broadcasts."""
+    """After a `BusyError`, the send queue to `member` has space again. If `member` is this node, so does the broadcast queue."""
 
     kind = "WRITABLE"
     member: Optional[Member] = None
@@ -312,10 +311,10 @@ CLASSES: dict[str, type[Event]] = {cls.kind: cls for cls in Event.__subclasses__
 CLASSES.update(MEMBER_EVENTS)
 
 Kinds = Union[type[Event], Iterable[type[Event]], None]
-"""Which events: one class, several classes, or None for all events. A base class stands for all classes that derive from it."""
+"""An event filter: one class, several classes, or None for all events. A base class selects all its subclasses."""
 
 E = TypeVar("E", bound=Event, default=Event)
-"""The type of the events that a stream yields: the classes in its `kinds`, or any event."""
+"""The event type that a stream yields: the classes in its `kinds`, or any event."""
 
 # (kind, changed, view, member, before, id, count, status, text), as the native queue returns them.
 Raw = tuple[str, int, int, "Optional[Member]", "Optional[Member]", int, int, int, str]
@@ -346,14 +345,14 @@ def from_raw(raw: Raw) -> Event:
     elif kind == "FATAL":
         made = NodeFailed(text, view)
     else:
-        # WARNING, and kinds of a later core that this table does not know yet. They must not end a stream.
+        # WARNING, and kinds from a newer core that are unknown here. They must not end the stream.
         made = Warned(text or kind, view)
     event: Event = made
     return event
 
 
 def mask(kinds: Kinds, bits: dict[str, int]) -> int:
-    """The subscription mask for `kinds`. `bits` is the native table of the kinds' names and bits."""
+    """Return the subscription mask for `kinds`. `bits` maps each native kind name to its bit."""
     if kinds is None:
         return sum(bits.values())
     if isinstance(kinds, str) or not isinstance(kinds, (type, Iterable)):

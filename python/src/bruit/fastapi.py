@@ -1,4 +1,4 @@
-"""bruit in a FastAPI or Starlette application: each worker is a member.
+"""FastAPI and Starlette integration: each worker process runs one node.
 
     import bruit.fastapi
     from fastapi import FastAPI
@@ -10,7 +10,7 @@
     async def names(node: bruit.fastapi.Node):
         return [member.name for member in node.members()]
 
-In Starlette it is the same, and `node(request)` returns the node. Only Starlette has to be installed.
+The module requires only Starlette. Without FastAPI, call `node(request)` to get the node.
 """
 
 from __future__ import annotations
@@ -32,13 +32,15 @@ __all__ = ["lifespan", "node", "pages", "running"]
 
 @contextlib.asynccontextmanager
 async def running(app: Starlette, **options: Any) -> AsyncIterator[aio.Node]:
-    """Run a node while the application runs, inside a lifespan of your own. The options are those of `bruit.aio.Node`.
+    """Run a node inside your own lifespan function. `options` are passed to `bruit.aio.Node`.
 
-    @contextlib.asynccontextmanager
-    async def lifespan(app):
-        async with bruit.fastapi.running(app, bind="127.0.0.1:0") as node:
-            app.state.flags = await node.map("flags").settled()
-            yield
+    Example:
+
+        @contextlib.asynccontextmanager
+        async def lifespan(app):
+            async with bruit.fastapi.running(app, bind="127.0.0.1:0") as node:
+                app.state.flags = await node.map("flags").settled()
+                yield
     """
     async with aio.Node(**options) as started:
         app.state.bruit = started
@@ -46,9 +48,9 @@ async def running(app: Starlette, **options: Any) -> AsyncIterator[aio.Node]:
 
 
 def lifespan(**options: Any) -> Callable[[Starlette], contextlib.AbstractAsyncContextManager[None]]:
-    """The lifespan of an application that starts and stops a node. The options are those of `bruit.aio.Node`.
+    """Return a lifespan that starts and stops a node with the application. `options` are passed to `bruit.aio.Node`.
 
-    Each worker process runs it, and makes a node of its own. So the node needs a free port, ``bind="127.0.0.1:0"``, and no name.
+    Each worker process creates its own node, so bind to a free port (``bind="127.0.0.1:0"``) and do not set a name.
     """
 
     @contextlib.asynccontextmanager
@@ -60,14 +62,14 @@ def lifespan(**options: Any) -> Callable[[Starlette], contextlib.AbstractAsyncCo
 
 
 def node(connection: HTTPConnection) -> aio.Node:
-    """The node of the application that handles this request or WebSocket. FastAPI: ``Depends(bruit.fastapi.node)``.
+    """Return the node of the application that handles this request or WebSocket: ``Depends(bruit.fastapi.node)``.
 
-    `StateError`: the application has none.
+    Raises `StateError` if the application has no node.
     """
-    # An application that is mounted in another one has a state of its own, but no lifespan.
+    # A mounted sub-application has its own state, but its lifespan does not run.
     found: Optional[aio.Node] = getattr(connection.app.state, "bruit", None)
     if found is None:
-        raise StateError("this application has no node, or has not started: give it the lifespan of bruit.fastapi")
+        raise StateError("this application has no node, or has not started; pass lifespan=bruit.fastapi.lifespan(...)")
     return found
 
 
@@ -91,16 +93,16 @@ async def _healthz(request: Request) -> Response:
 
 
 pages = Router([Route("/members", _members), Route("/healthz", _healthz), Route("/metrics", _metrics)])
-"""What docs/operations/monitoring.md describes, on the port of the application: ``app.mount("/cluster", bruit.fastapi.pages)``.
+"""Membership, health and metrics endpoints on the application's port: ``app.mount("/cluster", bruit.fastapi.pages)``.
 
-Everybody who reaches these pages can read the names, addresses and metadata of all members.
+Anyone who can reach them can read the names, addresses and metadata of all members. See docs/operations/monitoring.md.
 """
 
 try:
     from fastapi import Depends
 except ImportError:
-    pass  # Starlette alone
+    pass  # Only Starlette is installed.
 else:
     Node = Annotated[aio.Node, Depends(node)]
-    """The type of a parameter that gets the node: ``async def names(node: bruit.fastapi.Node)``."""
+    """A parameter annotation that injects the node: ``async def names(node: bruit.fastapi.Node)``."""
     __all__ += ["Node"]

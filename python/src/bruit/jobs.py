@@ -1,4 +1,4 @@
-"""Periodic jobs without a scheduler: all members know a job, and one of them runs it each time.
+"""Distributed periodic jobs without a scheduler: every member registers a job, and one of them runs it each interval.
 
     from bruit.jobs import every
 
@@ -8,13 +8,13 @@
         def report():
             ...
 
-With the option `quorum` a lock decides who runs the job, and a majority remembers that it is done. If the process that runs it
-dies, another one begins it again. A job that raises an exception is logged, and its next time comes. A run is skipped if no
-member has the job when it is due. `leave` keeps the lock until a running job has ended. If it runs out of time,
-or the node is stopped, other members get the lock after `quorum_lease`.
+With the `quorum` option, a lock selects the runner and the voters record each completed run. If the runner dies, another member
+starts the run again. If the job raises, the exception is logged and the job runs again at its next interval. A run is skipped if
+no member has the job registered when it is due. `leave` keeps the lock until a running job returns; if the leave times out or the
+node is stopped, other members get the lock after `quorum_lease`.
 
-Without voters the ring of members decides (`Node.ring`). That needs no names of members, so it suits the workers of a web server.
-But while members come or go, and in a partition, a job may run twice, or be left out once.
+Without voters, consistent hashing (`Node.ring`) selects the runner. That needs no fixed member names, so it suits web server
+workers, but a run may be duplicated or skipped during membership changes and partitions.
 """
 
 from __future__ import annotations
@@ -39,34 +39,35 @@ __all__ = ["every"]
 
 F = TypeVar("F", bound=Callable[[], object])
 
-# The agreed keys of all jobs: the lock of a job, and the number of the last period in which it ran.
+# The agreed keys that hold each job's lock and the number of its last completed interval.
 _KEYS = "bruit.jobs"
 
-# How many seconds pass before a member asks the voters again that it could not reach. Chosen by feel.
+# Seconds to wait before retrying unreachable voters. An arbitrary choice.
 _RETRY = 5.0
 
 
 def every(
     node: NodeBase, interval: Duration, *, at: Duration = 0, name: Optional[str] = None, tags: Tags = ()
 ) -> Callable[[F], F]:
-    """A decorator: one of all members runs the function in each interval, until the node leaves or stops.
+    """Decorate a function so that one member runs it each interval, until the node leaves or stops.
 
-    node: a running `bruit.Node` or `bruit.aio.Node`. The function runs on a thread of its own. With a `bruit.aio.Node` it may
-        also be a coroutine function, which runs in the event loop of the node.
-    interval: counts from 1970 in UTC, at all members alike: ``"1h"`` is each full hour, ``"1d"`` each midnight.
-    at: so much later: ``every(node, "1h", at="5m")`` is five minutes past each hour.
-    name: the name of the job at all members. None: the module and the name of the function. Jobs created in a loop need
-        distinct names: with voters, only one job of each name runs.
-    tags: which members have the job, as for `Node.ring`. Without voters one of these runs it, so leave this out only if all
-        members have the job.
+    node: a running `bruit.Node` or `bruit.aio.Node`. The function runs on its own thread. With a `bruit.aio.Node` it may also be
+        a coroutine function, which runs in the node's event loop.
+    interval: aligned to the Unix epoch on all members: ``"1h"`` runs on the hour, and ``"1d"`` at midnight UTC.
+    at: an offset into the interval: ``every(node, "1h", at="5m")`` runs at five past each hour.
+    name: the job's cluster-wide name, by default the function's module and name. Jobs created in a loop need distinct names,
+        because with voters only one job of each name runs.
+    tags: selects the members that have the job, as in `Node.ring`. Without voters the runner is one of these, so omit it only if
+        every member has the job.
 
-    `StateError`: the node does not run. `UnsupportedError`: there are no voters, and the node has `membership` = partial.
+    Raises `StateError` if the node is not running, or `UnsupportedError` if there are no voters and the node has
+    ``membership="partial"``.
     """
     seconds, offset = _convert.seconds(interval, "interval"), _convert.seconds(at, "at")
     if not seconds or offset is None or offset >= seconds:
-        raise InvalidError(f"every: expected an interval above 0 and a shorter `at`, not {interval!r} and {at!r}")
+        raise InvalidError(f"every: expected a positive interval and an `at` shorter than it, not {interval!r} and {at!r}")
     if node.state is not NodeState.RUNNING:
-        raise StateError("every: the node does not run; call this after its start")
+        raise StateError("every: the node is not running; start it first")
 
     def begin(fn: F) -> F:
         node._check_function("every", fn)
@@ -86,30 +87,30 @@ class _Job:
         self._interval, self._offset = interval, offset
 
     def run(self) -> None:
-        """The thread of the job: waits for the next interval, and runs the job if it is this member's turn."""
+        """The job's thread: wait for each interval, and run the job if it is this member's turn."""
         done = self._number()
         with self._node.events(kinds=LeaveDone, buffer=1) as end:
             while not end.ended and self._node.state is NodeState.RUNNING:
                 number = self._number()
                 if number > done and self._run_once(number):
                     done = number
-                # The clock may be set meanwhile, so look again after a minute.
+                # Wake at least once a minute, in case the wall clock is adjusted.
                 left = (done + 1) * self._interval + self._offset - time.time()
                 end.next(min(left, 60.0) if left > 0 else _RETRY)
 
     def _number(self) -> int:
-        """The number of the present interval, the same at all members."""
+        """Return the number of the current interval, which is the same on all members."""
         return int((time.time() - self._offset) // self._interval)
 
     def _run_once(self, number: int) -> bool:
-        """Run the job, unless another member does. False: ask again, because too few voters can be reached."""
+        """Run the job unless another member does. Returns False to retry, when too few voters are reachable."""
         try:
             if self._node.voters:
                 self._run_under_lock(number)
             elif self.is_my_turn_by_ring():
                 self._call()
         except (CanceledError, StateError):
-            pass  # The node ends.
+            pass  # The node is shutting down.
         except BruitError as error:
             _log.say(logging.WARNING, "job %s: %s", self._name, error)
             return isinstance(error, LostError)
@@ -117,7 +118,7 @@ class _Job:
 
     def _run_under_lock(self, number: int) -> None:
         keys = AgreedKeys(self._node, _KEYS, self._node._agreed_keys(_KEYS, keep=True))
-        # This waits while another member runs the job.
+        # Blocks while another member runs the job.
         with contextlib.ExitStack() as work, keys.lock(self._name) as lock:
             jobs, thread = self._node._jobs, _threads.current_id()
             jobs[thread] = self._node._native.begin_work()
@@ -140,7 +141,7 @@ class _Job:
             _log.say(logging.ERROR, "job %s failed", self._name, error=error)
 
     def _await(self, outcome: Awaitable[object]) -> None:
-        """Run a coroutine in the node's event loop. `stop` cancels it, and the job lasts until it has cleaned up."""
+        """Run a coroutine in the node's event loop. If `stop` cancels it, wait until it has cleaned up."""
         finding, idle = self._node._finding, threading.Event()
         idle.set()
 
@@ -154,6 +155,6 @@ class _Job:
         try:
             finding.result(run())
         finally:
-            # An event loop that has ended gives no notice, and will not resume the coroutine.
+            # Poll, because a stopped event loop gives no notice and will never resume the coroutine.
             while finding.loop is not None and finding.loop.is_running() and not idle.wait(_RETRY):
                 pass

@@ -1,4 +1,4 @@
-"""Typed events, and state that is computed from the events of a log.
+"""Event sourcing: typed events, and projections that fold a log into state.
 
     @dataclass
     class Paid:
@@ -16,7 +16,7 @@
     totals = Projection(orders.log, dict, add, path="totals.json")
     print(totals.catch_up().state)
 
-Both work with `bruit.EventLog` and with `bruit.aio.EventLog`.
+Both classes work with `bruit.EventLog` and `bruit.aio.EventLog`.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ S = TypeVar("S")
 
 
 class Appendable(Protocol[A]):
-    """A log to which `TypedLog` appends: ``append`` returns an `Appended`, or a coroutine."""
+    """A log that `TypedLog` can append to. ``append`` returns an `Appended` or a coroutine."""
 
     def append(self, data: Data, topic: str = "") -> A: ...
 
 
 class TypedLog(Generic[A]):
-    """A log whose events are objects: ``orders = TypedLog(node.log("orders"), Paid, Sent)``.
+    """An event log of typed objects: ``orders = TypedLog(node.log("orders"), Paid, Sent)``.
 
         orders.append(Paid("17", 20)).wait("majority")
         for event in orders.log.follow("billing"):
@@ -53,30 +53,31 @@ class TypedLog(Generic[A]):
                 case Paid(order, amount): ...
             event.done()
 
-    An event's topic is the name of its class, and its data is JSON: ``{"version": 1, "value": {"order": "17", "amount": 20}}``.
-    So a reader can ask for one class by its topic, and programs in other languages can read and write the events.
+    An event's topic is its class name, and its data is JSON: ``{"version": 1, "value": {"order": "17", "amount": 20}}``. Readers
+    can therefore filter classes by topic, and programs in other languages can read and write the events.
     """
 
     def __init__(self, log: Appendable[A], *classes: type, codec: Codec = JSON) -> None:
         self.log: Any = log
-        """The log itself, to read it."""
+        """The underlying log, for reading."""
         self.types = Types(*classes, codec=codec)
-        """The classes."""
+        """The registered classes."""
         self.add = self.types.add
 
     def append(self, value: object) -> A:
-        """Append an object. Returns what the `append` of the log returns; for a log of `bruit.aio` that is to be awaited.
+        """Append an object and return the result of the log's `append`. Await it for a `bruit.aio` log.
 
-        `InvalidError`: its class was not added.
+        Raises `InvalidError` if the object's class is not registered.
         """
         name, data = self.types.encode(value)
         log: Appendable[A] = self.log
         return log.append(data, name)
 
     def value(self, event: LogEvent) -> Any:
-        """The object of an event. None: there is no class of this name here, or only an earlier version of it.
+        """Decode an event into its object.
 
-        So a member with an older program reads on. `CorruptError`: the event should be such an object, and is not.
+        Returns None if the class is not registered, or only in an older version, so that a member running older code can keep
+        reading. Raises `CorruptError` if the data is invalid for its class.
         """
         try:
             return self.types.decode(event.topic, event.data)
@@ -85,26 +86,26 @@ class TypedLog(Generic[A]):
 
 
 class Projection(Generic[S]):
-    """State that is computed from the events of a log, each of which counts exactly once.
+    """State computed from the events of a log, with each event applied exactly once.
 
         def count(counts, event):
             counts[event.topic] = counts.get(event.topic, 0) + 1
 
         counts = Projection(orders, dict, count, path="counts.json")
-        counts.catch_up()                           # apply the events that are there
-        orders.on_event(counts.take, position=counts.position)     # and then those to come
+        counts.catch_up()                                       # apply the existing events
+        orders.on_event(counts.take, position=counts.position)  # then each new one
 
-    log: the log.
-    start: makes the state without events.
-    apply: ``apply(state, event)`` changes the state, or returns a new one.
-    path: a file for snapshots. If there is one, the projection goes on from it.
-    every: a snapshot is written after this many events, and by `save`.
-    version: of `start` and `apply`. A snapshot of another version is not used: the state is computed anew.
+    log: the log to read.
+    start: returns the initial state.
+    apply: ``apply(state, event)`` mutates the state or returns a new one.
+    path: the snapshot file. If it exists, the projection resumes from it.
+    every: write a snapshot after this many events. `save` also writes one.
+    version: the version of `start` and `apply`. A snapshot with a different version is ignored, and the state is recomputed.
 
-    A snapshot has the state together with the events that are in it, and replaces the one before as a whole. So after a crash no
-    event counts twice and none is left out. A snapshot also fits another member's copy of the log.
+    A snapshot records the state together with the events that it covers, and replaces the previous snapshot atomically, so a
+    crash neither repeats nor skips an event. A snapshot also works with another member's replica of the log.
 
-    The state must be what JSON can have, unless `dump` and `load` turn it into that and back.
+    The state must be JSON-serializable, unless you pass `dump` and `load` to convert it.
     """
 
     def __init__(
@@ -135,27 +136,27 @@ class Projection(Generic[S]):
                 self.restore(file.read())
 
     state: S
-    """What the events so far have made of the state."""
+    """The state after the events applied so far."""
     position: Optional[int]
-    """Where `EventLog.follow` goes on."""
+    """The position from which to resume `EventLog.follow`."""
     missing: int
-    """How many events were never applied, because no member kept them any more. With `one_order`, internal records count too."""
+    """The number of events never applied because no member retained them. With `one_order`, internal records count too."""
 
     def rebuild(self) -> None:
-        """Forget the state. `catch_up` computes it again, from the events that are kept."""
+        """Reset the state. The next `catch_up` recomputes it from the retained events."""
         self.state = self._start()
         self.position = None
         self.missing = 0
-        # How many events of each writer have been applied. Readers get them in order.
+        # The last applied event number of each writer. Readers get a writer's events in order.
         self._applied: dict[str, int] = {}
         # Events that gaps have reported, and that no later event of their writer has identified yet.
         self._unidentified = 0
         self._unsaved = 0
 
     def take(self, event: LogEvent) -> bool:
-        """Apply an event, unless it was applied before. Returns whether it was applied. Take events of all topics, in order.
+        """Apply an event unless it was already applied, and return whether it was. Pass the events of all topics, in order.
 
-        If `apply` raises, the event does not count as applied, and the exception is passed on.
+        If `apply` raises, the exception propagates and the event does not count as applied.
         """
         applied = self._applied.get(event.writer, 0)
         if event.number <= applied:
@@ -183,9 +184,9 @@ class Projection(Generic[S]):
         self.position = gap.position
 
     def catch_up(self, timeout: Optional[Duration] = None) -> Projection[S]:
-        """Apply the events of `EventLog.read`, and return this object. Events that are gone count in `missing`.
+        """Apply the events from `EventLog.read`, and return `self`. Events that are gone are counted in `missing`.
 
-        `TimeoutError`: no event came for `timeout`, and there may be more. The events so far are applied.
+        Raises `TimeoutError` if no event arrives for `timeout` before the end of the log. The events read so far stay applied.
         """
         events = self._log.read(position=self.position, timeout=timeout)
         while True:
@@ -199,7 +200,7 @@ class Projection(Generic[S]):
                 self.take(event)
 
     async def acatch_up(self, timeout: Optional[Duration] = None) -> Projection[S]:
-        """As `catch_up`, for coroutines."""
+        """The coroutine version of `catch_up`."""
         events = self._log.read(position=self.position, timeout=timeout)
         while True:
             try:
@@ -212,23 +213,23 @@ class Projection(Generic[S]):
                 self.take(event)
 
     def snapshot(self) -> str:
-        """The state and the events that are in it, as JSON text for `restore`: to keep it in a database, or to send it.
+        """Serialize the state and its progress as JSON for `restore`, for example to store it in a database or send it.
 
-        `TypeError`: JSON cannot have this state, or would change it. (It has no tuples, and its keys are texts.)
+        Raises `TypeError` if the state does not survive a JSON round trip. JSON has no tuples, and its keys are strings.
         """
         state: Any = self.state if self._dump is None else self._dump(self.state)
         text = json.dumps(state, ensure_ascii=False)
         if self._dump is None and json.loads(text) != state:
-            raise TypeError("state: JSON would change it; pass dump= and load=, or use lists, and str as keys")
+            raise TypeError("state: a JSON round trip would change it; pass dump= and load=, or use only lists and str keys")
         rest = {"version": self._version, "position": self.position, "missing": self.missing, "applied": self._applied}
         if self._unidentified:
             rest["unidentified"] = self._unidentified
         return f'{json.dumps(rest)[:-1]}, "state": {text}}}'
 
     def restore(self, snapshot: str) -> bool:
-        """Go on from what `snapshot` returned. Returns False if it has another `version`; then nothing has changed.
+        """Resume from the result of `snapshot`. Returns False, changing nothing, if it has a different `version`.
 
-        `CorruptError`: this is no snapshot.
+        Raises `CorruptError` if the text is not a valid snapshot.
         """
         try:
             found = json.loads(snapshot)
@@ -238,13 +239,13 @@ class Projection(Generic[S]):
             position, missing, applied = found["position"], int(found["missing"]), dict(found["applied"])
             unidentified = int(found.get("unidentified", 0))
         except (ValueError, TypeError, LookupError) as error:
-            raise CorruptError(f"this is no snapshot of a projection: {type(error).__name__}: {error}") from error
+            raise CorruptError(f"found no snapshot of a projection in this text: {type(error).__name__}: {error}") from error
         self.state, self.position, self.missing, self._applied, self._unsaved = state, position, missing, applied, 0
         self._unidentified = unidentified
         return True
 
     def save(self) -> None:
-        """Write a snapshot to `path`. After a crash there is either this one or the one before."""
+        """Write a snapshot to `path` atomically: a crash leaves either this snapshot or the previous one."""
         if self._path is None:
             self._unsaved = 0
             return

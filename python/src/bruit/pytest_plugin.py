@@ -1,4 +1,4 @@
-"""The pytest plugin of bruit, with the fixture `bruit_cluster`. pytest finds it wherever bruit is installed."""
+"""A pytest plugin that provides the `bruit_cluster` fixture. pytest loads it automatically when bruit is installed."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from bruit.testing import Cluster, cluster
 
 @pytest.fixture
 def bruit_cluster() -> Iterator[Callable[..., Cluster]]:
-    """Makes clusters as `bruit.testing.cluster` does, and stops them after the test: ``a, b, c = bruit_cluster(3)``."""
+    """Start clusters like `bruit.testing.cluster`, and stop them after the test: ``a, b, c = bruit_cluster(3)``."""
     with contextlib.ExitStack() as stack:
 
         def make(n: int, **options: Any) -> Cluster:

@@ -1,15 +1,15 @@
-"""Clusters for tests: real nodes on the loopback interface, with fast timers, and with a key and a label of their own.
+"""Test helpers: clusters of real nodes on the loopback interface, with fast timers and a unique key and cluster name.
 
     with bruit.testing.cluster(3) as nodes:
         nodes[0].meta["role"] = "db"
         nodes[1].wait_for(lambda members: members.tagged("role=db"), timeout=5)
 
-In pytest, the fixture `bruit_cluster` does the same. The plugin that contains it comes with this package.
+In pytest, the bundled `bruit_cluster` fixture does the same:
 
     def test_something(bruit_cluster):
         a, b, c = bruit_cluster(3)
 
-`cut` breaks the network between two nodes, and `heal` mends it.
+`cut` partitions two nodes from each other, and `heal` reconnects them.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ __all__ = ["Cluster", "check_log_store", "cluster", "cut", "heal"]
 
 
 class Cluster(list[Node]):
-    """The nodes of a test, in the order in which they were started. They are named n0, n1, …"""
+    """The nodes of a test cluster in start order, named n0, n1, …"""
 
     def __init__(self, options: dict[str, Any]) -> None:
         super().__init__()
@@ -41,14 +41,14 @@ class Cluster(list[Node]):
             "keys": [generate_key()],
             **options,
         }
-        """The keywords with which the nodes are made. Use them for further nodes, also for asyncio or in other processes."""
+        """The keyword arguments of the nodes. Reuse them to create more nodes, including asyncio nodes or other processes."""
 
     def seeds(self) -> list[str]:
-        """The addresses of at most three running nodes."""
+        """Return the addresses of up to three running nodes."""
         return [node.address for node in self if node.state == "running"][:3]
 
     def add(self, name: Optional[str] = None, **options: Any) -> Node:
-        """Start one more node, with running nodes of this cluster as its seeds. It joins in the background; see `wait`."""
+        """Start another node, seeded with this cluster's running nodes. It joins in the background; see `wait`."""
         given = {"seeds": self.seeds(), **self.options, **options}
         node = Node(name or f"n{self._made}", **given)
         self._made += 1
@@ -57,14 +57,14 @@ class Cluster(list[Node]):
         return node
 
     def wait(self, timeout: Duration = 10.0) -> None:
-        """Wait until every running node lists exactly the running nodes as alive. `TimeoutError` if that takes longer."""
+        """Block until every running node lists exactly the running nodes as alive, or raise `TimeoutError`."""
         running = [node for node in self if node.state == "running"]
         names = sorted(node.name for node in running)
         for node in running:
             node.wait_for(lambda members: [member.name for member in members.alive] == names, timeout)
 
     def stop(self) -> None:
-        """Stop all nodes at once. They do not tell each other."""
+        """Stop all nodes at once, without a graceful leave."""
         for node in self:
             node.stop(timeout=0)
         for node in self:
@@ -72,37 +72,37 @@ class Cluster(list[Node]):
 
 
 def check_log_store(open: Callable[[], LogStore]) -> None:
-    """Try whether a store of your own keeps all promises of `bruit.LogStore`. `InvalidError` says which one it breaks.
+    """Check a custom store against the `bruit.LogStore` contract. Raises `InvalidError` naming the rule that it breaks.
 
         def test_my_store(tmp_path):
             bruit.testing.check_log_store(lambda: MyStore(tmp_path / "events.db"))
 
-    open: opens the store. The first time it has to be empty. It is then closed and opened several times, and must have kept
-        everything. A store in memory can return the same object each time.
+    open: opens the store, which must be empty the first time. The check closes and reopens it several times, and expects the data
+        to persist. An in-memory store can return the same object each time.
 
-    This takes seconds, and fills the store with records of its own. Two things it cannot try: what is left after a loss of power,
-    and `LogStore.mend` with a damaged record.
+    The check takes a few seconds and fills the store with test records. It cannot test durability across a power loss, or
+    `LogStore.mend` on a damaged record.
     """
     _native.check_store(open)
 
 
 def cut(a: NodeBase, b: NodeBase, *, one_way: bool = False) -> None:
-    """From now on nothing passes between two running nodes of this process, as in a broken network, until `heal`.
+    """Partition two running nodes of this process from each other until `heal`. Also works with `bruit.aio` nodes.
 
-    Datagrams are lost, connections carry nothing, and nobody gets an error. So a request to the other side ends with
-    `TimeoutError`. A third node that both can reach keeps them alive for each other. Nodes of `bruit.aio` can be cut off, too.
+    Datagrams and stream data are dropped silently, so a request across the cut raises `TimeoutError`. If both can reach a third
+    node, indirect probes keep them alive to each other.
 
-    one_way: only what `a` sends is lost. Connections between the two still carry nothing, because TCP needs both ways.
+    one_way: drop only what `a` sends. Connections between the two still stall, because TCP needs both directions.
 
-    `StateError` if one of them does not run.
+    Raises `StateError` if either node is not running.
     """
     _native.cut(_native_node(a, "a"), _native_node(b, "b"), one_way)
 
 
 def heal(a: Optional[NodeBase] = None, b: Optional[NodeBase] = None) -> None:
-    """Mend the network between two nodes, in both directions. Without arguments: between all nodes of this process.
+    """Reconnect two nodes in both directions or, without arguments, all nodes of this process.
 
-    It does no harm if the network is not broken, or if a node is stopped.
+    It is harmless if there is no cut, or if a node is stopped.
     """
     if a is None and b is None:
         _native.heal(None)
@@ -118,11 +118,11 @@ def _native_node(node: Optional[NodeBase], argument: str) -> _native.Node:
 
 @contextlib.contextmanager
 def cluster(n: int, *, names: Sequence[str] = (), timeout: Duration = 10.0, **options: Any) -> Iterator[Cluster]:
-    """Start `n` nodes that know each other, and stop them at the end of the ``with`` block.
+    """Start a converged cluster of `n` nodes, and stop it at the end of the ``with`` block.
 
-    names: the names of the nodes, instead of n0, n1, …
-    timeout: how long the nodes may take to find each other. `TimeoutError` after that.
-    options: the keywords of `bruit.Node`, for all nodes.
+    names: node names to use instead of n0, n1, …
+    timeout: how long to wait for the nodes to find each other before raising `TimeoutError`.
+    options: keyword arguments for every `bruit.Node`.
     """
     made = Cluster(options)
     try:

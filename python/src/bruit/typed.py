@@ -1,4 +1,4 @@
-"""Messages that are objects: classes with a name and a version, and codecs that turn them into bytes.
+"""Typed messaging: send and receive objects of named, versioned classes, with a pluggable codec.
 
     @dataclass
     class Price:
@@ -12,7 +12,7 @@
 
     offer = shop.request("b", Price("apple"), Offer, timeout=1)
 
-`bruit.projections.TypedLog` does the same for the events of a log.
+`bruit.projections.TypedLog` does the same for event logs.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ N = TypeVar("N", "Node", "aio.Node")
 
 
 class Codec(NamedTuple):
-    """How dicts, lists, texts, numbers, bools and None become bytes: ``Codec(cbor2.dumps, cbor2.loads)``."""
+    """A serializer for dicts, lists, strings, numbers, bools and None: ``Codec(cbor2.dumps, cbor2.loads)``."""
 
     encode: Callable[[Any], Data]
     decode: Callable[[bytes], Any]
@@ -62,7 +62,7 @@ def _from_msgpack(data: bytes) -> Any:
 
 JSON = Codec(_to_json, json.loads)
 MSGPACK = Codec(_to_msgpack, _from_msgpack)
-"""MessagePack. It needs the package ``msgpack``: ``pip install bruit[msgpack]``."""
+"""The MessagePack codec. Requires the ``msgpack`` package: ``pip install bruit[msgpack]``."""
 
 
 class _Type(NamedTuple):
@@ -74,9 +74,9 @@ class _Type(NamedTuple):
 
 
 class Types:
-    """Classes whose objects travel as bytes, each under a name and with a version.
+    """A registry of serializable classes, each with a name and a version.
 
-    The bytes are those of ``{"version": 1, "value": {"article": "apple"}}``, so programs in other languages can read them.
+    An object is encoded as ``{"version": 1, "value": {"article": "apple"}}``, which other languages can read.
     """
 
     def __init__(self, *classes: type, codec: Codec = JSON) -> None:
@@ -96,28 +96,29 @@ class Types:
         load: Optional[Callable[[Any, int], Any]] = None,
         codec: Optional[Codec] = None,
     ) -> C:
-        """Add a class. Returns it.
+        """Register a class and return it.
 
-        name: the topic of its objects. By default the name of the class.
-        version: of the class. Raise it when the fields change.
-        dump: makes what the codec can encode of an object. By default a dict of its fields.
-        load: ``load(value, version)`` makes an object of that again, also of an earlier version. By default ``cls(**value)``.
+        name: the topic for its objects, by default the class name.
+        version: the schema version. Increase it when the fields change.
+        dump: converts an object to a value that the codec can encode, by default a dict of its fields.
+        load: ``load(value, version)`` rebuilds an object, including from older versions. The default is ``cls(**value)``.
+        codec: a codec for this class only.
+
+        For example, to read both versions of a class:
 
             def load_sent(value, version):
                 return Sent(value["order"], value["carrier"] if version >= 2 else "post")
 
             types.add(Sent, version=2, load=load_sent)
 
-        codec: for this class only.
-
-        `InvalidError`: there is another class of this name.
+        Raises `InvalidError` if another class is registered under this name.
         """
         name = cls.__name__ if name is None else name
         known = self._by_name.get(name)
         if known is not None and known.cls is not cls:
-            raise InvalidError(f"{name}: objects of {known.cls!r} have this name; expected another name")
+            raise InvalidError(f"{name}: already registered for {known.cls!r}; choose another name")
         if cls in self._names and self._names[cls] != name:
-            raise InvalidError(f"{cls!r}: its objects have the name {self._names[cls]!r}, and not {name!r}")
+            raise InvalidError(f"{cls!r}: its objects already have the name {self._names[cls]!r}; cannot register it as {name!r}")
         if not isinstance(version, int) or version < 1:
             raise InvalidError(f"version = {version!r}: expected 1 or more")
         plain = cls in (dict, list, str, int, float, bool)
@@ -128,7 +129,7 @@ class Types:
         return cls
 
     def name(self, cls: type) -> str:
-        """The name of a class. `InvalidError`: it was not added."""
+        """Return a class's registered name. Raises `InvalidError` if it is not registered."""
         if cls not in self._names:
             raise InvalidError(f"{cls!r}: objects of this class have no name here; write add({cls.__name__}) first")
         return self._names[cls]
@@ -137,19 +138,20 @@ class Types:
         return name in self._by_name
 
     def encode(self, value: object) -> tuple[str, bytes]:
-        """The name and the bytes of an object. `InvalidError`: its class was not added."""
+        """Return an object's type name and encoded bytes. Raises `InvalidError` if its class is not registered."""
         name = self.name(type(value))
         kind = self._by_name[name]
         return name, bytes(kind.codec.encode({"version": kind.version, "value": kind.dump(value)}))
 
     def decode(self, name: str, data: bytes) -> Any:
-        """The object of these bytes.
+        """Decode an object of the class registered as `name`.
 
-        `UnsupportedError`: there is no such class here, or only an earlier version of it. `CorruptError`: this is no such object.
+        Raises `UnsupportedError` if the class is not registered, or only in an older version. Raises `CorruptError` if the data
+        is invalid for the class.
         """
         kind = self._by_name.get(name)
         if kind is None:
-            raise UnsupportedError(f"{name}: there is no class of this name here")
+            raise UnsupportedError(f"{name}: no class of this name is registered; register it with add()")
         try:
             found = kind.codec.decode(data)
             version, value = found["version"], found["value"]
@@ -158,7 +160,7 @@ class Types:
                 return kind.load(value, version)
         except ImportError:
             raise
-        except Exception as error:  # whatever a codec raises for bytes that it does not know
+        except Exception as error:  # Each codec raises its own exceptions for invalid input.
             raise CorruptError(f"this is no {name}: {type(error).__name__}: {error}") from error
         raise UnsupportedError(f"{name} has version {version}, and this program knows it up to {kind.version}")
 
@@ -173,7 +175,7 @@ def _fields(value: Any) -> Any:
 
 
 class TypedNode(Generic[N]):
-    """Sends and receives objects: ``shop = TypedNode(node, Price, Sold)``.
+    """Wraps a node to send and receive objects: ``shop = TypedNode(node, Price, Sold)``.
 
         @shop.on(Sold)
         def sold(sale, message):
@@ -181,13 +183,13 @@ class TypedNode(Generic[N]):
 
         shop.broadcast(Sold("apple"))
 
-    node: a `bruit.Node` or a `bruit.aio.Node`. With the latter all results are to be awaited.
-    codec: `JSON`, `MSGPACK`, or one of your own. `add` takes one for a single class.
-    on_error: ``on_error(message, error)`` is called for each message that cannot be decoded, in place of its handler. The error
-        is an `UnsupportedError` if a later version of the program has sent the message, and otherwise a `CorruptError`. What it
-        returns answers a request. Without `on_error` the error is logged, and the requester gets a `RemoteError`.
+    node: a `bruit.Node` or a `bruit.aio.Node`. With the latter, await the methods that are coroutines on the node.
+    codec: `JSON`, `MSGPACK` or your own `Codec`. `add` can override it per class.
+    on_error: ``on_error(message, error)`` is called instead of the handler for a message that cannot be decoded. The error is an
+        `UnsupportedError` for a newer version of the class, and otherwise a `CorruptError`. Its result answers a request. Without
+        `on_error`, the error is logged and the requester gets a `RemoteError`.
 
-    The topic of an object is the name of its class.
+    An object's topic is its class name.
     """
 
     def __init__(
@@ -198,31 +200,31 @@ class TypedNode(Generic[N]):
         on_error: Optional[Callable[[Message, BruitError], object]] = None,
     ) -> None:
         self.node: N = node
-        """The node itself."""
+        """The underlying node."""
         self.types = Types(*classes, codec=codec)
-        """The classes."""
+        """The registered classes."""
         self.add = self.types.add
         self._on_error = on_error
 
     def send(self, to: str, value: object, **how: Any) -> Any:
-        """Send an object to a member. The other arguments and the result are those of `Node.send`."""
+        """Send an object to a member. Other arguments and the result are as for `Node.send`."""
         name, data = self.types.encode(value)
         return self.node.send(to, data, topic=name, **how)
 
     def send_each(self, value: object, **how: Any) -> Any:
-        """Send an object to several members. The other arguments and the result are those of `Node.send_each`."""
+        """Send an object to several members. Other arguments and the result are as for `Node.send_each`."""
         name, data = self.types.encode(value)
         return self.node.send_each(data, topic=name, **how)
 
     def broadcast(self, value: object, **how: Any) -> Any:
-        """Send an object to all members. The other arguments and the result are those of `Node.broadcast`."""
+        """Broadcast an object to all members. Other arguments and the result are as for `Node.broadcast`."""
         name, data = self.types.encode(value)
         return self.node.broadcast(data, topic=name, **how)
 
     def request(self, to: str, value: object, answer: Optional[type] = None, **how: Any) -> Any:
-        """Send an object to a member, and return its answer as an object of the class `answer`. None: as a `Reply`.
+        """Send an object as a request, and return the reply decoded as the class `answer`, or as a raw `Reply` if that is None.
 
-        The other arguments are those of `Node.request`. `CorruptError`, `UnsupportedError`: the answer is no such object.
+        Other arguments are as for `Node.request`. Raises `CorruptError` or `UnsupportedError` if the reply cannot be decoded.
         """
         name, data = self.types.encode(value)
         expected = None if answer is None else self.types.name(answer)
@@ -236,9 +238,9 @@ class TypedNode(Generic[N]):
         return self._decode(await reply, name)
 
     def on(self, cls: type, **how: Any) -> Callable[[F], F]:
-        """Call ``fn(value, message)`` for every object of a class. A decorator.
+        """Return a decorator that registers ``fn(value, message)`` as a handler for objects of `cls`.
 
-        What it returns answers a request: an object of any class that was added, or bytes. The other arguments are those of
+        To answer a request, the handler returns bytes or an object of any registered class. Other arguments are as for
         `Node.on_message`.
         """
 
@@ -249,7 +251,7 @@ class TypedNode(Generic[N]):
         return register
 
     def subscribe(self, cls: type, fn: Callable[[Any, Message], Any], **how: Any) -> Subscription:
-        """As `on`, and returns the subscription, which can be cancelled."""
+        """Like `on`, but takes the handler directly and returns its `Subscription`."""
         name = self.types.name(cls)
 
         def handle(message: Message) -> Any:

@@ -1,7 +1,7 @@
-"""Simulates whole clusters in one thread and in virtual time, so that you can try a configuration without a network.
+"""A deterministic cluster simulator, for trying a configuration in one thread and in virtual time.
 
-The nodes run the same engine as on sockets, and send the same bytes. The network, the clocks and the machines are simulated. Runs
-with the same seed are equal.
+Simulated nodes run the real protocol engine and send the same bytes; only the network, clocks and machines are simulated. Runs
+with the same seed are identical.
 
     scenario = bruit.sim.Scenario(
         nodes=50,
@@ -15,8 +15,8 @@ with the same seed are equal.
     print(report)
     print(report.measures["kill: all know"].p99, "ms")
 
-`compare` shows reports side by side, and `bruit.sim.plot` draws them (``pip install bruit[plot]``). With a `World` you move the
-clock yourself, and act in between.
+`compare` shows reports side by side, and `bruit.sim.plot` draws them (``pip install bruit[plot]``). Use a `World` to advance the
+clock and inject faults step by step.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name):
-        """Imports `bruit.sim.plot` at its first use."""
+        """Import `bruit.sim.plot` on first use."""
         if name == "plot":
             import importlib
 
@@ -70,13 +70,13 @@ __all__ = [
 ]
 
 Value = Union[OptionValue, Iterable[object]]
-"""The value of a key: a number, a duration, text as in a scenario file, or a sequence of these."""
+"""A scenario setting: a number, a duration, a string as in a scenario file, or a sequence of these."""
 
 _DURATIONS = ("form", "sample", "for")
 
 
 def _line(key: str, value: Value) -> str:
-    """The line ``key = value`` of a scenario file."""
+    """Format a ``key = value`` line of a scenario file."""
     if "\n" in key or "=" in key or key.strip() != key or not key:
         raise InvalidError(f"{key!r}: expected a key")
     if key in _DURATIONS and isinstance(value, (int, float, timedelta)) and not isinstance(value, bool):
@@ -89,7 +89,7 @@ def _line(key: str, value: Value) -> str:
         text = _word(value, key)
     if "\n" in text or '"' in text:
         raise InvalidError(f"{key} = {text!r}: expected one line without quotes")
-    # Quotes are needed only if the parser could misread a part of the value: as a comment, as another quote, or as a last comma.
+    # Quote only if the parser could mistake part of the value for a comment, a quote or a trailing comma.
     is_plain = "#" not in text and text[:1].isalnum() and (text[-1:].isalnum() or text[-1:] in "%.")
     return f"{key} = {text}" if is_plain else f'{key} = "{text}"'
 
@@ -112,7 +112,7 @@ def _word(value: object, key: str) -> str:
         return _time(value, key)
     if isinstance(value, Iterable):
         items = list(value)
-        # Names are separated by commas, and all other words by blanks.
+        # Names are separated by commas, and all other words by spaces.
         named = all(isinstance(item, str) and item[:1].isalpha() for item in items)
         return (", " if named and key not in ("loss", "delay", "late", "topology", "until") else " ").join(
             _word(item, key) for item in items
@@ -121,25 +121,25 @@ def _word(value: object, key: str) -> str:
 
 
 class Phase:
-    """A part of a scenario. Its faults begin with the phase, and end with it if they can end.
+    """One stage of a scenario. Its faults start with the phase and, if they are reversible, end with it.
 
-    duration: how long the phase lasts. With `until` this is the limit: if the condition does not come true by then, the trial
-        fails.
-    until: the phase ends when this is true. ``"agree"``: all running nodes list exactly the running nodes, and suspect none.
-        ``"reach 0.99"``: all rumors and broadcasts have reached this share of the running nodes.
-    tell: these nodes change a key of their metadata. The scenario measures when the other nodes know it.
-    publish: these nodes send broadcasts, and the scenario measures when the other nodes get them. messages: how many each of them
-        sends at once (1).
-    updates: how many changes of metadata random nodes make in a second.
-    kill, power_off, restart, leave, pause, block: which nodes: a number, a share (``"10%"``), ``"all"``, or their names.
-    join: how many new nodes start.
-    slow: ``(which, "5ms")``: each input keeps these nodes busy for this long.
-    ingress_loss, egress_loss: ``(which, 0.8)``: the share of packets that these nodes lose when they receive or send.
-    flip_flop: ``(which, "20s", "20s")``: these nodes receive nothing for the first time, and work for the second, in turns.
-    cut: ``"n1 > n2"``: no packet from the first node reaches the second.
-    partition: ``"50%"``, or the sides with ``|`` between them.
+    duration: the length of the phase. With `until` it is a deadline: the trial fails if the condition is not met by then.
+    until: a condition that ends the phase. ``"agree"``: every running node lists exactly the running nodes and suspects none.
+        ``"reach 0.99"``: every rumor and broadcast has reached this fraction of the running nodes.
+    tell: the nodes that change a metadata key. The scenario measures how long the change takes to propagate.
+    publish: the nodes that send broadcasts. The scenario measures their delivery latency.
+    messages: the number of broadcasts that each publishing node sends at once, 1 by default.
+    updates: metadata changes per second, made by random nodes.
+    kill, power_off, restart, leave, pause, block: the affected nodes, as a count, a percentage (``"10%"``), ``"all"``, or names.
+    join: the number of new nodes to start.
+    slow: ``(which, "5ms")`` makes these nodes spend this long on each input.
+    ingress_loss, egress_loss: ``(which, 0.8)`` makes these nodes lose this fraction of incoming or outgoing packets.
+    flip_flop: ``(which, "20s", "20s")`` makes these nodes alternate between receiving nothing for the first duration and working
+        for the second.
+    cut: ``"n1 > n2"`` drops all packets from the first node to the second.
+    partition: ``"50%"``, or the sides separated by ``|``.
 
-    The properties of the network (`loss`, `delay`, `duplicate`, …) can be given as well. They hold as long as the phase lasts.
+    You can also pass network properties (`loss`, `delay`, `duplicate`, …), which apply for the duration of the phase.
     """
 
     def __init__(
@@ -147,7 +147,7 @@ class Phase:
     ) -> None:
         self.name = name
         if "\n" in name or "]" in name:
-            raise InvalidError(f"phase {name!r}: expected a name in one line")
+            raise InvalidError(f"phase {name!r}: expected a name on one line, without ']'")
         lines: dict[str, Value] = {"for": duration, **what}
         if until is not None:
             lines["until"] = until
@@ -160,29 +160,29 @@ class Phase:
 
 
 class Scenario:
-    """A simulated cluster, and the phases that it goes through.
+    """A simulated cluster and the phases that it goes through.
 
-    nodes: how many nodes there are at the start. `names` has the names of the first nodes; the others are n0, n1, …
-    topology: the seeds of each node. ``"one"``: the first node is the seed of all others. Also ``"full"``, ``"star"``,
-        ``"line"``, ``"ring"``, ``"random 3"``, ``"none"``.
-    form: how long the nodes may take to find each other before the first phase. 0: the first phase begins at once.
-    sample: the time between two measurements of how stale the member tables are. 0: they are not measured.
-    sealed: packets are encrypted and checked as in a real node, which takes about ten times as long.
-    trials, seed: the defaults of `run`.
+    nodes: the initial number of nodes. `names` names the first ones; the rest are n0, n1, …
+    topology: how seeds are assigned. With ``"one"``, the first node is the seed of all others. The alternatives are ``"full"``,
+        ``"star"``, ``"line"``, ``"ring"``, ``"random 3"`` and ``"none"``.
+    form: the time allowed for the cluster to form before the first phase. 0 starts the first phase immediately.
+    sample: the interval between measurements of membership staleness. 0 disables them.
+    sealed: encrypt and authenticate packets like a real node, which is about ten times slower.
+    trials, seed: the defaults for `run`.
 
-    Further keywords are properties of the network (`loss`, `delay`, `duplicate`, `reorder`, `mtu`, `bandwidth`, …) and
-    options of the nodes, as in `bruit.options`. A wrong value raises `InvalidError` at once, and an unknown key `NotFoundError`.
+    Other keywords are network properties (`loss`, `delay`, `duplicate`, `reorder`, `mtu`, `bandwidth`, …) or node options from
+    `bruit.options`. The constructor raises `InvalidError` for an invalid value and `NotFoundError` for an unknown key.
     """
 
     def __init__(self, nodes: int = 10, phases: Iterable[Phase] = (), **what: Value) -> None:
         lines = [_line("nodes", nodes), *(_line(key, value) for key, value in what.items())]
         self.text = "\n".join([*lines, *(phase.text for phase in phases)]) + "\n"
-        """The text of the scenario, as in a scenario file."""
+        """The scenario in the syntax of a scenario file."""
         _native.sim_check(self.text)
 
     @classmethod
     def parse(cls, text: str) -> Scenario:
-        """A scenario from its text. Errors name the line."""
+        """Parse a scenario from text. Errors include the line number."""
         _native.sim_check(text)
         made = cls.__new__(cls)
         made.text = text
@@ -190,17 +190,17 @@ class Scenario:
 
     @classmethod
     def load(cls, path: Union[str, os.PathLike[str]]) -> Scenario:
-        """A scenario from a file, in UTF-8, or in UTF-16 with a byte order mark. Errors name the file and the line."""
-        # If the file cannot be opened, `open` raises `FileNotFoundError` or a similar exception.
+        """Load a scenario file in UTF-8, or in UTF-16 with a byte order mark. Errors include the file and line number."""
+        # Open the file here, so that a failure raises `FileNotFoundError` or a similar built-in exception.
         with open(path, "rb"):
             made = cls.__new__(cls)
             made.text = _native.sim_read(os.fspath(path))
         return made
 
     def run(self, *, trials: Optional[int] = None, seed: Optional[int] = None, jobs: int = 0) -> Report:
-        """Run the scenario. Trial number t has the seed `seed` + t. Ctrl-C interrupts the run.
+        """Run the scenario. Trial t uses the seed `seed` + t. Ctrl-C interrupts the run.
 
-        jobs: how many threads run trials. 0: one for each core of the machine.
+        jobs: the number of threads that run trials. 0 uses one per core.
         """
         for name, value in (("trials", trials), ("seed", seed), ("jobs", jobs)):
             if value is not None and value < 0:
@@ -215,14 +215,14 @@ class Scenario:
 class Spread:
     """The distribution of a measure over all trials. Each percentile is one of the measured values.
 
-    An event that never happened counts as later than all others. So it counts in the percentiles and in the maximum, and those
-    that fall on it are None. The mean covers only events that happened.
+    An event that never happened ranks after all others, so a percentile or maximum that falls on it is None. The mean covers only
+    the events that happened.
     """
 
     unit: str
     n: int
     missing: int
-    """How many of the events never happened."""
+    """The number of events that never happened."""
     mean: Optional[float]
     min: Optional[float]
     p50: Optional[float]
@@ -230,10 +230,10 @@ class Spread:
     p99: Optional[float]
     max: Optional[float]
     values: tuple[float, ...] = ()
-    """All values that were measured, the smallest first."""
+    """All measured values, in ascending order."""
 
     def percentile(self, share: float) -> Optional[float]:
-        """Any percentile: the measured value that this share of all values does not exceed, such as 0.75. None: never."""
+        """Return the nearest-rank percentile for `share`, such as 0.75, or None if it falls on an event that never happened."""
         if not 0 <= share <= 1:
             raise InvalidError(f"share = {share}: expected 0 to 1")
         rank = max(1, math.ceil(share * self.n))
@@ -242,7 +242,7 @@ class Spread:
 
 @dataclass(frozen=True)
 class Kind:
-    """How much a node sends in a second of one kind of packet. The first frame of a packet decides its kind."""
+    """The send rate of one kind of packet, per node and second. A packet's first frame determines its kind."""
 
     name: str
     packets: float
@@ -250,7 +250,7 @@ class Kind:
 
 
 class _Packets:
-    """Shares of counted packets. Each is 0 if there was nothing to count."""
+    """Rates derived from packet counts. A rate is 0 if its denominator is 0."""
 
     sent: int
     lost: int
@@ -261,37 +261,37 @@ class _Packets:
 
     @property
     def accepted(self) -> int:
-        """How many packets were not lost."""
+        """The number of packets that were not lost."""
         return self.sent - self.lost
 
     @property
     def copies(self) -> int:
-        """How many packets there were on the way, duplicates included."""
+        """The number of packets put in flight, including duplicates."""
         return self.accepted + self.duplicated
 
     @property
     def loss_rate(self) -> float:
-        """The share of the sent packets that was lost."""
+        """The fraction of sent packets that were lost."""
         return _share(self.lost, self.sent)
 
     @property
     def duplicate_rate(self) -> float:
-        """The share of the accepted packets that was duplicated."""
+        """The fraction of accepted packets that were duplicated."""
         return _share(self.duplicated, self.accepted)
 
     @property
     def delay_rate(self) -> float:
-        """The share of the accepted packets that `late` or `reorder` has delayed."""
+        """The fraction of accepted packets that `late` or `reorder` delayed."""
         return _share(self.delayed, self.accepted)
 
     @property
     def delivery_rate(self) -> float:
-        """The share of all copies that was delivered. Packets that are on their way count as not delivered yet."""
+        """The fraction of all copies that were delivered. Packets still in flight count as undelivered."""
         return _share(self.received, self.copies)
 
     @property
     def new_message_rate(self) -> float:
-        """The number of new messages for each delivered packet."""
+        """The number of new messages per delivered packet."""
         return _share(self.new_messages, self.received)
 
 
@@ -301,7 +301,7 @@ def _share(part: int, of: int) -> float:
 
 @dataclass(frozen=True)
 class Packets(_Packets):
-    """What became of all packets of a `World`."""
+    """Packet counts for a whole `World`."""
 
     sent: int
     lost: int
@@ -312,32 +312,32 @@ class Packets(_Packets):
     delayed: int
     """Delayed by `late` or `reorder`."""
     new_messages: int
-    """Broadcasts of other nodes that applications got. Each application gets each of them once."""
+    """Broadcasts from other nodes that were delivered to applications, once per application."""
 
 
 @dataclass(frozen=True)
 class PendingPacket:
-    """A packet on its way. Nodes are given by their indexes."""
+    """A packet in flight. Nodes are identified by index."""
 
     sender: int
     receiver: Optional[int]
-    """None: no running node has the address."""
+    """None if no running node has the destination address."""
     arrives: float
-    """When it arrives, in seconds of virtual time."""
+    """The arrival time, in seconds of virtual time."""
     delayed: bool
-    """`late` or `reorder` has delayed it."""
+    """True if `late` or `reorder` delayed it."""
     kind: str
     """The kind of its first frame."""
 
 
 @dataclass(frozen=True)
 class Passed(_Packets):
-    """A phase of a trial, after its end."""
+    """The results of one completed phase of a trial."""
 
     name: str
     took_ms: float
     fulfilled: Optional[bool]
-    """Whether its condition `until` came true. None: it had none."""
+    """Whether its `until` condition was met, or None if it had none."""
     node_seconds: float
     sent: int
     lost: int
@@ -346,14 +346,14 @@ class Passed(_Packets):
     received: int
     kinds: tuple[Kind, ...]
     delayed: int = 0
-    """Packets that `late` or `reorder` has delayed."""
+    """Packets that `late` or `reorder` delayed."""
     new_messages: int = 0
-    """Broadcasts of other nodes that applications got."""
+    """Broadcasts from other nodes that were delivered to applications."""
 
 
 @dataclass(frozen=True)
 class Tell:
-    """A rumor or a broadcast, and after how many milliseconds each node knew it."""
+    """A rumor or a broadcast, with the milliseconds that it took to reach each node."""
 
     by: str
     at_ms: float
@@ -361,17 +361,20 @@ class Tell:
     known: dict[str, float]
     unknown: tuple[str, ...]
     published: bool = False
-    """It was a broadcast."""
+    """True for a broadcast."""
 
     def new_in_rounds(self, interval_ms: float) -> list[int]:
-        """How many nodes got it in each gossip interval since the first packet: see `Report.gossip_interval_ms`."""
+        """Return the number of nodes newly reached in each gossip round since the first packet.
+
+        Pass `Report.gossip_interval_ms` as `interval_ms`.
+        """
         rounds = [max(1, math.ceil(round((at - self.first_sent_ms) / interval_ms, 9))) for at in self.known.values()]
         return [rounds.count(number) for number in range(1, max(rounds, default=0) + 1)]
 
 
 @dataclass(frozen=True)
 class Detection:
-    """How the other nodes noticed the fault of a node. The times are milliseconds after the fault."""
+    """How the other nodes detected one node's fault. Times are in milliseconds after the fault."""
 
     fault: str
     node: str
@@ -379,14 +382,14 @@ class Detection:
     suspected_ms: Optional[float]
     first_ms: Optional[float]
     all_ms: Optional[float]
-    """When all other nodes knew. None if one of them never did."""
+    """The time until all other nodes knew, or None if one of them never did."""
     knew: int
     of: int
 
 
 @dataclass(frozen=True)
 class Staleness:
-    """How stale the member tables were at one moment: shares of all pairs of nodes, and a mean age."""
+    """Membership staleness at one moment, as fractions of all node pairs and a mean age."""
 
     at_ms: float
     members: float
@@ -400,7 +403,7 @@ class Trial:
 
     seed: int
     failed: Optional[str]
-    """The phase whose condition `until` did not come true, or None."""
+    """The phase whose `until` condition was not met, or None."""
     false_suspicions: int
     false_deaths: int
     false_deaths_at_healthy: int
@@ -412,7 +415,7 @@ class Trial:
 
 
 class Report:
-    """The results of all trials of a scenario. `str` gives them as a table."""
+    """The results of all trials of a scenario. `str` formats them as a table."""
 
     def __init__(self, native: _native.SimReport) -> None:
         self._native = native
@@ -421,22 +424,22 @@ class Report:
         self.nodes: int = self._dict["nodes"]
         self.seed: int = self._dict["seed"]
         self.success_rate: float = self._dict["success_rate"]
-        """The share of trials in which the condition of every phase came true."""
+        """The fraction of trials in which every phase's condition was met."""
         self.gossip_interval_ms: float = self._dict["gossip_interval_ms"]
         self.probe_interval_ms: float = self._dict["probe_interval_ms"]
         self.measures: dict[str, Spread] = {
             row["name"]: Spread(**{**{key: value for key, value in row.items() if key != "name"}, "values": tuple(row["values"])})
             for row in self._dict["measures"]
         }
-        """All measures by name, in the order of the table."""
+        """All measures by name, in table order."""
         self.kinds: tuple[Kind, ...] = tuple(Kind(**kind) for kind in self._dict["kinds"])
         self.trials: tuple[Trial, ...] = tuple(_trial(row) for row in self._dict["rows"])
 
     def assert_reaches(self, share: float = 1.0, *, within: Duration) -> None:
-        """Raises `AssertionError` unless each rumor and broadcast of each trial reached this share of the nodes in time.
+        """Raise `AssertionError` unless every rumor and broadcast in every trial reached `share` of the nodes in time.
 
-        It also raises if a trial failed before its rumor was sent, and says what failed. `InvalidError`: no phase has `tell` or
-        `publish`.
+        The assertion also fails, with the cause, if a trial failed before its rumor was sent. Raises `InvalidError` if no phase
+        has `tell` or `publish`.
         """
         span = seconds(within, "within")
         try:
@@ -445,19 +448,19 @@ class Report:
             raise AssertionError(str(late)) from None
 
     def to_json(self) -> str:
-        """The whole report as JSON, for `from_json` and other programs. The time of an event that never happened is null."""
+        """Serialize the report as JSON. The time of an event that never happened is null."""
         return self._native.to_json()
 
     @classmethod
     def from_json(cls, text: str) -> Report:
-        """Read a report that `to_json` has written, also in Rust or on the command line. `InvalidError` says what is wrong."""
+        """Parse a report from `to_json`, the Rust API or the CLI. Raises `InvalidError` if it is malformed."""
         return cls(_native.SimReport.from_json(text))
 
     def __reduce__(self) -> tuple[Callable[[str], Report], tuple[str]]:
         return Report.from_json, (self.to_json(),)
 
     def to_dict(self) -> dict[str, Any]:
-        """The whole report, in types that JSON has. The time of an event that never happened is None."""
+        """Return the report as JSON-compatible types. The time of an event that never happened is None."""
         return json.loads(json.dumps(self._dict))  # type: ignore[no-any-return]
 
     def __str__(self) -> str:
@@ -483,7 +486,7 @@ def _trial(row: dict[str, Any]) -> Trial:
 
 @dataclass(frozen=True)
 class Row:
-    """One statistic of a measure, for all reports of a comparison."""
+    """One statistic of one measure, across all reports in a comparison."""
 
     measure: str
     unit: str
@@ -496,7 +499,7 @@ class Row:
 
 @dataclass(frozen=True)
 class Comparison:
-    """Several reports side by side. `str` gives them as a table."""
+    """Several reports side by side. `str` formats them as a table."""
 
     runs: tuple[str, ...]
     rows: tuple[Row, ...]
@@ -507,9 +510,9 @@ class Comparison:
 
 
 def compare(reports: Mapping[str, Report]) -> Comparison:
-    """Compare reports, each with a name. The result has the ratios to the first report."""
+    """Compare named reports, with ratios relative to the first."""
     if not reports:
-        raise InvalidError("expected reports to compare")
+        raise InvalidError("reports: expected at least one report to compare")
     raw, text = _native.sim_compare([(name, report._native) for name, report in reports.items()])
     found = json.loads(raw)
     rows = (Row(**{**row, "values": tuple(row["values"]), "ratios": tuple(row["ratios"])}) for row in found["rows"])
@@ -517,10 +520,10 @@ def compare(reports: Mapping[str, Report]) -> Comparison:
 
 
 class World:
-    """Simulated nodes, and a clock that moves only when you call `run_for` or `run_until`. Each node has an index.
+    """Simulated nodes, identified by index, and a clock that advances only in `run_for` and `run_until`.
 
-    sealed: packets are encrypted and checked as in a real node.
-    options: the options of all nodes, unless `add` gives others.
+    sealed: encrypt and authenticate packets like a real node.
+    options: default options for all nodes, which `add` can override.
     """
 
     def __init__(self, seed: int = 1, *, sealed: bool = False, **options: OptionValue) -> None:
@@ -528,7 +531,7 @@ class World:
         self._options = options
 
     def add(self, name: Optional[str] = None, *, seeds: Sequence[int] = (), **options: OptionValue) -> int:
-        """Start a node, with these nodes as its seeds. Returns its index."""
+        """Start a node with the given nodes as its seeds, and return its index."""
         return self._add(name, seeds, options)
 
     def _add(self, name: Optional[str], seeds: Sequence[int], options: Mapping[str, OptionValue]) -> int:
@@ -538,32 +541,32 @@ class World:
         return [(key, option(key, value)) for key, value in {**self._options, **options}.items()]
 
     def cluster(self, n: int, topology: str = "one", **options: OptionValue) -> list[int]:
-        """Start `n` nodes. Returns their indexes.
+        """Start `n` nodes and return their indexes.
 
-        topology: the seeds of each node, as in a `Scenario`. ``"one"``: the first node is the only seed of the others.
-            ``"full"``: every node lists all others already.
+        topology: how seeds are assigned, as in a `Scenario`. With ``"one"``, the first node is the only seed of the others. With
+            ``"full"``, every node already lists all others.
         """
         names = [f"n{len(self) + i}" for i in range(n)]
         return self._native.cluster(names, self._lines(options), topology)
 
     def kill(self, i: int) -> None:
-        """Kill the process of a node. It sends nothing and remembers nothing. Its machine refuses packets to it."""
+        """Kill a node's process. It loses its state, and its machine rejects packets addressed to it."""
         self._native.kill(i)
 
     def power_off(self, i: int) -> None:
-        """Switch off the machine of a node. Nothing answers there."""
+        """Power off a node's machine, so that packets addressed to it get no response at all."""
         self._native.power_off(i)
 
     def restart(self, i: int) -> None:
-        """Start a node again: a new run with the same name, which remembers nothing."""
+        """Restart a node as a new instance with the same name and no state."""
         self._native.restart(i)
 
     def pause(self, i: int) -> None:
-        """Pause a node, as SIGSTOP does. Time passes, and packets to the node wait."""
+        """Pause a node, like SIGSTOP. Time passes, and its incoming packets queue up."""
         self._native.pause(i)
 
     def block(self, i: int) -> None:
-        """Block the network calls of a node. Everything that it sends or receives hangs, but its timers run."""
+        """Block a node's network I/O. Its sends and receives hang, but its timers keep running."""
         self._native.block(i)
 
     def resume(self, i: int) -> None:
@@ -571,81 +574,81 @@ class World:
         self._native.resume(i)
 
     def slow(self, i: int, service: Duration) -> None:
-        """From now on, each input keeps the node busy for this long. 0 ends that."""
+        """Make a node spend `service` on each input. 0 restores normal speed."""
         self._native.slow(i, _span(service, "service"))
 
     def leave(self, i: int, timeout: Duration = 1.0) -> None:
-        """Let a node leave gracefully. After that it sends nothing."""
+        """Make a node leave gracefully. It sends nothing afterwards."""
         self._native.leave(i, _span(timeout, "timeout"))
 
     def set_meta(self, i: int, **changes: Optional[MetaValue]) -> None:
-        """Change keys of a node's metadata. None deletes a key."""
+        """Change a node's metadata. A value of None deletes the key."""
         self._native.set_meta(i, [(k, None if v is None else meta_value(k, v)) for k, v in changes.items()])
 
     def publish(self, i: int, data: Data = b"", topic: str = "") -> int:
-        """A node sends a broadcast. Returns its number, for `known_by`, `unknown_by`, `missing_count` and `all_know`.
+        """Broadcast from a node, and return a message number for `known_by`, `unknown_by`, `missing_count` and `all_know`.
 
-        The errors are those of `bruit.Node.broadcast`.
+        Errors are as for `bruit.Node.broadcast`.
         """
         return self._native.publish(i, [(topic, data)])[0]
 
     def publish_many(self, i: int, messages: Iterable[Data], topic: str = "") -> list[int]:
-        """A node sends several broadcasts at once, or none if there is an error. Returns their numbers."""
+        """Broadcast several messages from a node at once, and return their numbers. On error, none is sent."""
         return self._native.publish(i, [(topic, data) for data in messages])
 
     def known_by(self, message: int) -> list[int]:
-        """The nodes that are up and know this message, with its sender. A node that restarts knows nothing."""
+        """Return the nodes that are up and have the message, including its sender. A restarted node loses its messages."""
         return self._native.knowledge(message)[0]
 
     def unknown_by(self, message: int) -> list[int]:
-        """The nodes that are up and do not know this message."""
+        """Return the nodes that are up and do not have the message."""
         return self._native.knowledge(message)[1]
 
     def missing_count(self, message: int) -> int:
-        """How many nodes are up and do not know this message."""
+        """Return the number of nodes that are up and do not have the message."""
         return len(self.unknown_by(message))
 
     def all_know(self, message: int) -> bool:
-        """Do all nodes that are up know this message? False if no node is up."""
+        """Return True if every node that is up has the message, and at least one is up."""
         known, unknown = self._native.knowledge(message)
         return bool(known) and not unknown
 
     def pending(self) -> list[PendingPacket]:
-        """The packets on their way, in the order in which they arrive."""
+        """Return the packets in flight, in arrival order."""
         return [PendingPacket(*packet) for packet in self._native.pending()]
 
     def pending_delayed(self) -> int:
-        """How many packets are on their way that `late` or `reorder` has delayed."""
+        """Return the number of packets in flight that `late` or `reorder` delayed."""
         return sum(packet.delayed for packet in self.pending())
 
     def packets(self) -> Packets:
-        """What became of all packets since the world began."""
+        """Return the packet counts since the simulation began."""
         return Packets(*self._native.fates())
 
     def network(self, **properties: Value) -> None:
-        """Set the properties of the network: `loss`, `delay`, … as in a `Scenario`. All others get their defaults."""
+        """Set network properties (`loss`, `delay`, …) as in a `Scenario`. Omitted properties revert to their defaults."""
         self._native.network([(key, _word(value, key)) for key, value in properties.items()])
 
     def partition(self, left: Iterable[int], right: Iterable[int]) -> None:
-        """Let no packet pass between the two sides, until `heal`."""
+        """Drop all packets between the two sides until `heal`."""
         self._native.partition(list(left), list(right))
 
     def cut(self, a: int, b: int) -> None:
-        """Let no packet from `a` reach `b`, until `heal`. The other direction needs a cut of its own."""
+        """Drop all packets from `a` to `b` until `heal`. The reverse direction is unaffected."""
         self._native.cut(a, b)
 
     def heal(self) -> None:
-        """End all cuts and partitions."""
+        """Remove all cuts and partitions."""
         self._native.heal()
 
     def run_for(self, time: Duration) -> None:
-        """Let this much virtual time pass."""
+        """Advance virtual time by `time`."""
         self._native.run_for(_span(time, "time"))
 
     def run_until(self, condition: Callable[[World], object], timeout: Duration, *, step: Duration = 0.01) -> float:
-        """Run until `condition(world)` is true. It is checked after every `step`. Returns how many seconds that took.
+        """Run until `condition(world)` is true, checking after every `step`, and return the elapsed virtual seconds.
 
-        `TimeoutError`: it did not come true within `timeout`.
+        Raises `TimeoutError` if the condition is not met within `timeout`.
         """
         began, span, each = self.now, _span(timeout, "timeout"), _span(step, "step")
         if not each:
@@ -653,14 +656,14 @@ class World:
         while not condition(self):
             left = began + span - self.now
             if left <= 0:
-                raise TimeoutError(f"the condition did not come true within {span:g} s of virtual time")
+                raise TimeoutError(f"the condition was not met within {span:g} s of virtual time")
             self.run_for(min(each, left))
         return self.now - began
 
     def run_until_agree(self, timeout: Duration) -> float:
-        """Run until all nodes agree (see `agree`). Returns how many seconds that took.
+        """Run until membership converges (see `agree`), and return the elapsed virtual seconds.
 
-        `TimeoutError`: they did not agree within `timeout`.
+        Raises `TimeoutError` if it does not converge within `timeout`.
         """
         span = _span(timeout, "timeout")
         took = self._native.run_until_agree(span)
@@ -669,39 +672,39 @@ class World:
         return took
 
     def agree(self) -> bool:
-        """Do all running nodes list exactly the running nodes, and suspect none of them?"""
+        """Return True if every running node lists exactly the running nodes and suspects none."""
         return self._native.agree()
 
     def members(self, i: int) -> Members:
-        """The members that a node lists now."""
+        """Return a node's current membership list."""
         return self._native.members(i)
 
     def events(self, i: int) -> list[tuple[float, Event]]:
-        """All events of a node, each with its time in seconds of virtual time."""
+        """Return all events of a node, each with its time in virtual seconds."""
         return [(at, from_raw(raw)) for at, raw in self._native.events(i)]
 
     def name(self, i: int) -> str:
-        """The name of a node."""
+        """Return a node's name."""
         return self._native.name(i)
 
     def address(self, i: int) -> str:
-        """The address of a node: ``"ip:port"``."""
+        """Return a node's address as ``"ip:port"``."""
         return self._native.address(i)
 
     def is_running(self, i: int) -> bool:
-        """Is the node running? It is not if it was killed, is paused or is blocked."""
+        """Return True if the node is running, and False if it is killed, paused or blocked."""
         return self._native.is_running(i)
 
     def traffic(self) -> dict[str, tuple[int, int]]:
-        """How many packets and bytes all nodes have sent, by the kind of the packet's first frame."""
+        """Return the packets and bytes that all nodes have sent, by the kind of each packet's first frame."""
         return self._native.traffic()
 
     def record(self) -> None:
-        """From now on, `transcript` gets a line for each frame."""
+        """Start recording frames for `transcript`."""
         self._native.record()
 
     def transcript(self) -> list[str]:
-        """One line for each frame since `record`."""
+        """Return one line for each frame since `record`."""
         return self._native.transcript()
 
     @property
@@ -711,7 +714,7 @@ class World:
 
     @property
     def trace(self) -> int:
-        """A hash over everything that has happened. Equal runs have equal hashes."""
+        """A hash of everything that has happened. Identical runs have equal hashes."""
         return self._native.trace
 
     def __len__(self) -> int:
@@ -721,5 +724,5 @@ class World:
 def _span(value: Duration, what: str) -> float:
     span = seconds(value, what)
     if span is None:
-        raise InvalidError(f"{what} = {value!r}: expected a duration that ends")
+        raise InvalidError(f"{what} = {value!r}: expected a finite duration")
     return span

@@ -1,10 +1,10 @@
-"""Draws reports as matplotlib figures: ``pip install bruit[plot]``.
+"""Plots simulator reports with matplotlib: ``pip install bruit[plot]``.
 
     reports = {"calm": calm.run(), "30 % loss": lossy.run()}
     bruit.sim.plot.save(bruit.sim.plot.infection(reports), "infection")     # infection.png and infection.svg
 
-Each function takes one report, or several reports by name. The colours are those of Okabe and Ito, which colour-blind people can
-tell apart. Lines also differ in their dashes. No function opens a window or changes matplotlib's global state.
+Each function takes one report or a mapping of named reports. Plots use the colorblind-safe Okabe-Ito palette, and lines also
+differ in dash pattern. No function opens a window or changes matplotlib's global state.
 """
 
 from __future__ import annotations
@@ -30,17 +30,16 @@ Reports = Union[Report, Mapping[str, Report]]
 
 
 def infection(reports: Reports, *, title: Optional[str] = None) -> Figure:
-    """The infection curve: the share of the nodes that know a rumor, by the time since it was told.
+    """Plot the infection curve: the percentage of nodes that a rumor has reached over time.
 
-    The line is the median over all rumors of all trials, and the band is the range from the 5th to the 95th percentile. The
-    legend says so. The time axis is logarithmic, so that you can see both the many nodes that know within milliseconds and the
-    few that lost packets delay.
+    The line is the median over all rumors of all trials, and the band spans the 5th to the 95th percentile. The time axis is
+    logarithmic, to show both the many nodes reached within milliseconds and the few that packet loss delays.
     """
     curves: dict[str, list[tuple[list[float], int]]] = {}
     for name, report in _named(reports).items():
         told = [tell for trial in report.trials for tell in trial.tells]
         if not told:
-            raise _nothing(name, report, "nothing was told", "a phase with tell=1 does that")
+            raise _nothing(name, report, "nothing was told", "add a phase with tell=1")
         curves[name] = [(sorted(tell.known.values()), 1 + len(tell.known) + len(tell.unknown)) for tell in told]
     arrivals = [t for curve in curves.values() for times, _ in curve for t in times]
     first, last = max(0.1, 0.8 * min(arrivals, default=1.0)), 1.1 * max(arrivals, default=10.0)
@@ -67,10 +66,10 @@ def infection(reports: Reports, *, title: Optional[str] = None) -> Figure:
 
 
 def staleness(reports: Reports, *, title: Optional[str] = None) -> Figure:
-    """How stale the member tables are over time: wrong states of members, and old metadata.
+    """Plot membership staleness over time: incorrect member states and outdated metadata.
 
-    The values are means over all trials, as shares of all pairs of nodes. The phases of the first report are shown above. The
-    figure continues after the last phase until the tables have recovered. A trial that has ended counts with its last values.
+    Values are percentages of all node pairs, averaged over all trials. The first report's phases are labeled along the top. The
+    plot continues past the last phase until membership has converged; a trial that has ended contributes its last values.
     """
     # Leaves room for the phases between the title and the axes.
     figure, axes = _figure(title, pad=20)
@@ -79,7 +78,7 @@ def staleness(reports: Reports, *, title: Optional[str] = None) -> Figure:
     ends = 0.0
     for name, report in named.items():
         if not any(trial.staleness for trial in report.trials):
-            raise _nothing(name, report, "staleness was not measured", "a scenario with sample=1.0 does that")
+            raise _nothing(name, report, "staleness was not measured", "run the scenario with sample=1.0")
         ends = max(ends, *(trial.staleness[-1].at_ms / 1000 for trial in report.trials if trial.staleness))
     for at, report in enumerate(named.values()):
         looks = [trial.staleness for trial in report.trials if trial.staleness]
@@ -89,7 +88,7 @@ def staleness(reports: Reports, *, title: Optional[str] = None) -> Figure:
         seen = [[trial[max(0, bisect.bisect_right(t, now) - 1)] for trial, t in zip(looks, times)] for now in moments]
         for kind, what in enumerate(kinds):
             values = [100.0 * sum((look.members, look.meta)[kind] for look in now) / len(now) for now in seen]
-            # A little longer than the last trial: if a line ends at the frame, its end is hard to see.
+            # Extend slightly past the last trial, because a line that ends on the frame is hard to see.
             axes.plot([*(now / 1000 for now in moments), 1.03 * ends], [*values, values[-1]], **_kind(reports, at, kind, what))
     axes.set_xlabel("time since the first phase began (s)")
     axes.set_ylabel("pairs of nodes (%)")
@@ -101,12 +100,12 @@ def staleness(reports: Reports, *, title: Optional[str] = None) -> Figure:
 
 
 def detection(reports: Reports, *, fault: Optional[str] = None, title: Optional[str] = None) -> Figure:
-    """How long it took until a fault was noticed: until the first suspicion, until the first DEAD, and until all nodes knew.
+    """Plot failure detection latency: the time to the first suspicion, to the first DEAD, and until all nodes know.
 
-    One report is drawn as a histogram. Several reports are drawn as cumulative lines, with one colour for each report: the
-    share of the faults that were noticed by then. If a line stays below 100 %, some faults were never noticed.
+    One report is drawn as a histogram. Several are drawn as cumulative distributions, one color per report. A line that stays
+    below 100 % means that some faults were never detected.
 
-    fault: ``"kill"``, ``"pause"``, …; None: all faults.
+    fault: the kind of fault to plot, such as ``"kill"`` or ``"pause"``. None plots all.
     """
     figure, axes = _figure(title)
     kinds = ("first SUSPECT", "first DEAD", "all know")
@@ -115,13 +114,13 @@ def detection(reports: Reports, *, fault: Optional[str] = None, title: Optional[
     for name, report in _named(reports).items():
         found = [d for t in report.trials for d in t.detections if fault in (None, d.fault)]
         if not found:
-            raise _nothing(name, report, "there was no such fault", "a phase with kill=1 has one")
+            raise _nothing(name, report, "no such fault occurred", "add a phase such as kill=1")
         noticed = [[d.suspected_ms for d in found], [d.first_ms for d in found], [d.all_ms for d in found]]
         shown.append([sorted(ms / 1000 for ms in times if ms is not None) for times in noticed])
         counts.append(len(found))
     latest = max((times[-1] for report_times in shown for times in report_times if times), default=None)
     if latest is None:
-        raise ValueError("no node noticed any fault")
+        raise ValueError("nothing to plot: no node detected any fault")
     if isinstance(reports, Report):
         width = latest / 30 or 0.1
         bins = [width * i for i in range(32)]
@@ -147,9 +146,9 @@ def detection(reports: Reports, *, fault: Optional[str] = None, title: Optional[
 
 
 def traffic(reports: Reports, *, least: float = 0.005, title: Optional[str] = None) -> Figure:
-    """How many bytes a node sends in a second, by the kind of the packet's first frame.
+    """Plot the bytes that a node sends per second, by the kind of each packet's first frame.
 
-    least: kinds that have less than this share of all bytes in every report are drawn together, as "others".
+    least: kinds with less than this fraction of the bytes in every report are grouped as "others".
     """
     named = _named(reports)
     totals = {name: sum(kind.bytes for kind in report.kinds) or 1.0 for name, report in named.items()}
@@ -179,9 +178,9 @@ def traffic(reports: Reports, *, least: float = 0.005, title: Optional[str] = No
 
 
 def save(figure: Figure, path: Union[str, os.PathLike[str]]) -> tuple[pathlib.Path, pathlib.Path]:
-    """Write a figure as PNG and as SVG. The suffix .png or .svg of `path` is replaced. Returns both paths.
+    """Save a figure as both PNG and SVG, replacing any .png or .svg suffix of `path`, and return both paths.
 
-    The same figure always gives the same SVG, because the file contains no date. Text in it stays text.
+    The SVG is reproducible, because it contains no date, and its text is not converted to outlines.
     """
     matplotlib = _matplotlib()
     base = pathlib.Path(path)
@@ -226,7 +225,7 @@ def _legend(axes: Any, reports: Reports, place: str) -> None:
 
 
 def _nothing(name: str, report: Report, what: str, remedy: str) -> ValueError:
-    """The error that says why there is nothing to draw. If a trial failed, that is the reason, because it ended early."""
+    """Build the error for an empty plot. A failed trial ends early, so report that as the cause if there is one."""
     failed = next((trial for trial in report.trials if trial.failed), None)
     if failed is None:
         return ValueError(f"{name}: {what}; {remedy}")
@@ -235,14 +234,14 @@ def _nothing(name: str, report: Report, what: str, remedy: str) -> ValueError:
 
 
 def _kind(reports: Reports, at: int, kind: int, label: str) -> dict[str, Any]:
-    """The style of a line. Of several reports, each has a colour, and each kind of line has its dashes."""
+    """Return a line's style. With several reports, color identifies the report and dash pattern the kind of line."""
     if isinstance(reports, Report):
         return {**_style(kind), "label": label}
     return {**_style(kind), "color": COLORS[at % len(COLORS)]}
 
 
 def _kinds_legend(axes: Any, reports: Reports, kinds: Sequence[str]) -> None:
-    """The legend. Of several reports, it lists the reports by their colours, and the kinds of lines by their dashes."""
+    """Add the legend. With several reports, it lists reports by color and kinds of lines by dash pattern."""
     if isinstance(reports, Report):
         axes.legend(frameon=False, loc="best")
         return
@@ -259,7 +258,7 @@ def _style(at: int) -> dict[str, Any]:
 
 
 def _phases(axes: Any, report: Report) -> None:
-    """Draws a vertical line where a phase begins (the median over all trials), and the names of the phases above."""
+    """Mark the median start of each phase with a vertical line, and label the phases along the top."""
     began = 0.0
     names = [passed.name for passed in report.trials[0].phases if passed.name != "form"]
     right = axes.get_xlim()[1]
