@@ -1,4 +1,4 @@
-//! Runs an [`App`] on a real node, on a thread of its own.
+//! Runs an [`App`] on a real node, on a dedicated thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use bruit_proto::rng::Rng;
 use bruit_proto::time::{Duration, Instant, Now};
 use bruit_proto::view::{Event, View};
 
-/// An application that runs on a node. Dropping this ends it; the node goes on.
+/// A handle to a running [`App`]. Dropping it stops the application, but not the node.
 pub struct RunningApp<A: App> {
     node: Node,
     inputs: Sender<Input<A>>,
@@ -39,8 +39,8 @@ enum Input<A> {
 }
 
 impl Node {
-    /// Runs an application on this node. It gets all events, messages, requests and queries from now on. `E_STATE` if the node
-    /// has ended.
+    /// Runs an application on this node. It receives all future events, messages, requests and queries. Returns
+    /// `E_STATE` if the node has ended.
     pub fn run_app<A: App>(&self, app: A) -> Result<RunningApp<A>> {
         let (inputs, waiting) = unbounded();
         let (end, ended) = bounded(1);
@@ -68,7 +68,7 @@ impl Node {
 }
 
 impl<A: App> RunningApp<A> {
-    /// Calls a function on the application's thread, between two other calls, and waits for its result. `E_STATE` if the
+    /// Runs `f` on the application's thread, between callbacks, and returns its result. Returns `E_STATE` if the
     /// application has panicked.
     pub fn call<T: Send + 'static>(&self, f: impl FnOnce(&mut A, &mut dyn AppNode) -> T + Send + 'static) -> Result<T> {
         let (tell, told) = bounded(1);
@@ -76,7 +76,7 @@ impl<A: App> RunningApp<A> {
         told.recv().map_err(|_| has_panicked())
     }
 
-    /// Ends the application, and returns it. Requests that it has not answered get `E_NO_HANDLER`.
+    /// Stops the application and returns it. Its unanswered requests fail with `E_NO_HANDLER`.
     pub fn end(mut self) -> Result<A> {
         self.stop();
         self.ended.recv().map_err(|_| has_panicked())
@@ -98,7 +98,7 @@ impl<A: App> Drop for RunningApp<A> {
 }
 
 fn has_panicked() -> Error {
-    Error::new(Code::State, "the application has panicked, and does not run any more")
+    Error::new(Code::State, "the application has panicked and is no longer running")
 }
 
 fn work<A: App>(mut app: A, mut node: RealNode<A>, inputs: &Receiver<Input<A>>) -> A {

@@ -1,7 +1,7 @@
-//! Messages that are objects: a type has a name, which is the topic of its messages, and a version.
+//! Typed JSON messages. Each type has a name, which is its topic, and a schema version.
 //!
-//! The data is `{"version":1,"value":{"article":"apple"}}`, as in `bruit.typed` of Python and in `bruit::codec` of C++. For
-//! another encoding than JSON, send bytes.
+//! The encoding is `{"version":1,"value":{"article":"apple"}}`, compatible with Python's `bruit.typed` and C++'s
+//! `bruit::codec`. For other encodings, send bytes.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,7 +11,7 @@ use crate::delivery::message::Message;
 use crate::node::Node;
 use bruit_proto::error::{Code, Error, Result};
 
-/// A type whose values travel as messages.
+/// A type that can be sent as a JSON message.
 ///
 /// ```
 /// use bruit_core::runtime::objects::{Object, from_message, to_message};
@@ -43,31 +43,32 @@ pub trait Object: Serialize + DeserializeOwned {
     }
 }
 
-/// The data of a message or of a reply. `E_INVALID`: JSON cannot have this value.
+/// Encodes a value as message or reply data. Returns `E_INVALID` if JSON cannot represent it.
 pub fn to_message<T: Object>(value: &T) -> Result<Vec<u8>> {
-    let wrong = |e| Error::new(Code::Invalid, format!("{}: expected what JSON can say: {e}", T::NAME));
+    let wrong = |e| Error::new(Code::Invalid, format!("{}: cannot be encoded as JSON: {e}", T::NAME));
     let mut data = format!("{{\"version\":{},\"value\":", T::VERSION).into_bytes();
     serde_json::to_writer(&mut data, value).map_err(wrong)?;
     data.push(b'}');
     Ok(data)
 }
 
-/// The value of such data. `E_CORRUPT`: this is none. `E_UNSUPPORTED`: it has a later version.
+/// Decodes a value. Returns `E_CORRUPT` for malformed data, and `E_UNSUPPORTED` for a newer schema version.
 pub fn from_message<T: Object>(data: &[u8]) -> Result<T> {
-    let corrupt = |why: &dyn std::fmt::Display| Error::new(Code::Corrupt, format!("this is no {}: {why}", T::NAME));
+    let corrupt = |why: &dyn std::fmt::Display| Error::new(Code::Corrupt, format!("not a valid {}: {why}", T::NAME));
     let mut all: Value = serde_json::from_slice(data).map_err(|e| corrupt(&e))?;
     let version = all.get("version").and_then(Value::as_u64).ok_or_else(|| corrupt(&"it has no version"))?;
     let value = all.get_mut("value").map(Value::take).ok_or_else(|| corrupt(&"it has no value"))?;
     let known = u32::try_from(version).ok().filter(|&version| version <= T::VERSION).ok_or_else(|| {
-        let text = format!("{} has version {version}, and this program knows it up to {}", T::NAME, T::VERSION);
+        let text =
+            format!("{} has version {version}, but this program supports versions up to {}", T::NAME, T::VERSION);
         Error::new(Code::Unsupported, text)
     })?;
     T::load(value, known).map_err(|e| corrupt(&e))
 }
 
 impl Node {
-    /// Calls `f` for every object of a type. `on_error` gets the messages that cannot be decoded, with the errors of
-    /// [`from_message`]. Returns the subscription.
+    /// Registers a handler for the messages of one type, and returns its subscription ID. `on_error` receives the
+    /// messages that [`from_message`] cannot decode.
     pub fn on_object<T: Object>(
         &self,
         mut f: impl FnMut(T, &Message) + Send + 'static,

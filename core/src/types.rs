@@ -1,4 +1,4 @@
-//! Small types that applications give to a node and get from it.
+//! Small parameter and result types of the API.
 
 use std::os::fd::RawFd;
 use std::time::Instant as Clock;
@@ -6,10 +6,10 @@ use std::time::Instant as Clock;
 use bruit_proto::id::NodeName;
 use bruit_proto::time::Duration;
 
-/// How long a call may wait.
+/// How long a call may block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// Begin and return at once.
+    /// Do not block: start the operation and return.
     Now,
     For(Duration),
     Forever,
@@ -26,7 +26,7 @@ impl Wait {
     }
 }
 
-/// The state of a node.
+/// A node's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i32)]
 pub enum NodeState {
@@ -38,36 +38,38 @@ pub enum NodeState {
     Failed = 5,
 }
 
-/// Sockets that the application has opened and bound. The option `bind` has no effect on them, and takes their address unless it is set.
-/// `start` duplicates them. The caller keeps its own, and may close
-/// them at any time. While the node runs, the TCP socket does not block, which also affects the caller's descriptor.
+/// Pre-bound sockets for the node to use, as with socket activation. `bind` does not affect them, and defaults to their
+/// address.
+///
+/// `start` duplicates the descriptors, so you can close yours at any time. While the node runs, the TCP socket is
+/// non-blocking, which also affects your descriptor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Adopt {
     pub udp: Option<RawFd>,
-    /// It may listen already, or only be bound.
+    /// A TCP socket that is bound, and optionally listening.
     pub tcp: Option<RawFd>,
 }
 
-/// What [`Node::sync`](crate::runtime::Node::sync) has exchanged with a member.
+/// The result of [`Node::sync`](crate::runtime::Node::sync).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Synced {
     pub member: NodeName,
-    /// How many changes of members and their metadata this node has learned, also from others in that time.
+    /// The membership and metadata changes that this node learned during the sync, from any peer.
     pub learned: u64,
-    /// How many members this node knew better than the other one.
+    /// The members for which this node had newer information than the peer.
     pub told: u64,
-    /// How many broadcasts arrived that this node had missed.
+    /// The missed broadcasts that this node recovered.
     pub broadcasts: u64,
     pub took: Duration,
 }
 
-/// How many members a broadcast has reached.
+/// How many members a broadcast reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Reach {
-    /// How many other members were alive or suspect when it was sent.
+    /// The other members that were alive or suspect when it was sent.
     pub listed: usize,
-    /// How many of them had it in their applications when the wait ended.
+    /// How many of them had delivered it to their applications when the wait ended.
     pub reached: usize,
 }

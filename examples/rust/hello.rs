@@ -1,4 +1,4 @@
-//! Joins a cluster, prints its members and what happens to them, and leaves when its input ends.
+//! Joins a cluster, prints its members and membership events, and leaves when stdin closes.
 //!
 //! ```sh
 //! cargo run --bin hello a 127.0.0.1:0                     # a is at 127.0.0.1:40123

@@ -1,4 +1,4 @@
-//! A job that exactly one of many workers runs. If that worker dies or is cut off, another one takes over.
+//! Leader election: exactly one of many workers runs a job. If it dies or is partitioned, another takes over.
 //!
 //! ```sh
 //! cargo run --bin leader a a,b,c 127.0.0.1:7001
@@ -6,7 +6,7 @@
 //! cargo run --bin leader c a,b,c 127.0.0.1:7003 127.0.0.1:7001
 //! ```
 //!
-//! `a,b,c` are the members that vote. Two of them have to run. More workers can join, which only stand for election.
+//! `a,b,c` are the Raft voters, two of which must be running. Further workers can join as candidates without voting.
 
 use std::process::exit;
 use std::sync::mpsc::channel;
@@ -31,21 +31,22 @@ fn main() -> Result<()> {
     thread::spawn(move || {
         for leader in leaders {
             match leader {
-                // `check` says whether this node still leads, as it may have been cut off since. Storage that refuses lower
-                // fences than it has seen is safe even from a worker that was stopped between the check and the write.
+                // `check` fails once this node has lost the leadership, for example in a partition. A worker can still
+                // pause between the check and its write, so storage must reject fencing tokens lower than the highest
+                // that it has seen.
                 Leader::Me(lead, _) => {
                     println!("the leader is {name}");
                     while let Ok(fence) = lead.check() {
-                        println!("{name} does a part of the job, with fence {fence}");
+                        println!("{name} runs a step of the job, with fencing token {fence}");
                         thread::sleep(Duration::from_secs(1));
                     }
                 }
                 Leader::Other(other, _) => println!("the leader is {other}"),
-                _ => println!("nobody leads"),
+                _ => println!("there is no leader"),
             }
         }
     });
     let _ = io::copy(&mut io::stdin(), &mut io::sink());
-    // Without a majority of the voters nobody can take the lead back, and there is no point in waiting for them.
+    // Without a quorum the release cannot commit, so do not wait indefinitely.
     node.leave(Wait::For(Duration::from_secs(5)))
 }

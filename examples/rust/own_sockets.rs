@@ -1,5 +1,5 @@
-//! Three members in one thread, on sockets of the program's own. They find each other, exchange a broadcast and a message,
-//! and see that one of them is gone. `docs/guides/sans-io.md` explains each step of [`Member::round`].
+//! The sans-I/O API: three members on one thread, using the program's own sockets. They discover each other, exchange a
+//! broadcast and a message, and detect a failure. `docs/guides/sans-io.md` explains each step of [`Member::round`].
 //!
 //! ```sh
 //! cargo run --bin own_sockets
@@ -24,10 +24,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut members = vec![a, Member::new("b", Some(seed), &clock)?, Member::new("c", Some(seed), &clock)?];
 
     run(&mut members, &clock, |members, now| members.iter_mut().all(|m| m.endpoint.members(now).live().count() == 3))?;
-    println!("all three list each other");
+    println!("all three members see each other");
 
     members[0].endpoint.broadcast(clock.now(), "news", b"hello, all", ToAll::default())?;
-    // This is too large for a datagram, so it takes a link.
+    // Too large for a datagram, so it goes over a TCP link.
     members[1].endpoint.send(clock.now(), "c", "data", &[7; 100_000], Sending::Reliable)?;
     run(&mut members, &clock, |members, _| members[1].messages == 1 && members[2].messages == 2)?;
 
@@ -46,8 +46,8 @@ fn run(
         for member in &mut *members {
             member.round(clock.now())?;
         }
-        // The standard library cannot wait for several sockets. A program with poll(2) or an event loop would wait for them,
-        // or until the first `poll_timeout`.
+        // The standard library cannot poll several sockets. A real program would block in poll(2) or its event loop
+        // until a socket is ready or the earliest `poll_timeout`.
         thread::sleep(Duration::from_millis(1));
     }
     Ok(())
@@ -89,7 +89,7 @@ impl Member {
     }
 
     fn round(&mut self, now: Now) -> io::Result<()> {
-        // 1. Everything that has arrived.
+        // 1. Feed in everything that has arrived.
         let mut buffer = [0; 64 << 10];
         while let Some((len, from)) = ready(self.udp.recv_from(&mut buffer))? {
             self.endpoint.handle_datagram(now, from, &mut buffer[..len]);
@@ -104,7 +104,7 @@ impl Member {
                 match ready(stream.read(&mut buffer)) {
                     Ok(Some(len @ 1..)) => endpoint.handle_link_data(now, link, &mut buffer[..len]),
                     Ok(None) => return true,
-                    // The other side has closed the connection, or it is broken.
+                    // The peer closed the connection, or it failed.
                     Ok(Some(0)) | Err(_) => {
                         endpoint.handle_link_closed(now, link);
                         return false;
@@ -113,22 +113,22 @@ impl Member {
             }
         });
 
-        // 2. The time.
+        // 2. Fire the timers that are due.
         if self.endpoint.poll_timeout().is_some_and(|at| at <= now.mono) {
             self.endpoint.handle_timeout(now);
         }
 
-        // 3. Events for the program.
+        // 3. Handle application events.
         while let Some(event) = self.endpoint.poll_event(now) {
             self.handle(event);
         }
 
-        // 4. Datagrams to send, and links to open and close.
+        // 4. Send datagrams, and open and close links.
         while let Some(transmit) = self.endpoint.poll_transmit() {
             match transmit {
-                // A datagram that the system does not take is lost, like any other.
+                // Treat a failed send as ordinary packet loss.
                 Transmit::Datagram { to, bytes } => _ = self.udp.send_to(&bytes, to),
-                // On this machine connecting does not wait. Elsewhere it must not either.
+                // A loopback connect returns immediately. On a real network, use a non-blocking connect.
                 Transmit::Connect { link, to } => match TcpStream::connect(to) {
                     Ok(stream) => {
                         stream.set_nonblocking(true)?;
@@ -142,7 +142,7 @@ impl Member {
             }
         }
         for (&link, stream) in &mut self.streams {
-            // If the connection is broken, the next round reads the error.
+            // If the connection has failed, the next round's read reports it.
             while let Ok(count @ 1..) = stream.write(self.endpoint.link_output(link)) {
                 self.endpoint.handle_link_written(now, link, count);
             }
@@ -159,14 +159,14 @@ impl Member {
             EndpointEvent::Message(message) => {
                 self.messages += 1;
                 let (from, topic, len) = (message.sender(), message.topic(), message.data().len());
-                println!("{}: {len} bytes under {topic} from {from}", self.name);
+                println!("{}: {len} bytes on topic {topic} from {from}", self.name);
             }
             _ => {}
         }
     }
 }
 
-/// UDP and TCP on one port, because members are listed with one address.
+/// Binds UDP and TCP to the same port, because a member advertises one address.
 fn bind() -> io::Result<(UdpSocket, TcpListener)> {
     loop {
         let udp = UdpSocket::bind("127.0.0.1:0")?;
@@ -176,14 +176,14 @@ fn bind() -> io::Result<(UdpSocket, TcpListener)> {
                 listener.set_nonblocking(true)?;
                 return Ok((udp, listener));
             }
-            // Another program has this port for TCP.
+            // Another program is using this TCP port.
             Err(e) if e.kind() == ErrorKind::AddrInUse => {}
             Err(e) => return Err(e),
         }
     }
 }
 
-/// `None`: nothing is there yet.
+/// Maps `WouldBlock` to `None`.
 fn ready<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),

@@ -1,4 +1,5 @@
-//! A store of texts that answers the requests "set" and "get" of other members. An error says what was wrong.
+//! Request/reply: a key-value store that serves "set" and "get" requests from other members, and returns errors to the
+//! caller.
 //!
 //! ```sh
 //! cargo run --bin request_reply store 127.0.0.1:0                         # store is at 127.0.0.1:40123

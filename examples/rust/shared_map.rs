@@ -1,4 +1,4 @@
-//! Feature flags that all workers see at once. Any worker can change them, and there is no server.
+//! Feature flags in a replicated map (a CRDT). Any worker can change them, and there is no server.
 //!
 //! ```sh
 //! cargo run --bin shared_map 127.0.0.1:7001
@@ -29,7 +29,7 @@ fn main() -> Result<()> {
         Change::Gone(key) => println!("{key:?} is gone"),
         _ => {}
     };
-    // First all flags that exist, then each change, whoever made it.
+    // Reports the existing flags, then every local or remote change.
     flags.on_change(b"", None, Box::new(print))?;
 
     for line in io::stdin().lines().map_while(|line| line.ok()) {

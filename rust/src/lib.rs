@@ -1,18 +1,19 @@
-//! A program that embeds bruit is a member of a cluster: it lists the other members, learns which of them fail, sends them messages,
-//! and shares maps, locks and logs with them. There is no server.
+//! bruit is an embeddable gossip library. It gives your processes SWIM membership and failure detection, messaging,
+//! CRDT maps, sets, counters and texts, a replicated event log, and Raft-backed locks and leader election with fencing
+//! tokens. There is no server to run.
 //!
 //! ```
 //! use bruit::{Config, Node, Profile, Result, ToAll, Wait};
 //!
 //! fn main() -> Result<()> {
 //!     let config = Config::builder(Profile::Lan)
-//!         .bind("127.0.0.1:0") // beyond this machine, a node needs a key as well
+//!         .bind("127.0.0.1:0") // any other address also requires a key
 //!         .seeds(std::env::args().skip(1)) // any one member is enough
 //!         .build()?;
 //!     let node = Node::new(&config, None)?;
 //!     node.on_message("news", Box::new(|message| println!("{}: {:?}", message.sender(), message.data())))?;
 //!     node.start()?;
-//!     node.settled(Wait::Forever)?; // the list of members is complete
+//!     node.settled(Wait::Forever)?; // wait for the initial member list
 //!     println!("{} is at {}", node.name(), node.address()?);
 //!     for member in node.members()?.live() {
 //!         println!("{} is {}", member.name, member.state.name());
@@ -22,24 +23,24 @@
 //! }
 //! ```
 //!
-//! | to | begin with |
+//! | To | Start with |
 //! |---|---|
 //! | configure a node | [`Config::builder`] |
-//! | know the other members, and what happens to them | [`Node::members`], [`View`], [`Node::wait_for`], [`Node::on_event`], [`Event`] |
-//! | send messages, requests, broadcasts, and queries to many | [`Node::send`], [`Node::request`], [`Node::broadcast`], [`Node::query`], [`Message`] |
-//! | send bytes without end | [`Node::open_stream`], [`Stream`] |
-//! | share maps, sets, counters and texts | [`Node::collection`], [`Collection`], [`SharedText`] |
-//! | have one holder, one leader, or values that a majority decides about | [`Node::agreed`], [`AgreedKeys`], [`Claimed`], [`Leader`] |
-//! | share a log of events | [`Node::log`], [`EventLog`], [`LogReader`] |
-//! | spread keys over members | [`Group`], [`Ring`] |
+//! | list members and watch membership events | [`Node::members`], [`View`], [`Node::wait_for`], [`Node::on_event`], [`Event`] |
+//! | send messages, requests, broadcasts and scatter-gather queries | [`Node::send`], [`Node::request`], [`Node::broadcast`], [`Node::query`], [`Message`] |
+//! | stream bytes with flow control | [`Node::open_stream`], [`Stream`] |
+//! | share CRDT maps, sets, counters and texts | [`Node::collection`], [`Collection`], [`SharedText`] |
+//! | take locks, elect a leader, or store linearizable values | [`Node::agreed`], [`AgreedKeys`], [`Claimed`], [`Leader`] |
+//! | replicate an event log | [`Node::log`], [`EventLog`], [`LogReader`] |
+//! | shard keys across members | [`Group`], [`Ring`] |
 //! | run several nodes on two threads | [`Runtime`] |
-//! | use it in async tasks, with any executor | [`Node::request_async`], [`MessageQueue::next`], [`EventQueue::next`], and with the feature `futures-io` [`Stream`] |
-//! | read from an event loop of your own | [`MixedQueue`], and every `as_fd` and `on_ready` |
+//! | use async/await on any executor | [`Node::request_async`], [`MessageQueue::next`], [`EventQueue::next`], and [`Stream`] with the `futures-io` feature |
+//! | integrate with your own event loop | [`MixedQueue`], and every `as_fd` and `on_ready` |
 //! | do all I/O and timing yourself | [`sans_io`] |
-//! | test without a network | `sim`, with the feature of that name; [`testing`] breaks the network between real nodes |
+//! | test without a network | `sim` (an optional feature); [`testing`] partitions real nodes |
 //! | run the same code on real nodes and in the simulator | [`App`], [`Node::run_app`], `sim::Apps` |
 //!
-//! Members share maps, locks and logs by their names. Any member can open them:
+//! Any member can open a map, a lock or a log by name:
 //!
 //! ```
 //! # use bruit::{CollectionKind, Config, LogNews, Node, Profile, Result, Wait};
@@ -48,17 +49,17 @@
 //! # let config = Config::builder(Profile::Local).name("a").bind("127.0.0.1:0").quorum("a");
 //! # let node = Node::new(&config.quorum_lease(Duration::from_millis(100)).build()?, None)?;
 //! # node.start()?;
-//! // Reading and writing a map needs no network. The others get the change at once.
+//! // Map reads and writes are local. Changes replicate in the background.
 //! let prices = node.collection(CollectionKind::Map, "prices")?;
 //! prices.put(b"apple", b"3", None)?;
 //! assert_eq!(prices.get(b"apple")?.unwrap().value.as_deref(), Some(&b"3"[..]));
 //!
-//! // A majority of some members, the option `quorum`, decides who has a lock.
+//! // A majority of the Raft voters (option `quorum`) grants each lock.
 //! let lock = node.agreed("jobs")?.lock(b"nightly", Wait::Forever)?;
-//! println!("this node runs the job, with fence {}", lock.check()?);
+//! println!("this node runs the job, with fencing token {}", lock.check()?);
 //! lock.release(Wait::Forever)?;
 //!
-//! // A log keeps its events for readers that come later.
+//! // A log retains its events for later readers.
 //! let orders = node.log("orders")?;
 //! orders.append("fruit", b"7 apples")?;
 //! let Some(LogNews::Event(order)) = orders.read("fruit", None)?.next(Wait::Forever)? else { panic!("no event") };
@@ -67,24 +68,28 @@
 //! # }
 //! ```
 //!
-//! **Calls that wait** take a [`Wait`]. **Handlers** run on one thread of the node, one at a time. A call that would wait for its own
-//! handler returns `E_DEADLOCK` instead. A handler that uses its node has a [`WeakNode`], so that the node can end. **Errors** have a [`Code`] for programs and a text for people. After an error nothing has
-//! changed, unless the function says otherwise.
+//! # Conventions
+//!
+//! - **Blocking calls** take a [`Wait`].
+//! - **Handlers** run one at a time, on one thread. A call that would wait for its own handler returns `E_DEADLOCK`
+//!   instead. Capture a [`WeakNode`] in handlers to avoid a reference cycle.
+//! - **Errors** have a [`Code`] and a message. These pages use the codes' symbolic names: `E_TIMEOUT` is
+//!   [`Code::Timeout`]. A failed call changes nothing, unless its documentation says otherwise.
 //!
 //! # Features
 //!
-//! | feature | adds |
+//! | Feature | Adds |
 //! |---|---|
 //! | `futures-io` | `AsyncRead` and `AsyncWrite` for [`Stream`] |
-//! | `json` | `objects`: messages that are values of your types |
-//! | `sim` | `sim`: whole clusters in virtual time, the same for the same seed |
-//! | `websocket` | members that are reached by HTTPS: seeds that begin with `wss://`, and the option `websocket` |
+//! | `json` | `objects`: typed JSON messages |
+//! | `sim` | `sim`: deterministic simulation of whole clusters in virtual time |
+//! | `websocket` | the WebSocket transport: `wss://` seeds and the `websocket` option |
 //!
-//! The crate `bruit-core` has the engine behind this. Its modules are no interface, and change without notice.
+//! `bruit-core` and the crates that it depends on are implementation details, and can change in any release.
 
 #![forbid(unsafe_code)]
 
-// A node, and how it is set up.
+// Nodes and their configuration.
 pub use bruit_core::config::{self, Config, ConfigBuilder, Profile, Resources};
 pub use bruit_core::runtime::{Adopt, LogSink, Node, NodeState, Runtime, Wait, WeakNode};
 pub use bruit_core::{Code, Error, Result};
@@ -112,32 +117,32 @@ pub use bruit_core::runtime::{
     Reply, Sent, Stream, To,
 };
 
-// Data that members share.
+// CRDT collections.
 pub use bruit_core::runtime::{
     Anchor, Blob, Change, Choice, Collection, CollectionKind, Copies, DataEntry, Edit, EntryView, Exchange, Operation,
     Position, SharedText, Watch, Write,
 };
 
-// Locks, elections and values that a majority decides about.
+// Raft-backed locks, elections and keys.
 pub use bruit_core::runtime::{
     AgreedChange, AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Claim, Claimed, Leader, Work,
 };
 
-// Event logs, and clocks that order what happened at different members.
+// Event logs, and logical clocks.
 pub use bruit_core::replication::version_vector::Dot;
 pub use bruit_core::runtime::{
     Activity, ActivityFilter, ActivityReader, EventLog, HybridClock, LogAccess, LogEvent, LogNews, LogReader, Place,
 };
 pub use bruit_core::vector_clock::{Causality, VectorClock};
 
-/// Moments of a node's monotonic clock, such as [`Member::since`] and [`View::taken`].
+/// Instants on a node's monotonic clock, such as [`Member::since`] and [`View::taken`].
 pub mod time {
     pub use bruit_core::time::{Duration, Instant};
 }
 
-/// A member that does no I/O, reads no clock and starts no thread: the program drives it. `docs/guides/sans-io.md` has its duties.
+/// A sans-I/O member, which you drive with your own sockets and clock. `docs/guides/sans-io.md` describes the event loop.
 ///
-/// Here an array stands for the network, and time passes when the program says so:
+/// This example passes datagrams in memory and advances time manually:
 ///
 /// ```
 /// use bruit::sans_io::{Endpoint, Now, Transmit, Wall};
@@ -148,7 +153,7 @@ pub mod time {
 /// let addresses = ["127.0.0.1:7001", "127.0.0.1:7002"].map(|address| address.parse().unwrap());
 /// let member = |name: &str, i: usize| {
 ///     let config = Config::builder(Profile::Local).name(name).bind("127.0.0.1:0").seed("127.0.0.1:7001").build()?;
-///     Endpoint::new(&config, addresses[i], now, [i as u8; 32]) // outside tests: 32 random bytes
+///     Endpoint::new(&config, addresses[i], now, [i as u8; 32]) // use 32 random bytes in production
 /// };
 /// let mut members = [member("a", 0)?, member("b", 1)?];
 ///
@@ -170,7 +175,7 @@ pub mod sans_io {
     pub use bruit_core::time::{Now, Wall};
 }
 
-/// Where event logs keep their records: in memory, on disk, or in a [`Store`](store::Store) of yours.
+/// Storage backends for event logs: in memory, on disk, or your own [`Store`](store::Store).
 pub mod store {
     pub use bruit_core::log::store::{Found, Store, StoreError, Stored};
     pub use bruit_core::runtime::store::{check, memory, segments};
@@ -181,7 +186,7 @@ pub use bruit_core::runtime::objects;
 #[cfg(feature = "sim")]
 pub use bruit_core::sim;
 
-/// The Rust examples of the pages for users are tests.
+/// Runs the manual's Rust examples as doctests.
 #[cfg(doctest)]
 mod pages {
     #[doc = include_str!("../../README.md")]

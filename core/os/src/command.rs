@@ -1,6 +1,6 @@
-//! Commands whose output a node reads: with a time limit, a size limit, and an end when the node ends.
+//! Runs a command and captures its output, with limits on time and size. The command is killed when the node stops.
 //!
-//! The system's shell runs each command in a process group of its own, so that all processes of a pipeline end together.
+//! The system shell runs each command in its own process group, so that a whole pipeline is killed together.
 
 use std::io::{self, Read};
 use std::os::fd::AsRawFd;
@@ -57,7 +57,7 @@ impl Commands {
         let (output, errors) = written.map_err(|stop| match stop {
             Stop::Late => format!("it ran for more than {limit:?}"),
             Stop::Long => format!("it wrote more than {} KiB", OUTPUT_MAX >> 10),
-            Stop::System(e) => format!("cannot read what it writes: {e}"),
+            Stop::System(e) => format!("cannot read its output: {e}"),
         })?;
         match status {
             // The program may reap all children by itself. Then only the output tells whether the command has worked.

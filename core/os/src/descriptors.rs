@@ -1,15 +1,14 @@
-//! Descriptors that the program may have closed.
+//! Guards against descriptors that the application has closed.
 //!
-//! Daemons close every descriptor above 2, including those of their libraries, and the next files that the program
-//! opens get the same numbers. So bruit remembers which open file each of its descriptors stood for. It closes a
-//! descriptor, or writes to it, only if it still stands for that file.
+//! Daemons close every descriptor above 2, including their libraries', and later files reuse the numbers. bruit
+//! therefore records which open file each of its descriptors refers to, and checks that before it closes or writes to
+//! one.
 //!
-//! Each socket has an inode of its own. All eventfds share one inode, and are distinguished by the number that the
-//! kernel gives them (`eventfd-id` in /proc, Linux 5.2). An epoll descriptor has no such number; see
-//! [`Poller`](crate::poll::Poller).
+//! Each socket has its own inode. All eventfds share one, and differ by their `eventfd-id` in /proc (Linux 5.2). An
+//! epoll descriptor has no such ID; see [`Poller`](crate::poll::Poller).
 //!
-//! That number cannot be read if the program has no free descriptors, or after it has changed its root directory. Then
-//! only the inode is compared: a program without free descriptors has not closed ours.
+//! The ID is unreadable if the process is out of descriptors or has called chroot. Then only the inode is compared: a
+//! process that is out of descriptors has not closed ours.
 
 use std::fs::File;
 use std::io;

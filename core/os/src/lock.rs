@@ -1,9 +1,8 @@
 //! Locks that work in a forked child.
 //!
-//! `parking_lot` is no choice: it keeps all waiting threads in one table of the process. A fork copies this table with
-//! the threads that waited in the parent, whose memory is soon used for other things. So in the child a new node hangs
-//! or crashes at its first wait (seen with Python's multiprocessing). The locks of std are one word of memory each, and
-//! nothing else.
+//! `parking_lot` is unsuitable: it keeps all waiters in one process-wide table. A child inherits entries for the
+//! parent's threads, whose memory is soon reused, so a new node hangs or crashes at its first wait (seen with Python's
+//! multiprocessing). A std lock is a single word with no global state.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicUsize, Ordering::*};

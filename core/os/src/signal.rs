@@ -1,4 +1,4 @@
-//! A descriptor that is readable while it is raised. Applications put it into their own poll loops.
+//! A level-triggered readiness descriptor, for the application's own poll loop.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};

@@ -1,5 +1,5 @@
-//! Starts bruit's threads, with a name and with signals blocked. Signals belong to the program in which bruit is a
-//! guest. Only those of faults are delivered to bruit's threads.
+//! Spawns bruit's threads, named and with signals blocked. Signals belong to the host application; only fault signals
+//! reach these threads.
 
 use std::io;
 use std::mem::MaybeUninit;

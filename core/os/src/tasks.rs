@@ -1,4 +1,4 @@
-//! Tasks of any executor that wait for a change.
+//! The wakers of async tasks that wait for a change.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, Poll, Waker};

@@ -1,7 +1,7 @@
-//! Applications that run on a real node and in the simulator, without a change.
+//! Applications that run unchanged on a real node and in the simulator.
 //!
-//! An [`App`] is told what happens, and acts through its [`AppNode`]. It reads no clock, starts no thread and draws no
-//! randomness of its own, so a run in the simulator can be repeated from its seed.
+//! An [`App`] receives callbacks, and acts through its [`AppNode`]. It must not read clocks, start threads or use its
+//! own randomness, so that a simulation is reproducible from its seed.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -12,41 +12,41 @@ use crate::id::NodeName;
 use crate::time::{Duration, Now};
 use crate::view::{Event, View};
 
-/// An application: its functions are called when something happens, one at a time and in that order. None may wait, because
-/// everything else waits for it. Each has a default that does nothing.
+/// An event-driven application. Callbacks run one at a time, in event order, and must not block. Every method has a
+/// default implementation.
 pub trait App: Send + 'static {
-    /// The application begins. On a restarted machine this is a new application, and the memory of the old one is gone.
+    /// Called when the application starts. A restarted machine gets a new instance, without the old one's state.
     fn on_start(&mut self, _node: &mut dyn AppNode) {}
 
-    /// The list of members has changed, or something else is worth knowing.
+    /// Called for each membership change or other node event.
     fn on_event(&mut self, _node: &mut dyn AppNode, _event: &Event) {}
 
-    /// A message for this node, or a broadcast.
+    /// Called for each direct message or broadcast.
     fn on_message(&mut self, _node: &mut dyn AppNode, _letter: &Letter<'_>) {}
 
-    /// A request. The reply leaves at once; an error has a code that the other side gets, too.
+    /// Called for each request. The reply, or the error and its code, is sent immediately.
     fn on_request(&mut self, _node: &mut dyn AppNode, letter: &Letter<'_>) -> core::result::Result<Vec<u8>, Refusal> {
-        Err((Code::NoHandler, alloc::format!("the application has no answer for topic {:?}", letter.topic)))
+        Err((Code::NoHandler, alloc::format!("the application has no handler for topic {:?}", letter.topic)))
     }
 
-    /// The reply to a request of this application; `number`: as [`AppNode::request`] returned it.
+    /// Called with the reply to a request. `number` is the ID that [`AppNode::request`] returned.
     fn on_reply(&mut self, _node: &mut dyn AppNode, _number: u64, _reply: Result<&[u8]>) {}
 
-    /// A timer has ended.
+    /// Called when a timer fires.
     fn on_timer(&mut self, _node: &mut dyn AppNode, _timer: u64) {}
 }
 
-/// Why a request is not answered, for the member that asked.
+/// The error code and message with which an application fails a request.
 pub type Refusal = (Code, String);
 
-/// A message, as an application gets it.
+/// A message received by an [`App`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Letter<'a> {
     pub from: &'a NodeName,
     pub topic: &'a str,
     pub data: &'a [u8],
-    /// It was sent to all members.
+    /// Whether it was sent to all members.
     pub is_broadcast: bool,
 }
 
@@ -57,29 +57,29 @@ impl<'a> Letter<'a> {
     }
 }
 
-/// The node that an application runs on. No call waits: a full queue is `E_BUSY`, and nothing was sent then.
+/// The node that an application runs on. No call blocks: if a queue is full, it returns `E_BUSY` and sends nothing.
 pub trait AppNode {
     fn name(&self) -> &NodeName;
 
-    /// `mono` measures time; `wall` is the time of day, which may jump.
+    /// Returns the current time. `mono` is monotonic; `wall` is the time of day, and may jump.
     fn now(&self) -> Now;
 
-    /// All members, as this node sees them.
+    /// Returns this node's view of the cluster.
     fn members(&mut self) -> Arc<View>;
 
-    /// A number that nobody can predict. In the simulator it follows from the seed.
+    /// Returns an unpredictable number. In the simulator it is derived from the seed.
     fn random(&mut self) -> u64;
 
-    /// Sends a message to one member. It arrives in the order of its topic, and once, as long as both live.
+    /// Sends a message to one member. It arrives once, in order per topic, as long as both members are alive.
     fn send(&mut self, to: &str, topic: &str, data: &[u8]) -> Result<()>;
 
-    /// Sends a message to all other members. Returns its number among the broadcasts of this run.
+    /// Broadcasts to all other members. Returns the broadcast's sequence number within this run.
     fn broadcast(&mut self, topic: &str, data: &[u8]) -> Result<u64>;
 
-    /// Asks a member. [`App::on_reply`] follows, with `E_TIMEOUT` after that time. Returns the number of the request.
+    /// Sends a request and returns its ID. [`App::on_reply`] gets the reply, or `E_TIMEOUT` after `timeout`.
     fn request(&mut self, to: &str, topic: &str, data: &[u8], timeout: Duration) -> Result<u64>;
 
-    /// [`App::on_timer`] follows after that time. A timer with the same number is moved.
+    /// Schedules [`App::on_timer`] to run after a delay, replacing any timer with the same ID.
     fn set_timer(&mut self, timer: u64, after: Duration);
 
     fn stop_timer(&mut self, timer: u64);

@@ -1,15 +1,15 @@
-//! Errors of the application or the system. Faults of peers are counted, and never returned.
+//! Errors caused by the application or the system. Peers' protocol violations are counted, never returned.
 
 use alloc::string::String;
 use core::fmt;
 
-/// An error: its code, and in `text` what was wrong and what was expected. Unless a function says otherwise, nothing
-/// has changed after an error.
+/// An error, with a code for programs and a message (`text`) for people. A failed call changes nothing, unless its
+/// documentation says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     pub code: Code,
     pub text: String,
-    /// The error number of the operating system (`errno`), or 0.
+    /// The operating system's error number, or 0.
     pub errno: i32,
 }
 
@@ -23,11 +23,11 @@ impl Error {
         Error { code: Code::Io, text: alloc::format!("{what}: {cause}"), errno: cause.raw_os_error().unwrap_or(0) }
     }
 
-    /// Whether the other member's application caused the error: its handler failed (`E_REMOTE`) or did not reply (`E_NO_REPLY`), or it
-    /// has none (`E_NO_HANDLER`). These codes never come from this node or from the network.
+    /// Returns whether the remote application caused the error: its handler failed (`E_REMOTE`), did not reply
+    /// (`E_NO_REPLY`) or does not exist (`E_NO_HANDLER`). This node and the network never produce these codes.
     ///
-    /// A handler can also fail with a code such as `E_NOT_FOUND`, which this node uses for errors of its own. Then this is false. A handler
-    /// whose errors must be told apart fails with [`Code::Remote`].
+    /// It returns false if a handler fails with a code that this node also uses, such as `E_NOT_FOUND`. Fail with
+    /// [`Code::Remote`] if callers must tell the two apart.
     pub fn is_remote(&self) -> bool {
         matches!(self.code, Code::Remote | Code::NoReply | Code::NoHandler)
     }
@@ -40,7 +40,7 @@ impl fmt::Display for Error {
 }
 
 impl core::error::Error for Error {
-    /// The error of the operating system, a [`std::io::Error`], if there was one.
+    /// The underlying [`std::io::Error`], if any.
     #[cfg(feature = "std")]
     fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
         system::error(self.errno).map(|error| error as _)
@@ -57,15 +57,15 @@ mod system {
     /// The highest error number of Linux. Other systems have fewer.
     const ERRNO_MAX: usize = 133;
 
-    /// An [`Error`] has only the number, and its fields cannot change. So there is one `io::Error` for each number, which is made when
-    /// somebody asks for it.
+    /// [`Error`] stores only the number, and its fields are frozen, so `source` borrows a lazily created static
+    /// `io::Error` per number.
     pub fn error(errno: i32) -> Option<&'static io::Error> {
         static ERRORS: [OnceLock<io::Error>; ERRNO_MAX + 1] = [const { OnceLock::new() }; ERRNO_MAX + 1];
         let errno = usize::try_from(errno).ok().filter(|&errno| errno > 0)?;
         Some(ERRORS.get(errno)?.get_or_init(|| io::Error::from_raw_os_error(errno as i32)))
     }
 
-    /// For `?` in functions that return `std::io::Result`. The error is inside: `get_ref` and `downcast` give it back.
+    /// Lets you use `?` in functions that return `std::io::Result`. Recover the original with `get_ref` or `downcast`.
     impl From<Error> for io::Error {
         fn from(error: Error) -> io::Error {
             let kind = match error.code {
@@ -94,7 +94,7 @@ pub type Result<T> = core::result::Result<T, Error>;
 
 macro_rules! codes {
     ($($variant:ident = $code:literal, $name:literal, $text:literal;)*) => {
-        /// The error codes, as the C interface numbers them. Numbers are never reused, and later versions have more of them.
+        /// Error codes, numbered as in the C API. Numbers are never reused, and later versions may add codes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(i32)]
         #[non_exhaustive]
@@ -103,12 +103,12 @@ macro_rules! codes {
         impl Code {
             pub const ALL: &'static [Code] = &[$(Code::$variant),*];
 
-            /// `E_INVALID`, `E_TIMEOUT`, …
+            /// Returns the symbolic name, such as `E_INVALID`.
             pub const fn name(self) -> &'static str {
                 match self { $(Code::$variant => $name,)* }
             }
 
-            /// The code with this number.
+            /// Looks up a code by its number.
             pub fn from_number(number: i64) -> Option<Code> {
                 Code::ALL.iter().copied().find(|&code| code as i64 == number)
             }
@@ -121,8 +121,8 @@ macro_rules! codes {
 }
 
 impl Code {
-    /// The code of another member's reply. Some codes are about the caller's own node and handles. They are replaced,
-    /// because the requester would otherwise give up a node that works.
+    /// Decodes the code in a remote reply. Codes that describe the caller's own node or handles are replaced, so that
+    /// the requester does not abandon a healthy node.
     pub(crate) fn of_answer(number: i64) -> Code {
         use Code::{Buffer, Deadlock, Failed, Forked, Handle, Panic, Remote, State};
         match Code::from_number(number) {
@@ -134,20 +134,20 @@ impl Code {
 
 codes! {
     Invalid = -1, "E_INVALID", "an argument is NULL, out of range or malformed";
-    Handle = -2, "E_HANDLE", "the handle was not made by bruit, or was freed";
+    Handle = -2, "E_HANDLE", "the handle was not created by bruit, or was freed";
     State = -3, "E_STATE", "the call is not possible in this state";
-    Deadlock = -4, "E_DEADLOCK", "called in a callback of the same node, where it would wait for itself";
+    Deadlock = -4, "E_DEADLOCK", "called in a callback of the same node, where it would deadlock";
     Forked = -5, "E_FORKED", "the node was started by another process; a forked child cannot use it";
-    Timeout = -6, "E_TIMEOUT", "not finished in time; the work may go on";
-    Buffer = -7, "E_BUFFER", "the buffer is too small; the needed size was written";
+    Timeout = -6, "E_TIMEOUT", "timed out; the operation may still complete";
+    Buffer = -7, "E_BUFFER", "the buffer is too small; the required size was returned";
     TooBig = -8, "E_TOO_BIG", "larger than the limit";
     NotFound = -9, "E_NOT_FOUND", "no such member, option, key or other object";
     Address = -10, "E_ADDRESS", "the address is malformed or does not resolve";
-    Io = -11, "E_IO", "the operating system refused the call";
+    Io = -11, "E_IO", "a system call failed";
     Auth = -12, "E_AUTH", "a key is missing or wrong";
-    Busy = -13, "E_BUSY", "there is no room, or another thread is in the same call; try again";
+    Busy = -13, "E_BUSY", "a queue is full, or the resource is in use; try again";
     Refused = -14, "E_REFUSED", "the cluster refused this node";
-    NoQuorum = -15, "E_NO_QUORUM", "too few members can be reached";
+    NoQuorum = -15, "E_NO_QUORUM", "no quorum: too few voters are reachable";
     Corrupt = -16, "E_CORRUPT", "stored data is damaged";
     Failed = -17, "E_FAILED", "the node has failed and must be freed";
     Panic = -18, "E_PANIC", "a bug in bruit; the node is unusable";
@@ -158,6 +158,6 @@ codes! {
     NoReply = -23, "E_NO_REPLY", "the handler at the other member did not reply";
     Limit = -24, "E_LIMIT", "a configured limit is reached";
     Unsupported = -25, "E_UNSUPPORTED", "this object, this version of bruit, or the version of the other member does not support the call";
-    Changed = -26, "E_CHANGED", "the value has changed and is not what the caller expected";
-    Lost = -27, "E_LOST", "no member keeps the data any more";
+    Changed = -26, "E_CHANGED", "the value has changed: it does not have the expected version";
+    Lost = -27, "E_LOST", "the lock or claim is lost, or no member retains the data";
 }

@@ -1,4 +1,4 @@
-//! Names and numbers that identify members and their runs. Each has its own type, so that no call can mix them up.
+//! Identifiers of members and their runs. Each has its own type, so that they cannot be confused.
 
 use core::fmt;
 use core::num::NonZeroU64;
@@ -8,14 +8,14 @@ use ecow::EcoString;
 
 use crate::error::{Code, Error};
 
-/// Larger counters from peers are refused. No real counter gets that far, and there is always room to add one.
+/// The largest counter accepted from a peer. No real counter gets this far, and incrementing it cannot overflow.
 pub const COUNTER_MAX: u64 = 1 << 62;
 
 /// The highest epoch that a wall clock can give, in the year 2248.
 const CLOCK_MAX: u64 = 1 << 43;
 
-/// How far one message of a peer can move a counter that its owner raises by one at a time. No honest member raises a
-/// counter that far. Using up the whole range would take more messages than can be sent.
+/// How far one message can advance a counter that its owner increments by one. Honest members stay far below this, and
+/// exhausting the range would take infeasibly many messages.
 const LEAP_MAX: u64 = 1 << 16;
 
 /// How many changes of a member's metadata another member may have missed.
@@ -24,14 +24,14 @@ const CHANGES_MAX: u64 = 1 << 32;
 /// Longest node name, in bytes.
 pub const NAME_MAX: usize = 255;
 
-/// A member's name: 1 to 255 bytes of UTF-8 without control characters. Unique in a cluster.
+/// A member's name, unique in its cluster: 1 to 255 bytes of UTF-8 without control characters.
 ///
-/// Takes 16 bytes. They hold a name of up to 15 bytes. Copies of a longer name share its text.
+/// Names of up to 15 bytes are stored inline in its 16 bytes. Clones of a longer name share one allocation.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeName(EcoString);
 
 impl NodeName {
-    /// `E_INVALID` if the name is empty or too long, or has control characters.
+    /// Validates a name. Returns `E_INVALID` if it is empty, too long, or contains control characters.
     pub fn new(name: &str) -> Result<NodeName, Error> {
         if Self::is_valid(name) {
             Ok(NodeName(name.into()))
@@ -64,8 +64,8 @@ impl Deref for NodeName {
     }
 }
 
-/// `"a" == member.name`. The other order would be a break: programs that compare a list of names with `[]` would not compile any more,
-/// because the type of the empty list would be open.
+/// Allows `"a" == member.name`. The reverse impl would be a breaking change: comparing a list of names with `[]` would
+/// no longer infer a type.
 impl PartialEq<NodeName> for str {
     fn eq(&self, other: &NodeName) -> bool {
         *self == **other
@@ -90,14 +90,13 @@ impl fmt::Display for NodeName {
     }
 }
 
-/// Orders the runs of one name. It is the wall clock in milliseconds when the run began, or one more than the epoch of
-/// a dead run that was ahead of that clock. A higher epoch always wins.
+/// Orders the runs (process lifetimes) of one member name; the higher epoch always wins. It is the run's start in Unix
+/// milliseconds, or one more than the epoch of a dead run whose clock was ahead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub u64);
 
 impl Epoch {
-    /// The epoch of a run that begins `wall` milliseconds after 1970. A clock that is centuries ahead counts as one in
-    /// 2248.
+    /// Returns the epoch of a run that starts at `wall` Unix milliseconds, clamped to the year 2248.
     pub fn at(wall: u64) -> Epoch {
         Epoch(wall.min(CLOCK_MAX))
     }
@@ -106,19 +105,18 @@ impl Epoch {
         Epoch((self.0 + 1).min(COUNTER_MAX))
     }
 
-    /// No limit applies, whatever the epoch is so far.
+    /// Returns whether this epoch is plausible regardless of the known one.
     pub fn is_credible(self) -> bool {
         self.0 <= CLOCK_MAX
     }
 
-    /// Limits the epoch that a peer claims, where `known` is the epoch so far. Above the result there is always a
-    /// higher epoch that other members accept as well.
+    /// Clamps an epoch claimed by a peer, given the `known` one, so that other members still accept a higher epoch.
     pub fn credible(self, known: Epoch) -> Epoch {
         self.min(Epoch(CLOCK_MAX.max(known.0 + LEAP_MAX)))
     }
 }
 
-/// SWIM §4.2: only the member itself raises it, to refute a suspicion. It counts within one run.
+/// SWIM's incarnation number (§4.2), scoped to one run. Only the member itself increments it, to refute a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Incarnation(pub u64);
 
@@ -127,24 +125,24 @@ impl Incarnation {
         Incarnation((self.0 + 1).min(COUNTER_MAX))
     }
 
-    /// No limit applies, whatever the incarnation is so far.
+    /// Returns whether this incarnation is plausible regardless of the known one.
     pub fn is_credible(self) -> bool {
         self.0 <= LEAP_MAX
     }
 
-    /// Limits the incarnation of an accusation, where `known` is the incarnation so far.
+    /// Clamps the incarnation of an accusation, given the `known` one.
     pub fn credible(self, known: Incarnation) -> Incarnation {
         self.min(Incarnation(known.0 + LEAP_MAX))
     }
 
-    /// The same limit for a message that the member is alive. It is higher, so that the member can refute every
-    /// accepted accusation.
+    /// Clamps the incarnation of an alive message. This limit is higher, so that a member can refute every accepted
+    /// accusation.
     pub fn credible_alive(self, known: Incarnation) -> Incarnation {
         self.min(Incarnation(known.0 + 2 * LEAP_MAX))
     }
 }
 
-/// The version of one member's metadata: how often it changed in this run.
+/// The version of a member's metadata: the number of changes in this run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Version(pub u64);
 
@@ -153,19 +151,18 @@ impl Version {
         Version((self.0 + 1).min(COUNTER_MAX))
     }
 
-    /// No limit applies, whatever the version is so far.
+    /// Returns whether this version is plausible regardless of the known one.
     pub fn is_credible(self) -> bool {
         self.0 <= CHANGES_MAX
     }
 
-    /// Limits the version that a peer claims, where `known` is the version so far.
+    /// Clamps a version claimed by a peer, given the `known` one.
     pub fn credible(self, known: Version) -> Version {
         self.min(Version(known.0 + CHANGES_MAX))
     }
 }
 
-/// Identifies one run of a member. It is drawn at random when the run begins. Sealed packets, rumors and digests refer
-/// to members by it.
+/// The random ID of one run (process lifetime) of a member. Packets, rumors and digests refer to members by it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunId(NonZeroU64);
 

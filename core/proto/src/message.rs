@@ -1,4 +1,4 @@
-//! Messages between applications: to one member, to some, or to all.
+//! Application messages: unicast, multicast and broadcast.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -18,18 +18,17 @@ pub const TOPIC_MAX: usize = 64;
 /// reserved.
 pub const DATA_TOPIC: &str = "bruit/data";
 
-/// How many bytes a message counts in addition to its own, wherever bytes are limited. Otherwise any number of empty
-/// messages would fit.
+/// The overhead charged per message against byte limits, which bounds the number of empty messages.
 pub const WEIGHT: usize = 64;
 
 /// The most bytes in one part of a stream. With its headers, such a part fits into one record of a link.
 pub const CHUNK_MAX: usize = 60 << 10;
 
-/// From this size on, the memory for a message is allocated in a way that can fail with an error. Any other failed
-/// allocation ends the process, and a program may have limited its address space.
+/// From this size up, messages use fallible allocation. Any other allocation failure aborts the process, and a program
+/// may have limited its address space.
 const LARGE: usize = 64 << 10;
 
-/// A topic and its data in one buffer, so that a copy costs only a pointer. A query has its terms between the two.
+/// A message's topic and data, in one reference-counted buffer that is cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Body {
     bytes: Bytes,
@@ -64,8 +63,10 @@ impl PartialEq for Bytes {
 impl Eq for Bytes {}
 
 impl Body {
-    /// `E_INVALID` for a topic of more than [`TOPIC_MAX`] bytes or with control characters. The empty topic is the
-    /// default topic. `E_LIMIT` if there is no memory for a copy of large data.
+    /// Copies a topic and data. The empty topic is the default topic.
+    ///
+    /// Returns `E_INVALID` if the topic exceeds [`TOPIC_MAX`] bytes or contains control characters, and `E_LIMIT` if a
+    /// large allocation fails.
     pub fn new(topic: &str, data: &[u8]) -> Result<Body, Error> {
         if !is_topic(topic) {
             let text = format!("topic {topic:?}: expected at most {TOPIC_MAX} bytes without control characters");
@@ -119,7 +120,7 @@ impl Body {
         Body { bytes: Bytes::Small(bytes), topic: topic.len() as u8, terms: terms_len }
     }
 
-    /// The topic is valid, because it was checked when the frame was read.
+    /// Builds a body from a parsed frame, whose topic is already validated.
     #[doc(hidden)]
     pub fn read(topic: &str, data: &[u8]) -> Body {
         Body::asking(topic, &[], data)
@@ -138,7 +139,7 @@ impl Body {
         &self.bytes[self.topic.into()..][..self.terms.into()]
     }
 
-    /// Quicker than a look at [`Body::topic`], which is checked to be text.
+    /// Returns whether the body has this topic. Faster than comparing [`Body::topic`], which validates UTF-8.
     pub fn is_under(&self, topic: &str) -> bool {
         self.bytes[..self.topic.into()] == *topic.as_bytes()
     }
@@ -147,7 +148,7 @@ impl Body {
         self.bytes[..self.topic.into()] == other.bytes[..other.topic.into()]
     }
 
-    /// The size of topic, terms and data together.
+    /// Returns the total size of the topic, the data and any query terms.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -167,13 +168,12 @@ pub(crate) fn is_topic(topic: &str) -> bool {
     topic.len() <= TOPIC_MAX && !topic.bytes().any(|b| b < 0x20 || b == 0x7f)
 }
 
-/// How a broadcast is delivered.
+/// Delivery options for a broadcast.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ToAll {
-    /// This node's own handlers receive it as well.
+    /// Also deliver it to this node's own handlers.
     pub loopback: bool,
-    /// Delivered in the order in which this node sent its ordered broadcasts, per topic. A GAP event reports what was
-    /// lost.
+    /// Deliver it in FIFO order with this node's other ordered broadcasts on the topic. A GAP event reports losses.
     pub ordered: bool,
 }
 
@@ -216,24 +216,24 @@ impl Chunk {
     }
 }
 
-/// The topic that stands for all topics in a subscription.
+/// The wildcard that subscribes to all topics.
 pub const ALL_TOPICS: &str = "*";
 
-/// The decision of the application about a broadcast, before it is passed on.
+/// A validator's decision on a broadcast, made before it is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Accept,
-    /// The broadcast counts as received. It is neither delivered nor passed on nor offered.
+    /// Mark the broadcast as seen, but do not deliver, forward or announce it.
     Reject,
 }
 
-/// What becomes of a broadcast after all validators have decided.
+/// The combined verdict of all validators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ValidationResult {
-    /// It is delivered, and goes on to other members.
+    /// Deliver and forward it.
     PassOn,
-    /// It is delivered, and goes to no other member from here.
+    /// Deliver it, but do not forward it.
     KeepHere,
     /// As [`Verdict::Reject`].
     Reject,
@@ -402,26 +402,26 @@ impl From<&Delivery> for Read {
 /// How a message was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Manner {
-    /// To this node, in a datagram that may be lost, duplicated or overtaken.
+    /// A direct message in a datagram, which may be lost, duplicated or reordered.
     BestEffort,
-    /// To this node, in the order of its sender and topic, at most once.
+    /// A direct message, delivered at most once and in order per sender and topic.
     Reliable,
-    /// To this node, and the sender waits for a reply. `id` is the sender's number for it.
+    /// A request that expects a reply. `id` is the sender's request ID.
     Request { id: u64 },
-    /// To all members. `seq` counts the sender's broadcasts in this run.
+    /// A broadcast. `seq` is its sequence number within the sender's run.
     Broadcast { seq: u64 },
-    /// To all members that match, and the sender gathers their answers for a while.
+    /// A scatter-gather query to all matching members.
     Query(Query),
 }
 
 /// What a member needs to answer a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// The number that the asking member gave the query.
+    /// The sender's query ID.
     pub id: u64,
-    /// When the query ends. Later answers are dropped.
+    /// The query's deadline. Later answers are dropped.
     pub until: Instant,
-    /// How many other members pass on a copy of the answer.
+    /// How many other members relay a copy of the answer.
     pub relay: u32,
 }
 
@@ -442,18 +442,17 @@ impl Answer {
     }
 }
 
-/// The result of a query.
+/// The summary of a finished query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gathered {
-    /// How many members the query was for, as far as this node knew them when it was sent.
+    /// The members that the query addressed, according to this node's view when it was sent.
     pub asked: usize,
-    /// How many members answered, also with an error.
+    /// The members that answered, including with an error.
     pub answered: usize,
-    /// How many members confirmed that they received the query, if that was wanted.
+    /// The members that acknowledged the query, if acknowledgements were requested.
     pub heard: usize,
-    /// How many members died or left before they answered.
+    /// The members that died or left before answering.
     pub gone: usize,
-    /// Why the query ended. None: every member that was asked has answered or is gone. Otherwise its time was over
-    /// (E_TIMEOUT), or it was canceled (E_CANCELED).
+    /// Why the query ended: `E_TIMEOUT`, `E_CANCELED`, or `None` if every queried member answered or is gone.
     pub why: Option<Code>,
 }

@@ -1,14 +1,14 @@
-//! Time as numbers we are handed. Nothing in the engine reads a clock: a driver (or the simulator)
-//! reads it once and passes [`Now`] down, so a run can be replayed and a test can wait an hour at once.
+//! Time as an input. The engine never reads a clock: the driver or the simulator passes in [`Now`], so runs can be
+//! replayed and tests can skip ahead.
 
 use core::fmt;
 use core::num::NonZeroU64;
 use core::ops::{Add, Sub};
 pub use core::time::Duration;
 
-/// A point on the monotonic clock, in nanoseconds since an origin that only the driver knows.
+/// A point on the monotonic clock, in nanoseconds since an origin chosen by the driver.
 ///
-/// The runtime uses `CLOCK_BOOTTIME`, so that a suspended machine's lost time counts.
+/// The runtime uses `CLOCK_BOOTTIME`, which includes time spent suspended.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(
     /// One more than the nanoseconds, so that an `Option<Instant>` takes 8 bytes. There are many of them.
@@ -26,17 +26,17 @@ impl Instant {
         self.0.get() - 1
     }
 
-    /// Time since `earlier`; zero where `earlier` is later.
+    /// Returns the time elapsed since `earlier`, saturating at zero.
     pub fn since(self, earlier: Instant) -> Duration {
         Duration::from_nanos(self.nanos_since(earlier))
     }
 
-    /// [`Instant::since`] in nanoseconds, for what is computed in every turn: a [`Duration`] counts seconds apart.
+    /// Like [`Instant::since`], in nanoseconds. On hot paths this avoids the division that builds a [`Duration`].
     pub const fn nanos_since(self, earlier: Instant) -> u64 {
         self.0.get().saturating_sub(earlier.0.get())
     }
 
-    /// So many nanoseconds later.
+    /// Returns the instant `nanos` nanoseconds later.
     pub const fn plus(self, nanos: u64) -> Instant {
         Instant(self.0.saturating_add(nanos))
     }
@@ -71,7 +71,7 @@ impl fmt::Debug for Instant {
     }
 }
 
-/// The first of these times. Drivers ask after each call, so there is no branch for each time.
+/// Returns the earliest of the times that are set. It is branch-free, because drivers call it after every input.
 pub fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
     // A time that is not set becomes the last one of all.
     let order = |at: Option<Instant>| at.map_or(0, |at| at.0.get()).wrapping_sub(1);
@@ -79,17 +79,17 @@ pub fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> 
     NonZeroU64::new(first.wrapping_add(1)).map(Instant)
 }
 
-/// A duration in whole nanoseconds; 584 years are enough.
+/// Converts a duration to whole nanoseconds, which cover 584 years.
 pub fn nanos(d: Duration) -> u64 {
     d.as_secs().saturating_mul(1_000_000_000).saturating_add(d.subsec_nanos().into())
 }
 
-/// Wall-clock time in milliseconds since 1970. It orders the runs of one name and dates log
-/// entries; no deadline ever depends on it.
+/// Wall-clock time in Unix milliseconds. It orders the runs of one name and timestamps log entries; no deadline depends
+/// on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Wall(pub u64);
 
-/// What time it is: `mono` for deadlines, `wall` for epochs and labels.
+/// The current time: `mono` for deadlines, and `wall` for epochs and timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Now {
     pub mono: Instant,

@@ -1,9 +1,9 @@
-//! Vector clocks for applications: whether one thing happened before another, or both at the same time.
+//! Vector clocks (Fidge 1988, Mattern 1989), for versioning an application's own data.
 //!
-//! Each participant counts its own events, and passes its clock on with what it sends. Whoever gets it merges it into its own.
-//! Then one clock is before another exactly if its owner could have influenced the other (Fidge 1988, Mattern 1989).
+//! Each participant counts its own events and attaches its clock to what it sends; the receiver merges it into its own.
+//! One clock then precedes another exactly if its event happened before the other's.
 //!
-//! Logs do not use it: they name their events by dots. It is for versions of an application's own data.
+//! Event logs use dots instead.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -22,20 +22,20 @@ use crate::wire::cursor::{Malformed, Read, Reader, Writer};
 /// The first byte of every clock that was written as bytes.
 const FORMAT: u8 = 1;
 
-/// How many events of each participant are known. A participant is any text that is a valid [`NodeName`].
+/// A vector clock: the number of known events per participant. A participant is any valid [`NodeName`].
 ///
-/// A participant without events is the same as one that is missing. Equal clocks have equal bytes, and equal text.
+/// A count of zero is the same as no entry. Equal clocks have identical byte and text encodings.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct VectorClock(BTreeMap<EcoString, u64>);
 
-/// What [`VectorClock::compare`] finds.
+/// The result of [`VectorClock::compare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Causality {
-    /// The other clock has all that this one has, and more.
+    /// This clock happened before the other.
     Before,
-    /// This clock has all that the other one has, and more.
+    /// This clock happened after the other.
     After,
-    /// Each of them has something that the other one lacks.
+    /// Each clock has events that the other lacks.
     Concurrent,
     Equal,
 }
@@ -45,21 +45,21 @@ impl VectorClock {
         VectorClock::default()
     }
 
-    /// How many events of a participant are known.
+    /// Returns a participant's count.
     pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }
 
-    /// Counts one more event of a participant, and returns its number: 1, 2, 3, ….
+    /// Increments a participant's count and returns it, starting at 1.
     ///
-    /// `E_INVALID` for a name that [`NodeName`] refuses; `E_LIMIT` after 2^62 events. After both nothing has changed.
+    /// Returns `E_INVALID` for an invalid [`NodeName`], and `E_LIMIT` after 2^62 events. A failed call changes nothing.
     pub fn increment(&mut self, name: &str) -> Result<u64> {
         let next = self.get(name) + 1;
         self.set(name, next)?;
         Ok(next)
     }
 
-    /// Sets how many events of a participant are known. 0 removes it. Errors as for [`VectorClock::increment`].
+    /// Sets a participant's count; 0 removes it. Fails like [`VectorClock::increment`].
     pub fn set(&mut self, name: &str, count: u64) -> Result<()> {
         if !NodeName::is_valid(name) {
             return Err(invalid(format!("name {name:?}: expected 1 to 255 bytes without control characters")));
@@ -75,7 +75,7 @@ impl VectorClock {
         Ok(())
     }
 
-    /// Takes over what the other clock has and this one lacks.
+    /// Merges `other` into this clock, taking the maximum of each count.
     pub fn merge(&mut self, other: &VectorClock) {
         for (name, &count) in &other.0 {
             let known = self.0.entry(name.clone()).or_default();
@@ -96,12 +96,12 @@ impl VectorClock {
         other.0.iter().all(|(name, &count)| count <= self.get(name))
     }
 
-    /// The participants with events, in the order of their names.
+    /// Iterates over the nonzero counts, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().map(|(name, &count)| (name.as_str(), count))
     }
 
-    /// How many participants have events.
+    /// Returns the number of participants with a nonzero count.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -110,7 +110,7 @@ impl VectorClock {
         self.0.is_empty()
     }
 
-    /// The clock in a compact form: the byte 1, the number of participants, and for each its name and count.
+    /// Encodes the clock compactly: the byte 1, the number of participants, then each name and count.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let mut w = Writer(&mut bytes);
@@ -123,7 +123,7 @@ impl VectorClock {
         bytes
     }
 
-    /// Reads what [`VectorClock::to_bytes`] wrote. `E_INVALID` for anything else.
+    /// Decodes the output of [`VectorClock::to_bytes`]. Returns `E_INVALID` for anything else.
     pub fn from_bytes(bytes: &[u8]) -> Result<VectorClock> {
         let read = || -> Read<VectorClock> {
             let mut r = Reader::new(bytes);
@@ -134,11 +134,11 @@ impl VectorClock {
             // A clock has only one form. So this finds other formats, missing ends, and names in a wrong order.
             if clock.to_bytes() == bytes { Ok(clock) } else { Err(Malformed) }
         };
-        read().map_err(|_| invalid("these bytes are no vector clock"))
+        read().map_err(|_| invalid("these bytes are not a vector clock"))
     }
 }
 
-/// `Less` is before and `Greater` is after. Concurrent clocks have no order.
+/// `Less` means happened before, and `Greater` after. Concurrent clocks are unordered.
 impl PartialOrd for VectorClock {
     fn partial_cmp(&self, other: &VectorClock) -> Option<Ordering> {
         match self.compare(other) {
@@ -175,7 +175,7 @@ impl fmt::Debug for VectorClock {
     }
 }
 
-/// Reads a JSON object of names and whole numbers. `E_INVALID` for anything else, and for a name that comes twice.
+/// Parses a JSON object that maps names to integers. Returns `E_INVALID` for anything else, including duplicate names.
 impl FromStr for VectorClock {
     type Err = Error;
 

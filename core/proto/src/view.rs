@@ -1,6 +1,7 @@
-//! The cluster as an application sees it: members, views of all members, and events. None of them ever changes.
-//! [`group`] has the members that match a [`filter`], and [`ring`] says which of them owns a key. [`meta_value`] has metadata with
-//! types. [`about`] has what a node knows of its dealings with a member. `json` writes members and views with serde, and reads them.
+//! The cluster as an application sees it: immutable members, views and events.
+//!
+//! [`group`] tracks the members that match a [`filter`], and [`ring`] maps keys to them. [`meta_value`] provides typed
+//! metadata, [`about`] per-member statistics, and `json` serde support.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -30,12 +31,12 @@ pub use meta_value::MetaValue;
 pub use overview::Overview;
 pub use ring::Ring;
 
-/// The state of a member: SWIM §4.2, with leaving and dying kept apart.
+/// A member's SWIM state (§4.2), extended to distinguish leaving from failing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum MemberState {
     Alive = 1,
-    /// The member did not answer, and may still refute the suspicion.
+    /// The member did not respond, and can still refute the suspicion.
     Suspect = 2,
     Dead = 3,
     /// The member left gracefully.
@@ -55,10 +56,10 @@ impl MemberState {
     }
 }
 
-/// The metadata of a member: keys and values. Tags are such keys.
+/// A member's metadata. Tags are entries of this map.
 pub type Meta = BTreeMap<Arc<str>, Arc<[u8]>>;
 
-/// The keys whose values differ between two maps, or parts of them, in their order.
+/// Iterates, in order, over the keys whose values differ between two maps or ranges of them.
 pub fn changed_keys<'a>(
     before: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<[u8]>)>,
     now: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<[u8]>)>,
@@ -82,31 +83,31 @@ pub fn changed_keys<'a>(
     })
 }
 
-/// One member as it was when the view or event was made.
+/// A snapshot of one member, taken when its view or event was created.
 #[derive(Clone, Debug)]
 pub struct Member {
     pub name: NodeName,
     pub state: MemberState,
-    /// The address that others reach the member at, by UDP and TCP.
+    /// The member's advertised address, for UDP and TCP.
     pub address: SocketAddr,
     pub epoch: Epoch,
     pub run: RunId,
     pub incarnation: Incarnation,
-    /// When the member changed to `state`, on this node's monotonic clock.
+    /// When the member entered `state`, on this node's monotonic clock.
     pub since: Instant,
-    /// The version of bruit's protocol that the member speaks.
+    /// The member's bruit protocol version.
     pub protocol: u32,
-    /// The member's option `app_version`.
+    /// The member's `app_version` option.
     pub app_version: u32,
     pub meta: Arc<Meta>,
-    /// The member is this node itself.
+    /// Whether the member is this node.
     pub is_local: bool,
-    /// The member is a neighbour of this node in the overlay.
+    /// Whether the member is one of this node's overlay neighbours.
     pub is_neighbour: bool,
 }
 
 impl Member {
-    /// Whether the metadata has `key`, or has it with this value for `key=value`.
+    /// Returns whether the metadata matches a tag, written as `key` or `key=value`.
     pub fn has(&self, key_or_key_value: &str) -> bool {
         match key_or_key_value.split_once('=') {
             None => self.meta.contains_key(key_or_key_value),
@@ -115,14 +116,13 @@ impl Member {
     }
 }
 
-/// All members at one moment, sorted by name. A view never changes and is shared: taking one copies a pointer.
+/// An immutable snapshot of the member table, sorted by name. Views are shared, so taking one only copies a pointer.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// Every change that an event reports increases it. The view already contains an event if `event.view <=
-    /// view.version`.
+    /// Increases with every change that an event reports. The view reflects an event if `event.view <= view.version`.
     pub version: u64,
     pub taken: Instant,
-    /// In the order of their names.
+    /// Sorted by name.
     pub members: Arc<[Arc<Member>]>,
     /// Round-trip times, in the order of `members`; zero if unknown.
     pub rtt: Vec<Duration>,
@@ -143,18 +143,18 @@ impl View {
         self.position(name).map(|i| &self.members[i])
     }
 
-    /// All members, in the order of their names. So does `for member in &*view`.
+    /// Iterates over all members, sorted by name, like `for member in &*view`.
     pub fn iter(&self) -> core::slice::Iter<'_, Arc<Member>> {
         self.members.iter()
     }
 
-    /// The members that are alive or suspected, and so worth sending to.
+    /// Iterates over the members that are alive or suspect.
     pub fn live(&self) -> impl Iterator<Item = &Arc<Member>> {
         self.members.iter().filter(|m| m.state <= MemberState::Suspect)
     }
 
-    /// The positions of up to `count` different random members that match, this node not among them. A suspected member
-    /// comes only if there are too few others.
+    /// Returns the indices of up to `count` distinct random members that match, excluding this node. Suspect members
+    /// are chosen only if there are too few others.
     pub fn draw(&self, rng: &mut Rng, count: usize, filter: &Filter) -> Vec<usize> {
         let matches = |&at: &usize| at != self.local && filter.matches(&self.members[at]);
         let mut found: Vec<usize> = (0..self.members.len()).filter(matches).collect();
@@ -164,7 +164,7 @@ impl View {
         found
     }
 
-    /// The live members with a tag: `key` or `key=value`.
+    /// Iterates over the live members with a tag, written as `key` or `key=value`.
     pub fn with<'a>(&'a self, key_or_key_value: &'a str) -> impl Iterator<Item = &'a Arc<Member>> {
         self.live().filter(move |m| m.has(key_or_key_value))
     }
@@ -181,7 +181,7 @@ impl<'a> IntoIterator for &'a View {
 
 macro_rules! event_kinds {
     ($($variant:ident = $bit:literal, $name:literal, $text:literal;)*) => {
-        /// The kind of an event. The values are bits, and `|` makes the mask that subscriptions take:
+        /// The kind of an event. Each kind is a bit; combine them with `|` to form a subscription mask:
         ///
         /// ```
         /// use bruit_proto::EventKind::{Dead, Join, Left};
@@ -224,26 +224,26 @@ impl BitOr<EventKind> for u32 {
 }
 
 event_kinds! {
-    Join = 0, "JOIN", "A new name is in the list of members, and the member is alive. With `membership = partial`: the member is a neighbour of this node now.";
+    Join = 0, "JOIN", "A new member joined. With `membership = partial`: the member became a neighbour of this node.";
     Update = 1, "UPDATE", "A member's metadata or address changed. `changed` says which.";
-    Suspect = 2, "SUSPECT", "A member does not answer. Other members are asked to probe it.";
-    Alive = 3, "ALIVE", "A member refuted a suspicion, or is back: after it was considered dead, or as a new run with a higher epoch (`changed` has EPOCH).";
-    Dead = 4, "DEAD", "A suspected member did not refute the suspicion in time, and is considered dead. With `membership = partial`: a neighbour of this node does not answer.";
+    Suspect = 2, "SUSPECT", "A member is not responding. Other members are asked to probe it.";
+    Alive = 3, "ALIVE", "A member refuted a suspicion, or returned after being declared dead, or restarted with a higher epoch (`changed` has EPOCH).";
+    Dead = 4, "DEAD", "A suspected member did not refute the suspicion in time, and was declared dead. With `membership = partial`: a neighbour of this node is not responding.";
     Left = 5, "LEFT", "A member left gracefully.";
-    Forgotten = 6, "FORGOTTEN", "A member was dead or had left for so long that it is no longer listed. With `membership = partial` also: a member is alive, but no longer a neighbour of this node.";
+    Forgotten = 6, "FORGOTTEN", "A dead or departed member was removed from the member table. With `membership = partial`, also: a live member is no longer a neighbour of this node.";
     Conflict = 7, "CONFLICT", "Another run with a higher epoch has this node's name. This node no longer announces itself.";
     Settled = 8, "SETTLED", "The first view is complete. This node has applied the member table of a seed, or every seed has failed once, and no new member appeared for three gossip intervals.";
-    Joined = 9, "JOINED", "A join ended. `count` contacts answered.";
-    LeaveDone = 10, "LEAVE_DONE", "Other members know that this node left, or the time for telling them is over (`status`).";
+    Joined = 9, "JOINED", "A join completed. `count` contacts responded.";
+    LeaveDone = 10, "LEAVE_DONE", "Other members know that this node left, or notifying them timed out (see `status`).";
     Overflow = 11, "OVERFLOW", "The inbox was full. `count` items were dropped.";
-    Warning = 12, "WARNING", "Something is wrong around this node, and `text` says what. If `status` is E_REFUSED, a member refused this node.";
+    Warning = 12, "WARNING", "This node detected a problem, which `text` describes. If `status` is E_REFUSED, a member refused this node.";
     Fatal = 13, "FATAL", "The node has failed. Calls that need it return E_FAILED.";
-    Receipt = 14, "RECEIPT", "The member has the message with this receipt (`id`), or nothing confirms that (`status` says why).";
-    Writable = 15, "WRITABLE", "After E_BUSY, there is room for messages to the member again.";
-    Gap = 16, "GAP", "This node missed `count` broadcasts of `member`, and no member keeps them any more. `id` is the sequence number of the first.";
+    Receipt = 14, "RECEIPT", "The member received the message with receipt `id`, or `status` says why delivery is unconfirmed.";
+    Writable = 15, "WRITABLE", "The send queue to the member has space again after E_BUSY.";
+    Gap = 16, "GAP", "This node missed `count` broadcasts of `member`, which no member still retains. `id` is the sequence number of the first.";
 }
 
-/// Bits of `Event::changed`: how the member differs from `before`.
+/// The bits of `Event::changed`, which say how the member differs from `before`.
 pub mod changed {
     pub const STATE: u32 = 1;
     pub const META: u32 = 2;
@@ -255,7 +255,7 @@ pub mod changed {
         [(STATE, "STATE"), (META, "META"), (ADDRESS, "ADDRESS"), (EPOCH, "EPOCH"), (INCARNATION, "INCARNATION")];
 }
 
-/// One event. Fields that do not apply are zero or `None`.
+/// A membership or node event. Fields that do not apply to its kind are zero or `None`.
 #[derive(Clone, Debug)]
 pub struct Event {
     pub kind: EventKind,
@@ -263,8 +263,8 @@ pub struct Event {
     pub view: u64,
     pub member: Option<Arc<Member>>,
     pub before: Option<Arc<Member>>,
-    /// The number of the call that has ended (JOINED, LEAVE_DONE) or of the receipt (RECEIPT), or the sequence number
-    /// of the first broadcast that was missed (GAP).
+    /// The ID of the completed call (JOINED, LEAVE_DONE) or of the receipt (RECEIPT), or the sequence number of the
+    /// first missed broadcast (GAP).
     pub id: u64,
     pub count: u64,
     /// 0 or an error code.
@@ -277,13 +277,14 @@ impl Event {
         Event { kind, changed: 0, view, member: None, before: None, id: 0, count: 0, status: 0, text: None }
     }
 
-    /// Which keys of the member's metadata differ from before: those that are new, have another value, or are deleted.
+    /// Iterates over the metadata keys that were added, changed or deleted.
     pub fn changed_keys(&self) -> impl Iterator<Item = &Arc<str>> {
         let both = self.before.as_ref().zip(self.member.as_ref());
         both.into_iter().flat_map(|(before, member)| changed_keys(&*before.meta, &*member.meta))
     }
 
-    /// The runs that are members now (true), or no longer (false). Their sessions have to stay, or may go.
+    /// Iterates over the runs that became members (true) or ceased to be (false), whose sessions must be kept or can be
+    /// dropped.
     #[doc(hidden)]
     pub fn runs(&self) -> impl Iterator<Item = (RunId, bool)> {
         let member = self.member.as_ref();

@@ -14,17 +14,17 @@ pub(crate) type QueryFn = Box<dyn FnMut(Progress) + Send>;
 /// The callback of a query. The thread that ends the query takes it out.
 pub(crate) type QueryHandler = Mutex<Option<QueryFn>>;
 
-/// A result of a query.
+/// An answer, an acknowledgement or the end of a query.
 #[derive(Debug)]
 pub enum Progress {
     Answer(Reply),
-    /// A member has received the query. This is reported only with [`Question::acks`](bruit_proto::engine::Question::acks).
+    /// A member acknowledged the query. Reported only with [`Question::acks`](bruit_proto::engine::Question::acks).
     Heard(NodeName),
     /// The query has ended, and no more results follow.
     End(Gathered),
 }
 
-/// The answer of a member. It counts towards `inbox_bytes` until it is dropped.
+/// A member's answer to a query. It counts towards `inbox_bytes` until it is dropped.
 #[derive(Debug)]
 pub struct Reply {
     answer: Answer,
@@ -36,12 +36,12 @@ impl Reply {
         Reply { answer, node }
     }
 
-    /// The member that answers.
+    /// Returns the member that answered.
     pub fn sender(&self) -> &NodeName {
         &self.answer.from
     }
 
-    /// The epoch of that member's run.
+    /// Returns the epoch of that member's run.
     pub fn epoch(&self) -> Epoch {
         self.answer.epoch
     }
@@ -50,12 +50,12 @@ impl Reply {
         self.answer.run
     }
 
-    /// The answer, or the reason why there is none: E_NO_HANDLER, E_NO_REPLY, or the error of the member's callback.
+    /// Returns the answer, or the error: `E_NO_HANDLER`, `E_NO_REPLY`, or the one from the member's handler.
     pub fn result(&self) -> std::result::Result<&Body, &Error> {
         self.answer.said.as_ref()
     }
 
-    /// The data of the answer. It is empty for an error.
+    /// Returns the answer's data, which is empty for an error.
     pub fn data(&self) -> &[u8] {
         self.answer.said.as_ref().map_or(&[], Body::data)
     }

@@ -1,5 +1,5 @@
-//! Runs the application's handlers, by these rules: one call at a time for each node, never on a protocol thread, and
-//! never after the gate is closed. Every box is dropped once, after its last call has returned.
+//! Runs the application's handlers: one call at a time per node, never on a protocol thread, and never after the gate
+//! has closed. Each handler is dropped once, after its last call returns.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -38,15 +38,15 @@ pub(crate) type JoinFn = Box<dyn FnMut(&Member) -> Result<(), String> + Send>;
 pub(crate) type WatchFn = Box<dyn FnMut() + Send>;
 type LogFn = dyn Fn(i32, &str, &str) + Send + Sync;
 
-/// Receives log lines. It is never called on a protocol thread, only on the dispatcher's thread or in `Node::dispatch`.
+/// A receiver of log lines. It runs on the dispatcher thread or in `Node::dispatch`, never on a protocol thread.
 pub struct LogSink {
     pub(crate) max_level: i32,
     pub(crate) call: Box<LogFn>,
 }
 
 impl LogSink {
-    /// Calls `f(level, target, text)` for each line up to `max_level`. Levels are those of syslog: 3 error, 4 warning,
-    /// 6 info, 7 debug; in addition 8 is trace.
+    /// Creates a sink that calls `f(level, target, text)` for each line up to `max_level`. The levels are syslog's (3
+    /// error, 4 warning, 6 info, 7 debug), plus 8 for trace.
     pub fn new(max_level: i32, f: impl Fn(i32, &str, &str) + Send + Sync + 'static) -> LogSink {
         LogSink { max_level, call: Box::new(f) }
     }
@@ -691,6 +691,6 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
     } else if let Some(text) = panic.downcast_ref::<String>() {
         text.clone()
     } else {
-        "a panic without a text".into()
+        "a panic without a message".into()
     }
 }

@@ -1,7 +1,7 @@
-//! Threads for functions of the application that may take long, because they ask a server or wait for a connection.
+//! Threads for application callbacks that may block, such as resolvers and dialers.
 //!
-//! Each call has a thread of its own, so a slow one delays neither the node nor the application's handlers. At most
-//! [`CALLS_MAX`] run at a time, and further ones wait. After the end of the node no call starts.
+//! Each call gets its own thread, so a slow one delays neither the node nor the handlers. At most [`CALLS_MAX`] run at
+//! a time, and the rest queue. No call starts after the node has stopped.
 
 use std::collections::VecDeque;
 use std::io;
@@ -46,11 +46,11 @@ impl Calls {
     pub(crate) fn run(&self, call: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let mut state = self.0.state.lock();
         if state.closed {
-            return Err(io::Error::other("the node has ended"));
+            return Err(io::Error::other("the node has stopped"));
         }
         if state.running == CALLS_MAX {
             if state.waiting.len() == WAITING_MAX {
-                return Err(io::Error::other("too many calls wait for a thread"));
+                return Err(io::Error::other("too many calls are waiting for a thread"));
             }
             state.waiting.push_back(Box::new(call));
             return Ok(());

@@ -1,5 +1,4 @@
-//! Functions of the application that find addresses, connect to them, or carry packets there. They run on threads of their
-//! own ([`Calls`]).
+//! The application's discovery, resolver, dialer and transport callbacks. They run on dedicated threads ([`Calls`]).
 
 use std::io;
 use std::net::IpAddr;

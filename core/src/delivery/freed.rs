@@ -1,4 +1,4 @@
-//! What the application has dropped, until the engine is informed.
+//! Accumulates the bytes that the application has released, until they are reported to the engine.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::*};
 

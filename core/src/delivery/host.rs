@@ -1,7 +1,7 @@
-//! The node of a message, an answer or a stream, as these see it.
+//! The interface through which messages, answers and streams reach their node.
 //!
-//! Messages, answers and streams exist longer than the calls that made them, and inform their node of what the
-//! application does with them. They use a trait, so that they do not depend on the parts of a node.
+//! They outlive the calls that created them, and report back what the application does with them. A trait keeps them
+//! independent of the node's internals.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Stamps for an application's own data. Shared collections order their writes in the same way: `collection/clock.rs` has the source.
+//! A hybrid logical clock for application data. Collections order their writes the same way; `crdt/clock.rs` cites the
+//! source.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -6,11 +7,11 @@ use bruit_os::clock::wall;
 use bruit_proto::crdt::clock::{self, Stamp};
 use bruit_proto::error::{Code, Error, Result};
 
-/// Makes stamps that order what happens at several members: a hybrid logical clock.
+/// A hybrid logical clock (HLC), whose timestamps order events across members.
 ///
-/// A stamp is near the time of day, and above every stamp that its clock has made or seen. So an answer has a higher stamp than
-/// its question, also if the clocks of the two machines differ. Stamps of different members can be equal: let their names
-/// decide then. `stamp >> 16` is the time in milliseconds since 1970.
+/// A timestamp stays close to wall-clock time, and exceeds every timestamp that its clock has issued or seen. A reply
+/// therefore has a higher timestamp than its request, despite clock skew. Different members can issue equal timestamps;
+/// break ties by name. `stamp >> 16` is the time in Unix milliseconds.
 ///
 /// ```
 /// use bruit_core::runtime::HybridClock;
@@ -26,15 +27,16 @@ use bruit_proto::error::{Code, Error, Result};
 pub struct HybridClock(AtomicU64);
 
 impl HybridClock {
-    /// A clock that goes on after this stamp. With the last stamp that an earlier run has stored, stamps also rise over a restart.
+    /// Creates a clock that continues after `stamp`. Pass the last persisted timestamp to stay monotonic across
+    /// restarts.
     pub const fn after(stamp: u64) -> HybridClock {
         HybridClock(AtomicU64::new(stamp))
     }
 
-    /// Makes a stamp above `seen`, which another member has sent. 0: above the own stamps only.
+    /// Issues a timestamp greater than `seen`, a timestamp from another member, or 0 if there is none.
     ///
-    /// `E_INVALID`: `seen` is more than a minute ahead of this machine's clock. One wrong clock must not set all others. Nothing
-    /// has changed then.
+    /// Returns `E_INVALID` and changes nothing if `seen` is more than a minute ahead of this machine's clock, so that
+    /// one bad clock cannot skew all the others.
     pub fn stamp(&self, seen: u64) -> Result<u64> {
         let wall = wall();
         if Stamp(seen).is_far_ahead(wall) {

@@ -1,14 +1,12 @@
-//! A bounded queue of events and messages between the engine and a reader, in one order.
+//! A bounded, ordered queue of events and messages between the engine and one reader.
 //!
-//! Membership events lead to a present state, so they are not dropped. If the reader is behind, the events of a member
-//! are merged into one, from the first `before` to the last state. Two things are never merged away: a change of epoch,
-//! because the application must learn that it communicates with another run; and the first and last event of a member
-//! (JOIN, FORGOTTEN). Of all other events the oldest is dropped if they exceed the capacity, and one OVERFLOW event
-//! says how many were lost.
+//! Membership events describe the current state, so they are coalesced rather than dropped: if the reader falls behind,
+//! a member's events merge into one, from the first `before` to the last state. Epoch changes always survive, because
+//! the application must learn of a restart, and so do JOIN and FORGOTTEN. When other events exceed the capacity, the
+//! oldest is dropped, and one OVERFLOW event reports how many were lost.
 //!
-//! Messages are limited in bytes. Messages under flow control are never dropped: their sender may not send more until
-//! they are read. Broadcasts are not dropped either, because the engine holds them back. Of best-effort messages the
-//! oldest is dropped.
+//! Messages are limited in bytes. Flow-controlled messages and broadcasts are never dropped, because the sender or the
+//! engine applies backpressure. Best-effort messages are dropped oldest first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

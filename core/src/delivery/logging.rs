@@ -1,5 +1,5 @@
-//! Log lines on their way to the application. They have a ring buffer of their own, so a flood of lines delays no
-//! events, and only lines are dropped.
+//! Queues log lines for the application. They have their own ring buffer, so a flood of lines never delays or displaces
+//! events.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::*};

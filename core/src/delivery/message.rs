@@ -1,4 +1,4 @@
-//! Messages as applications have them. All clones share the data. A request also knows how to send its reply.
+//! Received messages, and replies to requests.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering::*};
 use std::sync::{Arc, Weak};
@@ -14,10 +14,10 @@ pub(crate) type MessageFn = Box<dyn FnMut(&Message) + Send>;
 pub(crate) type VerdictFn = Box<dyn FnMut(&Message) -> Verdict + Send>;
 pub(crate) type AnswerFn = Box<dyn FnOnce(Result<Body>) + Send>;
 
-/// A message from a member. Clones share its data, and it may outlive the node.
+/// A received message. Clones share its data, and it can outlive the node.
 ///
-/// Its data counts towards `inbox_bytes` until the last clone is dropped. If the last clone of a request is dropped
-/// without [`Message::reply`] or [`Message::fail`], the requester gets E_NO_REPLY.
+/// The data counts towards `inbox_bytes` until the last clone is dropped. Dropping the last clone of a request without
+/// [`Message::reply`] or [`Message::fail`] sends `E_NO_REPLY` to the requester.
 #[derive(Clone)]
 pub struct Message(Arc<Inner>);
 
@@ -38,7 +38,7 @@ struct Inner {
 fn why_unanswered(code: i32) -> (Code, &'static str) {
     match Code::from_number(code.into()) {
         Some(Code::Busy) => (Code::Busy, "there was no room for the reply: send the request again"),
-        Some(Code::TooBig) => (Code::TooBig, "the reply is larger than a message may be"),
+        Some(Code::TooBig) => (Code::TooBig, "the reply exceeds the maximum message size"),
         _ => (Code::NoReply, "the handler did not reply"),
     }
 }
@@ -77,12 +77,12 @@ impl Message {
         &self.0.delivery.body
     }
 
-    /// The member that sent it. For a broadcast this is the origin.
+    /// Returns the sender. For a broadcast this is the origin, not the last hop.
     pub fn sender(&self) -> &NodeName {
         &self.0.delivery.from
     }
 
-    /// The epoch of that member's run.
+    /// Returns the epoch of the sender's run.
     pub fn epoch(&self) -> Epoch {
         self.0.delivery.epoch
     }
@@ -100,13 +100,13 @@ impl Message {
         self.0.delivery.passage.listener
     }
 
-    /// The number of the listener whose history the broadcast is a part of; 0 if it is new. Only readers of
-    /// [`MixedQueue::listen_with_history`](crate::runtime::MixedQueue::listen_with_history) need this.
+    /// Returns the ID of the listener for which this broadcast is replayed, or 0 if it is live. Only relevant with
+    /// [`MixedQueue::listen_with_history`](crate::runtime::MixedQueue::listen_with_history).
     pub fn history_of(&self) -> u64 {
         self.listener().map_or(0, |listener| listener.0.get())
     }
 
-    /// Whether the history of that listener is complete. The message has no contents.
+    /// Returns whether this is the empty marker that ends a listener's replay.
     pub fn is_end_of_history(&self) -> bool {
         self.0.delivery.is_end_of_history()
     }
@@ -115,8 +115,8 @@ impl Message {
         matches!(self.manner(), Manner::Broadcast { .. })
     }
 
-    /// The number that the call returned with which it was sent: of a broadcast, of a request, or of a receipt. 0 if
-    /// the call returned none.
+    /// Returns the number that the sending call returned: a broadcast's sequence number, a request ID or a receipt ID.
+    /// It is 0 if there was none.
     pub fn number(&self) -> u64 {
         match self.manner() {
             Manner::Broadcast { seq } => seq,
@@ -125,61 +125,63 @@ impl Message {
         }
     }
 
-    /// When it arrived at this node, by this machine's clock, up to some milliseconds.
+    /// Returns when it arrived, by this machine's clock, to within a few milliseconds.
     pub fn received(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_millis(self.0.delivery.passage.received.0)
     }
 
-    /// When a broadcast or a query was sent, by this machine's clock. The members on its way have measured how long they
-    /// had it, so the clock of its sender does not matter. Messages to one member do not carry this: `None`.
+    /// Returns when a broadcast or query was sent, by this machine's clock. Each hop adds the time that it held the
+    /// message, so the sender's clock does not matter. Returns `None` for a direct message.
     pub fn sent(&self) -> Option<SystemTime> {
         let (sent, _) = self.times();
         (sent > 0).then(|| UNIX_EPOCH + Duration::from_millis(sent))
     }
 
-    /// The same two times in milliseconds since 1970, the sending first. 0: unknown.
+    /// Returns `(sent, received)` in Unix milliseconds, with 0 for unknown.
     pub fn times(&self) -> (u64, u64) {
         let Passage { received, age, .. } = self.0.delivery.passage;
         let has_age = matches!(self.manner(), Manner::Broadcast { .. } | Manner::Query(_));
         (if has_age { received.0.saturating_sub(age.into()) } else { 0 }, received.0)
     }
 
-    /// The member from which this node got it: the last one that passed on a broadcast, and the sender of any other
-    /// message. `None`: this node itself, or a member that is not listed any more.
+    /// Returns the last hop: the member that forwarded a broadcast, or the sender of any other message. Returns `None`
+    /// if that is this node, or is no longer listed.
     pub fn through(&self) -> Option<NodeName> {
         let run = self.0.delivery.passage.through?;
         if run == self.run() { Some(self.sender().clone()) } else { self.0.node.upgrade()?.name_of(run) }
     }
 
-    /// For a validator that accepts a broadcast for this node only: it is delivered here, and neither passed on nor
-    /// kept for other members.
+    /// In a validator, accepts a broadcast for this node only: it is delivered here, but neither forwarded nor retained
+    /// for other members.
     pub fn keep_here(&self) {
         self.0.stays.store(true, Release);
     }
 
-    /// Whether its sender expects an answer: from this node only, or from many.
+    /// Returns whether the sender expects a reply, as for a request or a query.
     pub fn is_request(&self) -> bool {
         wants_answer(self.manner())
     }
 
-    /// Whether it is a query to many members. An answer after its timeout is refused.
+    /// Returns whether it is a query to many members. Answers after its timeout are rejected.
     pub fn is_query(&self) -> bool {
         matches!(self.manner(), Manner::Query(_))
     }
 
-    /// Whether the request has its reply, from this node or from another clone.
+    /// Returns whether the request has been answered, through any clone.
     pub fn is_answered(&self) -> bool {
         self.is_request() && self.0.settled.load(Acquire)
     }
 
-    /// Replies to a request, from any thread, also later. `E_STATE`: it is not a request, or has its reply already. The
-    /// other errors are those of [`Node::send`](crate::runtime::Node::send).
+    /// Replies to a request. You can call it later, and from any thread.
+    ///
+    /// Returns `E_STATE` if the message is not a request or is already answered, and otherwise fails like
+    /// [`Node::send`](crate::runtime::Node::send).
     pub fn reply(&self, data: &[u8]) -> Result<()> {
         self.answer(Ok(data))
     }
 
-    /// Replies with an error, usually [`Code::Remote`]. Codes about the requester's own node or handles, such as
-    /// `E_STATE` and `E_PANIC`, arrive as [`Code::Remote`].
+    /// Replies with an error, usually [`Code::Remote`]. Codes that would describe the requester's own node or handles,
+    /// such as `E_STATE` and `E_PANIC`, arrive as [`Code::Remote`].
     pub fn fail(&self, code: Code, text: &str) -> Result<()> {
         self.answer(Err((code, text)))
     }
@@ -192,7 +194,7 @@ impl Message {
             return Err(Error::new(Code::State, "the node that received the request is gone"));
         };
         if self.0.settled.swap(true, AcqRel) {
-            return Err(Error::new(Code::State, "the request has its reply already"));
+            return Err(Error::new(Code::State, "the request has already been answered"));
         }
         // After a reply that could not be sent (too large, no room) another one may be tried.
         node.answer(self.run(), self.manner(), answer).inspect_err(|error| {
@@ -201,9 +203,10 @@ impl Message {
         })
     }
 
-    /// The verdict of one validator on a broadcast, from any thread, also later. All validators must accept it.
-    /// `E_STATE`: the message needs no verdict, or no longer. If the last clone is dropped without a verdict, the
-    /// broadcast is accepted.
+    /// Gives one validator's verdict on a broadcast. You can call it later, and from any thread. All validators must
+    /// accept; dropping the last clone without a verdict accepts.
+    ///
+    /// Returns `E_STATE` if the message is not awaiting a verdict.
     pub fn judge(&self, verdict: Verdict) -> Result<()> {
         let left = match verdict {
             Verdict::Accept => self.0.validators.fetch_update(AcqRel, Acquire, |left| left.checked_sub(1)),
@@ -214,7 +217,7 @@ impl Message {
         let left = left.map_err(|_| {
             Error::new(
                 Code::State,
-                "the message needs no verdict: it is no broadcast to validate, or has its verdict already",
+                "the message needs no verdict: it is not a broadcast awaiting validation, or already has its verdict",
             )
         })?;
         match (left, self.0.node.upgrade()) {

@@ -1,5 +1,4 @@
-//! Byte streams as applications have them: the data that has arrived and was not read, how much may be written, and the
-//! threads and tasks that wait for either.
+//! The application's end of a byte stream: unread data, the send window, and the threads and tasks that wait on either.
 //!
 //! ```text
 //! engine ──Come──▶ chunks ──unpacked, without any lock──▶ reader       acknowledged in quarters of a window
@@ -39,14 +38,14 @@ pub(crate) type StreamFn = Box<dyn FnMut(Stream) + Send>;
 /// once.
 const WORTH: usize = CHUNK_MAX / 4;
 
-/// The longest text of [`Stream::fail`], in bytes.
+/// The maximum length of a [`Stream::fail`] message, in bytes.
 pub const FAIL_TEXT_MAX: usize = 1024;
 
-/// A byte stream to a member, in both directions. One thread may read while another one writes.
+/// A bidirectional, flow-controlled byte stream to a member. One thread can read while another writes.
 ///
-/// Dropping the stream has the effect of [`Stream::close`] if [`Stream::write`] has accepted all data. It has the
-/// effect of [`Stream::fail`] during a panic, and if the last `write` accepted only a part of its data or nothing. Then
-/// the other side learns that data is missing.
+/// Dropping it acts like [`Stream::close`] if [`Stream::write`] accepted all data. During a panic, or if the last
+/// `write` accepted only part of its data or none, it acts like [`Stream::fail`], so that the peer learns of the
+/// truncation.
 pub struct Stream {
     pipe: Arc<Pipe>,
     framing: Framing,
@@ -109,7 +108,7 @@ impl Stream {
         Stream { pipe, framing: Framing::default() }
     }
 
-    /// The member at the other end.
+    /// Returns the member at the other end.
     pub fn peer(&self) -> &NodeName {
         &self.pipe.peer
     }
@@ -118,100 +117,115 @@ impl Stream {
         &self.pipe.topic
     }
 
-    /// Whether the data is compressed in both directions.
+    /// Returns whether the stream is compressed, which applies to both directions.
     pub fn is_compressed(&self) -> bool {
         self.pipe.is_packed
     }
 
-    /// Reads at least one byte, or returns 0 at the end. If the stream has ended with an error, the data that came
-    /// before it is read first. `E_UNREACHABLE`: the member is dead or has left. `E_NO_HANDLER`: the member has no
-    /// handler for the topic. `E_LIMIT`: the member has too many streams. `E_CANCELED`: the other side has closed the
-    /// stream, or this node was stopped. `E_REMOTE`: the other side has failed it. `E_CORRUPT`: a compressed part is
-    /// damaged. `E_BUSY`: with [`Wait::Now`] there is no data yet. `E_TIMEOUT`: no data came in time.
+    /// Reads at least one byte, or returns 0 at the end of the stream. Data received before an error is returned first.
+    ///
+    /// # Errors
+    ///
+    /// - `E_UNREACHABLE`: the member is dead or has left.
+    /// - `E_NO_HANDLER`: the member has no handler for the topic.
+    /// - `E_LIMIT`: the member has too many streams.
+    /// - `E_CANCELED`: the peer closed the stream, or this node was stopped.
+    /// - `E_REMOTE`: the peer called [`Stream::fail`].
+    /// - `E_CORRUPT`: a compressed block is damaged.
+    /// - `E_BUSY`: with [`Wait::Now`], no data is available.
+    /// - `E_TIMEOUT`: no data arrived in time.
     pub fn read(&self, into: &mut [u8], wait: Wait) -> Result<usize> {
         self.check()?;
         if into.is_empty() { Ok(0) } else { self.pipe.read(into, wait) }
     }
 
-    /// Writes as much as there is room for, at least one byte, and returns how much that was. The errors are those of
-    /// `read`. In addition, `E_STATE` means that [`Stream::shutdown`] was called. `E_BUSY` and `E_TIMEOUT` mean that
-    /// the other side has not read the earlier data, and nothing was written.
+    /// Writes as much as the window allows, at least one byte, and returns the number of bytes written.
+    ///
+    /// Fails like [`Stream::read`], and with `E_STATE` after [`Stream::shutdown`]. `E_BUSY` and `E_TIMEOUT` mean that
+    /// the peer has not read earlier data, and nothing was written.
     pub fn write(&self, data: &[u8], wait: Wait) -> Result<usize> {
         self.check()?;
         if data.is_empty() { Ok(0) } else { self.pipe.write(data, wait) }
     }
 
-    /// Writes a message that the other side reads with [`Stream::read_message`], as a whole or not at all. Waits until
-    /// there was room for all of it.
+    /// Writes a length-prefixed message, which [`Stream::read_message`] returns whole or not at all. Waits until all of
+    /// it is written.
     ///
-    /// After `E_BUSY` and `E_TIMEOUT` a part of the message may be written. Then the same message has to be written
-    /// again: the call goes on where the last one ended. Another one is `E_STATE`, unless it is as long. `E_TOO_BIG`: the
-    /// message has 4 GiB or more. The other errors are those of [`Stream::write`].
+    /// After `E_BUSY` or `E_TIMEOUT`, the message may be partly written: call again with the same message to resume. A
+    /// message of a different length then returns `E_STATE`. Returns `E_TOO_BIG` for 4 GiB or more, and otherwise fails
+    /// like [`Stream::write`].
     pub fn write_message(&self, data: &[u8], wait: Wait) -> Result<()> {
         self.check()?;
         self.framing.write(data, wait, |part, wait| self.write(part, wait))
     }
 
-    /// Reads the next message. `None`: the stream has ended after the last one.
+    /// Reads the next message, or returns `None` at the end of the stream. You can use [`Stream::read`] between
+    /// messages.
     ///
-    /// `E_TOO_BIG`: the message is longer than `max`. It can still be read with a larger `max`. After `E_BUSY` and
-    /// `E_TIMEOUT` the next call goes on with the same message. `E_CORRUPT`: the stream has ended within a message. The
-    /// other errors are those of [`Stream::read`], which may be used between two messages.
+    /// # Errors
+    ///
+    /// Besides those of [`Stream::read`]:
+    ///
+    /// - `E_TOO_BIG`: the message exceeds `max`. You can retry with a larger `max`.
+    /// - `E_BUSY`, `E_TIMEOUT`: the next call resumes the same message.
+    /// - `E_CORRUPT`: the stream ended in the middle of a message.
     pub fn read_message(&self, max: usize, wait: Wait) -> Result<Option<Vec<u8>>> {
         self.check()?;
         self.framing.read(max, wait, |into, wait| self.read(into, wait))
     }
 
-    /// How many bytes the next message has. `None`: there is none. The errors are those of [`Stream::read_message`].
+    /// Returns the length of the next message, or `None` at the end of the stream. Fails like [`Stream::read_message`].
     pub fn next_message_len(&self, wait: Wait) -> Result<Option<usize>> {
         self.check()?;
         self.framing.next_len(wait, |into, wait| self.read(into, wait))
     }
 
-    /// Ends this direction: the other side reads to the end. This side can still read.
+    /// Half-closes the stream: the peer reads to the end of the data, and you can still read.
     pub fn shutdown(&self) -> Result<()> {
         self.check()?;
         self.pipe.shutdown();
         Ok(())
     }
 
-    /// Closes both directions. The other side can still read what was written, and cannot write any more. Unread data
-    /// is dropped, and threads that wait in `read` or `write` get `E_STATE`.
+    /// Closes both directions. The peer can still read what you wrote, but can no longer write. Unread data is
+    /// discarded, and blocked `read` and `write` calls return `E_STATE`.
     pub fn close(&self) {
         if !self.pipe.born.elsewhere() {
             self.pipe.close();
         }
     }
 
-    /// Ends an incomplete stream for both sides. The other side reads the data that has arrived and then gets this
-    /// error, and so does a writer there. The code is usually [`Code::Remote`]; `E_BUSY` and `E_TIMEOUT` arrive as
-    /// that, too. The text is cut to [`FAIL_TEXT_MAX`]. This end is closed. If the stream has ended already, nothing
-    /// happens.
+    /// Aborts the stream and closes this end. The peer's reader gets this error after the data that has arrived, and
+    /// its writer gets it too. Has no effect if the stream has already ended.
+    ///
+    /// `code` is usually [`Code::Remote`], which `E_BUSY` and `E_TIMEOUT` also become. `text` is truncated to
+    /// [`FAIL_TEXT_MAX`].
     pub fn fail(&self, code: Code, text: &str) {
         if !self.pipe.born.elsewhere() {
             self.pipe.fail(code, cut(text, FAIL_TEXT_MAX));
         }
     }
 
-    /// A descriptor that is readable while `read` would not wait. Never read or close it. It is closed with the stream.
+    /// Returns a file descriptor that is readable while `read` would not block. Never read or close it; it closes with
+    /// the stream.
     pub fn read_fd(&self) -> Result<RawFd> {
         self.check()?;
         self.pipe.may_read.fd(|| self.pipe.state.lock().would_read()).map_err(no_descriptor)
     }
 
-    /// A descriptor that is readable while `write` would not wait.
+    /// Returns a file descriptor that is readable while `write` would not block.
     pub fn write_fd(&self) -> Result<RawFd> {
         self.check()?;
         self.pipe.may_write.fd(|| self.pipe.state.lock().would_write()).map_err(no_descriptor)
     }
 
-    /// [`Stream::read_fd`] as a descriptor that cannot outlive the stream.
+    /// Like [`Stream::read_fd`], but borrows the descriptor from the stream.
     pub fn as_read_fd(&self) -> Result<BorrowedFd<'_>> {
         self.check()?;
         self.pipe.may_read.as_fd(|| self.pipe.state.lock().would_read()).map_err(no_descriptor)
     }
 
-    /// [`Stream::write_fd`] as a descriptor that cannot outlive the stream.
+    /// Like [`Stream::write_fd`], but borrows the descriptor from the stream.
     pub fn as_write_fd(&self) -> Result<BorrowedFd<'_>> {
         self.check()?;
         self.pipe.may_write.as_fd(|| self.pipe.state.lock().would_write()).map_err(no_descriptor)
@@ -233,7 +247,7 @@ impl Stream {
 }
 
 fn no_descriptor(cause: io::Error) -> Error {
-    Error::io("cannot make a descriptor", &cause)
+    Error::io("cannot create a descriptor", &cause)
 }
 
 impl Drop for Stream {

@@ -1,6 +1,6 @@
-//! Whole messages on a byte stream. Each goes as its length, in 4 bytes with the low end first, and its bytes.
+//! Message framing on a byte stream: a 4-byte little-endian length, then the data.
 //!
-//! Both sides have to use it, at least in one direction. On the network these are bytes like all others.
+//! Both ends must agree to use it, per direction. The network sees ordinary stream bytes.
 
 use std::time::Instant;
 
@@ -45,10 +45,7 @@ impl Framing {
         let deadline = wait.deadline();
         let mut at = self.written.lock();
         if at.written > 0 && at.len != data.len() {
-            let text = format!(
-                "a message of {} bytes is written in part: write it again, or end the stream with an error",
-                at.len
-            );
+            let text = format!("a message of {} bytes is partly written: write it again, or fail the stream", at.len);
             return Err(Error::new(Code::State, text));
         }
         at.len = data.len();

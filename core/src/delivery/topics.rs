@@ -1,4 +1,4 @@
-//! The listeners of each topic. A message takes one look-up, however many topics there are.
+//! Indexes listeners by topic, so that dispatching a message takes one lookup.
 
 use std::collections::BTreeMap;
 

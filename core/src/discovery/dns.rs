@@ -1,7 +1,7 @@
-//! Service records (RFC 2782), which name hosts and ports. The system's resolver knows none of them, so this asks a name server itself.
+//! DNS SRV lookups (RFC 2782). The system resolver does not support them, so this queries a name server directly.
 //!
-//! The crate `domain` reads and writes the messages. Host names in the answer are left to the system's resolver, unless the server has added
-//! their addresses.
+//! The `domain` crate encodes and parses the messages. Target names go to the system resolver, unless the response
+//! includes their addresses.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -105,7 +105,7 @@ fn ask(
             Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 format!("no answer from the name server {server}")
             }
-            Err(e) => format!("cannot ask the name server {server}: {e}"),
+            Err(e) => format!("cannot query the name server {server}: {e}"),
         };
         if problem.is_empty() {
             problem = failed;
@@ -118,9 +118,9 @@ fn ask(
 }
 
 fn question(name: &str) -> Result<Message<Vec<u8>>, String> {
-    let name: Name<Vec<u8>> = name.parse().map_err(|e| format!("{name} is no name in the DNS: {e}"))?;
+    let name: Name<Vec<u8>> = name.parse().map_err(|e| format!("{name} is not a valid DNS name: {e}"))?;
     let mut id = [0; 2];
-    getrandom::fill(&mut id).map_err(|e| format!("the system has no random numbers: {e}"))?;
+    getrandom::fill(&mut id).map_err(|e| format!("cannot get random bytes from the system: {e}"))?;
     let mut message = MessageBuilder::new_vec();
     message.header_mut().set_id(u16::from_ne_bytes(id));
     message.header_mut().set_rd(true);
@@ -174,7 +174,7 @@ fn by_stream(question: &Message<Vec<u8>>, server: SocketAddr) -> io::Result<Mess
     let mut bytes = vec![0; u16::from_be_bytes(len).into()];
     stream.read_exact(&mut bytes)?;
     let answer = Message::from_octets(bytes).ok().filter(|answer| answer.is_answer(question));
-    answer.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "it sent something else than an answer"))
+    answer.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "it sent an invalid response"))
 }
 
 /// `None`: there are no services. A record that is damaged is left out.

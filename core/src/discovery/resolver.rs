@@ -1,11 +1,11 @@
-//! Resolves host names on a few threads of the process, because the system's resolver may block for long.
+//! Resolves host names on a process-wide thread pool, because the system resolver can block for a long time.
 //!
-//! No name waits for another: each look-up has a thread of its own, up to [`THREADS_MAX`]. Requests for the same name
-//! share one look-up. So a name whose server does not answer occupies one thread, however often it is requested.
-//! `localhost` is answered at once on the caller's thread.
+//! Each lookup gets its own thread, up to [`THREADS_MAX`], and concurrent requests for a name share one lookup. An
+//! unresponsive name therefore occupies one thread, and delays no other. `localhost` resolves immediately on the
+//! caller's thread.
 //!
-//! The threads own nothing of a node, and their answers are inputs like others. They start when names are requested,
-//! and end after some time without work. `stop` does not wait for them.
+//! The threads hold no node state, and their results are ordinary inputs. They start on demand and exit when idle;
+//! `stop` does not wait for them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -97,7 +97,7 @@ impl Resolver {
         let mut work = self.work.lock();
         if work.count == WAITING_MAX {
             drop(work);
-            return (question.done)(Err(io::Error::other("too many names wait to be resolved")));
+            return (question.done)(Err(io::Error::other("too many names are waiting to be resolved")));
         }
         work.count += 1;
         if let Some(questions) = work.questions.get_mut(&host) {

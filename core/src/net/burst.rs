@@ -1,4 +1,5 @@
-//! Tells a lone packet from a burst. A thread writes a lone packet to its link itself, and leaves a burst to the driver.
+//! Distinguishes a lone packet, which the sending thread writes to its link directly, from a burst, which it leaves to
+//! the driver.
 
 use std::cell::Cell;
 

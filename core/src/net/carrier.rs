@@ -1,4 +1,4 @@
-//! Packets that a function of the application sends, and no socket. They wait here for the thread that calls it.
+//! The send queue of a custom packet transport, drained by the thread that calls the application's callback.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

@@ -54,7 +54,7 @@ const DRAIN_TIME: Duration = Duration::from_millis(1);
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The text of the error that the application then gets.
-const ROBBED: &str = "the program has closed descriptors of bruit's; stop the node and make a new one";
+const ROBBED: &str = "the program has closed descriptors that belong to bruit; stop the node and make a new one";
 
 /// How long a socket that keeps failing is ignored, for example without free descriptors or memory. Otherwise the event
 /// loop would use a whole processor.

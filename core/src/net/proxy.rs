@@ -113,9 +113,9 @@ impl Greeting {
                         self.output.extend(password.as_bytes());
                         self.stage = Stage::Login;
                     }
-                    (_, Some(_)) => return Err(self.fault("it accepts no user name and password")),
+                    (_, Some(_)) => return Err(self.fault("it does not support password authentication")),
                     (_, None) => {
-                        return Err(self.fault("it wants a user name and a password (socks5://user:password@…)"));
+                        return Err(self.fault("it requires a user name and a password (socks5://user:password@…)"));
                     }
                 }
                 Ok(Some(2))
@@ -134,7 +134,7 @@ impl Greeting {
                     1 => 4,
                     3 => 1 + usize::from(first),
                     4 => 16,
-                    _ => return Err(self.fault("its answer has an unknown kind of address")),
+                    _ => return Err(self.fault("its answer has an unknown address type")),
                 };
                 self.check_status(status)?;
                 let length = 4 + address + 2;
@@ -187,7 +187,7 @@ impl Greeting {
             100..=199 => {}
             200..=299 => self.stage = Stage::Through,
             407 if self.proxy.login.is_some() => return Err(self.fault("it refuses this user name and password (407)")),
-            407 => return Err(self.fault("it wants a user name and a password (http://user:password@…)")),
+            407 => return Err(self.fault("it requires a user name and a password (http://user:password@…)")),
             403 => {
                 return Err(
                     self.fault(&format!("it does not allow connections to {} (403)", place(&self.host, self.port)))
@@ -302,14 +302,14 @@ mod tests {
         let (plain, login) = ("socks5://p.test:1", "socks5://me:secret@p.test:1");
         let (web, web_login) = ("http://p.test:1", "http://me:secret@p.test:1");
         let ours: [(&str, &[&[u8]], &str); 13] = [
-            (plain, &[&[5, 255]], "wants a user name"),
-            (login, &[&[5, 255]], "accepts no user name"),
+            (plain, &[&[5, 255]], "requires a user name"),
+            (login, &[&[5, 255]], "does not support password"),
             (login, &[&[5, 2], &[1, 1]], "refuses this user name"),
             (plain, &[b"HTTP/1.1 400 Bad"], "expect http://"),
             (plain, &[&[4, 0]], "as a SOCKS5 proxy"),
             (plain, &[&[5, 0], &[5, 2, 0, 1, 0]], "does not allow connections to node.test:7000"),
             (web, &[&[5, 255]], "expect socks5://"),
-            (web, &[b"HTTP/1.1 407 Who\r\n\r\n"], "wants a user name"),
+            (web, &[b"HTTP/1.1 407 Who\r\n\r\n"], "requires a user name"),
             (web_login, &[b"HTTP/1.1 407 Who\r\n\r\n"], "refuses this user name"),
             (web, &[b"HTTP/1.1 403 No\r\n\r\n"], "does not allow connections"),
             (web, &[b"HTTP/1.1 302 Log in\r\n\r\n<html>"], "a page instead of a connection (HTTP/1.1 302 Log in)"),

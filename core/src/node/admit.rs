@@ -1,5 +1,4 @@
-//! Handlers that accept or refuse joining nodes: how a joiner gets to the application's handlers, and the verdict back
-//! to the engine.
+//! Admission handlers: passes each join request to the application, and its verdict back to the engine.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,23 +13,22 @@ use bruit_proto::outbox::Outbox;
 use bruit_proto::view::Member;
 
 impl Node {
-    /// Registers a handler that decides who may join through this node. `Err` refuses the joiner, with a reason. The
-    /// joiner's `join` and `settled` then return `E_REFUSED` with that text (its first 88 bytes), and the joiner has a
-    /// WARNING event with it. An empty reason reads "refused by the application". If there are several handlers, all
-    /// have to accept. A handler that panics refuses.
+    /// Registers an admission handler, which decides whether a node may join through this one.
     ///
-    /// - A joiner is a run that this node does not list. A member that returns after a disconnection or a partition is
-    ///   not a joiner; a restarted member is.
-    /// - A node that joins through a member without such a handler is listed here, too: register a handler on every
-    ///   member that is a seed of others. The same holds for `app_version_min`.
-    /// - The handler may be called several times for one joiner, because a refused joiner tries again from time to
-    ///   time.
-    /// - With `membership = partial` the handler is called again for a member that looks for further neighbours through
-    ///   this node.
+    /// Return `Err(reason)` to reject the joiner. Its `join` and `settled` then return `E_REFUSED` with the first 88
+    /// bytes of the reason, and it gets a WARNING event. An empty reason becomes "refused by the application". All
+    /// handlers must accept, and a panic counts as a rejection.
     ///
-    /// The handler runs where other handlers run, before queued events. At most 256 joiners wait for it. A joiner that
-    /// has no verdict within its `join_timeout` tries again by itself, and is let in then if the verdict was yes.
-    /// [`Node::unsubscribe`] removes the handler; joiners that wait at that moment are let in.
+    /// - A joiner is a run that this node does not list. A restarted member is a joiner; one that returns from a
+    ///   disconnection or a partition is not.
+    /// - A node that joins through a member without a handler is listed here too, so register one on every seed. The
+    ///   same applies to `app_version_min`.
+    /// - A rejected joiner retries periodically, so the handler may see it more than once.
+    /// - With `membership = partial`, the handler also runs when a member looks for more neighbours through this node.
+    ///
+    /// The handler runs with the other handlers, ahead of queued events. At most 256 joiners wait for it. A joiner that
+    /// gets no verdict within its `join_timeout` retries, and is admitted then if it was accepted.
+    /// [`Node::unsubscribe`] removes the handler and admits the joiners that are waiting.
     pub fn on_join(&self, f: JoinFn) -> Result<u64> {
         self.shared().on_join(f)
     }

@@ -1,4 +1,4 @@
-//! Packets that the application carries for the node.
+//! Custom packet transports, supplied by the application.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,24 +13,24 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::wire::envelope::ENVELOPE_MAX;
 
 impl Node {
-    /// Registers a function that carries all packets of this node, instead of its sockets: over a serial line, a message
-    /// bus, or to another node in the same process. `None` removes it. It has to be registered before the start.
+    /// Sets a custom transport that sends all of this node's packets in place of its sockets, for example over a serial
+    /// line, a message bus or an in-process channel. `None` removes it.
     ///
-    /// It gets the address of the receiver, such as `10.0.0.7:7000`, and the packet. Somebody passes the packet to
-    /// [`Node::deliver`] of the node that advertises this address. Packets may be lost, repeated and reordered, but not
-    /// divided. Most have at most `max_datagram` bytes and one more, and none has more than 1 MiB. They are sealed.
+    /// `f` receives the destination address, such as `10.0.0.7:7000`, and a sealed packet. Pass the packet to
+    /// [`Node::deliver`] on the node that advertises that address. You may drop, duplicate or reorder packets, but not
+    /// split them. Most are at most `max_datagram` + 1 bytes, and none exceeds 1 MiB.
     ///
-    /// The function runs on a thread of its own, for one packet after another. It may block, and packets are lost when
-    /// more than 4 MiB wait for it. The node opens its port all the same.
+    /// `f` runs on a dedicated thread, one packet at a time, and may block. Packets are dropped once more than 4 MiB
+    /// are queued for it. The node still opens its port.
     ///
-    /// `E_STATE` if the node was started.
+    /// Call this before [`Node::start`]; afterwards it returns `E_STATE`.
     pub fn on_send(&self, f: Option<SendFn>) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
         if shared.state() != NodeState::New {
             return Err(Error::new(
                 Code::State,
-                "packets take one way from the start: register the function before it",
+                "the transport cannot change after the start: call on_send before you start the node",
             ));
         }
         let old = shared.callbacks.finders.set_sender(f.map(|f| (Arc::new(f), Arc::default())));
@@ -39,11 +39,14 @@ impl Node {
         Ok(())
     }
 
-    /// Passes on a packet that the function of [`Node::on_send`] of another node was given. `from` is the address that the
-    /// other node advertises. A damaged packet is counted, and changes nothing else.
+    /// Delivers a packet from another node's [`Node::on_send`] transport. `from` is the sender's advertised address. A
+    /// corrupt packet is counted and dropped.
     ///
-    /// `E_ADDRESS`: `from` is no IP address with a port. `E_BUSY`: more than 4 MiB wait for this node, and the packet is
-    /// lost. `E_STATE`: the node does not run, or has no function for packets.
+    /// # Errors
+    ///
+    /// - `E_ADDRESS`: `from` is not an IP address with a port.
+    /// - `E_BUSY`: more than 4 MiB are queued for this node, and the packet was dropped.
+    /// - `E_STATE`: the node is not running, or has no custom transport.
     pub fn deliver(&self, from: &str, packet: &[u8]) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
@@ -60,10 +63,10 @@ impl Node {
             return Err(shared.why_not());
         }
         let Some((_, carrier)) = shared.callbacks.finders.sender() else {
-            return Err(Error::new(Code::State, "this node sends its packets itself: see on_send"));
+            return Err(Error::new(Code::State, "this node has no custom transport: call on_send before you start it"));
         };
         if !carrier.arrives(packet.len()) {
-            return Err(Error::new(Code::Busy, "too many packets wait for this node; this one is lost"));
+            return Err(Error::new(Code::Busy, "the node's receive queue is full; the packet was dropped"));
         }
         let command = Command::Delivered { node: shared.clone(), from, packet: packet.to_vec() };
         shared.with_threads(|threads| _ = threads.command(command));
@@ -84,7 +87,7 @@ impl Shared {
             while let Some((to, packet)) = queue.next() {
                 let to = to.to_string();
                 if let Err(panic) = node.callbacks.beside(|| f(&to, &packet)) {
-                    node.log(level::ERROR, "bruit::node", || format!("the function for packets panicked: {panic}"));
+                    node.log(level::ERROR, "bruit::node", || format!("the on_send callback panicked: {panic}"));
                 }
             }
         })?;

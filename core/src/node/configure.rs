@@ -1,8 +1,7 @@
-//! Options of a running node: read one, change one, or apply a whole new configuration.
+//! Runtime reconfiguration: reads or changes one option, or applies a whole configuration.
 //!
-//! Some options constrain each other, such as `probe_timeout < probe_interval`. A program that changed them one by one
-//! could violate such a rule half-way, in any order. [`Node::configure`] checks the new options together, and the
-//! engine applies all of them in one step.
+//! Some options constrain each other, such as `probe_timeout < probe_interval`, so changing them one at a time may be
+//! invalid in every order. [`Node::configure`] validates them together, and the engine applies them atomically.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,7 +16,7 @@ use bruit_proto::key_memory::KeyVec;
 use bruit_proto::wire::envelope::Replies;
 
 impl Node {
-    /// Changes an option that the documentation marks as live. `E_STATE` for other options.
+    /// Changes a live option at runtime. Returns `E_STATE` for an option that the reference does not mark as live.
     pub fn set(&self, key: &str, value: &str) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
@@ -37,20 +36,18 @@ impl Node {
         Ok(())
     }
 
-    /// Applies a whole new configuration, or nothing of it: all live options, the seeds, the keys and the metadata.
-    /// Returns the names of the options that differ but take effect only after a restart. The node keeps running with
-    /// their old values, and [`Node::get`] returns the old values.
+    /// Atomically applies a new configuration: all live options, the seeds, the keys and the metadata. Returns the
+    /// names of changed options that need a restart; they keep their old values, in [`Node::get`] too.
     ///
-    /// Keys can be changed without an interruption if each step is finished at all members before the next one begins:
-    /// first add the new key behind the old one, then put it in front, then remove the old one. Keys that
-    /// [`Node::install_key`], [`Node::use_key`] or [`Node::remove_key`] changed stay in force until a configuration
-    /// arrives whose keys differ from the previous configuration's.
+    /// To rotate keys without downtime, finish each step on all members before the next: append the new key, move it to
+    /// the front, then remove the old one. Changes made by [`Node::install_key`], [`Node::use_key`] or
+    /// [`Node::remove_key`] persist until a configuration's keys differ from the previous configuration's.
     ///
-    /// New seeds are contacted at once. Peers get one UPDATE event for all changes of metadata. Metadata keys that were
-    /// set only by [`Node::set_meta`] stay as they are.
+    /// New seeds are contacted immediately. Peers get a single UPDATE event for all metadata changes. Metadata set only
+    /// by [`Node::set_meta`] is kept.
     ///
-    /// Errors are those of [`Config::validate`], also if a live option conflicts with an old value that stays until a
-    /// restart; and `E_STATE` if the node has left or stopped.
+    /// Fails like [`Config::validate`], including when a live option conflicts with an old value that needs a restart
+    /// to change. Returns `E_STATE` if the node has left or stopped.
     pub fn configure(&self, config: &Config) -> Result<Vec<&'static str>> {
         self.shared().check()?;
         let mut config = config.clone();
@@ -92,8 +89,10 @@ impl Node {
         taken.map(|()| later)
     }
 
-    /// An option's value, in the form of [`Config::get`]. `seeds`, `meta` and `meta.KEY` can be read as well; metadata
-    /// is returned as peers see it now, and `http` with the port that the system chose. `E_NOT_FOUND` for an unknown key.
+    /// Returns an option's value in the format of [`Config::get`], or `E_NOT_FOUND` for an unknown key.
+    ///
+    /// You can also read `seeds`, `meta` and `meta.KEY`. Metadata is returned as peers currently see it, and `http`
+    /// with the port that was bound.
     pub fn get(&self, key: &str) -> Result<String> {
         let shared = self.shared();
         shared.check()?;

@@ -1,13 +1,12 @@
-//! Detects callbacks that wait for space which only callbacks can free.
+//! Detects callbacks that block on queue space that only callbacks can free.
 //!
-//! A node runs one callback at a time. So a callback that sends and waits for queue space may wait for itself:
+//! A node runs one callback at a time, so a blocking send in a callback can deadlock:
 //!
-//! - at its own node, if the queue is full of messages for callbacks;
-//! - at another member, if a callback there waits for space at this node. Each of the two nodes tells the other that
-//!   its callback waits, and whether messages under the topic that the other waits for go to callbacks (the frame
-//!   TOPIC).
+//! - locally, if the queue is full of messages for callbacks;
+//! - with another member, whose callback is blocked on this node. Each node tells the other, in a TOPIC frame, that its
+//!   callback is blocked and whether callbacks consume the topic that the other is blocked on.
 //!
-//! Such a call is refused. Cycles of three or more members are not detected; a timeout ends them.
+//! Such a call fails. Cycles of three or more members are not detected, and end in a timeout.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -65,8 +64,7 @@ impl Shared {
 
     fn why_in_vain(self: &Arc<Self>, to: &str, topic: &str) -> Option<String> {
         if to == &*self.name() {
-            let text =
-                "this node's queue is full of messages for its callbacks, and this call waits in one: nothing was sent";
+            let text = "this node's queue is full of messages for its callbacks, and waiting in a callback would deadlock: nothing was sent";
             return self.waits_for_callbacks(topic).then(|| text.into());
         }
         let is_in_vain = self.call(|live, out, _| {
@@ -80,7 +78,7 @@ impl Shared {
         let text = || {
             format!(
                 "this callback waits for space at {to}, where a callback waits for space at this node: nothing was sent. Send \
-                 without waiting, or from a thread of your own"
+                 without waiting, or from another thread"
             )
         };
         is_in_vain.is_ok_and(|is_in_vain| is_in_vain).then(text)

@@ -1,5 +1,5 @@
-//! Who connects to a peer: the event loop, directly or through a proxy, or a function of the application. See
-//! [`io::dial`](crate::net::dial).
+//! Chooses how to connect to a peer: directly, through a proxy, or with the application's dialer. See
+//! [`net::dial`](crate::net::dial).
 
 use std::collections::VecDeque;
 use std::io;
@@ -35,18 +35,18 @@ const REPEAT: Duration = Duration::from_secs(60 * 60);
 const NAMES_MAX: usize = 1024;
 
 impl Node {
-    /// Registers a function that connects to other members, instead of the node. `None`: the node connects by TCP again.
+    /// Sets a custom dialer for connections to other members. `None` restores TCP.
     ///
-    /// It gets an address, such as `10.0.0.7:7000`, and returns a connected stream socket, which then belongs to the node:
-    /// a Unix socket, vsock, a connection through a tunnel, or one end of a socket pair. Everything on it is sealed as
-    /// always. The node's datagrams still go by UDP, unless `transport = tcp`.
+    /// `f` receives an address, such as `10.0.0.7:7000`, and returns a connected stream socket, which the node takes
+    /// over: a Unix socket, vsock, a tunnel, or one end of a socket pair. Traffic on it is sealed as usual. Datagrams
+    /// still use UDP, unless `transport = tcp`.
     ///
-    /// - It runs on threads of its own, at most 16 at a time, and may block. The node waits for `link_timeout`, and closes
-    ///   a connection that comes later. [`Node::stop`] waits for calls that run, as for handlers.
-    /// - An error of the kind `ConnectionRefused` says that no member listens there. Errors that no dead member explains
-    ///   are reported as warnings.
+    /// - `f` runs on dedicated threads, at most 16 at a time, and may block. The node closes a connection that arrives
+    ///   after `link_timeout`. [`Node::stop`] waits for calls in progress.
+    /// - Return `ConnectionRefused` if no member is listening there. Errors that a dead member would not cause are
+    ///   reported as warnings.
     ///
-    /// `E_STATE` if the node has stopped.
+    /// Returns `E_STATE` if the node has stopped.
     pub fn on_dial(&self, f: Option<DialFn>) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
@@ -59,10 +59,11 @@ impl Node {
         Ok(())
     }
 
-    /// Passes on a connection that the application has accepted for this node. The other side is a member, or a node that
-    /// joins, and has connected with [`Node::on_dial`] or in another way. Nothing was read from the connection yet.
+    /// Hands the node a connection that you accepted from a member or a joining node, such as one made by
+    /// [`Node::on_dial`]. Do not read from it first.
     ///
-    /// `E_INVALID`: it is no connected stream socket. `E_STATE`: the node does not run. The connection is closed then.
+    /// Returns `E_INVALID` if it is not a connected stream socket, and `E_STATE` if the node is not running. Either
+    /// error closes the connection.
     pub fn accept(&self, connection: impl Into<OwnedFd>) -> Result<()> {
         let (shared, connection) = (self.shared(), connection.into());
         shared.check()?;
@@ -75,11 +76,11 @@ impl Node {
     }
 }
 
-/// An error unless this is a stream socket with a peer.
+/// Checks that `fd` is a connected stream socket.
 pub fn check_connection(fd: BorrowedFd<'_>) -> io::Result<()> {
     let socket = SockRef::from(&fd);
     let what = match socket.r#type() {
-        Err(e) if e.raw_os_error() == Some(libc::ENOTSOCK) => "is no socket".into(),
+        Err(e) if e.raw_os_error() == Some(libc::ENOTSOCK) => "is not a socket".into(),
         Err(e) => format!("cannot be used: {e}"),
         Ok(kind) if kind != Type::STREAM => "is a socket of another type".into(),
         Ok(_) => match socket.peer_addr() {
@@ -161,7 +162,7 @@ impl Shared {
             let to = place(&host, port);
             let connected = match node.callbacks.beside(move || f(&to)) {
                 Ok(connected) => connected.and_then(|fd| check_connection(fd.as_fd()).map(|()| Socket::from(fd))),
-                Err(panic) => Err(io::Error::other(format!("the function for connections panicked: {panic}"))),
+                Err(panic) => Err(io::Error::other(format!("the on_dial callback panicked: {panic}"))),
             };
             node.dialed(attempt, connected);
         })?;

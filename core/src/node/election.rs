@@ -1,10 +1,10 @@
-//! Handlers of agreed keys: one learns of every change, and one stands for election and learns who leads.
+//! Leader election, and change handlers for agreed keys.
 //!
 //! ```text
 //! the claim waits ──granted──▶ this node leads ──lost, or handed over──▶ a new claim waits
 //! ```
-//! The voters name other leaders. Only this node's own claim says whether it leads: it ends with the lease, also without a
-//! network.
+//! The voters report other leaders. Only its own claim tells this node that it leads: the claim expires with its lease, even during a
+//! partition.
 //!
 //! A candidate can have a condition on this member, which is checked again when the member's metadata changes. Without a claim the
 //! node still learns who leads.
@@ -24,25 +24,25 @@ use bruit_proto::error::{Code, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::view::{Member, Meta};
 
-/// What a handler of agreed keys learns.
+/// A notification for an [`AgreedKeys::on_change`] handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AgreedChange {
-    /// The key was written, or another member holds it.
+    /// The key was written, or its holders changed.
     Put(AgreedEntry),
-    /// Nobody holds the key, and it has no value.
+    /// The key has neither a value nor a holder.
     Gone(Vec<u8>),
-    /// Everything that was there has been reported.
+    /// The initial snapshot is complete.
     Ready,
 }
 
-/// Who leads, as far as this node knows.
+/// The leader of an election, as far as this node knows.
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum Leader {
-    /// This node, as long as [`Claimed::check`] says so. The number is the fence.
+    /// This node, for as long as [`Claimed::check`] succeeds, with its fencing token.
     Me(Arc<Claimed>, u64),
-    /// Another member, with its fence.
+    /// Another member, with its fencing token.
     Other(NodeName, u64),
     Nobody,
 }
@@ -51,9 +51,8 @@ pub enum Leader {
 type MayLead = Box<dyn FnMut(&Member) -> bool + Send>;
 
 impl AgreedKeys {
-    /// Reports all keys that begin with a prefix, then [`AgreedChange::Ready`], and from then on every change. A
-    /// handler that is behind gets the newest state of each key. [`Node::unsubscribe`](super::Node::unsubscribe) ends
-    /// it.
+    /// Calls a handler with the keys that start with `prefix`, then [`AgreedChange::Ready`], then every change. A slow
+    /// handler gets only the latest state of each key. [`Node::unsubscribe`](super::Node::unsubscribe) removes it.
     pub fn on_change(&self, prefix: &[u8], mut f: Box<dyn FnMut(AgreedChange) + Send>) -> Result<u64> {
         self.handle(prefix, |queue| {
             let (keys, watch) = (self.clone(), self.watch_with(queue.clone(), never(), true)?);
@@ -72,25 +71,26 @@ impl AgreedKeys {
         })
     }
 
-    /// Stands for election under a key, and calls `f` whenever another member leads, or nobody. If this node has led
-    /// and lost, it stands again. [`Node::unsubscribe`](super::Node::unsubscribe) ends that, and gives the lead back.
+    /// Joins the leader election for `key`, and calls `f` whenever the leader changes or there is none. If this node
+    /// loses the leadership, it becomes a candidate again. [`Node::unsubscribe`](super::Node::unsubscribe) withdraws it
+    /// and steps down.
     ///
-    /// Errors as for [`AgreedKeys::claim`].
+    /// Fails like [`AgreedKeys::claim`].
     pub fn stand(&self, key: &[u8], f: Box<dyn FnMut(Leader) + Send>) -> Result<u64> {
         self.stand_with(key, 0, f)
     }
 
-    /// The same for a candidate with a priority: when the lead is free, the highest of those that stand gets it. One that leads
-    /// already keeps the lead.
+    /// Like [`AgreedKeys::stand`], with a priority: a vacant leadership goes to the candidate with the highest. The
+    /// current leader is never preempted.
     pub fn stand_with(&self, key: &[u8], priority: u32, f: Box<dyn FnMut(Leader) + Send>) -> Result<u64> {
         self.stand_under(key, priority, None, f)
     }
 
-    /// The same, but only while `may_lead` says yes to this member. It is called by this call, and by the thread that calls `f`
-    /// after each change of the member's metadata.
+    /// Like [`AgreedKeys::stand_with`], but this node is a candidate only while `may_lead` returns true for it. The
+    /// predicate runs during this call, and on `f`'s thread after each change to this node's metadata.
     ///
-    /// If a leader may not lead any more, `f` learns first that nobody leads, and the lead is given back when `f` has returned.
-    /// `f` is also called for leaders while this node is no candidate.
+    /// When a leader becomes ineligible, `f` is first called with no leader, and the node steps down after `f` returns.
+    /// `f` also reports leaders while this node is not a candidate.
     ///
     /// ```no_run
     /// use bruit_core::{Node, view::Filter};

@@ -1,7 +1,7 @@
-//! Log lines about packets with a foreign key or cluster label. A misconfigured joiner gets no answer to its packets,
-//! but its operator finds the reason in this member's log.
+//! Logs packets with an unknown key or cluster label. A misconfigured joiner gets no response, so this log is where its
+//! operator finds the cause.
 //!
-//! Anybody can send such packets, from any address. So there is at most one line an hour, however many packets arrive.
+//! Anyone can send such packets from any address, so the log is limited to one line an hour.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,12 +43,16 @@ impl Shared {
     pub(crate) fn reject(self: &Arc<Self>, now: Instant, from: SocketAddr, reject: Reject) {
         self.tally.rejects[reject as usize].fetch_add(1, Relaxed);
         let cause = match reject {
-            Reject::Key => "under a key that this node does not have, or for a cluster with another label",
-            Reject::Mode => "sealed where this node has no key, or in clear where it has one",
+            Reject::Key => "under a key that this node does not have, or with another cluster label",
+            Reject::Mode => "encrypted although this node has no key, or in plaintext although it has one",
             _ => return,
         };
         if let Some(packets) = self.foreign.count(now) {
-            let text = || format!("{packets} packets came {cause}, the last from {from}; they get no answer");
+            let text = || {
+                format!(
+                    "{packets} packets came {cause}, the last from {from}; they are ignored: check the sender's keys and cluster option"
+                )
+            };
             self.log(level::WARNING, "bruit::node", text);
         }
     }

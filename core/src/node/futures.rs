@@ -1,4 +1,4 @@
-//! Requests for tasks: a future that any executor can poll. Queues have futures of their own, such as `MessageQueue::next`.
+//! Async requests, for any executor. Queues have their own futures, such as `MessageQueue::next`.
 
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -10,7 +10,7 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::message::Body;
 use bruit_proto::time::Duration;
 
-/// A request that has been sent. Awaiting it gives the reply. Dropping it cancels it.
+/// A future that resolves to the reply of a sent request. Dropping it cancels the request.
 #[must_use = "dropping it cancels the request"]
 pub struct PendingRequest {
     node: Weak<Shared>,
@@ -27,10 +27,10 @@ enum State {
 }
 
 impl Node {
-    /// As [`Node::request`], for a task of any executor. The request is sent at once, so a task can send several before it awaits the
-    /// first. Errors come from awaiting it.
+    /// Async form of [`Node::request`], for any executor. The request is sent immediately, so you can send several
+    /// before awaiting the first. Errors surface when you await it.
     ///
-    /// The thread that runs handlers wakes the task, so a handler of this node must not block until the answer is there.
+    /// The handler thread wakes the task, so this node's handlers must not block on the reply.
     ///
     /// ```no_run
     /// # async fn f(node: bruit_core::Node) -> bruit_proto::Result<()> {
@@ -65,7 +65,7 @@ impl Future for PendingRequest {
                     return Poll::Pending;
                 }
                 State::Answered(_) => std::mem::replace(&mut *state, State::Over),
-                State::Over => panic!("a request was polled after its end"),
+                State::Over => panic!("a request was polled after completion"),
             }
         };
         self.id = None;
@@ -104,6 +104,6 @@ impl Reporter {
 
 impl Drop for Reporter {
     fn drop(&mut self) {
-        self.report(Err(Error::new(Code::Canceled, "the node was stopped before there was an answer")));
+        self.report(Err(Error::new(Code::Canceled, "the node was stopped before the reply arrived")));
     }
 }

@@ -1,6 +1,6 @@
-//! Rounds of gossip and exchanges with members, for programs that observe them.
+//! Lets applications observe gossip rounds and anti-entropy exchanges.
 //!
-//! Each observer has a queue of its own. What does not fit into it is counted, and the observer learns how much it has missed.
+//! Each observer has a bounded queue. Items that do not fit are counted and reported as missed.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::*};
@@ -19,8 +19,8 @@ use bruit_proto::view::about::GossipEvent;
 const WAITING_MAX: usize = 1024;
 
 impl Node {
-    /// Reports to a handler which members this node sends news to, and what it exchanges with whom, until
-    /// [`Node::unsubscribe`]. As long as a program observes exchanges, each takes up to three pings more.
+    /// Calls a handler for each gossip round and anti-entropy exchange, until [`Node::unsubscribe`]. While exchanges
+    /// are observed, each costs up to three extra pings.
     pub fn on_gossip(&self, mut f: Box<dyn FnMut(&GossipEvent) + Send>) -> Result<u64> {
         let shared = self.shared();
         shared.check()?;
@@ -42,7 +42,7 @@ impl Node {
         shared.ready_to_call().map(|()| id).inspect_err(|_| _ = shared.callbacks.remove(id))
     }
 
-    /// The same for a thread that waits for it.
+    /// Like [`Node::on_gossip`], but returns a queue to read.
     pub fn watch_gossip(&self) -> Result<GossipWatch> {
         let shared = self.shared();
         shared.check()?;
@@ -52,7 +52,7 @@ impl Node {
     }
 }
 
-/// What gossip does, for one reader, which waits for it on its own thread.
+/// A queue of gossip events, for one reader. Created by [`Node::watch_gossip`].
 pub struct GossipWatch {
     node: Arc<Shared>,
     observed: Observed,
@@ -64,24 +64,25 @@ impl GossipWatch {
         self.observed.observer.next()
     }
 
-    /// What happened next; `None` at the end of `wait`. `E_CANCELED`: the watch was closed, or the node has stopped.
+    /// Returns the next event, or `None` if `wait` expires. Returns `E_CANCELED` if the watch was closed or the node
+    /// has stopped.
     pub fn next(&self, wait: Wait) -> Result<Option<GossipEvent>> {
         self.node.check()?;
         self.bell.wait(&self.node, &self.observed.observer.queue, wait, || Ok(self.try_next()))
     }
 
-    /// Calls `f` now, whenever something happens after [`GossipWatch::try_next`] has found nothing, and when the watch has
-    /// ended. `f` must not wait.
+    /// Sets a readiness callback, which must not block. It is called immediately, whenever an event arrives after
+    /// [`GossipWatch::try_next`] found none, and when the watch ends.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
         self.bell.on_ring(&self.observed.observer.queue, f);
     }
 
-    /// Ends the watch, and wakes the thread that reads it.
+    /// Closes the watch and wakes its reader.
     pub fn close(&self) {
         self.observed.observer.queue.close();
     }
 
-    /// True if the watch was closed, or the node has stopped.
+    /// Returns whether the watch is closed or the node has stopped.
     pub fn is_closed(&self) -> bool {
         self.observed.observer.queue.is_closed()
     }

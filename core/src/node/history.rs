@@ -1,7 +1,7 @@
-//! Late listeners: handlers and queues that first get the broadcasts that the cluster still keeps.
+//! Broadcast replay: handlers and queues that first receive the broadcasts that the cluster still retains.
 //!
-//! The engine puts a history between the other messages, followed by its end. Only its listener gets it. Until the end
-//! the listener gets no other broadcasts, and afterwards all of them. Messages to this node alone reach it at once.
+//! The engine queues the history among the other messages, followed by an end marker, for that listener alone. The
+//! listener gets live broadcasts only after the marker. Direct messages reach it immediately.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -36,21 +36,22 @@ impl LateListeners {
 }
 
 impl Node {
-    /// Registers a handler as [`Node::on_message`] does. Before new broadcasts it gets those that the cluster still
-    /// keeps under the topic, also from before this node's start: each once, and in the order that is promised for
-    /// them. Until they are there, which takes a moment on a node that has just joined, new broadcasts wait.
+    /// Like [`Node::on_message`], but first replays the topic's broadcasts that the cluster still retains, including
+    /// those sent before this node started. Each arrives once, with its usual ordering guarantee. New broadcasts are
+    /// held back until the replay ends, which takes a moment on a node that has just joined.
     pub fn on_message_with_history(&self, topic: &str, f: Box<dyn FnMut(&Message) + Send>) -> Result<u64> {
         self.shared().on_message_with_history(topic, f)
     }
 
-    /// The same for [`Node::message_queue`].
+    /// Like [`Node::message_queue`], with the replay of [`Node::on_message_with_history`].
     pub fn message_queue_with_history(&self, topic: &str) -> Result<MessageQueue> {
         self.shared().message_queue_with_history(topic)
     }
 
-    /// The broadcasts under a topic, or under all (`"*"`), that this node still keeps for members that missed them,
-    /// with its own: in the order of time. A node that has just joined has only what it has received, and what
-    /// listeners with a history have got. The messages count towards `inbox_bytes` like all others.
+    /// Returns the broadcasts on a topic (`"*"` for all) that this node retains for members that missed them, including
+    /// its own, oldest first.
+    ///
+    /// A node that has just joined has only what it has received or replayed. The messages count towards `inbox_bytes`.
     pub fn kept(&self, topic: &str) -> Result<Vec<Message>> {
         let shared = self.shared();
         shared.check()?;
@@ -62,14 +63,16 @@ impl Node {
 }
 
 impl MixedQueue {
-    /// A number for [`MixedQueue::listen_with_history`].
+    /// Allocates a listener ID for [`MixedQueue::listen_with_history`].
     pub fn late_listener(&self) -> u64 {
         Queue::next_id()
     }
 
-    /// As [`MixedQueue::listen`], for a reader that wants the history of the topic as well. The broadcasts of the history
-    /// say so ([`Message::history_of`]), and so does a last message without data ([`Message::is_end_of_history`]). The
-    /// queue also has all new broadcasts. Those that come before the end are in the history.
+    /// Like [`MixedQueue::listen`], but also replays the topic's history.
+    ///
+    /// [`Message::history_of`] identifies replayed broadcasts, and an empty message ([`Message::is_end_of_history`])
+    /// ends the replay. The queue also receives all new broadcasts; those that arrive before the end marker are in the
+    /// history too.
     pub fn listen_with_history(&self, topic: &str, listener: u64) -> Result<()> {
         self.listen(topic)?;
         if let Some(node) = self.node() {

@@ -34,19 +34,24 @@ pub(super) struct IdentityFile {
     certificate: Option<Certificate>,
 }
 
-/// The public key of the identity in this file, as 64 hexadecimal digits. The file is made if there is none.
+/// Returns the public key of an identity file as 64 hexadecimal digits, creating the file if it does not exist.
 ///
-/// `E_AUTH`: other users can read the file. `E_INVALID`: it has something else in it. `E_IO`: it cannot be read or made.
+/// # Errors
+///
+/// - `E_AUTH`: other users can read the file.
+/// - `E_INVALID`: it is not an identity file.
+/// - `E_IO`: it cannot be read or created.
 pub fn identity(path: impl AsRef<Path>) -> Result<String> {
     Ok(hex(&IdentityFile::open(path.as_ref())?.identity().public()))
 }
 
-/// As the authority whose identity is in the file `authority`: confirms that the name belongs to the identity in the file
-/// `member`, and writes the certificate into that file. A node with `identity_authority` accepts only members with a
-/// certificate of that authority. `cluster` is the option of that name. `lifetime`: a member can join until then; `None`:
-/// for ever.
+/// Issues a certificate that binds a member name to the identity in the file `member`, signs it with the identity in
+/// the file `authority`, and writes it to `member`. A node with `identity_authority` accepts only members certified by
+/// that authority.
 ///
-/// The errors are those of [`identity`]; `E_INVALID` also for a name that no member can have. Then nothing has changed.
+/// `cluster` is the value of the `cluster` option. The member can join for `lifetime`, or indefinitely with `None`.
+///
+/// Fails like [`identity`], and with `E_INVALID` for an invalid member name. A failed call changes nothing.
 pub fn certify(
     authority: impl AsRef<Path>,
     member: impl AsRef<Path>,
@@ -107,7 +112,7 @@ impl IdentityFile {
             };
             if !is_read {
                 // The value is not repeated, because it may be the secret.
-                let text = format!("identity {}, line {}: {key} is not as bruit writes it", path.display(), number + 1);
+                let text = format!("identity {}, line {}: {key} is malformed", path.display(), number + 1);
                 return Err(Error::new(Code::Invalid, text));
             }
         }

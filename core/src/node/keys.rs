@@ -1,5 +1,5 @@
-//! Changing keys while the node runs: at this node, or at all members.
-//! [`Envelope::adopt_keys`](bruit_proto::wire::envelope::Envelope::adopt_keys) decides which change wins.
+//! Key rotation at runtime, on this node or across the cluster.
+//! [`Envelope::adopt_keys`](bruit_proto::wire::envelope::Envelope::adopt_keys) resolves conflicting changes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use bruit_proto::time::Now;
 use bruit_proto::view::MemberState;
 use bruit_proto::wire::envelope::{KEYS_MAX, KEYS_TOPIC, Keyring};
 
-/// Which nodes' keys a call reads or changes.
+/// The nodes whose keyring a call reads or changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeyScope {
-    /// The keys of this node only.
+    /// This node only.
     Here,
-    /// The keys of all members. The call waits for their answers.
+    /// All members. The call waits for their responses.
     Everywhere(Wait),
 }
 
-/// Identifies a key without revealing it. The number of a key is the same at all members of a cluster.
+/// A key's fingerprint, which is the same on all members of a cluster and does not reveal the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct KeyId(pub u64);
@@ -41,33 +41,34 @@ impl fmt::Display for KeyId {
     }
 }
 
-/// The keys of one member.
+/// One member's keyring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberKeys {
     pub name: NodeName,
-    /// All keys under which it can open packets.
+    /// The keys that it accepts on incoming packets.
     pub opens: Vec<KeyId>,
-    /// The key under which it seals packets; `None` if it sends in clear.
+    /// Its primary key, which encrypts outgoing packets, or `None` if it sends plaintext.
     pub seals: Option<KeyId>,
 }
 
-/// The keys of all members, this node first, and the members that have not answered.
+/// The keyrings of all members, this node's first, and the members that did not respond.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyReport {
     pub members: Vec<MemberKeys>,
-    /// Live members that have not answered in time. They may have applied the change all the same.
+    /// Live members that did not respond in time. They may still have applied the change.
     pub silent: Vec<NodeName>,
 }
 
 impl KeyReport {
-    /// True if every live member has answered and can open packets under that key. Then the key can be used.
+    /// Returns whether every live member responded and accepts `key`. If so, it is safe to make it the primary key.
     pub fn all_open(&self, key: KeyId) -> bool {
         self.silent.is_empty() && self.members.iter().all(|member| member.opens.contains(&key))
     }
 
-    /// True if every live member has answered and seals with that key. Then other keys can be removed.
+    /// Returns whether every live member responded and has `key` as its primary key. If so, it is safe to remove the
+    /// others.
     pub fn all_seal(&self, key: KeyId) -> bool {
         self.silent.is_empty() && self.members.iter().all(|member| member.seals == Some(key))
     }
@@ -81,9 +82,9 @@ enum Change {
 }
 
 impl Node {
-    /// Returns the keys that are installed, by number.
+    /// Lists the fingerprints of the installed keys.
     ///
-    /// With [`KeyScope::Everywhere`] the errors are those of [`Node::query`].
+    /// With [`KeyScope::Everywhere`], it fails like [`Node::query`].
     pub fn keys(&self, scope: KeyScope) -> Result<KeyReport> {
         let shared = self.shared();
         let sockets = shared.sockets()?;
@@ -93,31 +94,37 @@ impl Node {
         }
     }
 
-    /// Installs a key of 32 bytes: from now on packets under that key are opened. A key that is installed already keeps
-    /// its place.
+    /// Installs a 32-byte key, so that packets encrypted with it are accepted. An already installed key keeps its
+    /// position. A restarted node uses the keys in its configuration, so add the key there too.
     ///
-    /// With [`KeyScope::Everywhere`] all members take over the keys of this node, with the change. A member that is
-    /// away takes them when it returns, as long as other members still open the key that it has. The keys travel
-    /// encrypted under the key in use. If that key has leaked, give the new one to each member by its configuration
-    /// instead. `E_AUTH`: members send in clear, and keys must not be sent in clear.
+    /// With [`KeyScope::Everywhere`], all members adopt this node's updated keyring. An offline member adopts it when
+    /// it returns, provided that the others still accept its key. The keyring is sent encrypted with the current
+    /// primary key: if that key has leaked, distribute the new one through configuration instead.
     ///
-    /// Errors, after which nothing has changed: `E_INVALID` for another length, `E_LIMIT` for a seventh key, and the
-    /// errors of [`Node::query`]. A node that restarts begins with the keys of its configuration, so write the new key
-    /// there, too.
+    /// # Errors
+    ///
+    /// A failed call changes nothing. Besides the errors of [`Node::query`]:
+    ///
+    /// - `E_INVALID`: the key is not 32 bytes long.
+    /// - `E_LIMIT`: six keys are already installed.
+    /// - `E_AUTH`: members send plaintext, so the key cannot be distributed safely.
     pub fn install_key(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
         self.shared().change_keys(Change::Install, key, scope)
     }
 
-    /// Seals with that key from now on, and no longer sends in clear. `E_NOT_FOUND` if it is not installed; otherwise
-    /// as [`Node::install_key`]. Every member should be able to open packets under it before: check
-    /// [`KeyReport::all_open`].
+    /// Makes `key` the primary key, which encrypts all outgoing packets from now on. Check [`KeyReport::all_open`]
+    /// first.
+    ///
+    /// Returns `E_NOT_FOUND` if the key is not installed, and otherwise behaves like [`Node::install_key`].
     pub fn use_key(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
         self.shared().change_keys(Change::Use, key, scope)
     }
 
-    /// Refuses packets under that key from now on. `E_STATE` if it is the key that seals; `E_NOT_FOUND` if it is not
-    /// installed here and only this node is meant; otherwise as [`Node::install_key`]. A member that is away and has no
-    /// other key then needs a new configuration.
+    /// Removes a key, so that packets encrypted with it are rejected. An offline member that has no other key will need
+    /// a new configuration.
+    ///
+    /// Returns `E_STATE` for the primary key, and `E_NOT_FOUND` if the scope is this node and the key is not installed.
+    /// Otherwise it behaves like [`Node::install_key`].
     pub fn remove_key(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
         self.shared().change_keys(Change::Remove, key, scope)
     }
@@ -149,7 +156,7 @@ impl Shared {
         };
         let old = sockets.envelope().keyring().clone();
         if !old.seals() {
-            let text = "members send in clear, and the key must not: install and use it at each member itself; nothing changed";
+            let text = "members send in clear, which would expose the key: install and use it locally on each member; nothing changed";
             return Err(Error::new(Code::Auth, text));
         }
         let mut ring = changed(&old, change, key, true)?;

@@ -1,4 +1,4 @@
-//! Messages, broadcasts and requests that the application sends, and its answers to the requests of others.
+//! Sending messages, broadcasts, requests and replies.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) enum Asker {
     Handler(AnswerFn),
 }
 
-/// One message for [`Node::submit`].
+/// One message in a [`Node::submit`] batch.
 #[derive(Clone, Debug)]
 pub struct Parcel<'a> {
     pub to: To<'a>,
@@ -35,30 +35,30 @@ pub struct Parcel<'a> {
     pub how: Sending,
 }
 
-/// The receivers of a message.
+/// The recipients of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum To<'a> {
     Member(&'a str),
     /// Each of these members.
     Members(&'a [&'a str]),
-    /// Live members with this metadata, written as `key` or `key=value`, except this node.
+    /// The other live members that have this tag, written as `key` or `key=value`.
     Holders(&'a str),
 }
 
 /// The result for one [`Parcel`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// The receipt's number, if a receipt was requested.
+    /// The receipt ID, if a receipt was requested.
     ToMember(Option<u64>),
-    /// One result for each member: in the order of the given list, or in the order of the names.
+    /// One result per member, in the order of the given list, or else sorted by name.
     ToMany(Vec<Each>),
 }
 
-/// The result for one of several receivers.
+/// The result for one of several recipients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Each {
     pub member: String,
-    /// The receipt's number, if a receipt was requested.
+    /// The receipt ID, if a receipt was requested.
     pub result: Result<Option<u64>>,
 }
 
@@ -90,20 +90,25 @@ fn submit_each<'a>(
 }
 
 impl Node {
-    /// Sends a message to a member. Without a receipt, success means only that the message is queued. With
-    /// [`Sending::Receipt`] a RECEIPT event with the returned number says that the message has arrived at the other
-    /// node.
+    /// Sends a message to a member. Success means only that it is queued. With [`Sending::Receipt`], a RECEIPT event
+    /// with the returned ID reports its arrival.
     ///
-    /// Errors, after which nothing is sent: `E_NOT_FOUND`: there is no such member. `E_UNREACHABLE`: it is dead, or has
-    /// left. `E_TOO_BIG`: the message is longer than `max_message`. `E_BUSY`: `send_queue` is full, and was still full
-    /// after `wait`; a WRITABLE event follows. `E_DEADLOCK`: a callback sends to its own node, where only callbacks
-    /// could free space. `E_CANCELED`: the node was stopped in the meantime.
+    /// # Errors
+    ///
+    /// A failed call sends nothing.
+    ///
+    /// - `E_NOT_FOUND`: there is no such member.
+    /// - `E_UNREACHABLE`: the member is dead or has left.
+    /// - `E_TOO_BIG`: the message exceeds `max_message`.
+    /// - `E_BUSY`: `send_queue` was still full when `wait` expired (backpressure). A WRITABLE event follows.
+    /// - `E_DEADLOCK`: a callback is sending to its own node, where only callbacks could free space.
+    /// - `E_CANCELED`: the node was stopped during the call.
     pub fn send(&self, to: &str, topic: &str, data: &[u8], how: Sending, wait: Wait) -> Result<Option<u64>> {
         self.shared().send_to(to, self.copy(topic, data)?, how, wait)
     }
 
-    /// Copies topic and data for a [`Parcel`]. `E_TOO_BIG` above `max_message`, before anything is copied; `E_INVALID`:
-    /// the topic is not valid; `E_LIMIT`: there is not enough memory.
+    /// Copies a topic and data into the body of a [`Parcel`]. Returns `E_TOO_BIG` above `max_message` (before copying),
+    /// `E_INVALID` for an invalid topic, and `E_LIMIT` if allocation fails.
     pub fn body(&self, topic: &str, data: &[u8]) -> Result<Body> {
         let shared = self.shared();
         shared.check()?;
@@ -117,11 +122,15 @@ impl Node {
         if data.len() < LARGE { Body::new(topic, data) } else { self.body(topic, data) }
     }
 
-    /// Sends a message to all members; each gets it once. Returns its number among this run's broadcasts.
+    /// Broadcasts a message to all members, each of which gets it once. Returns its sequence number within this run.
     ///
-    /// Errors, after which nothing is sent: `E_TOO_BIG`: longer than `max_broadcast`. `E_BUSY`: the queues to the
-    /// neighbours are full of earlier broadcasts, and were still full after `wait`; a WRITABLE event for this node
-    /// itself follows.
+    /// # Errors
+    ///
+    /// A failed call sends nothing.
+    ///
+    /// - `E_TOO_BIG`: the message exceeds `max_broadcast`.
+    /// - `E_BUSY`: the queues to the neighbours were still full when `wait` expired. A WRITABLE event for this node
+    ///   follows.
     pub fn broadcast(&self, topic: &str, data: &[u8], how: ToAll, wait: Wait) -> Result<u64> {
         let shared = self.shared();
         shared.check()?;
@@ -132,9 +141,10 @@ impl Node {
         })
     }
 
-    /// Broadcasts as [`Node::broadcast`] does, and not to the applications of the members with these names. Those
-    /// members pass the message on all the same, so this keeps nothing secret. Members of versions without exclusions
-    /// deliver it. More errors: `E_INVALID` for a name that cannot be one, and `E_TOO_BIG` for more than 16 KiB of names.
+    /// Like [`Node::broadcast`], but the members in `except` do not deliver the message to their applications. They
+    /// still forward it, so it is not confidential, and members whose version lacks exclusions deliver it.
+    ///
+    /// Also returns `E_INVALID` for an invalid name, and `E_TOO_BIG` for more than 16 KiB of names.
     pub fn broadcast_except(&self, topic: &str, data: &[u8], how: ToAll, except: &[&str], wait: Wait) -> Result<u64> {
         let shared = self.shared();
         shared.check()?;
@@ -145,25 +155,32 @@ impl Node {
         })
     }
 
-    /// Sends several messages under one lock. Each has a result of its own, as from [`Node::send`] without waiting. A
-    /// message to several members, or to the holders of a tag, has one result for each member.
+    /// Sends a batch of messages, taking the node's lock once. Each gets its own result, as from a non-blocking
+    /// [`Node::send`]. A message to several members or to a tag gets one result per member.
     pub fn submit(&self, parcels: &[Parcel<'_>]) -> Result<Vec<Result<Sent>>> {
         let shared = self.shared();
         shared.check()?;
         shared.call(|live, out, now| parcels.iter().map(|parcel| submit(live, now, parcel, out)).collect())
     }
 
-    /// Sends a request to a member, and waits for the answer. Errors besides those of `send`: `E_TIMEOUT` (the member
-    /// may have acted on the request); `E_NO_HANDLER`, `E_NO_REPLY`, `E_REMOTE` and the codes that the other handler
-    /// returns; `E_UNREACHABLE` as soon as the member is dead or has left; `E_LIMIT` if `max_requests` are waiting
-    /// already; `E_DEADLOCK` for a request to this node itself in a callback; `E_CANCELED` if the node is stopped in
-    /// the meantime.
+    /// Sends a request to a member and waits for the reply.
+    ///
+    /// # Errors
+    ///
+    /// Besides those of [`Node::send`]:
+    ///
+    /// - `E_TIMEOUT`: no reply arrived in time. The member may still have processed the request.
+    /// - `E_NO_HANDLER`, `E_NO_REPLY`, `E_REMOTE`, or the code that the remote handler returned.
+    /// - `E_UNREACHABLE`: returned as soon as the member is dead or has left.
+    /// - `E_LIMIT`: `max_requests` are already in flight.
+    /// - `E_DEADLOCK`: a callback sent the request to its own node.
+    /// - `E_CANCELED`: the node was stopped during the call.
     pub fn request(&self, to: &str, topic: &str, data: &[u8], wait: Wait) -> Result<Body> {
         self.shared().request(to, self.copy(topic, data)?, wait)
     }
 
-    /// The same without waiting: `f` gets the answer, as a callback does. If the node stops first, `f` is dropped
-    /// without a call. The returned number is for [`Node::cancel`].
+    /// Non-blocking form of [`Node::request`]: `f` runs as a callback with the reply, or is dropped uncalled if the
+    /// node stops first. Returns an ID for [`Node::cancel`].
     pub fn request_start(
         &self,
         to: &str,
@@ -175,31 +192,32 @@ impl Node {
         self.shared().request_start(to, self.copy(topic, data)?, timeout, f)
     }
 
-    /// Cancels a request or query. The waiting call or callback gets `E_CANCELED`. `E_NOT_FOUND` if the request has
-    /// ended already.
+    /// Cancels a request or query, whose caller or callback gets `E_CANCELED`. Returns `E_NOT_FOUND` if it has already
+    /// ended.
     pub fn cancel(&self, request: u64) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
         match shared.call(|live, out, _| live.engine.cancel(request, out))? {
             true => Ok(()),
-            false => Err(Error::new(Code::NotFound, format!("request {request} has ended already"))),
+            false => Err(Error::new(Code::NotFound, format!("request {request} has already ended"))),
         }
     }
 
-    /// Registers a handler for the messages under a topic, or under all topics (`"*"`). Every matching handler runs, in
-    /// the order of registration. The first answer of a handler answers a request. The box is dropped exactly once,
-    /// after its last call has returned; if registering fails, at once.
+    /// Registers a handler for the messages on a topic (`"*"` for all). Returns an ID for [`Node::unsubscribe`].
+    ///
+    /// All matching handlers run, in registration order, and the first reply answers a request. `f` is dropped exactly
+    /// once: after its last call returns, or immediately if registration fails.
     pub fn on_message(&self, topic: &str, f: Box<dyn FnMut(&Message) + Send>) -> Result<u64> {
         self.shared().on_message(topic, f)
     }
 
-    /// Creates a separate queue, for one reader, with the messages under a topic or under all topics (`"*"`).
+    /// Creates a queue of the messages on a topic (`"*"` for all), for one reader.
     pub fn message_queue(&self, topic: &str) -> Result<MessageQueue> {
         self.shared().message_queue(topic)
     }
 
-    /// Creates a separate queue, for one reader, with the events of these kinds and with messages under the topics that
-    /// are added to it, in one order.
+    /// Creates a queue for one reader that interleaves, in arrival order, the event kinds in `mask` and the messages on
+    /// the topics that you add to it.
     pub fn mixed_queue(&self, mask: u32, capacity: usize) -> Result<MixedQueue> {
         self.shared().mixed_queue(mask, capacity)
     }
@@ -302,10 +320,7 @@ impl Shared {
         self.check()?;
         let (deadline, timeout) = match wait {
             Wait::Now => {
-                return Err(Error::new(
-                    Code::Invalid,
-                    "a request needs a timeout above 0, because its answer takes time; nothing was sent",
-                ));
+                return Err(Error::new(Code::Invalid, "a request needs a timeout above 0; nothing was sent"));
             }
             Wait::For(time) => (wait.deadline(), Some(time.min(EVER))),
             Wait::Forever => (None, None),

@@ -1,8 +1,8 @@
-//! Changes of metadata, over all members: which member has set which key, or deleted it.
+//! Watches of metadata changes across all members.
 //!
-//! A watch compares views. Whenever there is a new view, the queue of each watch gets one note, however many views follow before
-//! it is read. The reader then takes the newest view, and looks for members whose metadata differs from what it has reported. So a
-//! slow reader misses no key, needs no more memory, and costs the engine nothing.
+//! A watch diffs views. A new view queues one notification per watch, however many more follow before it is read. The
+//! reader then compares the latest view with what it has already reported. A slow reader therefore misses no key, uses
+//! no extra memory, and costs the engine nothing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
@@ -22,30 +22,30 @@ use bruit_proto::id::NodeName;
 use bruit_proto::time::Duration;
 use bruit_proto::view::{Member, MemberState, Meta, View, changed_keys};
 
-/// A change of one key of one member's metadata.
+/// A change to one key in a member's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MetaChange {
     pub member: NodeName,
     pub key: Arc<str>,
-    /// `None`: the key is new.
+    /// The previous value, or `None` if the key is new.
     pub before: Option<Arc<[u8]>>,
-    /// `None`: the member has deleted the key, or is dead or has left.
+    /// The new value, or `None` if the member deleted the key, died or left.
     pub value: Option<Arc<[u8]>>,
 }
 
 impl Node {
-    /// As [`Node::set_meta`]. The keys that get a value disappear at all members after `life`, unless they are set again
-    /// before. Set them again in good time: an equal value costs no message. [`Node::set_meta`] makes a key permanent.
+    /// Like [`Node::set_meta`], with a TTL: the keys expire on all members after `life` unless you set them again.
+    /// Renewing an unchanged value sends no message. [`Node::set_meta`] makes a key permanent.
     pub fn set_meta_for(&self, changes: &[(&str, Option<&[u8]>)], life: Duration) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
         shared.call(|live, out, now| live.engine.set_meta_for(now, changes, life, out))?
     }
 
-    /// How long ago this node learned of the value that a key of a member's metadata has. An equal value that is set again is no
-    /// change. A node that has just joined learns all values at once. `E_NOT_FOUND`: the member is not listed, or does not have the
-    /// key.
+    /// Returns how long ago this node learned the current value of a member's metadata key. Setting the same value
+    /// again does not reset the age, and a node that has just joined learns all values at once. Returns `E_NOT_FOUND`
+    /// for an unknown member or key.
     pub fn meta_age(&self, member: &str, key: &str) -> Result<Duration> {
         let shared = self.shared();
         shared.check()?;
@@ -54,13 +54,14 @@ impl Node {
         age.ok_or_else(|| Error::new(Code::NotFound, format!("no member {member:?} with the key {key:?} is listed")))
     }
 
-    /// Reports the metadata of all live members whose keys begin with a prefix, this node included, and from then on every
-    /// change. A reader that is behind gets the newest value of each key. If a member dies or leaves, its keys are gone.
+    /// Watches the metadata keys that start with `prefix` on all live members, including this node. The watch reports
+    /// the current values, then every change. A slow reader gets only the latest value of each key. A member's keys are
+    /// removed when it dies or leaves.
     pub fn watch_meta(&self, prefix: &str) -> Result<MetaWatch> {
         self.watch_meta_of(prefix, Whose::All)
     }
 
-    /// Reports the same for this node alone. That costs the same in a cluster of any size.
+    /// Like [`Node::watch_meta`], for this node only. Its cost does not depend on the cluster's size.
     pub fn watch_own_meta(&self, prefix: &str) -> Result<MetaWatch> {
         self.watch_meta_of(prefix, Whose::Own)
     }
@@ -74,7 +75,7 @@ impl Node {
         Ok(MetaWatch { node: shared.clone(), queue, differences, bell })
     }
 
-    /// Reports the same to a handler, until [`Node::unsubscribe`].
+    /// Like [`Node::watch_meta`], but calls a handler until [`Node::unsubscribe`].
     pub fn on_meta(&self, prefix: &str, mut f: Box<dyn FnMut(&MetaChange) + Send>) -> Result<u64> {
         let shared = self.shared();
         shared.check()?;
@@ -113,7 +114,7 @@ impl Shared {
     }
 }
 
-/// Changes of metadata for one reader, which waits for them on its own thread.
+/// A queue of metadata changes, for one reader. Created by [`Node::watch_meta`].
 pub struct MetaWatch {
     node: Arc<Shared>,
     queue: Arc<WatchQueue>,
@@ -133,24 +134,25 @@ impl MetaWatch {
         }
     }
 
-    /// The next change; `None` at the end of `wait`. `E_CANCELED`: the watch was closed, or the node has stopped.
+    /// Returns the next change, or `None` if `wait` expires. Returns `E_CANCELED` if the watch was closed or the node
+    /// has stopped.
     pub fn next(&self, wait: Wait) -> Result<Option<MetaChange>> {
         self.node.check()?;
         self.bell.wait(&self.node, &self.queue, wait, || Ok(self.try_next()))
     }
 
-    /// Calls `f` now, whenever something may have changed after [`MetaWatch::try_next`] has found nothing, and when the watch
-    /// has ended. `f` must not wait.
+    /// Sets a readiness callback, which must not block. It is called immediately, whenever something may have changed
+    /// after [`MetaWatch::try_next`] found nothing, and when the watch ends.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
         self.bell.on_ring(&self.queue, f);
     }
 
-    /// Ends the watch, and wakes the thread that reads it.
+    /// Closes the watch and wakes its reader.
     pub fn close(&self) {
         self.queue.close();
     }
 
-    /// True if the watch was closed, or the node has stopped.
+    /// Returns whether the watch is closed or the node has stopped.
     pub fn is_closed(&self) -> bool {
         self.queue.is_closed()
     }

@@ -1,4 +1,4 @@
-//! Without the feature `websocket` there are no links through HTTP: a configuration that needs them is refused.
+//! Stubs for builds without the `websocket` feature, which reject configurations that need it.
 
 use std::io;
 use std::net::SocketAddr;

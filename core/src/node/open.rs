@@ -180,7 +180,7 @@ fn bind_sockets(config: &Config, adopt: Adopt, bind: SocketAddr) -> Result<Bound
     {
         let text = format!(
             "the adopted UDP socket is bound to {udp} and the TCP socket to {tcp}: expected the same port, because members \
-             are listed with one; both sockets are as they were"
+             advertise only one; both sockets are unchanged"
         );
         return Err(Error::new(Code::Invalid, text));
     }
@@ -242,7 +242,7 @@ fn adopted(fd: RawFd, what: &str, kind: Type) -> Result<(Socket, SocketAddr)> {
     let (found, at) = (socket.r#type().map_err(|e| unusable(what, &e))?, local(&socket));
     let at = at.map_err(|e| unusable(what, &e))?;
     let refused = |why: &str| {
-        let text = format!("the adopted {what} socket (descriptor {fd}) {why}; it is as it was");
+        let text = format!("the adopted {what} socket (descriptor {fd}) {why}; it is unchanged");
         Err(Error::new(Code::Invalid, text))
     };
     match () {

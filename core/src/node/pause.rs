@@ -1,26 +1,25 @@
-//! Pausing a node: it starts nothing by itself, and answers everybody.
+//! Pausing a node: it responds to peers, but initiates no background traffic.
 
 use super::Node;
 use bruit_proto::error::Result;
 
 impl Node {
-    /// From now on this node starts nothing by itself: it probes nobody, sends no news about members, calls neither seeds
-    /// nor lost members, and declares nobody dead. It still answers everybody, so the others do not consider it dead. What
-    /// the application sends and receives goes on, and so do locks and elections.
+    /// Suspends background traffic: the node stops probing, gossiping about members, contacting seeds and lost members,
+    /// and declaring members dead. It still responds, so peers do not declare it dead. Application traffic, locks and
+    /// elections continue.
     ///
-    /// Use it while the background traffic disturbs, or while the machine cannot judge others, such as during a
-    /// measurement, on a metered line, or under a debugger. The list of members may become old meanwhile. [`Node::leave`]
-    /// ends the pause.
+    /// Use it during a measurement, on a metered link or under a debugger. The member table may go stale.
+    /// [`Node::leave`] ends the pause.
     ///
-    /// `E_STATE` unless the node runs. A paused node stays as it is.
+    /// Returns `E_STATE` unless the node is running. Pausing twice has no effect.
     pub fn pause(&self) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
         shared.call(|live, _, now| live.engine.pause(now))?
     }
 
-    /// Ends a pause. The node compares its list with a member at once. Nobody is blamed for the time of the pause.
-    /// `E_STATE` unless the node runs. A node that is not paused stays as it is.
+    /// Ends a pause and immediately syncs the member table with a peer. The paused time does not count against any
+    /// member. Returns `E_STATE` unless the node is running, and has no effect if it is not paused.
     pub fn resume(&self) -> Result<()> {
         let shared = self.shared();
         shared.check()?;

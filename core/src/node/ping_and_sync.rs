@@ -1,4 +1,4 @@
-//! Calls about single members: ping, sync, what is known of one, and who this node's neighbours are.
+//! Calls about individual members: ping, sync, per-member statistics and overlay neighbours.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,8 +14,10 @@ use bruit_proto::time::Duration;
 use bruit_proto::view::About;
 
 impl Node {
-    /// Pings a member, and returns how long its answer took. `E_TIMEOUT`: there was no answer in time, or one of the two
-    /// datagrams was lost. That alone makes nobody suspect the member. The other errors are those of [`Node::request`].
+    /// Pings a member and returns the round-trip time.
+    ///
+    /// `E_TIMEOUT` means that the response was late or a datagram was lost, which by itself raises no suspicion.
+    /// Otherwise it fails like [`Node::request`].
     pub fn ping(&self, member: &str, wait: Wait) -> Result<Duration> {
         let ask = |shared: &Arc<Shared>, timeout, asker| {
             shared.ask_engine(Who::Application, asker, |live, out, now| live.engine.ping(now, member, timeout, out))
@@ -23,9 +25,10 @@ impl Node {
         self.shared().wait_for_answer(member, wait, ask).map(|answer| engine::round_trip(&answer))
     }
 
-    /// Compares members, metadata and broadcasts with a member now, or with a random one, and exchanges what differs.
-    /// Members do this by themselves from time to time. The errors are those of [`Node::request`]; `E_NOT_FOUND` also if
-    /// there is no other member.
+    /// Runs anti-entropy now with `member`, or a random one, exchanging any differences in members, metadata and
+    /// broadcasts. This also happens periodically.
+    ///
+    /// Fails like [`Node::request`], and with `E_NOT_FOUND` if there is no other member.
     pub fn sync(&self, member: Option<&str>, wait: Wait) -> Result<Synced> {
         let ask = |shared: &Arc<Shared>, timeout, asker| {
             shared.ask_engine(Who::Application, asker, |live, out, now| live.engine.sync(now, member, timeout, out))
@@ -35,8 +38,8 @@ impl Node {
         Ok(Synced { member: NodeName::new(name)?, learned, told, broadcasts, took: engine::round_trip(&answer) })
     }
 
-    /// What this node knows of its dealings with a member: when it was last heard, how reliable it is, and how much was
-    /// exchanged with it. `E_NOT_FOUND`: no such member is listed.
+    /// Returns this node's statistics for a member: last contact, reliability and traffic. Returns `E_NOT_FOUND` if the
+    /// member is not listed.
     pub fn about(&self, member: &str) -> Result<About> {
         let shared = self.shared();
         shared.check()?;
@@ -44,8 +47,8 @@ impl Node {
         shared.peek(|live| live.engine.about(now, member)).ok_or_else(|| shared.why_not())?
     }
 
-    /// The members with which this node exchanges broadcasts directly. There are none before the first broadcast, and
-    /// with `broadcast = rumor`.
+    /// Returns this node's overlay neighbours, with which it exchanges broadcasts directly. The list is empty before
+    /// the first broadcast, and with `broadcast = rumor`.
     pub fn neighbours(&self) -> Result<Vec<NodeName>> {
         let shared = self.shared();
         shared.check()?;
@@ -56,7 +59,7 @@ impl Node {
         shared.peek(names).ok_or_else(|| shared.why_not())
     }
 
-    /// The addresses of the members that this node remembers to replace a lost neighbour.
+    /// Returns the HyParView passive view: the addresses of candidates to replace a lost neighbour.
     pub fn passive_view(&self) -> Result<Vec<SocketAddr>> {
         let shared = self.shared();
         shared.check()?;

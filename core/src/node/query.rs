@@ -1,4 +1,4 @@
-//! Queries: one question to all members, or to some, whose answers are collected.
+//! Scatter-gather queries: one request to many members, whose answers are collected.
 
 mod reach;
 
@@ -19,9 +19,8 @@ use bruit_proto::message::{Answer, Gathered};
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::Now;
 
-/// The answers to a query: an iterator that returns them in the order of arrival. It ends at the deadline, or when
-/// every member that was asked has answered or is gone. Dropping it cancels the query.
-/// answered or are gone, or at the deadline. Dropping it gives the question up.
+/// An iterator over a query's answers, in arrival order. It ends at the deadline, or once every queried member has
+/// answered or is gone. Dropping it cancels the query.
 pub struct Query {
     id: u64,
     inbox: Option<Arc<Inbox>>,
@@ -47,12 +46,17 @@ impl Drop for Sink {
 }
 
 impl Node {
-    /// Asks all members, or those that match. The question goes to the handlers that members registered with
-    /// [`Node::on_message`], and [`Message::reply`](crate::runtime::Message::reply) answers it.
+    /// Sends a scatter-gather query to all members, or to those that match. They receive it in their
+    /// [`Node::on_message`] handlers, and answer with [`Message::reply`](crate::runtime::Message::reply).
     ///
-    /// Errors, after which nothing is sent: `E_INVALID` for an invalid name, tag or topic, and for more than 8 copies;
-    /// `E_TOO_BIG` above `max_broadcast`; `E_LIMIT` if `max_queries` are collecting answers already; `E_BUSY` as from
-    /// [`Node::broadcast`], also after `wait`.
+    /// # Errors
+    ///
+    /// A failed call sends nothing.
+    ///
+    /// - `E_INVALID`: a name, tag or topic is invalid, or more than 8 copies were requested.
+    /// - `E_TOO_BIG`: the query exceeds `max_broadcast`.
+    /// - `E_LIMIT`: `max_queries` are already in flight.
+    /// - `E_BUSY`: as for [`Node::broadcast`], after `wait` expires.
     pub fn query(&self, question: &Question<'_>, wait: Wait) -> Result<Query> {
         let shared = self.shared();
         shared.check()?;
@@ -60,8 +64,8 @@ impl Node {
         shared.query(question, wait)
     }
 
-    /// The same without an iterator: `f` is called with each answer, and with the end, as a callback. If the node stops
-    /// first, `f` is dropped without a call. The returned number is for [`Node::cancel`].
+    /// Like [`Node::query`], but runs `f` as a callback for each answer and for the end. If the node stops first, `f`
+    /// is dropped without that call. Returns an ID for [`Node::cancel`].
     pub fn query_start(&self, question: &Question<'_>, f: Box<dyn FnMut(Progress) + Send>) -> Result<u64> {
         let shared = self.shared();
         shared.check()?;
@@ -159,13 +163,13 @@ pub(super) enum QueryNews {
 }
 
 impl Query {
-    /// The number for [`Node::cancel`].
+    /// Returns the ID for [`Node::cancel`].
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// The next answer or news. `None` at the end of `wait`, after [`Query::wakeup`], if a signal handler has run on
-    /// this thread, and if [the query has ended](Query::is_over).
+    /// Returns the next answer or notification. Returns `None` if `wait` expires, [`Query::wakeup`] is called, a signal
+    /// handler runs on this thread, or [the query has ended](Query::is_over).
     pub fn progress(&self, wait: Wait) -> Option<Progress> {
         if self.born.elsewhere() || self.gathered.get().is_some() {
             return None;
@@ -187,22 +191,22 @@ impl Query {
         progress
     }
 
-    /// Members that confirmed that they have the question, as far as the caller has read the news.
+    /// Returns the members whose acknowledgements you have read so far.
     pub fn heard(&self) -> Vec<NodeName> {
         self.heard.lock().clone()
     }
 
-    /// How the query ended. `None` as long as it has not ended, and if the node was stopped first.
+    /// Returns the query's summary, or `None` if it is still running or the node was stopped first.
     pub fn gathered(&self) -> Option<Gathered> {
         self.gathered.get().copied()
     }
 
-    /// True if the query has ended and the caller has read everything.
+    /// Returns whether the query has ended and you have read all its results.
     pub fn is_over(&self) -> bool {
         self.gathered.get().is_some() || self.born.elsewhere() || (self.inbox().is_closed() && self.inbox().is_empty())
     }
 
-    /// Ends the query. The answers that have arrived can still be read.
+    /// Cancels the query. You can still read the answers that have arrived.
     pub fn cancel(&self) {
         let node = if self.born.elsewhere() { None } else { self.node.upgrade() };
         if let Some(node) = node {
@@ -210,28 +214,28 @@ impl Query {
         }
     }
 
-    /// Ends a wait in another thread.
+    /// Interrupts a wait on another thread.
     pub fn wakeup(&self) {
         if !self.born.elsewhere() {
             self.inbox().wakeup();
         }
     }
 
-    /// A descriptor that is readable while something waits to be read, and after the query has ended. Never read or
-    /// close it; it closes with the query.
+    /// Returns a file descriptor that is readable while results are queued, and after the query has ended. Never read
+    /// or close it; it closes with the query.
     pub fn fd(&self) -> Result<std::os::fd::RawFd> {
         if self.born.elsewhere() {
             return Err(forked());
         }
-        self.inbox().fd().map_err(|e| Error::io("cannot make an event descriptor", &e))
+        self.inbox().fd().map_err(|e| Error::io("cannot create an event descriptor", &e))
     }
 
-    /// [`Query::fd`] as a descriptor that cannot outlive the query, for everything that takes an `AsFd`.
+    /// Like [`Query::fd`], but borrows the descriptor from the query, for APIs that take an `AsFd`.
     pub fn as_fd(&self) -> Result<std::os::fd::BorrowedFd<'_>> {
         if self.born.elsewhere() {
             return Err(forked());
         }
-        self.inbox().as_fd().map_err(|e| Error::io("cannot make an event descriptor", &e))
+        self.inbox().as_fd().map_err(|e| Error::io("cannot create an event descriptor", &e))
     }
 
     fn inbox(&self) -> &Inbox {

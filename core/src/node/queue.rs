@@ -1,4 +1,4 @@
-//! Queues of events or messages that an application reads at its own pace, in addition to the handlers.
+//! Queues of events and messages that the application reads at its own pace, as an alternative to handlers.
 
 use std::future::poll_fn;
 use std::ops::Deref;
@@ -19,20 +19,22 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::message::Body;
 use bruit_proto::view::Event;
 
-/// A bounded queue of events for one reader. If it is full, the oldest event is dropped, and one OVERFLOW event reports
-/// how many were lost. Membership events are merged if the reader is behind. Dropping the queue unregisters it.
+/// A bounded event queue for one reader. Dropping it unsubscribes.
+///
+/// When it is full, the oldest event is dropped, and one OVERFLOW event reports how many were lost. Membership events
+/// are coalesced if the reader falls behind.
 #[derive(Debug)]
 pub struct EventQueue(Reader);
 
-/// A queue of the messages under one topic, for one reader. A request in it counts as received by a handler; dropping
-/// it without an answer answers it with E_NO_REPLY. If there is no space for a best-effort message, the oldest one is
-/// dropped. Dropping the queue unregisters it.
+/// A queue of one topic's messages, for one reader. Dropping it unsubscribes.
+///
+/// A queued request counts as handled; dropping it unanswered replies with `E_NO_REPLY`. When there is no space for a
+/// best-effort message, the oldest one is dropped.
 #[derive(Debug)]
 pub struct MessageQueue(Reader);
 
-/// A queue of events and messages in the order of arrival, for one reader that calls the handlers itself, on a thread
-/// outside this library, such as an interpreter's thread. Its topics may change. Its limits are those of [`EventQueue`]
-/// and [`MessageQueue`].
+/// A queue of events and messages in arrival order, for a reader that dispatches them itself, such as a language
+/// binding. You can add and remove topics. The limits of [`EventQueue`] and [`MessageQueue`] apply.
 #[derive(Debug)]
 pub struct MixedQueue(Reader);
 
@@ -42,11 +44,11 @@ pub enum Heard {
     Event(Event),
     Message(Message),
     Stream(Stream),
-    /// A broadcast to validate: [`Message::judge`] gives the verdict.
+    /// A broadcast to validate. Give the verdict with [`Message::judge`].
     Question(Message),
 }
 
-/// One reader's end of a queue.
+/// The reading end of a queue, with the operations that all queue types share.
 pub struct Reader {
     queue: Option<Arc<Queue>>,
     node: Weak<Shared>,
@@ -107,7 +109,7 @@ impl EventQueue {
         self.inbox().pop()
     }
 
-    /// The next event, for a task of any executor; `None` when the queue has ended.
+    /// Resolves to the next event, or `None` once the queue has ended. Works with any executor.
     #[expect(clippy::should_implement_trait, reason = "an iterator would block the task")]
     pub fn next(&mut self) -> impl Future<Output = Option<Event>> + Send {
         poll_fn(|cx| self.0.poll(cx, || self.try_next()))
@@ -127,7 +129,7 @@ impl MessageQueue {
         message
     }
 
-    /// The next message, for a task of any executor; `None` when the queue has ended.
+    /// Resolves to the next message, or `None` once the queue has ended. Works with any executor.
     ///
     /// ```no_run
     /// # async fn f(node: bruit_core::Node) -> bruit_proto::Result<()> {
@@ -164,19 +166,19 @@ impl MixedQueue {
         })
     }
 
-    /// The next item, for a task of any executor; `None` when the queue has ended.
+    /// Resolves to the next item, or `None` once the queue has ended. Works with any executor.
     #[expect(clippy::should_implement_trait, reason = "an iterator would block the task")]
     pub fn next(&mut self) -> impl Future<Output = Option<Heard>> + Send {
         poll_fn(|cx| self.0.poll(cx, || self.try_next()))
     }
 
-    /// Adds a topic, or all topics (`"*"`): from now on the queue gets its messages. Each call needs a matching call of
+    /// Subscribes to a topic (`"*"` for all). Subscriptions are counted: undo each with a call to
     /// [`MixedQueue::ignore`].
     pub fn listen(&self, topic: &str) -> Result<()> {
         self.add(topic, Subject::Messages)
     }
 
-    /// The same for streams that members open.
+    /// Like [`MixedQueue::listen`], for incoming streams.
     pub fn listen_to_streams(&self, topic: &str) -> Result<()> {
         self.add(topic, Subject::Streams)
     }
@@ -191,8 +193,8 @@ impl MixedQueue {
         Ok(())
     }
 
-    /// From now on the reader validates broadcasts of others under this topic, or under all (`"*"`). They arrive as
-    /// [`Heard::Question`]; see [`Node::on_validate`](super::Node::on_validate). Each call needs one of
+    /// Makes the reader a validator of other members' broadcasts on a topic (`"*"` for all). They arrive as
+    /// [`Heard::Question`]; see [`Node::on_validate`](super::Node::on_validate). Undo each call with
     /// [`MixedQueue::stop_validating`].
     pub fn validate(&self, topic: &str) -> Result<()> {
         self.add(topic, Subject::Verdicts)?;
@@ -200,7 +202,7 @@ impl MixedQueue {
         Ok(())
     }
 
-    /// Ends [`MixedQueue::validate`]. Broadcasts that wait are accepted, unless others validate them as well.
+    /// Undoes [`MixedQueue::validate`]. Pending broadcasts are accepted, unless they have other validators.
     pub fn stop_validating(&self, topic: &str) {
         if !self.0.born.elsewhere() {
             self.0.change_topics(Subject::Verdicts, topic, true);
@@ -220,12 +222,12 @@ impl MixedQueue {
         self.stop_validating(topic);
     }
 
-    /// Removes a topic. Messages that are in the queue already stay.
+    /// Unsubscribes from a topic. Messages that are already queued remain.
     pub fn ignore(&self, topic: &str) {
         self.remove(topic, Subject::Messages);
     }
 
-    /// The same for streams.
+    /// Like [`MixedQueue::ignore`], for incoming streams.
     pub fn ignore_streams(&self, topic: &str) {
         self.remove(topic, Subject::Streams);
     }
@@ -262,8 +264,8 @@ impl Deref for MixedQueue {
 }
 
 impl Reader {
-    /// Waits for items. True if an item is waiting or the queue has ended; false at the end of `wait`, after a
-    /// `wakeup`, and if a signal handler has run on this thread.
+    /// Waits until an item is queued or the queue has ended. Returns false if `wait` expires, [`Reader::wakeup`] is
+    /// called, or a signal handler runs on this thread.
     pub fn wait(&self, wait: Wait) -> bool {
         self.born.elsewhere() || matches!(self.inbox().wait(wait.deadline()), Woke::Items | Woke::Closed)
     }
@@ -277,15 +279,14 @@ impl Reader {
         })
     }
 
-    /// Ends a `wait` on another thread, or the next one. A signal handler may call it.
+    /// Interrupts the current or next [`Reader::wait`]. Async-signal-safe.
     pub fn wakeup(&self) {
         if !self.born.elsewhere() {
             self.inbox().wakeup();
         }
     }
 
-    /// Closes the queue: nothing more is added, what is in it is dropped, and a waiting reader wakes up. Dropping the
-    /// queue does the same.
+    /// Closes the queue, drops its contents and wakes its reader. Dropping the queue does the same.
     pub fn close(&self) {
         if !self.born.elsewhere() {
             self.end();
@@ -323,12 +324,13 @@ impl Reader {
         }
     }
 
-    /// True if the queue is closed or the node has stopped. What is queued can still be taken, but nothing is added.
+    /// Returns whether the queue is closed or the node has stopped. You can still take queued items, but no more
+    /// arrive.
     pub fn is_closed(&self) -> bool {
         self.born.elsewhere() || self.inbox().is_closed()
     }
 
-    /// How many items were dropped so far because the queue was full.
+    /// Returns the number of items dropped because the queue was full.
     pub fn lost(&self) -> u64 {
         if self.born.elsewhere() { 0 } else { self.inbox().losses().0 }
     }
@@ -342,26 +344,26 @@ impl Reader {
         self.len() == 0
     }
 
-    /// A descriptor that is readable while items are waiting, and after the queue has ended. Never read or close it; it
-    /// closes with the queue.
+    /// Returns a file descriptor that is readable while items are queued, and after the queue has ended. Never read or
+    /// close it; it closes with the queue.
     pub fn fd(&self) -> Result<RawFd> {
         if self.born.elsewhere() {
             return Err(forked());
         }
-        self.inbox().fd().map_err(|e| Error::io("cannot make an event descriptor", &e))
+        self.inbox().fd().map_err(|e| Error::io("cannot create an event descriptor", &e))
     }
 
-    /// [`Reader::fd`] as a descriptor that cannot outlive the queue, for everything that takes an `AsFd`.
+    /// Like [`Reader::fd`], but borrows the descriptor from the queue, for APIs that take an `AsFd`.
     pub fn as_fd(&self) -> Result<BorrowedFd<'_>> {
         if self.born.elsewhere() {
             return Err(forked());
         }
-        self.inbox().as_fd().map_err(|e| Error::io("cannot make an event descriptor", &e))
+        self.inbox().as_fd().map_err(|e| Error::io("cannot create an event descriptor", &e))
     }
 
-    /// For a reader of many queues, instead of a descriptor for each: calls `f` whenever an item has arrived, and when
-    /// the queue has ended. The first `f` stays as long as the queue; later ones are ignored. It runs on threads of the
-    /// library, so it may neither wait nor read the queue.
+    /// Sets a callback for each arrival and for the end of the queue, so that you can multiplex many queues without a
+    /// descriptor each. Only the first callback is kept. It runs on bruit's threads, and must neither block nor read
+    /// the queue.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
         if !self.born.elsewhere() {
             self.inbox().on_ready(Box::new(f));

@@ -1,4 +1,4 @@
-//! Addresses of members in a file (`remember`), so that a node that restarts finds its cluster without seeds.
+//! Persists member addresses (option `remember`), so that a restarted node finds its cluster without seeds.
 //!
 //! ```text
 //! first record   "members", the format (1 byte), the label of the cluster
@@ -156,7 +156,7 @@ impl Inner {
                 };
                 let failure = if is_new { place.write(&now).err() } else { None };
                 if let (Some(e), false, Some(node)) = (&failure, has_failed, &node) {
-                    node.warn(format!("remember = {}: cannot write: {e}; the node tries again", place.path.display()));
+                    node.warn(format!("remember = {}: cannot write: {e}; the node will retry", place.path.display()));
                 }
                 has_failed = failure.is_some();
                 let mut state = self.state.lock();
@@ -211,7 +211,7 @@ impl Place {
         };
         let problem = match head {
             Some(head) if head == self.head() && damage == Damage::default() => return (found, None),
-            Some(head) if head == self.head() => "it is damaged, and the rest of it is used",
+            Some(head) if head == self.head() => "it is damaged; using the readable entries",
             Some(head) if head.starts_with(TITLE) && head.get(TITLE.len()) > Some(&FORMAT) => {
                 found.clear();
                 "a later version of bruit has written it"

@@ -1,4 +1,4 @@
-//! What the nodes of a process share: a pair of threads, and a pool of outboxes for calls of the application.
+//! What nodes can share: a pair of threads, and a pool of outboxes for API calls.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub(super) type Threads = crate::net::threads::Threads<Shared>;
 /// How many outboxes the pool keeps for application calls. If more threads call at once, further outboxes are created.
 const OUTBOXES: usize = 4;
 
-/// The threads that nodes share: one for sockets and timers, one for callbacks.
+/// A pair of threads that nodes can share: one for sockets and timers, and one for callbacks.
 #[derive(Clone)]
 pub struct Runtime(Arc<Handle>);
 
@@ -36,8 +36,8 @@ struct State {
 }
 
 impl Runtime {
-    /// Starts no threads yet. They start with the first node, and end when the last node has stopped and the last
-    /// `Runtime` handle is gone.
+    /// Creates a runtime. Its threads start with the first node, and exit once the last node has stopped and the last
+    /// `Runtime` handle is dropped.
     pub fn new() -> Result<Runtime> {
         Ok(Runtime(Arc::new(Handle(Some(Arc::new(Inner::new(true)))))))
     }

@@ -1,4 +1,4 @@
-//! Waiting until a node knows its cluster, and the reason if other members refuse the node.
+//! Waiting for the initial view, reporting why a node was rejected, and forgetting members.
 
 use std::sync::Arc;
 
@@ -10,38 +10,41 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 
 impl Node {
-    /// Returns when this node's first view of the cluster is complete, which is also the moment of the SETTLED event;
-    /// at once if it is complete already. A node whose seeds do not answer settles alone, after `join_timeout`: check
-    /// [`Node::members`], and the WARNING event that names the seeds.
+    /// Waits until this node's initial view of the cluster is complete, which the SETTLED event also reports.
     ///
-    /// - `E_REFUSED`: other members refused this node, and the text gives the reason ([`Node::refusal`]). The node goes
-    ///   on trying.
+    /// A node whose seeds do not respond settles alone after `join_timeout`: check [`Node::members`], and the WARNING
+    /// event that names the seeds.
+    ///
+    /// # Errors
+    ///
+    /// - `E_REFUSED`: members rejected this node (see [`Node::refusal`]). It keeps retrying.
     /// - `E_TIMEOUT`: the view is not complete yet.
-    /// - `E_CANCELED`: the node left or was stopped in the meantime. `E_STATE`: it had not started, or had left
-    ///   already.
+    /// - `E_CANCELED`: the node left or was stopped during the call.
+    /// - `E_STATE`: the node has not started, or has already left.
     pub fn settled(&self, wait: Wait) -> Result<()> {
         self.shared().settled(wait)
     }
 
-    /// The reason that the last refusing member gave: the name of this node is in use, its `app_version` is too low,
-    /// its `membership` differs, or the application there refused it (`on_join`). `None` if no member refused this
-    /// node, or if a member has let it in since. If a wait for members times out, report this reason instead of the
-    /// timeout, because more time would not help.
+    /// Returns why this node was last rejected: its name is in use, its `app_version` is too low, its `membership`
+    /// differs, or an `on_join` handler rejected it. Returns `None` if it was never rejected, or has been admitted
+    /// since.
+    ///
+    /// If a wait for members times out, report this reason instead of the timeout: waiting longer would not help.
     pub fn refusal(&self) -> Result<Option<String>> {
         let shared = self.shared();
         shared.check()?;
         Ok(shared.refusal())
     }
 
-    /// Removes a member that is dead or has left from the list of the whole cluster now, instead of after `forget_dead`
-    /// or `forget_left`. Every member gets a FORGOTTEN event. The name can join again: a new run of it is listed as
-    /// usual, and so is the old run if it was alive after all. With `membership = partial` only this node's list
-    /// changes, since each member has its own.
+    /// Removes a dead or departed member from every member table now, instead of after `forget_dead` or `forget_left`.
+    /// Every member gets a FORGOTTEN event. The name can rejoin, as a new run or as the old one if it was alive after
+    /// all. With `membership = partial`, only this node's table changes.
     ///
-    /// The member also leaves all replica sets. If it is not listed, as after a restart of this node, it leaves those of the
-    /// collections and logs that this node has open.
+    /// The member is also removed from all replica sets. If it is not listed, for example after this node restarted, it
+    /// is removed from those of the collections and logs that this node has open.
     ///
-    /// `E_NOT_FOUND` if the name is neither listed nor in such a set; `E_STATE` if the member is alive or suspect.
+    /// Returns `E_NOT_FOUND` if the name is neither listed nor in such a set, and `E_STATE` if the member is alive or
+    /// suspect.
     pub fn forget(&self, member: &str) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
@@ -100,9 +103,10 @@ impl Shared {
                 told.try_recv().unwrap_or_else(|_| {
                     Err(match self.refusal() {
                         Some(text) => Error::new(Code::Refused, text),
-                        None => {
-                            Error::new(Code::Timeout, "the first view is not complete yet; the node goes on joining")
-                        }
+                        None => Error::new(
+                            Code::Timeout,
+                            "the first view is not complete yet; the node keeps trying to join",
+                        ),
                     })
                 })
             }

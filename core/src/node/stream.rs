@@ -1,4 +1,4 @@
-//! Byte streams: opening them, passing new streams to the application, and passing received data to their readers.
+//! Byte streams: opening them, dispatching incoming ones, and passing received data to their readers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,19 +14,22 @@ use bruit_proto::outbox::{Outbox, Streamed};
 use bruit_proto::time::Now;
 
 impl Node {
-    /// Opens a byte stream to a member, or to this node itself, under a topic. Returns at once. If no handler there
-    /// takes the stream, it ends with `E_NO_HANDLER`. With `compress` the data of both sides travels as lz4 blocks
-    /// where that is shorter.
+    /// Opens a byte stream on a topic to a member, which may be this node, without blocking. If the member has no
+    /// handler for it, the stream ends with `E_NO_HANDLER`. `compress` enables LZ4 in both directions, for blocks that
+    /// it shrinks.
     ///
-    /// Errors, after which nothing is opened: `E_NOT_FOUND`: there is no such member. `E_UNREACHABLE`: it is dead, or
-    /// has left. `E_LIMIT`: `max_streams` or `max_member_streams` is reached.
+    /// # Errors
+    ///
+    /// - `E_NOT_FOUND`: there is no such member.
+    /// - `E_UNREACHABLE`: the member is dead or has left.
+    /// - `E_LIMIT`: `max_streams` or `max_member_streams` is reached.
     pub fn open_stream(&self, to: &str, topic: &str, compress: bool) -> Result<Stream> {
         self.shared().open_stream(to, Body::new(topic, &[])?, compress)
     }
 
-    /// Registers a handler for the streams that members open under a topic, or under all topics (`"*"`). The first
-    /// matching handler gets the stream and owns it. It may read and write there, or pass the stream to another thread,
-    /// so that other handlers need not wait. The box is dropped as that of [`Node::on_message`].
+    /// Registers a handler for incoming streams on a topic (`"*"` for all). The first matching handler takes ownership
+    /// of the stream. It can use it in place, or move it to another thread to avoid blocking other handlers. `f` is
+    /// dropped as described for [`Node::on_message`].
     pub fn on_stream(&self, topic: &str, f: StreamFn) -> Result<u64> {
         self.shared().on_stream(topic, f)
     }

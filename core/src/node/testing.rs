@@ -1,4 +1,4 @@
-//! A broken network between nodes of this process, for tests of applications.
+//! Fault injection for your tests: network partitions between nodes in this process.
 //!
 //! ```
 //! use bruit_core::runtime::{Node, Wait, testing};
@@ -33,21 +33,22 @@ use crate::net::sockets::Sockets;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::RunId;
 
-/// From now on nothing passes between the two nodes, until [`heal`]: datagrams are lost, connections carry nothing, and
-/// nobody is told. Both must run, in this process. A node that is made later under the same name is not cut off.
+/// Partitions two running nodes of this process until [`heal`]: datagrams are silently dropped, and connections carry
+/// nothing. A node created later under the same name is not affected.
 ///
-/// `E_STATE`: one of them does not run. `E_INVALID`: they are the same node. Nothing has changed then.
+/// Returns `E_STATE` if either is not running, and `E_INVALID` if they are the same node.
 pub fn cut(a: &Node, b: &Node) -> Result<()> {
     separate(a, b, Dropped::Everything)
 }
 
-/// From now on nothing that `from` sends arrives at `to`. Datagrams of `to` still arrive at `from`. Connections between
-/// the two carry nothing, because TCP needs both ways. The errors are those of [`cut`].
+/// Creates an asymmetric partition: nothing from `from` reaches `to`, but datagrams still flow the other way.
+/// Connections carry nothing, because TCP needs both directions. Fails like [`cut`].
 pub fn cut_one_way(from: &Node, to: &Node) -> Result<()> {
     separate(from, to, Dropped::Records)
 }
 
-/// Ends the cuts between the two nodes, in both directions. It does no harm if there are none, or if a node is stopped.
+/// Heals the partition between two nodes, in both directions. It is safe to call if there is none, or if a node has
+/// stopped.
 pub fn heal(a: &Node, b: &Node) -> Result<()> {
     let (a, b) = (end(a)?, end(b)?);
     if let (Some((run_a, sockets_a)), Some((run_b, sockets_b))) = (a, b) {
@@ -57,7 +58,7 @@ pub fn heal(a: &Node, b: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Ends all cuts between nodes of this process, also those of tests that run at the same time.
+/// Heals all partitions in this process, including those of concurrently running tests.
 pub fn heal_all() {
     Cuts::heal_all();
 }

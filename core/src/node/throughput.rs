@@ -1,7 +1,7 @@
-//! How much a node receives and sends a second, the highest values so far, and the log line of `log_stats`.
+//! Send and receive rates, their peaks, and the `log_stats` line.
 //!
-//! Nothing is measured when a packet comes or goes. The counters are compared when a timer of the node fires anyway, and
-//! when the application asks: at most once a second.
+//! Nothing is measured per packet. The counters are sampled at most once a second, when a timer fires anyway or the
+//! application asks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

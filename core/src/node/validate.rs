@@ -1,4 +1,4 @@
-//! Validation: the application accepts or rejects broadcasts before this node passes them on.
+//! Validation: the application accepts or rejects broadcasts before this node forwards them.
 
 use std::sync::Arc;
 
@@ -13,11 +13,12 @@ use bruit_proto::outbox::Outbox;
 use bruit_proto::time::Now;
 
 impl Node {
-    /// Registers a handler that checks broadcasts of other members under a topic, or under all topics (`"*"`). A
-    /// rejected broadcast is neither given to the application nor passed on to other members. If several handlers
-    /// match, all have to accept. A handler that panics rejects. The handler runs where other handlers run. If it gives
-    /// no verdict within `validation_timeout`, the node offers the broadcast to its peers but does not send them its
-    /// content unasked. [`Node::unsubscribe`] removes the handler; broadcasts that wait at that moment are accepted.
+    /// Registers a validator for other members' broadcasts on a topic (`"*"` for all). A rejected broadcast is neither
+    /// delivered nor forwarded. All matching validators must accept, and a panic counts as a rejection.
+    ///
+    /// The validator runs with the other handlers. Without a verdict within `validation_timeout`, the node announces
+    /// the broadcast to its peers, but sends the content only on request. [`Node::unsubscribe`] removes the validator
+    /// and accepts pending broadcasts.
     pub fn on_validate(&self, topic: &str, f: Box<dyn FnMut(&Message) -> Verdict + Send>) -> Result<u64> {
         self.shared().on_validate(topic, f)
     }

@@ -1,4 +1,4 @@
-//! Who votes about locks, elections and agreed keys, and how a running cluster changes that.
+//! The Raft voters behind locks, elections and agreed keys, and their reconfiguration.
 
 use std::time::Instant as Clock;
 
@@ -13,31 +13,35 @@ use bruit_proto::wire::agreement::Answer;
 use bruit_proto::wire::quorum::Roster;
 
 impl Node {
-    /// Whether this node has a seat, and votes. After a restart it votes again when the other voters have agreed on that and
-    /// have given it their state: wait for it before you restart the next one.
+    /// Returns whether this node is an active Raft voter. A restarted voter becomes active once the others have
+    /// readmitted it and sent it their state. In a rolling restart, wait for this before restarting the next voter.
     pub fn is_ready_voter(&self) -> Result<bool> {
         let shared = self.shared();
         shared.check()?;
         shared.peek(|live| live.engine.is_ready_voter()).ok_or_else(|| shared.why_not())
     }
 
-    /// The members that vote, as far as this node knows: those that the option `quorum` names, or those that
-    /// [`Node::set_voters`] has put in their place.
+    /// Returns the Raft voters known to this node: those in the `quorum` option, or those last set with
+    /// [`Node::set_voters`].
     pub fn voters(&self) -> Result<Vec<NodeName>> {
         let shared = self.shared();
         shared.check()?;
         shared.peek(|live| live.engine.roster().seats.clone()).ok_or_else(|| shared.why_not())
     }
 
-    /// Changes who votes: from now on these members, and no others. Locks and keys stay. It returns when the new voters have what the
-    /// old ones know, and decide without them.
+    /// Replaces the Raft voters, preserving locks and keys. Returns once the new voters have caught up and commit
+    /// without the old ones.
     ///
-    /// Restarted members learn who votes from the others. Change the option `quorum` all the same, for the case that all members
+    /// Restarted members learn the voters from their peers. Update the `quorum` option anyway, in case all members
     /// restart at once.
     ///
-    /// `E_INVALID` unless there are 1 to 9 different names, `E_NOT_FOUND` if a new voter is no live member, `E_STATE` if nobody votes
-    /// yet: nothing changed then. `E_NO_QUORUM`, `E_TIMEOUT`: it may be done later. `E_CHANGED`: the voters have lost their majority
-    /// meanwhile, and the change with it.
+    /// # Errors
+    ///
+    /// - `E_INVALID`: there are not 1 to 9 distinct names. Nothing changed.
+    /// - `E_NOT_FOUND`: a new voter is not a live member. Nothing changed.
+    /// - `E_STATE`: there are no voters yet. Nothing changed.
+    /// - `E_NO_QUORUM`, `E_TIMEOUT`: the change may still commit.
+    /// - `E_CHANGED`: the voters lost their majority during the call, and the change was lost with it.
     pub fn set_voters(&self, names: &[&str], wait: Wait) -> Result<()> {
         let until = wait.deadline();
         let answer = self.shared().act(wait, |engine, now, out| engine.set_voters(now, names, out).map(Some))?;
@@ -50,26 +54,31 @@ impl Node {
         self.await_roster(until, |engine| match engine.roster().change >= change {
             true => Some(Ok(())),
             false if u64::from(engine.roster().group.number) > before => {
-                let text = "the voters have lost their majority meanwhile, and the change with it";
+                let text = "the voters lost their majority during the call, and the change was lost; retry it";
                 Some(Err(Error::new(Code::Changed, text)))
             }
             false => None,
         })
     }
 
-    /// Begins anew with these voters, this node among them, because a majority of the old ones is lost for good. Keys that one of
-    /// them still has are kept and marked as old. All locks are lost, and for one lease no new ones are granted.
+    /// Disaster recovery: forms a new Raft group from these voters, which must include this node, after a majority of
+    /// the old ones is permanently lost. It also bootstraps the first group if no option names voters.
     ///
-    /// Be sure that the old voters are off. If they are only cut off from this node, both groups grant locks until they meet. Only
-    /// fences help then: those of the new group are higher.
+    /// Keys that a new voter still has are kept and marked as old. All locks are lost, and none is granted for one
+    /// lease.
     ///
-    /// It also begins the first group where no option names voters.
+    /// **Make sure that the old voters are down.** If they are only partitioned from this node, both groups grant locks
+    /// until they meet (split brain). Only fencing tokens protect you then: the new group's are higher.
     ///
-    /// The old voters are asked first, for about two seconds. With `Wait::Now` a later refusal is a WARNING.
+    /// The call first polls the old voters for about two seconds. With `Wait::Now`, a later rejection is reported as a
+    /// WARNING.
     ///
-    /// `E_STATE`: a majority of the voters has answered, and [`Node::set_voters`] can change them; `E_INVALID`, `E_NOT_FOUND` as there, and
-    /// `E_INVALID` if this node is not among them: nothing changed then. `E_TIMEOUT`, `E_NO_QUORUM`: not all of them have agreed.
-    /// They may do so within a minute, unless a working majority shows up first.
+    /// # Errors
+    ///
+    /// - `E_STATE`: a majority of the voters responded, so use [`Node::set_voters`]. Nothing changed.
+    /// - `E_INVALID`, `E_NOT_FOUND`: as for `set_voters`; also `E_INVALID` if this node is not named. Nothing changed.
+    /// - `E_TIMEOUT`, `E_NO_QUORUM`: not all new voters have agreed. They may still do so within a minute, unless a
+    ///   working majority appears first.
     pub fn reset_voters(&self, names: &[&str], wait: Wait) -> Result<()> {
         let shared = self.shared();
         shared.check()?;

@@ -1,4 +1,4 @@
-//! Waiting until the cluster is as a program needs it: three members are there, or one with some metadata.
+//! Waiting for a condition on the member table, such as a minimum size or a member with some tag.
 
 use std::sync::Arc;
 
@@ -11,10 +11,15 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::view::View;
 
 impl Node {
-    /// Returns the first view that fulfils a condition: the present one, or a later one. Views between two calls of `holds` may be
-    /// missed, so it should be a condition that lasts.
+    /// Waits for a view that satisfies `holds`, starting with the current one, and returns it. Short-lived views may be
+    /// skipped, so use a condition that stays true.
     ///
-    /// `E_TIMEOUT`: no view has fulfilled it; `E_REFUSED`: the same, and other members refuse this node. `E_CANCELED`: the node was stopped in the meantime. `E_STATE`: it was not running.
+    /// # Errors
+    ///
+    /// - `E_TIMEOUT`: no view satisfied the condition in time.
+    /// - `E_REFUSED`: the same, and other members reject this node.
+    /// - `E_CANCELED`: the node was stopped during the call.
+    /// - `E_STATE`: the node was not running.
     ///
     /// ```no_run
     /// # fn f(node: &bruit_core::Node) -> bruit_proto::Result<()> {
@@ -42,7 +47,7 @@ impl Node {
             // More time would not help.
             None => Err(match self.refusal()? {
                 Some(text) => Error::new(Code::Refused, text),
-                None => Error::new(Code::Timeout, "no view of the cluster has fulfilled the condition yet"),
+                None => Error::new(Code::Timeout, "no view of the cluster has satisfied the condition yet"),
             }),
         }
     }

@@ -1,11 +1,11 @@
-//! A handle for handlers: they use the node, but do not keep it running.
+//! A non-owning node handle, for use in handlers.
 
 use std::sync::{Arc, Weak};
 
 use super::{Handle, Node};
 
-/// Refers to a node without keeping it running. A handler of the node that has a [`Node`] would keep it running for ever, because the
-/// node has the handler.
+/// A handle that does not keep the node running. Capture it in handlers: the node owns them, so a [`Node`] there would
+/// form a reference cycle.
 ///
 /// ```
 /// use bruit_core::{Config, Node};
@@ -21,14 +21,14 @@ use super::{Handle, Node};
 pub struct WeakNode(Weak<Handle>);
 
 impl Node {
-    /// A handle that does not keep the node running.
+    /// Creates a handle that does not keep the node running.
     pub fn downgrade(&self) -> WeakNode {
         WeakNode(Arc::downgrade(&self.0))
     }
 }
 
 impl WeakNode {
-    /// The node, as long as there is a [`Node`] for it somewhere.
+    /// Returns the node, or `None` if every [`Node`] handle has been dropped.
     pub fn upgrade(&self) -> Option<Node> {
         self.0.upgrade().map(Node)
     }

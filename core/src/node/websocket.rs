@@ -1,8 +1,7 @@
-//! Links through HTTP: the node's port for WebSockets, and connections to seeds that begin with `ws://` or `wss://`.
+//! The WebSocket transport: the node's listener, and connections to `ws://` and `wss://` seeds.
 //!
-//! The engine knows a seed by an IP address. Such a seed gets a stand-in address, and a connection to that address leads
-//! to the host of the URL. The node remembers which member has answered there. It connects to that member through HTTP
-//! again, because the member's own address may be out of reach.
+//! The engine identifies seeds by IP address, so each URL gets a placeholder address. The node remembers which member
+//! responded at the URL, and reconnects to it the same way, because its advertised address may be unreachable.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};

@@ -235,7 +235,7 @@ fn files_that_cannot_be_read_are_kept_aside_and_reported() {
         assert_eq!(again, whole);
     }
     let (warning, again) = run(&|bytes| bytes.truncate(bytes.len() - 1));
-    assert!(warning.contains("it is damaged, and the rest of it is used") && again == whole, "{warning}");
+    assert!(warning.contains("it is damaged; using the readable entries") && again == whole, "{warning}");
 
     let says = |a: &Witness, what: &str| a.events().iter().any(|e| e.text.as_ref().is_some_and(|t| t.contains(what)));
     own.cluster = "another".into();

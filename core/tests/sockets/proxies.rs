@@ -180,7 +180,7 @@ fn what_is_wrong_with_a_proxy_is_one_warning_without_the_password() {
         }),
     );
     let cases = [
-        (format!("socks5://{}", proxy.address), "wants a user name and a password"),
+        (format!("socks5://{}", proxy.address), "requires a user name and a password"),
         (format!("socks5://me:hunter2@{}", proxy.address), "refuses this user name and password"),
         (format!("http://me:hunter2@{}", proxy.address), "refuses this user name and password"),
         (format!("http://{}", web.0), "answers with a page instead of a connection (HTTP/1.1 302 Found)"),

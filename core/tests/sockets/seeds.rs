@@ -204,7 +204,7 @@ fn a_file_means_the_same_however_it_is_saved() {
         ("# none\n10.0.0.7 10.0.0.8", "seeds: line 2: address"),
         (
             "\n\nexec:echo 127.0.0.1",
-            "line 3: seed \"exec:echo 127.0.0.1\": a list names no other lists, and no commands",
+            "line 3: seed \"exec:echo 127.0.0.1\": a seed list cannot contain other lists or commands",
         ),
         ("# nobody\n", "seeds"),
     ] {
@@ -212,7 +212,7 @@ fn a_file_means_the_same_however_it_is_saved() {
         let e = guest.node.join(&[&format!("file:{path}")], LONG).unwrap_err();
         assert!(e.code == Code::Address && e.text.contains(expected), "{e}");
     }
-    for (path, expected) in [("/no/such/file", "No such file"), ("/dev/zero", "it is no file with text")] {
+    for (path, expected) in [("/no/such/file", "No such file"), ("/dev/zero", "not a regular file")] {
         let e = guest.node.join(&[&format!("file:{path}")], LONG).unwrap_err();
         assert!(e.text.contains(&format!("file:{path}: {expected}")), "{e}");
     }

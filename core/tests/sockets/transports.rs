@@ -119,10 +119,10 @@ fn a_function_that_returns_something_else_or_fails_or_panics_is_one_warning_with
     let cases: [Case; 6] = [
         (Box::new(udp), "is a socket of another type: expected a connected stream socket"),
         (Box::new(unbound), "is a socket of another type"),
-        (Box::new(file), "is no socket"),
+        (Box::new(file), "is not a socket"),
         (Box::new(alone), "is a socket that is not connected"),
         (Box::new(|| Err(io::Error::other("the tunnel is down"))), "the tunnel is down"),
-        (Box::new(|| panic!("on purpose")), "the function for connections panicked: on purpose"),
+        (Box::new(|| panic!("on purpose")), "the on_dial callback panicked: on purpose"),
     ];
     for (f, expected) in cases {
         let (node, warnings) = dialing(f, "1m");

@@ -197,7 +197,7 @@ fn options_that_cannot_work_are_refused_before_the_start() {
         set(config, "websocket_cert", &file("cert"));
         set(config, "websocket_key", &file("other-key"));
     });
-    assert!(wrong.code == Code::Invalid && wrong.text.contains("does not fit"), "{wrong}");
+    assert!(wrong.code == Code::Invalid && wrong.text.contains("does not match"), "{wrong}");
     let _taken = TcpListener::bind(&at).unwrap();
     let taken = refused(&|config| set(config, "websocket", &at));
     assert!(taken.text.contains("websocket"), "{taken}");

@@ -78,7 +78,9 @@ fn another_worker_leads_when_the_leader_is_killed() {
 #[test]
 fn own_sockets_find_each_other_and_notice_a_death() {
     let text = run(env!("CARGO_BIN_EXE_own_sockets"), &[]).passed();
-    for line in ["all three list each other", "b: 10 bytes under news from a", "c: 100000 bytes under data from b"] {
+    for line in
+        ["all three members see each other", "b: 10 bytes on topic news from a", "c: 100000 bytes on topic data from b"]
+    {
         assert!(text.lines().any(|found| found == line), "{line:?} is missing:\n{text}");
     }
     let after = text.split_once("c is gone\n").expect("it says so").1;

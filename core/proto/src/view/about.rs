@@ -1,4 +1,4 @@
-//! What a node knows of its dealings with one member, and what its gossip does.
+//! Per-member statistics, and gossip events.
 
 use alloc::vec::Vec;
 use core::ops::AddAssign;
@@ -7,32 +7,30 @@ use crate::error::Error;
 use crate::id::NodeName;
 use crate::time::Duration;
 
-/// The dealings with one member, from this node's side. The counts begin anew when the member restarts, or when it was
-/// no longer listed.
+/// This node's statistics for one member. They reset when the member restarts or is removed from the table.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct About {
     pub member: NodeName,
-    /// How long ago the last packet of the member arrived, within a quarter of a second. `None`: none has arrived since
-    /// the member is listed.
+    /// The time since the member's last packet, accurate to 250 ms. `None` if none has arrived since it was listed.
     pub heard: Option<Duration>,
     /// The smoothed round-trip time; zero if unknown.
     pub rtt: Duration,
-    /// φ of the member's silence. `None` unless `detector = phi`.
+    /// The phi accrual suspicion level. `None` unless `detector = phi`.
     pub phi: Option<f64>,
-    /// From 100 down to 0. A ping that gets no direct answer in time takes 5, and each answer adds 1. With
+    /// A score from 0 to 100. A ping without a timely direct response subtracts 5, and each response adds 1. With
     /// `detector = phi`, silences and heartbeats count instead.
     pub reliability: u32,
-    /// Messages to the member: also requests, replies and answers, and those of shared collections and event logs. Byte
-    /// streams count with their bytes only.
+    /// Messages sent to the member, including requests, replies, query answers and replication of collections and logs.
+    /// Streams count only as bytes.
     pub sent: Traffic,
-    /// The same from the member.
+    /// Messages received from the member, counted like `sent`.
     pub received: Traffic,
-    /// Those of `sent` that the member has not acknowledged. What goes by datagram never waits.
+    /// The part of `sent` that is not yet acknowledged. Datagrams are never queued.
     pub queued: Traffic,
-    /// The members that suspect it, while it is suspected: up to eight of them.
+    /// Up to eight of the members that currently suspect it.
     pub accusers: Vec<NodeName>,
-    /// The member has another list of members than this node, or had one when the two compared theirs lately.
+    /// Whether its member table differs from this node's, or did at a recent comparison.
     pub lists_differ: bool,
 }
 
@@ -54,36 +52,37 @@ impl About {
     }
 }
 
-/// What the gossip of a node does, for programs that ask for it.
+/// A gossip round or anti-entropy exchange, reported to observers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GossipEvent {
-    /// A round: this node has sent news of members to some others. (News also travels in other packets, without a round.)
+    /// This node sent membership updates to some peers in a gossip round. Updates piggybacked on other packets are not
+    /// reported.
     Round {
         to: Vec<NodeName>,
-        /// How many pieces of news there were, over all packets.
+        /// The number of updates, summed over all packets.
         news: u64,
         bytes: u64,
     },
-    /// This node has compared its members and their metadata with another member, and the two have exchanged what
-    /// differed: because it was time, because their tables differed, or because the application called `sync`.
+    /// This node ran anti-entropy on members and metadata with a peer: periodically, because their tables differed, or
+    /// because the application called `sync`.
     Exchanged {
         member: NodeName,
-        /// How many changes of members and their metadata this node has learned, also from others in that time.
+        /// The membership and metadata changes that this node learned during the exchange, from any peer.
         learned: u64,
-        /// How many members this node knew better than the other one.
+        /// The members for which this node had newer information than the peer.
         told: u64,
-        /// How many broadcasts arrived that this node had missed.
+        /// The missed broadcasts that this node recovered.
         broadcasts: u64,
         took: Duration,
-        /// Why it has ended early. `E_TIMEOUT`: there was no answer, or a datagram was lost.
+        /// Why it ended early. `E_TIMEOUT` means that the peer did not respond, or a datagram was lost.
         error: Option<Error>,
     },
-    /// The application was too slow, and has missed that many of these.
+    /// The observer fell behind and missed this many events.
     Missed(u64),
 }
 
-/// An amount of messages.
+/// A count of messages and their bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Traffic {

@@ -1,4 +1,4 @@
-//! Conditions on members: tags that a member has, and its state.
+//! Member filters, by tag and state.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -8,10 +8,10 @@ use super::{Member, MemberState};
 use crate::config::is_meta_key;
 use crate::error::{Code, Error, Result};
 
-/// Which members belong to a group: those that have all of its tags, and are in one of its states.
+/// Selects the members that have all of its tags and are in one of its states.
 ///
-/// A tag is a text: `role` (the member's metadata has this key), `role=db` (it has the key with this value), or
-/// `role*=db` (it has the key, and the value contains this text).
+/// A tag is `role` (the metadata key exists), `role=db` (it has this value) or `role*=db` (its value contains this
+/// substring).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     tags: Box<[Tag]>,
@@ -33,14 +33,14 @@ enum Value {
 }
 
 impl Filter {
-    /// The members with all of these tags that are alive or suspected. No tags: all members. `E_INVALID`: a text is no
-    /// tag.
+    /// Selects the alive and suspect members that have all these tags; with no tags, all of them. Returns `E_INVALID`
+    /// for a malformed tag.
     pub fn new<T: AsRef<str>>(tags: &[T]) -> Result<Filter> {
         let tags: Result<Box<[Tag]>> = tags.iter().map(|tag| Tag::parse(tag.as_ref())).collect();
         Ok(Filter { tags: tags?, states: 0 }.in_states(&[MemberState::Alive, MemberState::Suspect]))
     }
 
-    /// The same, but for members in these states.
+    /// Selects members in these states instead.
     pub fn in_states(self, states: &[MemberState]) -> Filter {
         Filter { states: states.iter().fold(0, |all, &state| all | bit(state)), ..self }
     }

@@ -1,7 +1,6 @@
-//! The members that match a filter, and who has joined and left since the last look.
+//! Tracks the members that match a filter.
 //!
-//! A group compares each view with the one before. So a change is reported once, however many events it took, and none
-//! is missed if events were lost.
+//! A group diffs successive views, so it reports each change once, and misses none when events are lost.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,7 +15,7 @@ use super::{Filter, Member, View};
 /// # fn connect(_: &bruit_proto::Member) {}
 /// # fn disconnect(_: &bruit_proto::Member) {}
 ///
-/// // Call it after every event, with the view of the node.
+/// // Call this after every event, with the node's current view.
 /// fn follow(databases: &mut Group, view: &View) {
 ///     for change in databases.update(view) {
 ///         match change {
@@ -38,32 +37,31 @@ pub struct Group {
     version: u64,
 }
 
-/// How a group differs from what it was at the last update.
+/// A change to a group since its previous update.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum GroupChange {
-    /// The member matches the filter now. A restarted member has left, and then joined.
+    /// The member now matches the filter. A restart is reported as `Left`, then `Joined`.
     Joined(Arc<Member>),
-    /// The member does not match any more, or has ended. It is shown as it is now, or if it is not listed any more, as
-    /// it was.
+    /// The member no longer matches, or is gone. Carries its current record, or its last one if it is no longer listed.
     Left(Arc<Member>),
-    /// The metadata or the address of a member of the group differs.
+    /// A group member's metadata or address changed.
     Updated(Arc<Member>),
 }
 
 impl Group {
-    /// An empty group: the first update reports all members as joined.
+    /// Creates an empty group, so the first update reports every matching member as joined.
     pub fn new(filter: Filter) -> Group {
         Group { filter, members: Vec::new(), version: 0 }
     }
 
-    /// In the order of their names.
+    /// Returns the members, sorted by name.
     pub fn members(&self) -> &[Arc<Member>] {
         &self.members
     }
 
-    /// Takes the members of this view that match, and returns the changes: first those that left. Does nothing if the
-    /// view is older than that of an earlier update.
+    /// Updates the group from `view` and returns the changes, departures first. Ignores a view older than the last one
+    /// applied.
     pub fn update(&mut self, view: &View) -> Vec<GroupChange> {
         if view.version < self.version {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Members, views and events for serde.
+//! Serde support for members, views and events.
 //!
 //! ```
 //! # use bruit_proto::view::{Member, View};
@@ -11,7 +11,7 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 //!
-//! Points in time mean nothing on another machine, so a view has ages instead. A [`Member`] alone has none, and is read as
+//! Instants are meaningless on another machine, so a view serializes ages instead. A [`Member`] alone has none, and is read as
 //! if it had always been in its state. A value of metadata that is no text is a list of bytes.
 
 use alloc::borrow::ToOwned;
@@ -29,13 +29,13 @@ use super::{Event, EventKind, Member, MemberState, View, changed};
 use crate::id::{Epoch, Incarnation, NodeName, RunId};
 use crate::time::{Duration, Instant};
 
-/// A member, with what the view has beside it.
+/// A member, with the per-member data that its view adds.
 #[derive(Clone, Debug)]
 pub struct Listed {
     pub member: Arc<Member>,
-    /// The round-trip time, if it is known.
+    /// The round-trip time, if known.
     pub rtt: Option<Duration>,
-    /// How long the member had been in its state, if that is known.
+    /// How long the member had been in its state, if known.
     pub state_age: Option<Duration>,
 }
 
@@ -168,7 +168,7 @@ impl<'de> Deserialize<'de> for Member {
 }
 
 impl View {
-    /// The member at this position, with what the view has beside it.
+    /// Returns the member at index `at`, with its round-trip time and state age.
     pub fn listed(&self, at: usize) -> Listed {
         let member = self.members[at].clone();
         let rtt = self.rtt.get(at).copied().filter(|rtt| !rtt.is_zero());
@@ -204,7 +204,7 @@ impl<'de> Deserialize<'de> for View {
     }
 }
 
-/// The fields that an event of its kind has, under the names that they have in Python.
+/// Serializes the fields that apply to the event's kind, under their Python names.
 impl Serialize for Event {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (id, count, is_well) = (&self.id, &self.count, &(self.status == 0));

@@ -1,7 +1,7 @@
-//! Values of metadata that are more than text: numbers, yes or no, and times.
+//! Typed metadata values: numbers, booleans and timestamps.
 //!
-//! Metadata is text on the wire, and every type has exactly one text form, which all languages write. So tags compare such
-//! values (`weight=5`), an equal value sends nothing, and programs that know no types read text.
+//! Metadata is text on the wire, and each type has one canonical form in all languages. Tags can therefore match such
+//! values (`weight=5`), setting an equal value sends nothing, and untyped readers see plain text.
 //!
 //! | type | text |
 //! |---|---|
@@ -19,26 +19,27 @@ use super::Member;
 use crate::error::{Code, Error, Result};
 use crate::time::Wall;
 
-/// A type that a value of metadata can have. Each has one text form: `-7`, `0.7`, `true`, `2026-12-20T06:03:42.123Z`.
+/// A type that can be stored in metadata. Each has one canonical text form: `-7`, `0.7`, `true`,
+/// `2026-12-20T06:03:42.123Z`.
 pub trait MetaValue: Sized {
-    /// For errors: "a whole number".
+    /// Describes the type in error messages, as in "a whole number".
     const EXPECTED: &'static str;
 
     fn to_meta(&self) -> String;
 
-    /// `None`: the text is not of this type.
+    /// Parses the text form, or returns `None` if it is not of this type.
     fn from_meta(text: &str) -> Option<Self>;
 }
 
 impl Member {
-    /// A value of the metadata with its type: `member.value::<f64>("load")`. `None`: there is no such key. `E_INVALID`: its
-    /// value has another type.
+    /// Parses a metadata value, as in `member.value::<f64>("load")`. Returns `None` if the key is absent, and
+    /// `E_INVALID` if the value has another type.
     pub fn value<T: MetaValue>(&self, key: &str) -> Result<Option<T>> {
         self.meta.get(key).map(|value| read(value)).transpose()
     }
 }
 
-/// Reads a value of metadata. `E_INVALID`: it has another type.
+/// Parses a metadata value. Returns `E_INVALID` if it has another type.
 pub fn read<T: MetaValue>(value: &[u8]) -> Result<T> {
     let text = core::str::from_utf8(value).ok();
     text.and_then(T::from_meta).ok_or_else(|| {
@@ -99,7 +100,7 @@ impl MetaValue for Wall {
         format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
     }
 
-    /// Reads times with fewer or more decimals as well, and ignores what is below a millisecond.
+    /// Accepts any number of decimals, and truncates to milliseconds.
     fn from_meta(text: &str) -> Option<Wall> {
         let (whole, decimals) = match text.strip_suffix('Z')?.split_once('.') {
             Some((whole, decimals)) if (1..=9).contains(&decimals.len()) => (whole, decimals),

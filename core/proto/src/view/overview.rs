@@ -1,4 +1,4 @@
-//! What a node knows of its cluster as a whole, at one moment: for metrics and status pages.
+//! A cluster-wide summary from one node's perspective, for metrics and status pages.
 
 use core::ops::AddAssign;
 
@@ -6,33 +6,33 @@ use crate::id::NodeName;
 use crate::time::Duration;
 use crate::view::MemberState;
 
-/// The cluster as a whole, as one node sees it.
+/// A summary of the cluster, as one node sees it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Overview {
-    /// How many listed members have each state, in the order of [`MemberState::ALL`].
+    /// The number of members in each state, in the order of [`MemberState::ALL`].
     pub members: [usize; MemberState::ALL.len()],
-    /// How long the acknowledgements of this node's pings have taken, since its start.
+    /// The round-trip times of this node's pings since it started.
     pub round_trips: RoundTrips,
-    /// `None` if this node does not vote about locks and agreed keys.
+    /// `None` if this node is not a Raft voter.
     pub voting: Option<Voting>,
 }
 
-/// The voters (option `quorum`), as one of them sees them.
+/// The state of the Raft group, as one voter sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Voting {
-    /// The voter that leads the others. `None` while there is none, or this node does not know it.
+    /// The Raft leader, or `None` if there is none or it is unknown.
     pub leader: Option<NodeName>,
-    /// How long that has been so.
+    /// How long `leader` has had this value.
     pub age: Duration,
-    /// This node leads.
+    /// Whether this node is the leader.
     pub leads: bool,
     /// How many elections the voters have held.
     pub elections: u64,
 }
 
-/// How long acknowledgements have taken: a histogram.
+/// A histogram of ping round-trip times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RoundTrips {
     /// How many took at most as long as each of [`RoundTrips::BOUNDS`], and longer than the one before. The last number
@@ -42,7 +42,7 @@ pub struct RoundTrips {
 }
 
 impl RoundTrips {
-    /// From two processes on one machine to two continents. Chosen: a factor of two to two and a half between neighbours.
+    /// Bucket bounds, from loopback to intercontinental latency. The step of 2 to 2.5 is a choice, not derived.
     pub const BOUNDS: [Duration; 14] = [
         Duration::from_micros(100),
         Duration::from_micros(250),
@@ -60,7 +60,7 @@ impl RoundTrips {
         Duration::from_micros(2_500_000),
     ];
 
-    /// How many took at most as long as each bound, in the order of the bounds.
+    /// Iterates over the bounds and their cumulative counts.
     pub fn cumulated(&self) -> impl Iterator<Item = (Duration, u64)> + '_ {
         let sums = self.counts.iter().scan(0, |sum, count| {
             *sum += count;
@@ -69,12 +69,12 @@ impl RoundTrips {
         RoundTrips::BOUNDS.into_iter().zip(sums)
     }
 
-    /// How many there were.
+    /// Returns the number of samples.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// How long all of them took together.
+    /// Returns the sum of all samples.
     pub fn sum(&self) -> Duration {
         Duration::from_micros(self.micros)
     }

@@ -1,13 +1,13 @@
-//! Who owns a key: rendezvous hashing (Thaler and Ravishankar 1998, "highest random weight").
+//! Key ownership by rendezvous hashing (Thaler and Ravishankar 1998, "highest random weight").
 //!
-//! Each member has a score for each key, made of the hashes of both names. The member with the highest score owns the
-//! key, and the next ones are its replicas. So members with equal lists agree without a message, and when a member
-//! ends, only its own keys move.
+//! Each member gets a score per key, from the hashes of its name and the key. The highest scorer owns the key, and the
+//! next ones are its replicas. Members with equal views agree without communicating, and when a member fails, only its
+//! keys move.
 //!
-//! A suspected member keeps its place in the order of each key. A place that became free during its suspicion goes to
-//! the next member that is alive. The view shows which members have ended since, so equal views still give equal rings.
+//! A suspect member keeps its rank for each key. A rank vacated during its suspicion goes to the next alive member. The
+//! view records which members have gone since, so equal views still give equal rings.
 //!
-//! docs/guides/groups.md specifies the hash and the order for others that want to compute them. They never change.
+//! `docs/guides/groups.md` specifies the hash and the order, which never change.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -18,7 +18,8 @@ use super::{Filter, Member, MemberState, View};
 use crate::error::Result;
 use crate::time::Instant;
 
-/// The members that share keys, as of one view. It never changes: make another one from the next view.
+/// Maps keys to members by rendezvous hashing, a form of consistent hashing. A ring is immutable: build a new one from
+/// each view.
 #[derive(Clone, Debug)]
 pub struct Ring {
     /// In the order of their names.
@@ -36,8 +37,8 @@ struct Ended {
 }
 
 impl Ring {
-    /// A ring of the members with all of these tags that are alive or suspected. No tags: all members. For the tags see
-    /// [`Filter`]. `E_INVALID`: a text is no tag.
+    /// Builds a ring of the alive and suspect members that have all these tags (see [`Filter`]); with no tags, all of
+    /// them. Returns `E_INVALID` for a malformed tag.
     pub fn new<T: AsRef<str>>(view: &View, tags: &[T]) -> Result<Ring> {
         let filter = Filter::new(tags)?;
         let members: Box<[Arc<Member>]> =
@@ -55,26 +56,26 @@ impl Ring {
         })
     }
 
-    /// In the order of their names.
+    /// Returns the members, sorted by name.
     pub fn members(&self) -> &[Arc<Member>] {
         &self.members
     }
 
-    /// The member that owns the key. `None` if the ring is empty. It allocates nothing.
+    /// Returns the key's owner, or `None` if the ring is empty. Does not allocate.
     pub fn owner(&self, key: &[u8]) -> Option<&Arc<Member>> {
         let mut first = [0];
         (self.rank(key, &mut first) > 0).then(|| &self.members[first[0]])
     }
 
-    /// The owner of the key and its replicas, the best first: `count` members, or all if the ring has fewer.
+    /// Returns up to `count` members for the key: its owner, then its replicas in rank order.
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<&Arc<Member>> {
         let mut places = alloc::vec![0; count.min(self.members.len())];
         self.rank(key, &mut places);
         places.into_iter().map(|at| &self.members[at]).collect()
     }
 
-    /// As [`Ring::owners`], but writes the members' positions in [`Ring::members`], and allocates nothing. Returns how
-    /// many it has written.
+    /// Like [`Ring::owners`], without allocating: writes indices into [`Ring::members`] to `out`, and returns how many
+    /// it wrote.
     pub fn rank(&self, key: &[u8], out: &mut [usize]) -> usize {
         let key = hash(key);
         let count = out.len().min(self.members.len());
@@ -92,7 +93,7 @@ impl Ring {
         count
     }
 
-    /// Whether the key had another owner in the ring `before`.
+    /// Returns whether the key had a different owner in `before`.
     pub fn moved(&self, before: &Ring, key: &[u8]) -> bool {
         self.owner(key).map(|member| &member.name) != before.owner(key).map(|member| &member.name)
     }

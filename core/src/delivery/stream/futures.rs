@@ -1,7 +1,7 @@
-//! Byte streams for tasks of any executor, with the feature `futures-io`.
+//! `AsyncRead` and `AsyncWrite` for streams, with the `futures-io` feature.
 //!
-//! A poll never waits. If there is no data, or no room, the thread that brings it wakes the task. Nothing is kept for a future between
-//! two polls, so dropping one loses no bytes.
+//! A poll never blocks: the thread that supplies data or window space wakes the task. Futures hold no state between
+//! polls, so they are cancel-safe.
 
 use std::io::Result;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use futures_io::{AsyncRead, AsyncWrite};
 
 use super::{Stream, io_error};
 
-/// With `&Stream`, one task can read while another one writes.
+/// With `&Stream`, one task can read while another writes.
 impl AsyncRead for &Stream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut [u8]) -> Poll<Result<usize>> {
         self.check().map_err(io_error)?;

@@ -237,7 +237,7 @@ impl<N: Driven> Driver<N> {
         for (i, report) in other.iter().enumerate().filter(|&(i, report)| !other[..i].contains(report)) {
             let count = other[i..].iter().filter(|other| *other == report).count();
             let why = io::Error::from_raw_os_error(report.error);
-            io.node.log(level::DEBUG, "bruit::node", || format!("{count} datagrams to {} are lost: {why}", report.to));
+            io.node.log(level::DEBUG, "bruit::node", || format!("{count} datagrams to {} were lost: {why}", report.to));
         }
         if refused.is_empty() {
             return;

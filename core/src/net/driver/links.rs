@@ -1,4 +1,4 @@
-//! Links: finding the right one, opening and closing, reading and writing.
+//! Link management: lookup, opening, closing, reading and writing.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -223,7 +223,7 @@ impl<N: Driven> Driver<N> {
         let now = clock::mono();
         if is_ours && io.peers.warned.is_none_or(|at| now.since(at) >= WARN_AGAIN) {
             io.peers.warned = Some(now);
-            io.node.warn(format!("{}: {e}; messages by stream wait until this is over", what()));
+            io.node.warn(format!("{}: {e}; messages by stream wait until this is resolved", what()));
         } else {
             io.node.log(level::DEBUG, "bruit::link", || format!("{}: {e}", what()));
         }
@@ -617,8 +617,7 @@ impl<N: Driven> Driver<N> {
             io.node.tally().links_timed_out.fetch_add(1, Relaxed);
             let peer = link.peer;
             if link.awaited().is_some() {
-                let why =
-                    format!("the function for connections has not returned within {:?}", io.sockets.links.timeout);
+                let why = format!("the on_dial callback has not returned within {:?}", io.sockets.links.timeout);
                 io.node.dial_failed(peer, &io::Error::other(why));
             }
             io.node.log(level::DEBUG, "bruit::link", || format!("link with {peer} timed out"));

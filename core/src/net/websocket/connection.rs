@@ -239,7 +239,7 @@ impl Connection {
     /// Closes a connection of a stranger to make room for another one.
     pub(super) fn displace(self, cx: &Context<'_>) {
         if let Stage::Opening(Opening { side: Side::Server { from }, .. }) = &self.stage {
-            fail(cx, *from, "others wait for its place");
+            fail(cx, *from, "evicted to make room for newer connections");
         }
     }
 
@@ -332,7 +332,7 @@ impl Opening {
             Ok(pair) => pair,
             Err(e) => {
                 if let Side::Client { done, .. } = side {
-                    done(Err(format!("cannot make a pair of sockets: {e}")));
+                    done(Err(format!("cannot create a socket pair: {e}")));
                 }
                 return None;
             }
@@ -465,7 +465,7 @@ fn broken(e: Error) -> End {
 /// Writes a head, or a short answer. The socket is new, so it has room for all of it.
 fn say(wire: &mut Wire, text: &str) -> io::Result<()> {
     if wire.write(text.as_bytes())? < text.len() {
-        return Err(io::Error::other("the socket does not take a short text"));
+        return Err(io::Error::other("the socket did not accept a short write"));
     }
     match wire.flush() {
         Err(e) if e.kind() != io::ErrorKind::WouldBlock => Err(e),
@@ -476,7 +476,7 @@ fn say(wire: &mut Wire, text: &str) -> io::Result<()> {
 /// A stranger's connection has failed before it had a complete request.
 fn fail(cx: &Context<'_>, from: SocketAddr, why: &str) {
     cx.host.tally().websockets_failed.fetch_add(1, Relaxed);
-    log(cx, || format!("a connection from {from} to the port for WebSockets has failed: {why}"));
+    log(cx, || format!("a connection from {from} to the WebSocket port has failed: {why}"));
 }
 
 fn log(cx: &Context<'_>, text: impl FnOnce() -> String) {

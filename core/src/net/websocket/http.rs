@@ -1,7 +1,7 @@
-//! The opening of a WebSocket (RFC 6455 §4): an HTTP request and its answer, as bytes. Nothing here does I/O.
+//! The WebSocket opening handshake (RFC 6455 §4), without I/O.
 //!
-//! The listener of a node is open to the whole Internet where it has no proxy in front of it. So each request gets a
-//! short and complete answer, and the head of a request is bounded.
+//! The listener may face the Internet directly, so the request head is bounded, and every request gets a short,
+//! complete response.
 
 use std::fmt::Write;
 
@@ -68,14 +68,14 @@ impl Door {
             Ok(Status::Complete(head)) if head <= HEAD_MAX => head,
             Ok(Status::Partial) if received.len() < HEAD_MAX => return Answer::Incomplete,
             Ok(_) | Err(httparse::Error::TooManyHeaders) => {
-                return refuse("431 Request Header Fields Too Large", "", "the request has too long a head");
+                return refuse("431 Request Header Fields Too Large", "", "the request headers are too large");
             }
-            Err(_) => return refuse("400 Bad Request", "", "this is no HTTP request"),
+            Err(_) => return refuse("400 Bad Request", "", "this is not an HTTP request"),
         };
         let (method, headers) = (request.method.unwrap_or(""), &*request.headers);
         let path = request.path.unwrap_or("").split('?').next().unwrap_or("");
         if method != "GET" && method != "HEAD" {
-            return refuse("405 Method Not Allowed", "Allow: GET, HEAD\r\n", "only GET is possible here");
+            return refuse("405 Method Not Allowed", "Allow: GET, HEAD\r\n", "only GET is supported");
         }
         let wants_websocket = lists(headers, "Upgrade", "websocket") && lists(headers, "Connection", "upgrade");
         // nginx removes `Upgrade` from a member's request unless its configuration says otherwise.
@@ -88,14 +88,14 @@ impl Door {
             return refuse("404 Not Found", "", "there is nothing at this path");
         }
         if !wants_websocket {
-            return refuse("426 Upgrade Required", "Upgrade: websocket\r\n", "only WebSockets are possible here");
+            return refuse("426 Upgrade Required", "Upgrade: websocket\r\n", "only WebSockets are supported");
         }
         if self.token.as_ref().is_some_and(|token| !token.is_in(headers)) {
-            return refuse("401 Unauthorized", "WWW-Authenticate: Bearer\r\n", "the token is missing or differs");
+            return refuse("401 Unauthorized", "WWW-Authenticate: Bearer\r\n", "the token is missing or invalid");
         }
         if value(headers, "Sec-WebSocket-Version") != Some(b"13") {
             let version = "Sec-WebSocket-Version: 13\r\n";
-            return refuse("426 Upgrade Required", version, "only version 13 of the WebSocket protocol is possible");
+            return refuse("426 Upgrade Required", version, "only version 13 of the WebSocket protocol is supported");
         }
         match value(headers, "Sec-WebSocket-Key").map(std::str::from_utf8) {
             Some(Ok(key)) if key.len() == 24 && method == "GET" => {
@@ -170,7 +170,7 @@ impl Asked {
             Ok(Status::Complete(head)) => head,
             Ok(Status::Partial) if received.len() < HEAD_MAX => return Ok(None),
             Ok(Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
-                return Err("the answer has too long a head".into());
+                return Err("the response headers are too large".into());
             }
             // A TLS alert.
             Err(_) if received.first() == Some(&0x15) => return Err("the server expects TLS: write wss://".into()),
@@ -185,7 +185,9 @@ impl Asked {
         if !lists(headers, "Upgrade", "websocket")
             || value(headers, "Sec-WebSocket-Accept") != Some(self.accept.as_bytes())
         {
-            return Err("the answer belongs to another request: something on the way changes or repeats answers".into());
+            return Err(
+                "the response belongs to another request: an intermediary is altering or replaying responses".into()
+            );
         }
         Ok(Some(head))
     }
@@ -195,13 +197,13 @@ impl Asked {
 fn cause_of(code: u16) -> &'static str {
     match code {
         200..=299 => "a page came instead of a WebSocket, so another server or a proxy answers there",
-        300..=399 => "the server sends browsers elsewhere; use the address that it names",
-        401 | 403 => "the server refuses this member; compare websocket_token at both sides",
+        300..=399 => "the server redirects; use the address that it names",
+        401 | 403 => "the server refuses this member; compare websocket_token on both sides",
         404 => "no member listens at this path; compare it with websocket_path there",
-        407 => "a proxy on the way wants a password",
-        400 | 426 => "no WebSocket request arrived; a proxy in front of the member has to pass on the header Upgrade",
-        502..=504 => "the proxy there does not reach its member",
-        _ => "the server opens no WebSocket",
+        407 => "an intermediate proxy requires a password",
+        400 | 426 => "no WebSocket request arrived; a proxy in front of the member must forward the Upgrade header",
+        502..=504 => "the reverse proxy cannot reach its member",
+        _ => "the server did not open a WebSocket",
     }
 }
 
@@ -337,7 +339,7 @@ mod tests {
         assert_eq!(status(&door.answer(request(&"x".repeat(HEAD_MAX)).as_bytes())), "431");
         assert_eq!(status(&door.answer(request(&"\r\nA: ".repeat(HEADERS_MAX + 1)).as_bytes())), "431");
         let answer = format!("HTTP/1.1 200 OK\r\nA: {}", "x".repeat(HEAD_MAX));
-        assert!(asked("ws://a", "").check(answer.as_bytes()).unwrap_err().contains("too long"));
+        assert!(asked("ws://a", "").check(answer.as_bytes()).unwrap_err().contains("too large"));
     }
 
     #[test]
@@ -345,7 +347,7 @@ mod tests {
         let asked = asked("ws://a", "");
         let cause = |answer: &[u8]| asked.check(answer).unwrap_err();
         assert!(cause(b"HTTP/1.1 200 OK\r\n\r\n<html>").contains("a page came"));
-        assert!(cause(b"HTTP/1.1 502 Bad Gateway\r\n\r\n").contains("does not reach its member"));
+        assert!(cause(b"HTTP/1.1 502 Bad Gateway\r\n\r\n").contains("cannot reach its member"));
         let moved = cause(b"HTTP/1.1 301 Moved\r\nLocation: https://b.example/\r\n\r\n");
         assert!(moved.contains("to https://b.example/"), "{moved}");
         assert!(cause(&[0x15, 3, 3, 0, 2, 2, 40]).contains("wss://"));

@@ -119,7 +119,7 @@ impl WebSockets {
     fn command(&self, host: &Arc<dyn Host>, config: &Config, command: Command) -> io::Result<()> {
         let mut state = self.0.state.lock();
         if state.closed {
-            return Err(io::Error::other("the node has ended"));
+            return Err(io::Error::other("the node has stopped"));
         }
         if !state.is_running {
             let poller = Arc::new(Poller::new()?);
@@ -228,10 +228,7 @@ impl Thread {
         let _ending = Ending(self.inner.clone());
         let host = self.host.clone();
         if catch_unwind(AssertUnwindSafe(|| self.work())).is_err() {
-            host.log(
-                level::CRITICAL,
-                "a bug in bruit has ended the thread for WebSockets, and all of their links".into(),
-            );
+            host.log(level::CRITICAL, "a bug in bruit has ended the WebSocket thread and closed all its links".into());
         }
         drop(self);
     }
@@ -328,7 +325,7 @@ impl Thread {
         let Some(target) = split(&url) else { return done(Err("malformed".into())) };
         let mut random = [0; 16];
         if let Err(e) = getrandom::fill(&mut random) {
-            return done(Err(format!("the system has no random numbers: {e}")));
+            return done(Err(format!("cannot get random bytes from the system: {e}")));
         }
         let id = self.next;
         let socket = Watched::new(Listed::new(socket), &self.poller, 2 * id);
@@ -423,7 +420,7 @@ impl Thread {
         if let Some((listener, _)) = &mut self.listener
             && let Err(e) = listener.want(true, false)
         {
-            self.host.clone().log(level::ERROR, format!("cannot watch the port for WebSockets: {e}"));
+            self.host.clone().log(level::ERROR, format!("cannot poll the WebSocket port: {e}"));
         }
     }
 }

@@ -202,7 +202,7 @@ fn files_of_certificates_are_checked_and_read_again_after_a_change() {
     assert!(error("/no such file", &file("key")).contains("websocket_cert"));
     assert!(error(&file("key"), &file("key")).contains("PEM"));
     assert!(error(&file("cert"), &file("cert")).contains("websocket_key"));
-    assert!(error(&file("cert"), &file("other-key")).contains("does not fit"));
+    assert!(error(&file("cert"), &file("other-key")).contains("does not match"));
 
     let copy = std::env::temp_dir().join(format!("bruit-key-{}.pem", std::process::id()));
     std::fs::copy(file("key"), &copy).unwrap();

@@ -1,4 +1,4 @@
-//! Certificates, and the bytes of a connection with or without TLS.
+//! Certificates, and connection I/O with or without TLS.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -55,7 +55,7 @@ fn server(chain: &str, key: &str) -> Result<Arc<ServerConfig>, String> {
         .with_safe_default_protocol_versions()
         .expect("ring has ciphers for all versions");
     let config = versions.with_no_client_auth().with_single_cert(certificates, secret);
-    let mut config = config.map_err(|e| format!("websocket_key = {key:?} does not fit websocket_cert: {e}"))?;
+    let mut config = config.map_err(|e| format!("websocket_key = {key:?} does not match websocket_cert: {e}"))?;
     config.alpn_protocols = vec![HTTP_1.to_vec()];
     Ok(Arc::new(config))
 }
@@ -68,9 +68,7 @@ pub(crate) fn client(ca: &str) -> Result<Arc<ClientConfig>, String> {
         // Some systems have certificates that rustls cannot read. The others are good all the same.
         roots.add_parsable_certificates(found.certs);
         if roots.is_empty() {
-            return Err(
-                "this system has no certificates of authorities: install ca-certificates, or set websocket_ca".into()
-            );
+            return Err("this system has no CA certificates: install ca-certificates, or set websocket_ca".into());
         }
     } else {
         for certificate in certificates("websocket_ca", ca)? {
@@ -102,7 +100,7 @@ fn certificates(option: &str, file: &str) -> Result<Vec<CertificateDer<'static>>
 fn unreadable(option: &str, file: &str, e: &pem::Error) -> String {
     let why = match e {
         pem::Error::Io(e) => e.to_string(),
-        pem::Error::NoItemsFound => "there is none in it; expected a file in PEM format".into(),
+        pem::Error::NoItemsFound => "the file contains none; expected a file in PEM format".into(),
         e => format!("{e}; expected a file in PEM format"),
     };
     format!("{option} = {file:?}: {why}")
@@ -206,7 +204,7 @@ pub(super) fn cause(e: &io::Error) -> String {
             "its certificate is from an unknown authority; set websocket_ca if the authority is your own".into()
         }
         Some(rustls::Error::InvalidCertificate(e)) => format!("its certificate is not accepted: {e}"),
-        Some(rustls::Error::InvalidMessage(_)) => "it does not speak TLS; write ws:// if that is on purpose".into(),
+        Some(rustls::Error::InvalidMessage(_)) => "it does not speak TLS; write ws:// if that is intended".into(),
         Some(e) => format!("TLS failed: {e}"),
         None => e.to_string(),
     }

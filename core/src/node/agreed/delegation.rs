@@ -1,7 +1,8 @@
-//! A lock that this node holds for another process, as for `bruit lock`.
+//! A lock that this node holds on behalf of another process, as `bruit lock` does.
 //!
-//! That process outlives this node, and cannot call `check`. It is told when the lease ends, and stops its work by then. So neither
-//! the exit of this process, nor a leave, nor a broken connection may release the lock before the last lease that was reported.
+//! That process can outlive this node and cannot call `check`. It receives the lease's expiry, and stops working by
+//! then. The lock must therefore last until the last reported expiry, even if this process exits, leaves or loses the
+//! connection.
 
 use super::Claimed;
 use crate::types::Wait;

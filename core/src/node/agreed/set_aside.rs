@@ -1,4 +1,4 @@
-//! Saves the keys of a quorum group that has lost against another one, so that an operator can write them again.
+//! Saves the keys of a Raft group that lost a merge, so that an operator can restore them.
 //!
 //! The file is `agreed-keys-GENERATION.jsonl` in `data_dir`, with one JSON object per key. bruit never reads it.
 

@@ -1,4 +1,4 @@
-//! Work of the application that relies on this node's claims, and must end before `leave` releases them.
+//! Guards for application work that depends on this node's claims, and must finish before `leave` releases them.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -12,15 +12,15 @@ use bruit_proto::error::Result;
 /// It cannot wait for long: the handler may be blocked in a call that only the stop interrupts. Chosen.
 const LAST_MOMENT: Duration = Duration::from_millis(250);
 
-/// While it exists, [`Node::leave`] keeps this node's claims valid. See [`Node::begin_work`].
+/// A guard that makes [`Node::leave`] keep this node's claims valid. Created by [`Node::begin_work`].
 #[must_use = "the work ends when this is dropped"]
 pub struct Work(Weak<Shared>);
 
 impl Node {
-    /// Declares work that relies on this node's locks, until the result is dropped.
+    /// Marks the start of work that depends on this node's locks. The work ends when you drop the guard.
     ///
-    /// [`Node::leave`] waits for it, as it does for a running handler. If `leave` runs out of time, or the node is stopped, the
-    /// claims become invalid but are not released: other members get them when the lease has run out.
+    /// [`Node::leave`] waits for it, as for a running handler. If `leave` times out or the node is stopped, the claims
+    /// are invalidated but not released: other members acquire them when the lease expires.
     pub fn begin_work(&self) -> Result<Work> {
         self.shared().begin_work()
     }
@@ -55,8 +55,8 @@ impl Shared {
 }
 
 impl Work {
-    /// Call it before this work itself blocks in [`Node::leave`], which would otherwise wait for it until the timeout. The node's
-    /// claims become invalid at once, and other members get them when the lease has run out.
+    /// Invalidates the node's claims immediately; other members acquire them when the lease expires. Call it before
+    /// calling [`Node::leave`] from within the work, or `leave` waits for this guard until it times out.
     pub fn abandon_claims(&self) {
         if let Some(node) = self.0.upgrade().filter(|node| !node.is_elsewhere()) {
             // An error says that the node has stopped.

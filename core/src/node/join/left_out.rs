@@ -1,4 +1,4 @@
-//! Without the feature `discovery` there are no seeds `srv+…` and `mdns+…`: a configuration with one is refused.
+//! Stubs for builds without the `discovery` feature, which reject `srv+…` and `mdns+…` seeds.
 
 use std::sync::Arc;
 

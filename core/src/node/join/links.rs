@@ -1,6 +1,6 @@
-//! Seeds `mdns+…`: members on the same link.
+//! `mdns+…` seeds: discovers members on the local link.
 //!
-//! The first search for a name starts a thread, which also answers other nodes, until this node ends.
+//! The first search for a name starts a thread, which also answers other nodes' queries until this node stops.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -51,10 +51,10 @@ impl Shared {
             return Ok(link.clone());
         }
         if state.has_ended {
-            return Err(io::Error::other("the node has ended"));
+            return Err(io::Error::other("the node has stopped"));
         }
         if state.by_name.len() == NAMES_MAX {
-            return Err(io::Error::other(format!("a node has at most {NAMES_MAX} names on its links")));
+            return Err(io::Error::other(format!("a node supports at most {NAMES_MAX} mdns+ names")));
         }
         let link = Arc::new(Link::new(name)?);
         let (thread, node) = (link.clone(), Arc::downgrade(self));

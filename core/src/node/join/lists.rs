@@ -1,4 +1,4 @@
-//! Lists of seeds: from a file, a command, or a function of the application.
+//! Seed lists from a file, a command or a callback.
 
 use std::fs;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ impl Shared {
     pub(super) fn read_seeds(self: &Arc<Self>, search: &Arc<Search>, path: &str) {
         // Reading a pipe or a device may never end.
         let text = match fs::metadata(path) {
-            Ok(file) if !file.is_file() => Err("it is no file with text".to_owned()),
+            Ok(file) if !file.is_file() => Err("not a regular file".to_owned()),
             Ok(_) => config::read(path).map_err(|e| e.text),
             Err(e) => Err(e.to_string()),
         };
@@ -54,7 +54,7 @@ impl Shared {
             match Seed::parse(&seed) {
                 // Whoever can change a list should not be able to run commands here.
                 Ok(Seed::File(_) | Seed::Command(_)) => {
-                    search.failed(&format!("{place}seed {seed:?}: a list names no other lists, and no commands"));
+                    search.failed(&format!("{place}seed {seed:?}: a seed list cannot contain other lists or commands"));
                 }
                 Ok(_) => self.seek(search.clone(), &seed),
                 Err(e) => search.failed(&format!("{place}{}", e.text)),

@@ -1,4 +1,4 @@
-//! The addresses of host names: from a function of the application, or from the system.
+//! Resolves host names, with the application's resolver or the system's.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,15 +12,14 @@ use bruit_os::lock::Mutex;
 use bruit_proto::error::Result;
 
 impl Node {
-    /// Registers a function that resolves host names for this node, instead of the system. `None`: the system does it
-    /// again.
+    /// Sets a custom host name resolver. `None` restores the system's.
     ///
-    /// It gets the names in `bind`, `advertise`, seeds and the contacts of [`Node::join`], and returns their addresses.
-    /// `localhost` and numeric addresses need no resolver. It runs on threads of its own, at most 16 at a time, and may
-    /// take its time. An `Err`, a panic and an empty list say that a name does not resolve; the node counts that
-    /// (`names_unresolved`) and asks again later. [`Node::stop`] waits for calls that run, as for handlers.
+    /// `f` resolves the names in `bind`, `advertise`, seeds and the contacts of [`Node::join`]; `localhost` and numeric
+    /// addresses bypass it. It runs on dedicated threads, at most 16 at a time, and may block. An `Err`, a panic or an
+    /// empty list means that the name does not resolve: the node counts it in `names_unresolved` and retries later.
+    /// [`Node::stop`] waits for calls in progress.
     ///
-    /// `E_STATE` if the node has stopped.
+    /// Returns `E_STATE` if the node has stopped.
     pub fn on_resolve(&self, f: Option<ResolveFn>) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
@@ -57,7 +56,7 @@ impl Shared {
                 Ok(Ok(found)) if found.is_empty() => Err(io::Error::other("no address")),
                 Ok(Ok(found)) => Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()),
                 Ok(Err(why)) => Err(io::Error::other(why)),
-                Err(panic) => Err(io::Error::other(format!("the function for host names panicked: {panic}"))),
+                Err(panic) => Err(io::Error::other(format!("the on_resolve callback panicked: {panic}"))),
             };
             tell(&told, found);
         });

@@ -1,8 +1,8 @@
-//! The search for the addresses of one seed, or of one contact of a join.
+//! Discovers the addresses of one seed, or of one contact of a join.
 //!
-//! A search passes on addresses as soon as they are found. It ends when its last part is dropped: each look-up has one, and so has each
-//! thread that reads a list. What a seed has found is kept, because a later answer may be empty or fail. Then the node goes on with the
-//! addresses that it has.
+//! A search reports addresses as it finds them. Each lookup and each list-reading thread holds a part, and the search
+//! ends when the last part is dropped. A seed's last good result is cached, and used when a later lookup fails or is
+//! empty.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -176,7 +176,7 @@ impl Search {
         };
         if let Some(cause) = news {
             let rest =
-                if last.is_empty() { "" } else { "; the node goes on with the addresses of the last good answer" };
+                if last.is_empty() { "" } else { "; the node keeps using the addresses of the last good answer" };
             node.warn(format!("{cause}{rest}"));
         }
         if !addrs.is_empty() {

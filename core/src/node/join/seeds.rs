@@ -1,4 +1,4 @@
-//! The seeds of the configuration, and a function of the application that may list further members.
+//! The configured seeds, and the application's discovery callback.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use bruit_proto::config::{Config, REMEMBERED, SEED_FUNCTION, Seed};
 use bruit_proto::error::Result;
 
 impl Node {
-    /// Registers a function that lists members to contact, besides the seeds of the configuration. `None` removes it.
+    /// Sets a discovery callback that supplies seeds in addition to the configured ones. `None` removes it.
     ///
-    /// The node asks it whenever it contacts seeds: at the start, again and again while it is alone, and now and then
-    /// in a healthy cluster, to find a part that was lost. So the function can read a registry that changes.
+    /// The node calls it whenever it contacts seeds: at startup, repeatedly while it is alone, and occasionally in a
+    /// healthy cluster to heal partitions. It can therefore query a changing service registry.
     ///
-    /// - It returns addresses in the notation of [`Config::add_seed`]. That of this node may be among them. The node
-    ///   contacts at most 64 of them, and others the next time.
-    /// - It runs on a thread of its own and may take its time. It is not called again while a call runs. An answer that
-    ///   comes later than `join_timeout` is still used, but [`Node::settled`] does not wait for it.
-    /// - An `Err` or a panic is logged as a warning and counted (`names_unresolved`). The node asks again later.
-    /// - [`Node::stop`] waits for a call that runs, as for handlers.
+    /// - It returns addresses in the syntax of [`Config::add_seed`], which may include this node's. The node contacts
+    ///   at most 64 at a time, and others next time.
+    /// - It runs on a dedicated thread, one call at a time, and may block. A result that arrives after `join_timeout`
+    ///   is still used, but [`Node::settled`] does not wait for it.
+    /// - An `Err` or a panic is logged as a warning, counted in `names_unresolved`, and retried later.
+    /// - [`Node::stop`] waits for a call in progress.
     ///
-    /// `E_STATE` if the node has left or stopped.
+    /// Returns `E_STATE` if the node has left or stopped.
     pub fn on_seeds(&self, f: Option<SeedsFn>) -> Result<()> {
         let shared = self.shared();
         shared.check()?;

@@ -1,7 +1,7 @@
-//! Seeds `srv+…`: the targets of service records in the DNS.
+//! `srv+…` seeds: the targets of DNS SRV records.
 //!
-//! An answer is used again until its lifetime is over. After that the name server is asked again, at the next search. Targets with the lowest
-//! priority value are contacted first. Those with the next value follow only if the node is still alone.
+//! A response is cached for its TTL. Targets with the lowest priority value are contacted first, and those with the
+//! next value only if the node is still alone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ impl Shared {
                     Err(_) if self.sources.has_ended() => return,
                     Err(why) => {
                         let Some((_, old)) = known else { return search.failed(&why) };
-                        search.failed(&format!("{why}; the node goes on with the last good answer"));
+                        search.failed(&format!("{why}; the node keeps using the last good answer"));
                         old
                     }
                 }

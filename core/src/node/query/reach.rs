@@ -1,4 +1,4 @@
-//! Broadcasts with a receipt: how many members have passed the message to their applications.
+//! Acknowledged broadcasts: counts the members that delivered a message to their applications.
 
 use std::sync::Arc;
 use std::time::Instant as Clock;
@@ -14,23 +14,27 @@ use bruit_proto::time::Duration;
 const GRACE: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Broadcasts as [`Node::broadcast`] does, and waits until every member that is listed as live has passed the
-    /// message to its application, or is gone. After `wait` it returns what is known by then: a member that is not
-    /// counted may have the message all the same. With [`Wait::Now`] the call does not wait.
+    /// Like [`Node::broadcast`], but waits until every live member has delivered the message to its application or is
+    /// gone. When `wait` expires, it returns the count so far; uncounted members may still have the message. With
+    /// [`Wait::Now`] it does not wait.
     ///
-    /// The call neither waits for a member nor counts it if the member has no handler for the topic, or if its
-    /// application rejects the message ([`Node::on_validate`]). Members whose version has no receipts get the message,
-    /// but are not counted.
+    /// A member that has no handler for the topic, or rejects the message ([`Node::on_validate`]), is neither awaited
+    /// nor counted. Members whose version lacks receipts get the message, but are not counted.
     ///
-    /// Errors, after which nothing is sent: `E_TOO_BIG`; `E_BUSY`, as from [`Node::broadcast`]; `E_LIMIT`, if
-    /// `max_queries` calls and queries are waiting for members already; `E_STATE`, if the node is not a member, or has
-    /// `membership = partial` and does not know all members. `E_CANCELED`: the node left or was stopped during the
-    /// wait; the message was sent.
+    /// # Errors
+    ///
+    /// Nothing is sent after any error but `E_CANCELED`.
+    ///
+    /// - `E_TOO_BIG`, `E_BUSY`: as for [`Node::broadcast`].
+    /// - `E_LIMIT`: `max_queries` queries and calls like this are already in flight.
+    /// - `E_STATE`: the node is not a member, or has `membership = partial` and does not know all members.
+    /// - `E_CANCELED`: the message was sent, but the node left or was stopped during the wait.
     pub fn broadcast_wait(&self, topic: &str, data: &[u8], how: ToAll, wait: Wait) -> Result<Reach> {
         self.shared().broadcast_wait(&Body::new(topic, data)?, how, wait)
     }
 
-    /// The same for [`Node::broadcast_except`]. The call neither counts the excluded members nor waits for them.
+    /// Like [`Node::broadcast_wait`], with the exclusions of [`Node::broadcast_except`]. Excluded members are neither
+    /// awaited nor counted.
     pub fn broadcast_except_wait(
         &self,
         topic: &str,

@@ -1,4 +1,4 @@
-//! Answers to questions that only look.
+//! Handles read-only CLI requests.
 
 use serde_json::{Map, Value, json};
 
@@ -43,7 +43,7 @@ pub(super) fn answer(node: &Node, job: &mut Job, request: Request) -> Result<()>
             job.begin()?;
             keys(job, &node.keys(KeyScope::Everywhere(Wait::For(ASKING)))?)
         }
-        _ => Err(Error::new(Code::Unsupported, "no answer for this")),
+        _ => Err(Error::new(Code::Unsupported, "unsupported request")),
     }
 }
 

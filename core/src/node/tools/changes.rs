@@ -1,4 +1,4 @@
-//! Answers to questions that change something, or send messages.
+//! Handles CLI requests that change state or send messages.
 
 use serde_json::json;
 
@@ -58,7 +58,7 @@ pub(super) fn answer(node: &Node, job: &mut Job, request: Request, data: &[u8]) 
             keys(job, &report?)
         }
         Request::Forget { member } => node.forget(&member),
-        _ => Err(Error::new(Code::Unsupported, "no answer for this")),
+        _ => Err(Error::new(Code::Unsupported, "unsupported request")),
     }
 }
 
@@ -83,7 +83,10 @@ fn send(node: &Node, job: &mut Job, message: (&str, &str, &[u8]), receipt: bool,
         }
         let left = until.saturating_duration_since(std::time::Instant::now());
         if left.is_zero() || receipts.is_closed() {
-            return Err(Error::new(Code::Timeout, format!("{to} has not confirmed the message yet; it is on its way")));
+            return Err(Error::new(
+                Code::Timeout,
+                format!("{to} has not confirmed the message yet; it may still arrive"),
+            ));
         }
         job.rest(Some(left))?;
     }

@@ -1,7 +1,7 @@
-//! Answers about maps, logs, locks and agreed keys.
+//! Handles CLI requests about maps, logs, locks and agreed keys.
 //!
-//! A map or a log is used where a program has it open. If that is another member, it is asked. A tool opens none itself,
-//! because the program decides about their options, and because data that only a tool has would be gone with it.
+//! A request for a map or log is served by a member that has it open. A tool never opens one itself: the application
+//! chooses its options, and data held only by a tool would vanish when it exits.
 
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ pub(super) fn answer(node: &Node, job: &mut Job, request: Request, data: &[u8]) 
         | Request::MapList { map, .. }
         | Request::MapPut { map, .. }
         | Request::MapDelete { map, .. } => ("map", map, id_of(Kind::Map, map)),
-        _ => return Err(Error::new(Code::Unsupported, "no answer for this")),
+        _ => return Err(Error::new(Code::Unsupported, "unsupported request")),
     };
     if !is_open(node, id) {
         let shared = node.shared();

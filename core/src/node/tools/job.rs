@@ -1,4 +1,4 @@
-//! One answer on its way to a tool: items go out in parts, as fast as the tool reads them.
+//! A streamed response to a tool, with flow control.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Release;
@@ -88,7 +88,7 @@ pub(super) struct Job {
 }
 
 fn over() -> Error {
-    Error::new(Code::Canceled, "the tool has ended")
+    Error::new(Code::Canceled, "the tool has disconnected")
 }
 
 impl Job {

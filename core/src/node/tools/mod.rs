@@ -1,10 +1,10 @@
-//! Answers command-line tools, which ask through the port of the running program.
+//! Serves command-line tools, which connect through the node's port.
 //!
-//! The engine passes a TOOL on unread. A thread of its own answers each question, with the calls that applications have, so
-//! no tool can delay a protocol or a handler. `wire/tools.rs` has the way of questions and answers.
+//! The engine forwards TOOL frames unparsed. Each request runs on its own thread and uses the public API, so a tool
+//! cannot delay a protocol or a handler. `wire/tools.rs` defines the framing.
 //!
-//! This file starts and ends these threads, and decides who may ask what. `request` lists the questions, `job` sends the
-//! answers, `relay` asks another member, and the other files answer.
+//! This file manages those threads and authorizes requests. `request` lists the requests, `job` streams the responses,
+//! `relay` forwards to another member, and the other files are the handlers.
 
 mod answers;
 mod changes;
@@ -125,11 +125,11 @@ impl Shared {
             return Err(Error::new(Code::Canceled, "the node is stopping"));
         }
         if work.jobs.len() >= JOBS_MAX {
-            let text = format!("the node answers {JOBS_MAX} questions of tools already: end one, or try again");
+            let text = format!("the node is already serving {JOBS_MAX} tool requests: end one, or try again");
             return Err(Error::new(Code::Limit, text));
         }
         if work.jobs.contains_key(&job) {
-            return Err(Error::new(Code::Invalid, "a question with this number is being answered"));
+            return Err(Error::new(Code::Invalid, "a request with this ID is already in progress"));
         }
         let threads = std::mem::take(&mut work.threads).into_iter();
         let (ended, running): (Vec<_>, Vec<_>) = threads.partition(JoinHandle::is_finished);
@@ -161,7 +161,7 @@ impl Shared {
 
     fn answer_tool(self: &Arc<Self>, job: &mut Job, from: Destination, question: &str, data: &[u8]) -> Result<()> {
         let request: Request = serde_json::from_str(question).map_err(|e| {
-            let text = format!("version {} of bruit does not answer this: {e}", env!("CARGO_PKG_VERSION"));
+            let text = format!("version {} of bruit does not support this request: {e}", env!("CARGO_PKG_VERSION"));
             Error::new(Code::Unsupported, text)
         })?;
         self.may_ask(from, &request)?;
@@ -190,7 +190,7 @@ impl Shared {
         match allowed {
             Allowed::None => return refused("the program does not answer tools (tools = none)"),
             _ if !request.changes() => return Ok(()),
-            Allowed::Read => return refused("tools may look, and change nothing (tools = read)"),
+            Allowed::Read => return refused("tools have read-only access (tools = read)"),
             Allowed::All => {}
         }
         if from.addr.ip().to_canonical().is_loopback() {
@@ -202,7 +202,7 @@ impl Shared {
             keyring.keys.is_empty() || keyring.plaintext != Plaintext::Refused
         });
         if is_open.unwrap_or(true) {
-            return refused("members accept packets in clear, so only tools on the same machine may change something");
+            return refused("members accept plaintext, so only tools on the same machine may make changes");
         }
         // A member passes on what it could write itself.
         let is_member = || from.run.and_then(|run| self.peek(|live| live.engine.name_of(run))?).is_some();

@@ -1,6 +1,6 @@
-//! Asks another member for a tool, and passes its answer on unread.
+//! Forwards a tool's request to another member, and relays the response unparsed.
 //!
-//! The member answers this node as it would answer the tool. So a tool that reaches one program reaches all.
+//! A tool that reaches one member can therefore reach them all.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -67,11 +67,11 @@ impl Relayed {
 impl Shared {
     pub(super) fn relay(self: &Arc<Self>, job: &mut Job, member: &str, request: &Request, data: &[u8]) -> Result<()> {
         if matches!(request, Request::Relay { .. }) {
-            return Err(Error::new(Code::Invalid, "the other member cannot relay the question once more"));
+            return Err(Error::new(Code::Invalid, "a relayed request cannot be relayed again"));
         }
         let question = serde_json::to_string(request).expect("it was read from such a text");
         if question.len() + data.len() > ASK_MAX {
-            return Err(Error::new(Code::TooBig, "the question has more than 512 KiB"));
+            return Err(Error::new(Code::TooBig, "the request is larger than 512 KiB"));
         }
         let to = self.reach(member)?;
         let run = to.run.expect("it is listed with its run");
@@ -87,7 +87,7 @@ impl Shared {
         let passed = if self.send_part(to, &Tool::Ask { id, question: &question, data }) {
             self.pass_on(job, member, (to, id), &relayed)
         } else {
-            Err(Error::new(Code::Busy, "too much is on its way to other members; try again"))
+            Err(Error::new(Code::Busy, "the queues to other members are full; try again"))
         };
         self.tools.work.lock().relayed.remove(&id);
         // The end of a lock says that its command has exited, and only the tool knows that.
@@ -121,7 +121,10 @@ impl Shared {
             let (bytes, upto, has_begun, is_over) = {
                 let mut parts = relayed.parts.lock();
                 if parts.is_broken {
-                    return Err(Error::new(Code::Unreachable, format!("a part of the answer of {member} was lost")));
+                    return Err(Error::new(
+                        Code::Unreachable,
+                        format!("part of the response from {member} was lost; try again"),
+                    ));
                 }
                 (std::mem::take(&mut parts.bytes), parts.come, parts.has_begun, parts.is_over)
             };
@@ -138,7 +141,7 @@ impl Shared {
                 self.reach(member)?;
             }
             if !has_begun && begun.elapsed() >= FIRST {
-                let text = format!("{member} does not answer: it is stalled, or its version has no tools");
+                let text = format!("{member} does not answer: it is stalled, or its version does not support tools");
                 return Err(Error::new(Code::Unsupported, text));
             }
             job.rest(Some(if has_begun { SIGN } else { FIRST.saturating_sub(begun.elapsed()) }))?;

@@ -1,5 +1,5 @@
-//! The questions that tools ask, as JSON: `{"do":"members"}`. A later version may add questions and fields. A program answers
-//! a question that it does not know with `E_UNSUPPORTED`, and ignores fields that it does not know.
+//! The requests that tools send, as JSON: `{"do":"members"}`. Later versions may add requests and fields. A node
+//! answers an unknown request with `E_UNSUPPORTED`, and ignores unknown fields.
 
 use std::collections::BTreeMap;
 
