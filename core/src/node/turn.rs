@@ -102,12 +102,20 @@ impl Shared {
         who: Who,
         f: impl FnOnce(&mut Live, &mut Outbox, Now) -> T,
     ) -> Result<T> {
+        let (mut f, mut value) = (Some(f), None);
+        let turned = self.call_dyn(who, &mut |live, out, now| value = f.take().map(|f| f(live, out, now)));
+        turned.and(value).ok_or_else(|| self.why_not())
+    }
+
+    /// Not generic, because a turn is large and has well over a hundred callers.
+    #[inline(never)]
+    fn call_dyn(self: &Arc<Self>, who: Who, f: &mut dyn FnMut(&mut Live, &mut Outbox, Now)) -> Option<()> {
         let now = clock::now();
         let mut out = self.runtime.outbox(self.datagram_max);
         let none = &mut Replies::default();
         let turned = self.turn_as(who, &mut out, now, &[], none, |live, out| f(live, out, now));
         self.runtime.put_back(out);
-        turned.map(|(value, _)| value).ok_or_else(|| self.why_not())
+        turned.map(drop)
     }
 
     /// Returns the result of `f` and the engine's next deadline; `None` if there is no engine. `called` lists the
@@ -156,6 +164,18 @@ impl Shared {
         now: Now,
         f: impl FnOnce(&mut Live, &mut Outbox) -> T,
     ) -> Option<Concluded<T>> {
+        let (mut f, mut value) = (Some(f), None);
+        let after = self.conclude_dyn(who, out, now, &mut |live, out| value = f.take().map(|f| f(live, out)))?;
+        Some(Concluded { value: value?, after })
+    }
+
+    fn conclude_dyn(
+        self: &Arc<Self>,
+        who: Who,
+        out: &mut Outbox,
+        now: Now,
+        f: &mut dyn FnMut(&mut Live, &mut Outbox),
+    ) -> Option<After> {
         out.clear();
         self.peek(|live| {
             let before = if cfg!(debug_assertions) { live.engine.deadline(now.mono) } else { None };
@@ -165,7 +185,7 @@ impl Shared {
             if who == Who::Driver {
                 live.engine.report_gossip(self.gossip_watches.is_any());
             }
-            let value = f(live, out);
+            f(live, out);
             let mut wakes = Vec::new();
             self.gossip_watches.note(&mut out.gossip, &mut wakes);
             // Most calls of the application only send, and produce no news.
@@ -200,7 +220,7 @@ impl Shared {
                 live.armed = deadline;
             }
             let sockets = live.sockets.clone();
-            Concluded { value, after: After { sockets, deadline, poke, has_outgoing, tell, wakes, has_data, frames } }
+            After { sockets, deadline, poke, has_outgoing, tell, wakes, has_data, frames }
         })
     }
 
