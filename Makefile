@@ -37,31 +37,36 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test test-wheel test-released test-rust test-core test-c test-counts test-python test-compat test-docs test-faults test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test check figures test-valgrind test-wheel test-rust test-core test-c test-counts test-python test-compat test-docs test-faults test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
-	@echo 'make demo       five processes in C and Python find each other, lose one and get it back; under a minute'
-	@echo 'make test       every test: Rust, C, C++, Python, the documentation, the installed library, the demo'
-	@echo 'make quick      the most important tests of the engine and the runtime; make quick-python: those of Python'
-	@echo 'make lint       formatting and static checks; make fmt repairs what it can'
-	@echo 'make doc        the documentation of the Rust code, including private parts'
-	@echo 'make bench      benchmarks on this machine; about 15 minutes'
-	@echo 'make bench-peers bruit, similar libraries and servers do the same work; over two hours, or half an hour with ARGS=--quick; docs/design/comparison.md'
-	@echo 'make bench-servers bruit, Redis, etcd, ZooKeeper and NATS do the same work; 20 minutes, or four with ARGS=--quick; docs/design/servers.md'
-	@echo 'make counts     instructions of the hot paths, under valgrind; fails if one needs 10 % more than in docs/design/performance.md'
-	@echo 'make papers     simulated experiments of the papers, small; make papers-full: as large as in the papers'
-	@echo 'make soak       false deaths on a busy machine, MINUTES=$(MINUTES)'
-	@echo "make sim        simulated clusters: ARGS='nodes=100 loss=0.1 kill=3 trials=20', or files such as examples/sim/crash.scn"
-	@echo 'make swarm      random clusters with random faults, and the rules that must hold: SEEDS=$(SEEDS) FIRST=$(FIRST); docs/design/testing.md'
-	@echo 'make faults     real processes under crashes, restarts and partitions, checked for safety: MINUTES=$(MINUTES) SEED=$(SEED); docs/design/testing.md'
-	@echo "make fuzz       libFuzzer searches for bytes and calls that do harm: 90 minutes, or ARGS='--minutes 1 decoders'; docs/design/testing.md"
-	@echo 'make sanitizers the C tests with ASan and TSan in the library; make miri: the wire format under Miri'
-	@echo 'make install    library, headers, pkg-config and CMake files to DESTDIR=$(DESTDIR) PREFIX=$(PREFIX)'
-	@echo 'make cli        the command-line tool, build/release/bruit; make install-cli installs it with its manual and completions'
-	@echo 'make uninstall  removes the files of make install and make install-cli'
-	@echo 'make packages   Debian packages, a wheel, one static file and the sources, in build/packages; docs/operations/install.md'
-	@echo 'make site       docs/ and the references of all languages as a website, build/site/'
-	@echo 'make clean      removes build/, target/ and .venv'
+	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
+	@echo 'make test          the tests of Rust, C, C++, Python, the manual, the demo and the installed library'
+	@echo 'make check         the slow checks: valgrind, instruction counts, and the paper reproductions'
+	@echo 'make quick         the core tests that fail first; make quick-python does the same for Python'
+	@echo 'make lint          formatting and static checks; make fmt fixes what it can'
+	@echo 'make doc           rustdoc, including private items'
+	@echo 'make site          the manual and the API references as a website, in build/site'
+	@echo
+	@echo 'make swarm         random simulated clusters under faults: SEEDS=$(SEEDS) FIRST=$(FIRST); see docs/design/testing.md'
+	@echo 'make faults        real processes under crashes and partitions: MINUTES=$(MINUTES) SEED=$(SEED)'
+	@echo "make fuzz          libFuzzer on every target, for 90 minutes; or ARGS='--minutes 1 decoders'"
+	@echo 'make sanitizers    the C tests under ASan and TSan; make miri runs the wire format under Miri'
+	@echo 'make soak          counts false deaths on a busy machine: MINUTES=$(MINUTES)'
+	@echo "make sim           one simulation: ARGS='nodes=100 loss=0.1 kill=3 trials=20', or a file such as examples/sim/crash.scn"
+	@echo
+	@echo 'make bench         benchmarks, about 15 minutes; BRUIT_UPDATE=1 records the results'
+	@echo 'make bench-peers   the same workloads on similar libraries, over two hours; ARGS=--quick takes half an hour'
+	@echo 'make bench-servers the same workloads on Redis, etcd, ZooKeeper and NATS, 20 minutes; ARGS=--quick takes four'
+	@echo 'make figures       regenerates the published figures from bench/results'
+	@echo 'make counts        instruction counts of the hot paths; fails at 10 % above docs/design/performance.md'
+	@echo 'make papers        the experiments of the papers, scaled down; make papers-full runs them at full size'
+	@echo
+	@echo 'make install       the library, headers, pkg-config and CMake files, to DESTDIR=$(DESTDIR) PREFIX=$(PREFIX)'
+	@echo 'make cli           the CLI, as build/release/bruit; make install-cli adds its man page and completions'
+	@echo 'make uninstall     removes what make install and make install-cli installed'
+	@echo 'make packages      Debian packages, a wheel, a static CLI and a source archive, in build/packages'
+	@echo 'make clean         removes build/, target/ and .venv'
 
 # Before anything is built, this names missing tools and how to install them.
 tools:
@@ -118,7 +123,7 @@ demo: build/demo/node $(VENV)/wheel
 # Many tests wait most of the time, so several jobs run at once. Compilers and simulations have a low priority, because tests with real
 # nodes watch the clock.
 test: tools
-	@$(MAKE) --no-print-directory --jobs=3 --output-sync=recurse test-rust test-wheel test-released
+	@$(MAKE) --no-print-directory --jobs=3 --output-sync=recurse test-rust test-wheel
 	@echo; echo 'make test: all passed'
 
 test-wheel: tools
@@ -129,9 +134,15 @@ test-wheel: tools
 	@$(MAKE) --no-print-directory test-faults
 	@nice $(MAKE) --no-print-directory test-install
 
-test-released: tools
-	@nice $(MAKE) --no-print-directory papers
-	@nice $(MAKE) --no-print-directory test-counts
+check: tools
+	@$(MAKE) --no-print-directory test-valgrind
+	@$(MAKE) --no-print-directory papers
+	@$(MAKE) --no-print-directory test-counts
+	@echo; echo 'make check: all passed'
+
+test-valgrind: tools
+	$(SAY) 'the C tests under valgrind'
+	$(TEST_RUST) --test c -- --ignored valgrind
 
 # The tests that fail first after a wrong change in the engine or the runtime. They take less than a minute after the first build.
 quick: tools
@@ -213,8 +224,9 @@ lint: tools $(VENV)/tested-with $(VENV)/wheel
 	$(BIN)/ruff check demo bench fuzz packaging tests python examples
 	@$(MAKE) --no-print-directory lint-crates
 	cd python && ../$(BIN)/mypy src
-	$(BIN)/mypy --strict --cache-dir build/mypy bench/failover.py fuzz/guided.py tests/sanitizers.py tests/faults
+	$(BIN)/mypy --strict --cache-dir build/mypy bench/failover.py fuzz/guided.py tests/docs.py tests/sanitizers.py tests/faults
 	cd bench/side_by_side && ../../$(BIN)/mypy --strict . ../peers/python/work.py
+	cd bench/figures && MYPYPATH=../side_by_side ../../$(BIN)/mypy --strict .
 	cd bench/servers && MYPYPATH=../side_by_side ../../$(BIN)/mypy --strict .
 
 # Licences, sources and unwanted crates: deny.toml. The database of known vulnerabilities is at GitHub, and is used if it was fetched.
@@ -250,22 +262,21 @@ build/bench/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES)
 	@$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --target build/bench/python build/bench/wheels/*.whl
 	@touch $@
 
+FIGURES = PYTHONPATH=bench/side_by_side $(PYTHON) bench/figures
+
+figures:
+	@$(FIGURES) write
+
 bench: tools build/bench/callbacks build/bench/collections build/bench/wheel
 	$(SAY) 'building the benchmarks'
 	@$(CARGO) bench --package bruit-core --no-run
-	$(CARGO) bench --quiet --package bruit-core --bench turn
-	$(CARGO) bench --quiet --package bruit-core --bench cluster
-	$(CARGO) bench --quiet --package bruit-core --bench messages
-	$(CARGO) bench --quiet --package bruit-core --bench state
-	build/bench/callbacks
-	build/bench/collections
-	PYTHONPATH=build/bench/python $(BIN)/python bench/callbacks.py
-	PYTHONPATH=build/bench/python $(BIN)/python bench/failover.py
+	@$(FIGURES) $(if $(filter 1,$(BRUIT_UPDATE)),record,run) $(ARGS)
 
 # Each library is built or installed below build/peers, and used as its users would use it. The output names those that could not
 # be built. matplotlib draws the pictures. The servers follow, unless ARGS choose particular works or peers.
 bench-peers: $(VENV)/tested-with
 	$(BIN)/python bench/side_by_side $(ARGS)
+	@$(FIGURES) write
 	$(if $(filter-out --quick,$(ARGS)),,@$(MAKE) --no-print-directory bench-servers)
 
 # The servers run on 127.0.0.1, from packages that are unpacked below build/servers. side_by_side has the code for results.
@@ -283,7 +294,7 @@ papers-full: tools
 	$(SAY) 'the experiments of the papers'
 	$(PAPERS) -- full
 
-# Built with the simulator, like the papers, so that one build serves both. BRUIT_UPDATE=1 accepts new counts.
+# BRUIT_UPDATE=1 accepts new counts.
 COUNTS = $(CARGO) bench --quiet --package bruit-core --bench counts
 
 counts: tools

@@ -21,7 +21,9 @@ source:
 	$(SAY) 'building the source archive'
 	@mkdir -p $(PACKAGES)
 	@test -e .git || { echo 'make source needs a git clone, and this directory is not one'; exit 1; }
-	@git archive -9 --prefix=bruit-$(VERSION)/ --output=$(PACKAGES)/bruit-$(VERSION).tar.gz HEAD
+	@# The repository has no Cargo.lock. The archive does, so that a release can be rebuilt exactly.
+	@test -e Cargo.lock || $(CARGO) generate-lockfile --quiet
+	@git archive -9 --prefix=bruit-$(VERSION)/ --add-file=Cargo.lock --output=$(PACKAGES)/bruit-$(VERSION).tar.gz HEAD
 	@git diff --quiet HEAD || echo 'note: the archive omits uncommitted changes'
 
 # These two name missing tools before anything is built.

@@ -265,11 +265,13 @@ fn the_cxx_wrapper_has_every_function() {
 }
 
 #[test]
+#[ignore = "slow: `make check` runs it"]
 fn valgrind_finds_nothing_in_one_half() {
     under_valgrind(0);
 }
 
 #[test]
+#[ignore = "slow: `make check` runs it"]
 fn valgrind_finds_nothing_in_the_other_half() {
     under_valgrind(1);
 }
