@@ -76,7 +76,7 @@ def steps(text: str) -> list[Step]:
         if unknown := [name for name in step if name not in FAULTS]:
             raise argparse.ArgumentTypeError(f"there is no fault {unknown[0]!r}; --help lists them")
         if len(step) > 2 or len(step) == 2 and (not FAULTS[step[0]].lasts or FAULTS[step[1]].needs_responsive_voters):
-            raise argparse.ArgumentTypeError(f"{'+'.join(step)} is not a valid pair; docs/design/testing.md says which faults combine")
+            raise argparse.ArgumentTypeError(f"{'+'.join(step)} is not a valid pair: see docs/design/testing.md")
     return parsed
 
 

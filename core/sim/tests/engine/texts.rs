@@ -446,7 +446,7 @@ fn busy() -> Duration {
     Duration::from_nanos(times.split_whitespace().next().unwrap().parse().unwrap())
 }
 
-/// `cargo test --release -p bruit-core --test engine texts:: -- --ignored --nocapture`
+/// `cargo test --release -p bruit-sim --test engine texts:: -- --ignored --nocapture`
 #[test]
 #[ignore = "it measures"]
 fn speed() {

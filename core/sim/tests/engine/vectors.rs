@@ -1,6 +1,6 @@
 //! The bytes of every frame, as other versions of bruit read them. They never change after the first release.
 //!
-//! `BRUIT_UPDATE=1 cargo test -p bruit-core --test engine vectors::` rewrites them. Before the release this changes the version
+//! `BRUIT_UPDATE=1 cargo test -p bruit-sim --test engine vectors::` rewrites them. Before the release this changes the version
 //! of the protocol, and afterwards it must not happen.
 
 use crate::samples::{KINDS, Stock, encoded, kind};
@@ -9,7 +9,7 @@ use bruit_proto::wire::frame::Frames;
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/vectors/frames.txt");
 
 const HEAD: &str =
-    "# Frames and their bytes: name, what it says, hex. Checked and written by core/tests/engine/vectors.rs.\n";
+    "# Frames and their bytes: name, what it says, hex. Checked and written by core/sim/tests/engine/vectors.rs.\n";
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
