@@ -1,6 +1,6 @@
 //! Instructions of the hot paths, counted by callgrind: the same figures on a busy machine as on a quiet one.
 //!
-//!     cargo bench --package bruit-core --features sim --bench counts
+//!     cargo bench --package bruit-core --bench counts
 //!
 //! This program runs itself under valgrind once for each path, so that none depends on the others; what happens in
 //! [`counted`] is counted. A path that takes a tenth more than docs/design/performance.md has is a failure; `BRUIT_UPDATE=1` puts this

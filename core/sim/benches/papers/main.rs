@@ -1,6 +1,6 @@
 //! The papers' experiments in the simulated world: each paper's own algorithm first, then ours on the same seeds.
 //!
-//!     cargo bench --package bruit-core --features sim --bench papers -- [full] [experiment…]
+//!     cargo bench --package bruit-sim --bench papers -- [full] [experiment…]
 //!
 //! All of it is virtual time and fixed seeds: the figures are the same on every machine, but for those of `speed`.
 //! `BRUIT_UPDATE=1` accepts this run's figures as those that the next one must not fall behind.

@@ -1,7 +1,7 @@
 //! The levers of failure detection, swept: how soon the dead are found, how often the living are called dead, what it
 //! costs. One line of CSV a configuration; `bench/tuning.py` draws it, docs/operations/tuning.md says what was chosen.
 //!
-//!     cargo bench --package bruit-core --features sim --bench papers -- sweep PROFILE [lines | front POINTS | OPTION=VALUE,… …] > FILE
+//!     cargo bench --package bruit-sim --bench papers -- sweep PROFILE [lines | front POINTS | OPTION=VALUE,… …] > FILE
 //!
 //! `lines` varies one lever at a time from the profile's defaults, `front` draws all of them by lot. Fifty members that all
 //! know each other; times are in periods where a profile's period is not 1 s. Virtual time and fixed seeds.
