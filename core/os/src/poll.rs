@@ -1,9 +1,7 @@
-//! Waits until sockets are ready. Each wait is one system call, however many sockets there are. Events are
-//! level-triggered, so nothing has to be armed again after an event.
+//! Level-triggered readiness polling, with one system call per wait and no re-arming.
 //!
-//! Only Linux uses epoll directly. The crate `polling`, which other systems use, makes five system calls for each wait:
-//! it sets a timerfd, arms it, reads its notifier and arms that again. epoll needs one, and an idle node does little
-//! else than wait.
+//! Linux uses epoll directly. The `polling` crate, used elsewhere, takes five system calls per wait to manage its
+//! timerfd and notifier, and an idle node does little but wait.
 
 use std::io;
 use std::ops::Deref;

@@ -1,12 +1,10 @@
-//! A place where a thread sleeps until another thread wakes it, its time is over, or a signal handler has run on it.
+//! A futex-based event count: a thread sleeps until it is woken, times out, or runs a signal handler.
 //!
-//! It is an event count on a futex. A thread reads the count, checks its condition, and sleeps only if the count is
-//! still the same. So no wake-up is lost between the check and the sleep, and no lock is needed. It has two properties
-//! that a condition variable does not have:
+//! The thread reads the count, checks its condition, and sleeps only if the count is unchanged, so no wakeup is lost
+//! and no lock is needed. Unlike with a condition variable:
 //!
-//! - [`Bell::ring`] changes one word and makes at most one system call, so a signal handler may call it.
-//! - A signal handler that runs on the sleeping thread ends the sleep. So a program that waits for events notices the
-//!   flag that its handler has set.
+//! - [`Bell::ring`] is async-signal-safe: it changes one word and makes at most one system call.
+//! - A signal handler that runs on the sleeping thread ends the sleep, so the application notices the flag that it set.
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};

@@ -18,6 +18,7 @@ impl Error {
         Error { code, text: text.into(), errno: 0 }
     }
 
+    /// Wraps an I/O error as `E_IO`, prefixing its message with `what`.
     #[cfg(feature = "std")]
     pub fn io(what: impl fmt::Display, cause: &std::io::Error) -> Error {
         Error { code: Code::Io, text: alloc::format!("{what}: {cause}"), errno: cause.raw_os_error().unwrap_or(0) }
@@ -113,6 +114,7 @@ macro_rules! codes {
                 Code::ALL.iter().copied().find(|&code| code as i64 == number)
             }
 
+            /// Returns a one-line description of the code.
             pub const fn describe(self) -> &'static str {
                 match self { $(Code::$variant => $text,)* }
             }

@@ -47,6 +47,7 @@ impl NodeName {
         &self.0
     }
 
+    /// Returns whether [`NodeName::new`] accepts `name`.
     #[doc(hidden)]
     pub fn is_valid(name: &str) -> bool {
         // Most names are ASCII, and every record has one, so the bytes are checked before the characters. The loop
@@ -167,6 +168,7 @@ impl Version {
 pub struct RunId(NonZeroU64);
 
 impl RunId {
+    /// Returns `None` for 0, which is not a valid run ID.
     pub fn new(id: u64) -> Option<RunId> {
         NonZeroU64::new(id).map(RunId)
     }

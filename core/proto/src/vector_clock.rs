@@ -83,6 +83,7 @@ impl VectorClock {
         }
     }
 
+    /// Compares two clocks by the happened-before relation.
     pub fn compare(&self, other: &VectorClock) -> Causality {
         match (other.covers(self), self.covers(other)) {
             (true, true) => Causality::Equal,

@@ -131,14 +131,17 @@ pub struct View {
 }
 
 impl View {
+    /// Returns this node's own record.
     pub fn local(&self) -> &Arc<Member> {
         &self.members[self.local]
     }
 
+    /// Returns a member's index in `members`.
     pub fn position(&self, name: &str) -> Option<usize> {
         self.members.binary_search_by(|m| (*m.name).cmp(name)).ok()
     }
 
+    /// Looks up a member by name, in any state.
     pub fn find(&self, name: &str) -> Option<&Arc<Member>> {
         self.position(name).map(|i| &self.members[i])
     }
@@ -196,6 +199,7 @@ macro_rules! event_kinds {
         impl EventKind {
             pub const ALL: &'static [EventKind] = &[$(EventKind::$variant),*];
 
+            /// Returns this kind as a subscription mask.
             pub const fn bit(self) -> u32 {
                 self as u32
             }

@@ -46,6 +46,7 @@ impl Reply {
         self.answer.epoch
     }
 
+    /// Returns the ID of that member's run.
     pub fn run(&self) -> RunId {
         self.answer.run
     }
@@ -60,6 +61,7 @@ impl Reply {
         self.answer.said.as_ref().map_or(&[], Body::data)
     }
 
+    /// Returns the error code, or `None` for a successful answer.
     pub fn code(&self) -> Option<Code> {
         self.answer.said.as_ref().err().map(|e| e.code)
     }

@@ -73,6 +73,7 @@ impl Message {
         self.0.delivery.body.data()
     }
 
+    /// Returns the topic and data as one shared buffer.
     pub fn body(&self) -> &Body {
         &self.0.delivery.body
     }
@@ -87,10 +88,12 @@ impl Message {
         self.0.delivery.epoch
     }
 
+    /// Returns the ID of the sender's run.
     pub fn run(&self) -> RunId {
         self.0.delivery.run
     }
 
+    /// Returns how the message was sent.
     pub fn manner(&self) -> Manner {
         self.0.delivery.manner
     }

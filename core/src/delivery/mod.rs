@@ -1,4 +1,4 @@
-//! The application's side of a node: messages, streams, callbacks, and the queues in between.
+//! The application-facing side of a node: messages, streams, callbacks, and the queues that feed them.
 //!
 //! | file | |
 //! |---|---|

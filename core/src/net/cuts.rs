@@ -1,8 +1,7 @@
-//! Nodes of this process from which a node receives nothing, as if the network between them were broken. For tests of
-//! applications: see [`testing`](crate::runtime::testing).
+//! Simulated partitions between nodes of this process, for [`testing`](crate::runtime::testing).
 //!
-//! The receiver drops the packets unread. A link on which it has dropped a record must end, because its other records
-//! would otherwise arrive with a gap.
+//! The receiver drops packets unread. A link that has dropped a record must close, or its later records would arrive
+//! with a gap.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};

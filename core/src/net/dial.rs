@@ -1,8 +1,7 @@
-//! Connections that another thread makes or accepts, and a link then uses.
+//! Connections that another thread opens or accepts on behalf of a link.
 //!
-//! A link needs a connected stream socket and nothing else: a TCP connection through a proxy, a Unix socket, vsock, or one
-//! end of a socket pair whose other end a thread connects with something that is no socket. Sealing, lanes and flow
-//! control are the same on all of them.
+//! A link needs only a connected stream socket: TCP through a proxy, a Unix socket, vsock, or one end of a socket pair
+//! that a thread bridges to something else. Encryption, lanes and flow control are the same on all of them.
 //!
 //! ```text
 //! a packet needs a link to `to` ──▶ Driven::dial(attempt) ──▶ Directly:  the driver connects by TCP
@@ -11,7 +10,7 @@
 //! a thread has accepted ──────────▶ Command::Accepted { socket, from }
 //! ```
 //!
-//! `Shared::dial` (`runtime/node/dial.rs`) decides who connects, and a new transport begins there. Its thread answers each
+//! `Shared::dial` (`node/dial.rs`) decides who connects, and a new transport begins there. Its thread answers each
 //! attempt once, by `Shared::dialed`, and passes on what it has accepted by `Shared::accepted`. The driver drops a
 //! connection that comes too late. A thread that waits for long asks [`Attempt::is_over`] now and then.
 //!

@@ -1,7 +1,7 @@
-//! What the threads of a runtime need of a node.
+//! The interface through which a runtime's threads use a node.
 //!
-//! It is a trait, so that they do not depend on the parts of a node. Only one type implements it, and all of `io` is
-//! generic over that type, so no packet costs a dynamic call.
+//! The trait keeps them independent of the node's internals. It has one implementation, and all of `net` is generic
+//! over it, so there is no dynamic dispatch per packet.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,14 +1,14 @@
-//! The event loop: it handles the sockets and timers of all nodes of a runtime with one poller. It runs on the thread
-//! "bruit-io", or on another thread that is waiting: see [`handoff`](super::handoff).
+//! The event loop, which serves the sockets and timers of all of a runtime's nodes with one poller. It runs on the
+//! "bruit-io" thread, or on a waiting thread (see [`handoff`](super::handoff)).
 //!
-//! Each round waits for events, handles commands, reads the sockets (within a budget), and then fires the timers that
-//! are due. Reading comes before timers. Otherwise a timer could fire while the answer that it waits for is still
-//! unread, and a peer would be blamed for our own delay. A timer that is late nevertheless is reported to its engine as
-//! a stall of this node. The cost of a round depends on how many nodes have something to do, not on how many there are.
+//! Each round polls, handles commands, reads the sockets within a budget, and then fires due timers. Reading comes
+//! first so that a timer cannot expire while its response sits unread, which would blame a peer for a local delay. A
+//! timer that is still late is reported to its engine as a stall. A round's cost depends on the number of active nodes,
+//! not the total.
 //!
-//! This file has the rounds, commands and timers. `datagrams` and `links` handle the two kinds of sockets, `relays` the
-//! packets that other members pass on, and `carried` those that the application carries. `asleep` lets other threads write to
-//! links between two rounds. `exits` waits for the processes of lock holders.
+//! This file has the rounds, commands and timers. `datagrams` and `links` handle the two kinds of sockets, `relays`
+//! relayed packets, and `carried` custom transports. `asleep` lets other threads write to links between rounds, and
+//! `exits` watches the processes of lock holders.
 
 mod asleep;
 mod carried;

@@ -1,8 +1,8 @@
-//! Packets for links, which wait for the driver.
+//! The queue of link packets between the engines and the driver.
 //!
-//! Each turn of an engine adds its packets while the engine's lock is held, so they stay in the engine's order. The
-//! driver takes them all at once. Many small messages to one destination become one packet, which is sealed once.
-//! Buffers are used again: the driver returns them here after writing, and the outboxes take them from here.
+//! Each turn appends its packets under the engine's lock, which preserves their order, and the driver drains them all
+//! at once. Small messages to one destination are coalesced into one packet and sealed once. The driver returns written
+//! buffers here for the outboxes to reuse.
 
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::{Destination, Packet, TOGETHER_MAX};

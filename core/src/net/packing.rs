@@ -1,12 +1,10 @@
-//! Compression of packets, with the option `compress_min`.
+//! Packet compression (option `compress_min`).
 //!
-//! If the frames of a packet have at least that many bytes, they are replaced by one frame PACKED, if it is shorter. Only
-//! members that have the option as well get such packets: their records have the flag `UNPACKS`. All others get what they
-//! always got, also when they pass on the same broadcast.
+//! If a packet's frames total at least that many bytes, one PACKED frame replaces them, provided that it is shorter.
+//! Only members that also set the option, and so advertise the `UNPACKS` flag, get such packets.
 //!
-//! Packets are packed and unpacked without the engine's lock, and the engine knows nothing of it. So each limit counts
-//! bytes as they are without compression. An unpacked packet may not be larger than one that never was packed, and that is
-//! checked before there is memory for it.
+//! Compression happens outside the engine and its lock, so every limit counts uncompressed bytes. A packet may not
+//! decompress to more than the normal packet limit, which is checked before allocating.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! What a node with the option `identity` does between its sockets and its engine: it checks the signatures in records,
-//! and learns the keys of other runs. Both take some 50 us for each run, and happen without the engine's lock.
+//! With the `identity` option, verifies the signatures in member records and learns other runs' keys. Both take about
+//! 50 us per run, so they happen outside the engine's lock.
 
 use std::sync::atomic::{AtomicBool, Ordering::*};
 

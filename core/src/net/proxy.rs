@@ -1,5 +1,4 @@
-//! What a node and a proxy say to each other before the bytes of a link go through: SOCKS5 (RFC 1928, RFC 1929), or the
-//! method CONNECT of HTTP (RFC 9110 §9.3.6). Names are resolved at the proxy.
+//! Proxy handshakes: SOCKS5 (RFC 1928, RFC 1929) and HTTP CONNECT (RFC 9110 §9.3.6). The proxy resolves host names.
 //!
 //! ```text
 //! SOCKS5   ways to log in ─▶ ◀─ the chosen one [ login ─▶ ◀─ accepted ] CONNECT address ─▶ ◀─ done

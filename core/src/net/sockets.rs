@@ -1,5 +1,5 @@
-//! The sockets of one node, and what is needed to seal packets. The driver reads from them. Every thread that has
-//! called the engine sends through them.
+//! One node's sockets and sealing state. The driver reads from them; any thread that has called the engine sends
+//! through them.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

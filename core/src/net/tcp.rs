@@ -1,15 +1,14 @@
-//! Links. They stay open and carry records in both directions, so messages need no connection of their own.
-//! [`LinkEnd`] knows who is at the other end, and has the packets that wait.
+//! Links: persistent connections that carry records in both directions. [`LinkEnd`] tracks the peer and the queued
+//! packets.
 //!
-//! A link runs over any connected stream socket. Usually that is a TCP connection, which the driver makes or accepts. Other
-//! threads may also make connections (`runtime/io/dial.rs`).
+//! A link runs over any connected stream socket, usually a TCP connection that the driver opens or accepts. Other
+//! threads can supply connections too (`net/dial.rs`).
 //!
-//! The engine finds out whether a link still works (`protocol::dead_link`), because it knows which members answer.
-//! TCP's acknowledgements are not enough: a proxy acknowledges data that nobody reads. With `TCP_USER_TIMEOUT` a paused
-//! peer with a full window would lose its link. The driver itself only closes links on which no valid record has ever
-//! arrived.
+//! The engine detects dead links, because it knows which members respond. TCP's acknowledgements are not enough: a
+//! proxy acknowledges data that is never read, and `TCP_USER_TIMEOUT` would disconnect a paused peer with a full
+//! window. The driver itself closes only links that have never delivered a valid record.
 //!
-//! Only the driver uses the links, so they need no lock.
+//! Only the driver uses links, so they need no lock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};

@@ -54,9 +54,9 @@ impl Shared {
         Awaited::Items(&raw const *self as usize)
     }
 
-    /// Called after the inbox has received something: a reader that drives the sockets during its wait has to check the
-    /// inbox. No item is missed: the inbox's lock orders the new item before this look at the number of readers, and
-    /// orders a reader's entry in that number before its look into the inbox. So one of the two sides sees the other.
+    /// Wakes a reader that is driving the sockets, so that it checks the inbox. No wakeup is lost: the inbox's lock
+    /// orders the push before this read of the reader count, and a reader's increment before its check of the inbox, so
+    /// at least one side sees the other.
     fn call_readers(&self, wake: impl FnOnce()) {
         if self.readers.load(SeqCst) > 0 { self.call_waiter(self.items(), wake) } else { wake() }
     }
@@ -70,7 +70,7 @@ impl Shared {
         }
     }
 
-    /// Ends a wait. A signal handler may call it, because it takes no lock and allocates nothing.
+    /// Interrupts a wait. Async-signal-safe: it neither locks nor allocates.
     pub(super) fn wake_reader(&self) {
         self.inbox.wakeup();
         if self.readers.load(SeqCst) > 0 {
@@ -302,7 +302,7 @@ impl Shared {
         }
     }
 
-    /// Tells the engine what the application has consumed, as soon as that is worth a call. Members may send more then.
+    /// Reports consumed bytes to the engine once enough have accumulated, which returns credit to the senders.
     pub(super) fn report_consumed(self: &Arc<Self>) {
         if let Some(read) = self.freed.take() {
             let _ = self.call(|live, out, now| live.engine.consumed(now, &read, out));
@@ -442,7 +442,7 @@ impl Shared {
 
     pub(super) fn log_event(self: &Arc<Self>, event: &Event) {
         let level = match event.kind {
-            // The node is not a member, and more time does not change that.
+            // The node is no longer a member, and will not recover by itself.
             EventKind::Conflict => level::ERROR,
             EventKind::Warning if event.status == Code::Refused as i32 => level::ERROR,
             EventKind::Warning => level::WARNING,

@@ -60,6 +60,7 @@ pub struct GossipWatch {
 }
 
 impl GossipWatch {
+    /// Returns the next event without blocking, or `None` if there is none.
     pub fn try_next(&self) -> Option<GossipEvent> {
         self.observed.observer.next()
     }

@@ -163,7 +163,7 @@ impl Shared {
         (ring.changed, ring.is_private) = (clock::wall().0.max(old.changed + 1), false);
         let mut data = ring.changed.to_le_bytes().to_vec();
         ring.keys.iter().for_each(|key| data.extend_from_slice(key));
-        // The query leaves under the old keys, which all members have.
+        // The query is encrypted with the old keys, which all members have.
         let mut report = self.ask_for_keys(&sockets, &data, wait)?;
         self.adopt_keys(&sockets, ring);
         report.members[0] = self.own_keys(&sockets).members.remove(0);
@@ -261,7 +261,7 @@ impl Shared {
     }
 }
 
-/// The ring with that change.
+/// Returns the keyring with `change` applied.
 fn changed(ring: &Keyring, change: Change, key: [u8; 32], is_for_all: bool) -> Result<Keyring> {
     let mut ring = ring.clone();
     let place = ring.keys.iter().position(|&other| other == key);

@@ -18,10 +18,10 @@ use bruit_proto::message::{ALL_TOPICS, Body, Manner, ToAll};
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Duration, Now};
 
-/// A message of at least this size is copied only after its size has been checked.
+/// Messages of this size or more have their size checked before they are copied.
 const LARGE: usize = 64 << 10;
 
-/// Who gets the answer to a request.
+/// The recipient of a request's reply.
 pub(super) enum Asker {
     Thread(spawn::Id, Sender<Result<Body>>),
     Handler(AnswerFn),
@@ -259,7 +259,7 @@ impl Shared {
         }
     }
 
-    /// Tries again as soon as the queue to that member has space; `to` is this node itself for broadcasts.
+    /// Retries whenever the queue to `to` has space. For broadcasts, `to` is this node.
     pub(super) fn send_patiently<T>(
         self: &Arc<Self>,
         who: Who,
@@ -282,8 +282,7 @@ impl Shared {
                 }
                 sent
             });
-            // After a wait, the error says that the node was stopped in the meantime, and not that the node cannot be
-            // used.
+            // After a wait, report that the node was stopped during the call, not that it is unusable.
             let sent = called.map_err(|error| if deadline.is_some() { self.interrupted() } else { error })?;
             let Some(told) = line else { return sent };
             match receive(&told, *deadline.get_or_insert_with(|| wait.deadline())) {
@@ -358,7 +357,7 @@ impl Shared {
         self.ask_engine(Who::Sender, asker, |live, out, now| live.engine.request(now, to, body, timeout, out))
     }
 
-    /// `send` returns the number of a request, whose answer `asker` gets.
+    /// Runs `send`, which returns a request ID, and routes the reply to `asker`.
     pub(super) fn ask_engine(
         self: &Arc<Self>,
         who: Who,

@@ -123,6 +123,7 @@ pub struct MetaWatch {
 }
 
 impl MetaWatch {
+    /// Returns the next change without blocking, or `None` if there is none.
     pub fn try_next(&self) -> Option<MetaChange> {
         loop {
             let next = self.differences.lock().next();

@@ -39,7 +39,7 @@ use bruit_proto::time::Duration;
 use bruit_proto::wire::envelope::{Envelope, Keyring, Limits, PAIR_MORE, run_key};
 use bruit_proto::wire::identity::Verifier;
 
-/// With port 0: how many ports are tried until one is free for both UDP and TCP.
+/// With port 0, how many ports to try for one that is free for both UDP and TCP.
 const PORTS_TRIED: usize = 64;
 
 /// How long resolving `bind` and `advertise` may take, if they are host names.

@@ -101,6 +101,7 @@ impl Queue {
 }
 
 impl EventQueue {
+    /// Returns the next event without blocking, or `None` if the queue is empty.
     pub fn try_next(&self) -> Option<Event> {
         if self.0.born.elsewhere() {
             return None;
@@ -117,6 +118,7 @@ impl EventQueue {
 }
 
 impl MessageQueue {
+    /// Returns the next message without blocking, or `None` if the queue is empty.
     pub fn try_next(&self) -> Option<Message> {
         if self.0.born.elsewhere() {
             return None;
@@ -146,6 +148,7 @@ impl MessageQueue {
 }
 
 impl MixedQueue {
+    /// Returns the next item without blocking, or `None` if the queue is empty.
     pub fn try_next(&self) -> Option<Heard> {
         if self.0.born.elsewhere() {
             return None;

@@ -45,6 +45,7 @@ impl Filter {
         Filter { states: states.iter().fold(0, |all, &state| all | bit(state)), ..self }
     }
 
+    /// Returns whether the member has all the tags and one of the states.
     pub fn matches(&self, member: &Member) -> bool {
         self.states & bit(member.state) != 0 && self.matches_tags(member)
     }

@@ -1,8 +1,8 @@
-//! While the thread "bruit-io" waits for events, other threads write their packets to links themselves.
+//! Lets other threads write directly to links while "bruit-io" is blocked in its poll.
 //!
-//! Waking a thread often takes longer than a packet's way to its receiver. So "bruit-io" leaves the driver in [`Asleep`]
-//! for the time of its wait. Another thread may use it there for one thing: to write to links that are open. Everything else
-//! needs the node's locks, which that thread may hold.
+//! Waking a thread often takes longer than delivering the packet, so "bruit-io" parks the driver in [`Asleep`] while it
+//! waits. Another thread may use it there only to write to open links: anything else needs node locks that the thread
+//! may already hold.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

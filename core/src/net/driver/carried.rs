@@ -1,7 +1,7 @@
-//! Packets that the application carries: see [`Carrier`](crate::net::carrier::Carrier).
+//! Links over a custom packet transport (see [`Carrier`](crate::net::carrier::Carrier)).
 //!
-//! A link over them needs no connection. Each record is a packet of its own, so a lost one leaves no half record behind.
-//! Both ends list the link under the other's address, and either may forget it at any time.
+//! They are connectionless. Each record is one packet, so a loss never leaves a partial record. Both ends key the link
+//! by the peer's address, and either can forget it at any time.
 
 use std::net::SocketAddr;
 

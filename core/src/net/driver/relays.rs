@@ -1,5 +1,4 @@
-//! Packets that other members pass on: see `engine/relay.rs`. Here they are sealed for their receivers, wrapped up for the
-//! relay, and opened.
+//! Seals, wraps and opens packets that travel through a relay member.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;

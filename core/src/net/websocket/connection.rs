@@ -1,4 +1,4 @@
-//! One connection: its opening, then the way of the bytes between the network and a link of the node.
+//! One WebSocket connection: its handshake, then the bridge between the network and a link.
 //!
 //! ```text
 //!            ┌─ Opening ── TLS, HTTP ──▶ Open ── either side has closed ──▶ Parting ── the other side, too ──▶ over

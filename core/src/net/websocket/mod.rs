@@ -1,8 +1,7 @@
-//! Links through HTTP: WebSockets (RFC 6455), with or without TLS, for networks that let out nothing else.
+//! The WebSocket transport (RFC 6455), with or without TLS, for networks that allow only HTTP.
 //!
-//! One thread, "bruit-ws", works for all WebSockets of a node. It starts with the first one. The node itself sees
-//! ordinary links: for each WebSocket it has one end of a pair of sockets. So strangers, certificates and HTTP never
-//! delay the thread that runs the engine.
+//! One thread, "bruit-ws", started on demand, serves all of a node's WebSockets. The node sees each as an ordinary link
+//! over a socket pair, so untrusted clients, TLS and HTTP never delay the engine's thread.
 //!
 //! | file | |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! A socket that a poller watches. It leaves the poller before it is closed.
+//! A socket that deregisters from its poller before it closes.
 
 use std::io;
 use std::ops::Deref;
