@@ -105,8 +105,8 @@ def add_reference() -> list[dict[str, object]]:
 
 def entries(pages: Collection[str]) -> list[dict[str, str]]:
     """Navigation entries for pages, named by their titles."""
-    titles = [re.search(r"^# (.+)$", (PAGES / page).read_text(encoding="utf-8"), re.MULTILINE) for page in pages]
-    return [{title[1].replace("`", ""): page} for title, page in zip(titles, pages)]
+    titles = [(PAGES / page).read_text(encoding="utf-8").partition("\n")[0].removeprefix("# ") for page in pages]
+    return [{title: page} for title, page in zip(titles, pages)]
 
 
 def table_of_contents() -> Iterator[dict[str, object]]:

@@ -72,11 +72,13 @@ def c_text(comment: str) -> str:
     text = "\n".join(line.rstrip() for line in lines).strip()
     text = re.sub(r"^\\param (\w+(?:, \w+)*)[ \n]+", r"- `\1`: ", text, flags=re.MULTILINE)
     text = re.sub(r"^\\return ", "- **Returns** ", text, flags=re.MULTILINE)
-    # A list needs a blank line before it.
-    parts = re.split(r"\n*(\n- )", text, maxsplit=1)
-    # The continuation lines of the list are indented, and must not become code.
-    parts[1:] = ["\n", *(re.sub(r"\n {2,}", "\n  ", part) for part in parts[1:])]
-    return escaped("".join(parts)) + "\n"
+    return escaped(re.sub(r"\n*^(- .*(?:\n(?:- | +).*)*)", c_list, text, flags=re.MULTILINE)) + "\n"
+
+
+def c_list(found: re.Match[str]) -> str:
+    """A list as the generator needs it: after a blank line, with one line per item, and nested by four spaces."""
+    items = re.sub(r"\n +(?![ ]|- )", " ", found[1])
+    return "\n\n" + re.sub(r"^ +- ", "    - ", items, flags=re.MULTILINE)
 
 
 def linked(text: str, where: dict[str, str]) -> str:
@@ -89,7 +91,7 @@ def linked(text: str, where: dict[str, str]) -> str:
     lines, in_code = [], False
     for line in text.split("\n"):
         in_code ^= line.startswith("```")
-        if not in_code and not line.startswith(("    ", "```")):
+        if not in_code and not re.match(r"```|    (?!- )", line):
             line = re.sub(r"(?<![`\w/])(?:bruit_\w+(?:\(\))?|BRUIT_\w+\*?)(?![`\w])", link, line)
         lines.append(line)
     return "\n".join(lines)
@@ -126,7 +128,7 @@ def cpp_comment(comment: str) -> str:
 
 def escaped(text: str) -> str:
     """Escapes `<` outside code."""
-    return re.sub(r"(^ {4}.*|`[^`]*`)|<", lambda found: found[1] or "&lt;", text, flags=re.MULTILINE)
+    return re.sub(r"(^ {4}(?!- ).*|`[^`]*`)|<", lambda found: found[1] or "&lt;", text, flags=re.MULTILINE)
 
 
 def without_bodies(code: str) -> str:

@@ -37,12 +37,12 @@ def pages() -> dict[str, str]:
             place = name if module in ("", "_native", "builtins") else module
             texts[page_of(place)].append(entry(f"bruit.{name}", thing))
     for name in MODULES:
-        module = importlib.import_module(f"bruit.{name}")
-        things = [(one, getattr(module, one)) for one in getattr(module, "__all__", [])]
+        submodule = importlib.import_module(f"bruit.{name}")
+        things = [(one, getattr(submodule, one)) for one in getattr(submodule, "__all__", [])]
         described = [
             entry(f"bruit.{name}.{one}", thing) for one, thing in things if inspect.isclass(thing) or inspect.isroutine(thing)
         ]
-        texts[f"bruit.{name}"] = [f"# bruit.{name}\n", markdown(module.__doc__), *described]
+        texts[f"bruit.{name}"] = [f"# bruit.{name}\n", markdown(submodule.__doc__), *described]
     listed = "".join(f"- [{title}]({slug(title)}.md)\n" for title in texts)
     index = f"# Python\n\n{markdown(bruit.__doc__)}\n{listed}"
     return {"index.md": index, **{f"{slug(title)}.md": "\n".join(parts) for title, parts in texts.items()}}
@@ -86,7 +86,7 @@ def fields(cls: type) -> dict[str, str]:
         return {}
     body = ast.parse(textwrap.dedent(inspect.getsource(cls))).body[0].body  # type: ignore[attr-defined]
     return {
-        field.target.id: " ".join(text.value.value.split())
+        ast.unparse(field.target): " ".join(str(text.value.value).split())
         for field, text in zip(body, body[1:])
         if isinstance(field, ast.AnnAssign) and isinstance(text, ast.Expr) and isinstance(text.value, ast.Constant)
     }
