@@ -1,8 +1,8 @@
-//! All options in one table (`options.rs`), and the rules for a valid configuration.
+//! Configuration: the option table (`options.rs`) and validation.
 //!
-//! An option has a string key for files and other languages, and a typed field for Rust. Values are text with their
-//! unit (`200ms`, `64KiB`). Each value is checked when it is set, and [`Config::validate`] checks them together. The
-//! engine relies on that and checks nothing again. `docs/reference/configuration.md` is made from the same rows.
+//! Each option has a string key for files and bindings, and a typed field for Rust. Text values carry their unit (`200ms`,
+//! `64KiB`). Setting an option checks its value, and [`Config::validate`] checks the combination; the engine does not check
+//! again.
 
 #[doc(hidden)]
 pub mod address;
@@ -41,24 +41,24 @@ use line::Habits;
 use options::{ACCESS, DESCS};
 use zeroize::Zeroize;
 
-/// The default port of `bind`, and the port of seeds that name none.
+/// The default port of `bind` and of seeds.
 pub const DEFAULT_PORT: u16 = 18946;
 
-/// Stands among the seeds for a function of the application that lists seeds: see `Node::on_seeds`.
+/// The placeholder seed for the callback of `Node::on_seeds`.
 #[doc(hidden)]
 pub const SEED_FUNCTION: &str = "seeds()";
 
-/// Stands among the seeds for the members in the file of `remember`.
+/// The placeholder seed for the addresses cached by `remember`.
 #[doc(hidden)]
 pub const REMEMBERED: &str = "remembered members";
 
-/// Longest key of metadata, in bytes.
+/// The maximum length of a metadata key, in bytes.
 pub const META_KEY_MAX: usize = 255;
 
-/// How many keys the metadata of one member may have.
+/// The maximum number of metadata keys per member.
 pub const META_KEYS_MAX: usize = 1024;
 
-/// With an identity the records of members have up to 230 bytes more.
+/// The minimum `max_datagram` with an identity, which adds up to 230 bytes to a member record.
 const IDENTITY_DATAGRAM: usize = 900;
 
 const _: () = assert!(DESCS.len() <= 128, "Config::explicit has a bit for each row");
@@ -74,7 +74,7 @@ pub struct OptionDesc {
     pub lan: &'static str,
     pub wan: &'static str,
     pub local: &'static str,
-    /// The accepted values, for people.
+    /// The accepted values, in human-readable form.
     pub bounds: &'static str,
     /// The option can change while the node runs.
     pub live: bool,
@@ -96,13 +96,13 @@ impl OptionDesc {
         }
     }
 
-    /// The same with an option `resources`.
+    /// The default under a profile and a `resources` setting.
     pub fn default_with(&self, profile: Profile, resources: Resources) -> &'static str {
         resources::value(resources, self.key).unwrap_or_else(|| self.default(profile))
     }
 }
 
-/// The notation of a value.
+/// The syntax of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum OptionKind {
@@ -148,7 +148,7 @@ macro_rules! choices {
 }
 
 choices! {
-    /// A column of defaults.
+    /// A set of defaults for a kind of network.
     Profile {
         /// One data centre: round trips of a few milliseconds.
         Lan = "lan",
@@ -156,37 +156,37 @@ choices! {
         Wan = "wan",
         /// One machine: tests, worker processes.
         Local = "local"
-    } expected "lan, wan or local; resources = high or low is for much data, or for small devices"
-    /// What a node may use. It changes some of the profile's defaults.
+    } expected "lan, wan or local; for high throughput or small devices, set resources = high or low"
+    /// A resource budget, which overrides some of the profile's defaults.
     Resources {
         Normal = "normal",
-        /// For much data: more may be on its way and wait, and that takes more memory.
+        /// Larger windows and queues, for throughput at the cost of memory.
         High = "high",
-        /// For small devices: little memory, and few packets while nothing happens. Deaths are found later.
+        /// Less memory and idle traffic, at the cost of slower failure detection.
         Low = "low"
     } expected "normal, high or low"
-    /// The protocols that data is sent by.
+    /// The transports that a node uses.
     Transport {
         Both = "both",
         Tcp = "tcp"
     } expected "both or tcp"
-    /// What command-line tools may do through a node.
+    /// What the CLI may do through a node.
     Tools {
         All = "all",
-        /// They may look, and change nothing.
+        /// Read-only access.
         Read = "read",
         None = "none"
     } expected "all, read or none"
-    /// How a node with a key treats packets in clear.
+    /// How a node with a key treats unencrypted packets.
     Plaintext {
-        /// It refuses them.
+        /// Reject them.
         Refused = "refused",
-        /// It accepts them, but sends none.
+        /// Accept them, but send none.
         Opened = "opened",
-        /// It sends and accepts them. It accepts sealed packets as well.
+        /// Send and accept them. Encrypted packets are accepted too.
         Sent = "sent"
     } expected "refused, opened or sent"
-    /// The thread that runs handlers: one of the runtime, or the one that dispatches.
+    /// Where handlers run: on a background thread, or on the one that dispatches.
     Dispatch {
         Thread = "thread",
         Manual = "manual"
@@ -198,18 +198,18 @@ choices! {
         /// Its neighbours in the overlay.
         Partial = "partial"
     } expected "full or partial"
-    /// How members pass on broadcasts.
+    /// How broadcasts are disseminated.
     Broadcast {
-        /// Along a tree that the members build.
+        /// Along a spanning tree (Plumtree).
         Tree = "tree",
-        /// To some random members, a few times.
+        /// By rumor mongering: several times, to random members.
         Rumor = "rumor"
     } expected "tree or rumor"
-    /// How failed members are detected.
+    /// The failure detector.
     Detector {
         /// Members probe one another.
         Swim = "swim",
-        /// Members send heartbeats. A member is suspected if its silence is unusually long for the intervals so far.
+        /// Phi accrual: a member is suspected when its heartbeats are improbably late.
         Phi = "phi"
     } expected "swim or phi"
     /// The order in which members are probed.
@@ -218,27 +218,27 @@ choices! {
         /// SWIM §4.3.
         Robin = "robin"
     } expected "permutation or robin"
-    /// Which members gossip goes to.
+    /// How gossip peers are selected.
     GossipOrder {
-        /// Random ones.
+        /// At random.
         Any = "any",
-        /// One after the other.
+        /// Round-robin.
         Robin = "robin",
-        /// Those that have waited for the longest time.
+        /// Least recently chosen first.
         Oldest = "oldest",
-        /// Mostly those that answer well. Each of the others gets its turn as well.
+        /// Weighted towards responsive members, without starving the others.
         Reliable = "reliable"
     } expected "any, robin, oldest or reliable"
     /// The assumed distribution of the intervals between heartbeats.
     PhiModel {
         /// For heartbeats that arrive directly, at regular times.
         Normal = "normal",
-        /// For heartbeats that other members pass on, at random times.
+        /// For gossiped heartbeats, which arrive at random times.
         Exponential = "exponential"
     } expected "normal or exponential"
 }
 
-/// A factor in thousandths. Floating point is not used, because it differs between machines.
+/// A fixed-point factor in thousandths, so that results match across machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Milli(pub u32);
 
@@ -283,26 +283,24 @@ impl Default for Config {
     }
 }
 
-/// The most voters that `quorum` can name. More of them take longer to agree, and nine survive the death of four.
-/// Chosen.
+/// The maximum number of voters. Nine tolerate four failures, and more would slow commits.
 pub const SEATS_MAX: usize = 9;
 
 impl Config {
     /// The members that `quorum` names.
     pub(crate) fn seats(&self) -> impl Iterator<Item = NodeName> + '_ {
-        // A field that was written directly may have anything.
+        // A directly assigned field may be invalid.
         text::names(&self.quorum).filter_map(|name| NodeName::new(name).ok()).take(SEATS_MAX)
     }
 
-    /// The name server for service records. `None`: the system names it.
+    /// The name server for SRV lookups, or `None` for the system's.
     #[cfg(feature = "discovery")]
     #[doc(hidden)]
     pub fn name_server(&self) -> Option<core::net::SocketAddr> {
         text::name_server(&self.dns_server)
     }
 
-    /// Moves the keys to memory that core dumps leave out. Their fingerprints take their places: so it is still known how many
-    /// there are, and whether another configuration has the same.
+    /// Moves the keys to memory that core dumps omit. Their hashes remain, so that keys can still be counted and compared.
     #[doc(hidden)]
     pub fn take_keys(&mut self) -> KeyVec<[u8; 32]> {
         let keys = KeyMemory::copied(&self.keys);
@@ -318,19 +316,18 @@ impl Config {
         DESCS
     }
 
-    /// Sets one option from text. `E_NOT_FOUND`: the key is unknown. `E_INVALID`, or `E_ADDRESS` for an address: the
-    /// value is malformed or out of bounds. After an error nothing has changed.
+    /// Sets an option from text. Fails, changing nothing, with `E_NOT_FOUND` for an unknown key, and with `E_INVALID` or
+    /// `E_ADDRESS` for a malformed or out-of-range value.
     ///
-    /// A new `profile`, or `resources`, changes all options that still have the defaults of the old one and were never set.
+    /// Setting `profile` or `resources` updates every unset option that still has its previous default.
     pub fn set(&mut self, key: &str, value: &str) -> Result<()> {
         self.assign(key, value).map_err(unchanged)
     }
 
-    /// The option's value, as text that `set` accepts. `E_NOT_FOUND` for an unknown key.
+    /// Returns an option's value in the syntax of `set`, or `E_NOT_FOUND`.
     ///
-    /// Some values besides the options can be read as well: `seeds` gives the addresses and `meta` the keys of the
-    /// metadata, both joined by `, `, and `meta.KEY` gives one value (`E_INVALID` if it is not UTF-8). Cluster keys are
-    /// never shown.
+    /// `seeds` and `meta` return the seeds and the metadata keys, joined by `, `. `meta.KEY` returns one value, or
+    /// `E_INVALID` if it is not UTF-8. Cluster keys cannot be read.
     pub fn get(&self, key: &str) -> Result<String> {
         match key {
             "seeds" => return Ok(self.seeds.join(", ")),
@@ -339,17 +336,18 @@ impl Config {
         }
         let Some(wanted) = key.strip_prefix("meta.") else { return Ok((ACCESS[row(key)?].get)(self)) };
         let Some((_, value)) = self.meta.iter().find(|(key, _)| key == wanted) else {
-            return Err(Error::new(Code::NotFound, format!("there is no metadata {wanted:?}")));
+            return Err(Error::new(Code::NotFound, format!("no metadata key {wanted:?}")));
         };
         let text = core::str::from_utf8(value).map(ToOwned::to_owned);
         text.map_err(|_| Error::new(Code::Invalid, format!("{key} has {} bytes that are not UTF-8", value.len())))
     }
 
-    /// A copy with one changed option, for a running node. `E_STATE` if the option is not live, otherwise the errors of
-    /// [`Config::set`] and [`Config::validate`]. `self` never changes.
+    /// Returns a copy with one live option changed. Fails with `E_STATE` if the option is not live, and otherwise like
+    /// [`Config::set`] and [`Config::validate`].
     pub fn set_live(&self, key: &str, value: &str) -> Result<Config> {
         if !DESCS[row(key).map_err(unchanged)?].live {
-            let text = format!("{key} cannot change while the node runs: set it before the start; nothing changed");
+            let text =
+                format!("{key} cannot change while the node runs; set it before starting the node; nothing changed");
             return Err(Error::new(Code::State, text));
         }
         let mut changed = self.clone();
@@ -358,9 +356,8 @@ impl Config {
         Ok(changed)
     }
 
-    /// Applies a whole new configuration to a running node. Returns a copy of `self` with the live options, the seeds,
-    /// the keys and the metadata of `new`, and the names of the other options that differ and need a restart. Both are
-    /// validated. `self` never changes.
+    /// Returns a copy with the live options, seeds, keys and metadata of `new`, and the names of the changed options that
+    /// need a restart. Validates both `new` and the result.
     pub fn reload(&self, new: &Config) -> Result<(Config, Vec<&'static str>)> {
         new.validate().map_err(unchanged)?;
         let mut changed = self.clone();
@@ -384,11 +381,11 @@ impl Config {
         Ok((changed, later))
     }
 
-    /// Reads the text of a configuration file, with one `key = value` in each line. A `#` begins a comment at the start
-    /// of a line and after a blank. A value in quotes is taken as it is. Besides the options there may be any number of
-    /// `seed = host[:port]`, `key = base64 or hex` and `meta.KEY = text`.
+    /// Parses a configuration file's text: one `key = value` per line, plus any number of `seed = host[:port]`, `key =
+    /// base64 or hex` and `meta.KEY = text`. Quoted values are literal, and `#` starts a comment at the start of a line or
+    /// after whitespace.
     ///
-    /// Errors name the line. After an error nothing has changed. [`Config::load_file`] reads a file.
+    /// An error names the line and changes nothing. See also [`Config::load_file`].
     pub fn load(&mut self, text: &str) -> Result<()> {
         let mut loaded = self.clone();
         let habits = Habits::of(text);
@@ -406,9 +403,8 @@ impl Config {
         Ok(())
     }
 
-    /// Adds a member to contact first, `host[:port]`, or a way to find members: `srv+_name._proto.domain`, `mdns+name`,
-    /// `file:PATH` or `exec:COMMAND` (docs/operations/network.md). The node looks for the addresses later, at each attempt. `E_ADDRESS` if it is
-    /// malformed.
+    /// Adds a seed: `host[:port]`, `srv+_name._proto.domain`, `mdns+name`, `file:PATH` or `exec:COMMAND`
+    /// (docs/operations/network.md). The node resolves it on every attempt. Fails with `E_ADDRESS` if it is malformed.
     pub fn add_seed(&mut self, address: &str) -> Result<()> {
         Seed::parse(address).map_err(unchanged)?;
         if !self.seeds.iter().any(|seed| seed == address) {
@@ -417,8 +413,8 @@ impl Config {
         Ok(())
     }
 
-    /// Adds a key of 32 bytes. The first key seals packets, and all keys open them. A key that was added before keeps
-    /// its place. `E_INVALID` for another length.
+    /// Adds a cluster key, unless it is already present. The first key encrypts, and all decrypt. Fails with `E_INVALID`
+    /// unless it is 32 bytes long.
     pub fn add_key(&mut self, key: &[u8]) -> Result<()> {
         let Ok(key) = <[u8; 32]>::try_from(key) else {
             let text = format!("a key of {} bytes: expected 32; nothing changed", key.len());
@@ -443,8 +439,8 @@ impl Config {
         self.add_key(&key)
     }
 
-    /// Sets a key of this node's metadata, or removes it. `E_INVALID` if [`check_meta_key`] refuses the key.
-    /// [`Config::validate`] checks the total size.
+    /// Sets or removes a metadata key. Fails with `E_INVALID` if [`check_meta_key`] rejects it. [`Config::validate`] checks
+    /// the total size.
     pub fn set_meta(&mut self, key: &str, value: Option<&[u8]>) -> Result<()> {
         check_meta_key(key).map_err(unchanged)?;
         self.meta.retain(|(k, _)| k != key);
@@ -454,9 +450,8 @@ impl Config {
         Ok(())
     }
 
-    /// Checks whether a node can run with this configuration: every option is within its bounds, the options fit
-    /// together, addresses are well-formed, and there are keys where they are needed. The error names what to change:
-    /// `E_INVALID`, `E_ADDRESS`, `E_TOO_BIG` (metadata) or `E_AUTH`.
+    /// Checks ranges, constraints between options, addresses, and that a key is present where required. Fails with
+    /// `E_INVALID`, `E_ADDRESS`, `E_TOO_BIG` (metadata) or `E_AUTH`, naming what to change.
     pub fn validate(&self) -> Result<()> {
         let mut copy = Config::new();
         for row in ACCESS {
@@ -465,8 +460,7 @@ impl Config {
 
         self.at_most("probe_timeout_min", self.probe_timeout_min <= self.probe_timeout, "probe_timeout")?;
         if self.probe_timeout >= self.probe_interval {
-            // Otherwise the direct probe would end with the period, and no member would ever be asked for an indirect
-            // probe.
+            // The period would leave no time for indirect probes.
             return Err(self.disagree("probe_timeout", "less than", "probe_interval"));
         }
         if self.detector == Detector::Phi {
@@ -494,11 +488,13 @@ impl Config {
             ("identity_authority", !self.identity_authority.is_empty()),
         ];
         if let (true, Some((key, _))) = (self.identity.is_empty(), needs_identity.iter().find(|(_, is_set)| *is_set)) {
-            let text = format!("{key} without identity: others would refuse this node; set identity = a file");
+            let text = format!(
+                "{key} requires an identity, or other members would reject this node; set identity to a file path"
+            );
             return Err(Error::new(Code::Invalid, text));
         }
         if !self.identity.is_empty() && !self.is_sealed() {
-            let text = "identity without a key, or with packets in clear: anybody could speak as any member; add a key";
+            let text = "identity requires encryption, or anyone could impersonate a member; add a key and leave plaintext = refused";
             return Err(Error::new(Code::Auth, text));
         }
         let authority = &self.identity_authority;
@@ -513,7 +509,10 @@ impl Config {
         }
 
         if !self.window.is_zero() {
-            let text = format!("window = {}: expected 0, because only a counter has a window", self.get("window")?);
+            let text = format!(
+                "window = {}: expected 0; window is an option of a counter, not of a node",
+                self.get("window")?
+            );
             return Err(Error::new(Code::Invalid, text));
         }
 
@@ -536,11 +535,11 @@ impl Config {
         self.check_websocket()?;
         if !self.is_sealed() && !self.insecure_plaintext && !is_loopback(&self.bind) {
             let why = match self.keys.is_empty() {
-                true => "there is no key: add one (32 random bytes, the same at all members)".to_owned(),
+                true => "there is no key: add one (32 random bytes, shared by all members)".to_owned(),
                 false => format!("plaintext = {}: set it to refused", self.get("plaintext")?),
             };
             let text = format!(
-                "bind = {:?} can be reached from outside and {why}, or bind to 127.0.0.1, or set insecure_plaintext = true",
+                "bind = {:?} is reachable from other hosts and {why}, or bind to 127.0.0.1, or set insecure_plaintext = true",
                 self.bind
             );
             return Err(Error::new(Code::Auth, text));
@@ -548,7 +547,7 @@ impl Config {
         Ok(())
     }
 
-    /// Whether this node accepts only packets that are sealed with a key.
+    /// Whether the node accepts only encrypted packets.
     pub fn is_sealed(&self) -> bool {
         !self.keys.is_empty() && self.plaintext == Plaintext::Refused
     }
@@ -574,7 +573,7 @@ impl Config {
         Ok(())
     }
 
-    /// A field that was written directly has no bit in `explicit`, but its value differs from the default.
+    /// A directly assigned field has no bit in `explicit`, so it is recognised by differing from its default.
     fn follow_profile(&mut self, (profile, resources): (Profile, Resources)) {
         for (row, (desc, access)) in DESCS.iter().zip(ACCESS).enumerate() {
             if self.explicit >> row & 1 == 0 && (access.get)(self) == desc.default_with(profile, resources) {
@@ -616,8 +615,8 @@ impl fmt::Debug for Config {
     }
 }
 
-/// Splits the address of a seed, or of a member to join, into host and port: `host[:port]`, or a port on this machine
-/// (`:7000` or `7000`). An IPv6 address loses its brackets. `E_ADDRESS` if the address is malformed.
+/// Splits a seed or contact address into host and port, removing IPv6 brackets. A bare port (`:7000` or `7000`) means this
+/// machine. Fails with `E_ADDRESS` if it is malformed.
 pub fn contact(address: &str) -> Result<(&str, u16)> {
     let usual = "host or host:port, such as node1.example:18946, 10.0.0.7 or [fd00::7]:18946, or :18946 for this machine; \
                  or srv+_name._proto.domain, mdns+name, file:PATH or exec:COMMAND";
@@ -633,12 +632,12 @@ fn malformed(address: &str, usual: &str) -> Error {
     Error::new(Code::Address, format!("address {address:?}: expected {}", address::expected(address, usual)))
 }
 
-/// Keys of metadata have 1 to 255 bytes, no control characters, and no `=`, which separates key and value in a tag.
+/// Checks that a metadata key is 1 to 255 bytes, without control characters or `=`, the separator in tags.
 pub fn check_meta_key(key: &str) -> Result<()> {
     if is_meta_key(key) {
         return Ok(());
     }
-    let text = format!("metadata key {key:?}: expected 1 to {META_KEY_MAX} bytes without '=' and control characters");
+    let text = format!("metadata key {key:?}: expected 1 to {META_KEY_MAX} bytes without '=' or control characters");
     Err(Error::new(Code::Invalid, text))
 }
 
@@ -653,7 +652,7 @@ pub fn is_about_meta(key: &str) -> bool {
     key == "meta" || key.starts_with("meta.")
 }
 
-/// Parses values that are not options, with the same notation and the same error texts.
+/// Parsers for other settings that share the options' syntax and error messages.
 #[doc(hidden)]
 pub mod values {
     use super::text::{Bool, Codec, Count, Size, Time, nearest};
@@ -678,13 +677,13 @@ pub mod values {
         Time::read(key, text, None)
     }
 
-    /// The end of an error text about an unknown word: the nearest of the words in `known`.
+    /// An error suffix that suggests the closest word in `known`.
     pub fn hint<'a>(wrong: &str, known: impl Iterator<Item = &'a str>) -> String {
         nearest(wrong, known).map_or_else(String::new, |near| format!("; is {near:?} meant?"))
     }
 }
 
-/// Whether the node has put this among the seeds. It does not belong to a configuration.
+/// Whether the seed is a placeholder that the node added itself.
 fn is_from_node(seed: &str) -> bool {
     seed == SEED_FUNCTION || seed == REMEMBERED
 }
@@ -699,7 +698,7 @@ fn is_loopback(bind: &str) -> bool {
     })
 }
 
-/// Words that people use for options with quite different names. The search for similar names would not find these.
+/// Common synonyms of option names, which edit distance would not find.
 const OTHER_NAMES: &[(&str, &str)] = &[
     ("host", "bind"),
     ("port", "bind"),
@@ -721,16 +720,16 @@ fn row(key: &str) -> Result<usize> {
     if let Some(row) = DESCS.iter().position(|desc| desc.key.eq_ignore_ascii_case(key)) {
         return Ok(row);
     }
-    // A word that does not look like an option's key is not repeated: it may be a secret in the wrong place.
+    // Do not echo a word that does not look like an option name: it may be a misplaced secret.
     let plausible = key.len() <= 40 && key.bytes().all(|b| b.is_ascii_lowercase() || matches!(b, b'_' | b'-' | b'.'));
     let what = if plausible { format!("no option {key:?}") } else { "no such option".to_owned() };
     let word = key.to_ascii_lowercase().replace('-', "_");
     let meant = OTHER_NAMES.iter().find(|(other, _)| *other == word).map_or(&*word, |(_, name)| name);
     let hint = match meant {
-        "seed" | "seeds" => "; seeds are added, not set: by add_seed, or by seed = host:port in a file".to_owned(),
-        "key" | "keys" => "; keys are added, not set: by add_key, or by key = base64 in a file".to_owned(),
-        "bind" => "; is \"bind\" meant? It takes both: bind = 0.0.0.0:18946".to_owned(),
-        _ if is_about_meta(meant) => "; metadata is set by set_meta, or by meta.KEY = text in a file".to_owned(),
+        "seed" | "seeds" => "; seeds are added with add_seed, or with seed = host:port in a file".to_owned(),
+        "key" | "keys" => "; keys are added with add_key, or with key = base64 in a file".to_owned(),
+        "bind" => "; is \"bind\" meant? It takes both host and port: bind = 0.0.0.0:18946".to_owned(),
+        _ if is_about_meta(meant) => "; set metadata with set_meta, or with meta.KEY = text in a file".to_owned(),
         _ => match text::nearest(meant, DESCS.iter().map(|desc| desc.key)) {
             Some(near) => format!("; is {near:?} meant?"),
             None => String::new(),

@@ -1,8 +1,7 @@
-//! The metrics of a node as text that Prometheus and its relatives read (text format 0.0.4).
+//! A node's metrics in the Prometheus text format 0.0.4.
 //!
-//! A counter has its name from [`Stats`]: `joins_accepted` is `bruit_joins_accepted_total`. One that tells how much there is now
-//! has no `_total` ([`LEVELS`]). Some counters share a metric and differ in a label ([`SHARED`]), and a few have a better name
-//! ([`RENAMED`]). docs/reference/metrics.md lists all names, and `tests/metrics.rs` checks that none of them disappears.
+//! Names come from [`Stats`]: `joins_accepted` becomes `bruit_joins_accepted_total`. The exceptions are in [`GAUGES`], [`SHARED`]
+//! and [`RENAMED`]. docs/reference/metrics.md lists every name, and `core/tests/sockets/metrics.rs` checks that none disappears.
 
 use std::fmt::{Display, Write};
 use std::sync::OnceLock;
@@ -12,18 +11,18 @@ use bruit_proto::id::NodeName;
 use bruit_proto::time::Duration;
 use bruit_proto::view::{MemberState, Overview};
 
-/// What the text says, copied from the node before the text is made.
+/// The values to render, copied out of the node.
 pub(crate) struct Snapshot {
     pub name: NodeName,
     pub cluster: String,
     pub is_healthy: bool,
-    /// `None`: the node does not run.
+    /// `None` unless the node is running.
     pub overview: Option<Overview>,
     pub stats: Stats,
 }
 
-/// The counters that tell how much there is now.
-const LEVELS: &[&str] = &[
+/// Statistics exported as gauges, without `_total`.
+const GAUGES: &[&str] = &[
     "broadcast_origins",
     "broadcast_window_bytes",
     "bytes_in_peak",
@@ -54,7 +53,7 @@ const LEVELS: &[&str] = &[
     "views",
 ];
 
-/// Counters with another name than in [`Stats`].
+/// Metrics named differently than in [`Stats`].
 const RENAMED: &[(&str, &str)] = &[
     ("health", "health_score"),
     ("quorum_term", "quorum_elections"),
@@ -62,13 +61,13 @@ const RENAMED: &[(&str, &str)] = &[
     ("stalls_told", "stalls_reported"),
 ];
 
-/// Several counters as one metric.
+/// Several counters exported as one metric with a label.
 struct Shared {
     name: &'static str,
     kind: &'static str,
     help: &'static str,
     label: &'static str,
-    /// The values of the label, each with its counter.
+    /// Label values and their counters.
     counters: &'static [(&'static str, &'static str)],
 }
 
@@ -76,14 +75,14 @@ const SHARED: &[Shared] = &[
     Shared {
         name: "bruit_received_packets_total",
         kind: "counter",
-        help: "Datagrams, and records of links, that were received.",
+        help: "Datagrams and stream records received.",
         label: "transport",
         counters: &[("udp", "datagrams_in"), ("tcp", "records_in")],
     },
     Shared {
         name: "bruit_sent_packets_total",
         kind: "counter",
-        help: "Datagrams, and records of links, that were sent.",
+        help: "Datagrams and stream records sent.",
         label: "transport",
         counters: &[("udp", "datagrams_out"), ("tcp", "records_out")],
     },
@@ -104,7 +103,7 @@ const SHARED: &[Shared] = &[
     Shared {
         name: "bruit_queue_bytes",
         kind: "gauge",
-        help: "Bytes that wait: messages and byte streams for acknowledgements of members, broadcasts for this application.",
+        help: "Queued bytes: unacknowledged messages and streams, and broadcasts awaiting the application.",
         label: "queue",
         counters: &[
             ("messages", "messages_waiting"),
@@ -115,7 +114,7 @@ const SHARED: &[Shared] = &[
     Shared {
         name: "bruit_behind",
         kind: "gauge",
-        help: "How far this node is behind: broadcasts, writes to collections and events of logs that others have and it does not have yet.",
+        help: "Replication lag: broadcasts, collection writes and log events that this node lacks.",
         label: "of",
         counters: &[
             ("broadcasts", "broadcasts_missing"),
@@ -125,17 +124,17 @@ const SHARED: &[Shared] = &[
     },
 ];
 
-/// The counters for the reasons to reject a packet begin with this. Their sum is left out, because `sum` gives it.
+/// The prefix of the per-reason reject counters. Their total is omitted, since PromQL's `sum` computes it.
 const REJECTED: &str = "rejected_";
 const REJECTED_SUM: &str = "packets_rejected";
 
-/// The text before a counter's value, which is always the same.
+/// A counter and the constant text that precedes its value.
 struct Line {
     head: String,
     counter: StatDesc,
 }
 
-/// The lines of all counters, made once.
+/// The lines of all counters, built once.
 fn lines() -> &'static [Line] {
     static LINES: OnceLock<Vec<Line>> = OnceLock::new();
     LINES.get_or_init(|| {
@@ -153,7 +152,7 @@ fn lines() -> &'static [Line] {
         }
         let is_reason = |desc: &&StatDesc| desc.name.starts_with(REJECTED);
         let mut text = Text::default();
-        text.family("bruit_rejected_packets_total", "counter", "Packets refused before their content was read.");
+        text.family("bruit_rejected_packets_total", "counter", "Packets rejected before parsing, by reason.");
         for &counter in Stats::all().iter().filter(is_reason) {
             text.name("bruit_rejected_packets_total", &[("reason", &counter.name[REJECTED.len()..])]);
             lines.push(Line { head: std::mem::take(&mut text.0), counter });
@@ -161,8 +160,8 @@ fn lines() -> &'static [Line] {
         for &counter in Stats::all().iter().filter(|desc| !is_reason(desc) && !taken.contains(&desc.name)) {
             let renamed = RENAMED.iter().find(|(old, _)| *old == counter.name);
             let name = renamed.map_or(counter.name, |(_, new)| new);
-            let is_level = LEVELS.contains(&counter.name);
-            let (kind, end) = if is_level { ("gauge", "") } else { ("counter", "_total") };
+            let is_gauge = GAUGES.contains(&counter.name);
+            let (kind, end) = if is_gauge { ("gauge", "") } else { ("counter", "_total") };
             let name = format!("bruit_{name}{end}");
             text.family(&name, kind, &sentence(counter.doc));
             text.name(&name, &[]);
@@ -182,13 +181,13 @@ fn sentence(doc: &str) -> String {
 struct Text(String);
 
 impl Text {
-    /// A metric begins. Its samples have to follow.
+    /// Starts a metric family. Its samples must follow.
     fn family(&mut self, name: &str, kind: &str, help: &str) {
         let help = help.replace('\\', r"\\").replace('\n', r"\n");
         self.put(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
     }
 
-    /// Everything of a sample before its value.
+    /// Writes a sample's name and labels.
     fn name(&mut self, name: &str, labels: &[(&str, &str)]) {
         self.put(name);
         for (at, (label, value)) in labels.iter().enumerate() {
@@ -210,33 +209,29 @@ impl Text {
     }
 
     fn put(&mut self, what: impl Display) {
-        write!(self.0, "{what}").expect("a String takes everything");
+        write!(self.0, "{what}").expect("writing to a String cannot fail");
     }
 
     fn cluster(&mut self, of: &Overview) {
-        self.family("bruit_members", "gauge", "Members that this node lists, by their state.");
+        self.family("bruit_members", "gauge", "Known members, by state.");
         for (state, count) in MemberState::ALL.into_iter().zip(of.members) {
             self.sample("bruit_members", &[("state", state.name())], count);
         }
         let name = "bruit_probe_rtt_seconds";
-        self.family(name, "histogram", "How long members took to acknowledge this node's pings.");
+        self.family(name, "histogram", "Round-trip time of probes.");
         for (bound, count) in of.round_trips.cumulated() {
             self.sample("bruit_probe_rtt_seconds_bucket", &[("le", &seconds(bound))], count);
         }
         self.sample("bruit_probe_rtt_seconds_bucket", &[("le", "+Inf")], of.round_trips.count());
         self.sample("bruit_probe_rtt_seconds_sum", &[], seconds(of.round_trips.sum()));
         self.sample("bruit_probe_rtt_seconds_count", &[], of.round_trips.count());
-        // Only voters know who leads them.
+        // Only voters know the leader.
         let Some(voting) = &of.voting else { return };
         let has_leader = u8::from(voting.leader.is_some());
-        self.gauge(
-            "bruit_quorum_has_leader",
-            "1: this voter knows a leader of the voters. 0: there is none.",
-            has_leader,
-        );
-        self.gauge("bruit_quorum_is_leader", "1: this node leads the voters.", u8::from(voting.leads));
+        self.gauge("bruit_quorum_has_leader", "1 if this voter knows a Raft leader.", has_leader);
+        self.gauge("bruit_quorum_is_leader", "1 if this node is the Raft leader.", u8::from(voting.leads));
         let age = seconds(voting.age);
-        self.gauge("bruit_quorum_leader_age_seconds", "How long the voters have had this leader, or none.", age);
+        self.gauge("bruit_quorum_leader_age_seconds", "Time since the Raft leader changed or was lost.", age);
     }
 }
 
@@ -247,10 +242,10 @@ fn seconds(time: Duration) -> String {
 /// All metrics.
 pub(crate) fn text(of: &Snapshot) -> String {
     let mut text = Text(String::with_capacity(32 << 10));
-    text.family("bruit_info", "gauge", "Always 1. The labels say which node this is.");
+    text.family("bruit_info", "gauge", "Always 1. The labels identify the node.");
     let version = env!("CARGO_PKG_VERSION");
     text.sample("bruit_info", &[("name", &of.name), ("cluster", &of.cluster), ("version", version)], 1);
-    let healthy = "1: the node is a member and healthy. 0: it is not, and /healthz says why.";
+    let healthy = "1 if the node is a healthy member; otherwise 0, and /healthz gives the reason.";
     text.gauge("bruit_healthy", healthy, u8::from(of.is_healthy));
     of.overview.iter().for_each(|overview| text.cluster(overview));
     for line in lines() {
@@ -270,10 +265,10 @@ mod tests {
         let shared = |name| SHARED.iter().flat_map(|s| s.counters).any(|&(_, counter)| counter == name);
         for desc in Stats::all().iter().filter(|desc| !shared(desc.name)) {
             let is_now = desc.doc.split([' ', ',', ':']).any(|word| word == "now") || desc.name.ends_with("_rate");
-            assert!(!is_now || LEVELS.contains(&desc.name), "{}: add it to LEVELS", desc.name);
+            assert!(!is_now || GAUGES.contains(&desc.name), "{}: add it to GAUGES", desc.name);
         }
         let exists = |name: &&str| Stats::all().iter().any(|desc| desc.name == *name);
-        let named = SHARED.iter().flat_map(|s| s.counters).map(|(_, counter)| counter).chain(LEVELS);
+        let named = SHARED.iter().flat_map(|s| s.counters).map(|(_, counter)| counter).chain(GAUGES);
         named.chain(RENAMED.iter().map(|(old, _)| old)).for_each(|name| assert!(exists(name), "{name}"));
     }
 

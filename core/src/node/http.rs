@@ -154,7 +154,7 @@ impl Shared {
                 None => Answer::text(200, "ok\n"),
                 Some(why) => Answer::text(503, format!("{why}\n")),
             },
-            _ => Answer::text(404, "there are /, /metrics, /members, /healthz, /status and /events\n"),
+            _ => Answer::text(404, "not found; try /, /metrics, /members, /healthz, /status and /events\n"),
         })
     }
 

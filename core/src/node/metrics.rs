@@ -31,12 +31,12 @@ impl Shared {
         }))
     }
 
-    /// Why the node is no healthy member.
+    /// Why the node is unhealthy, if it is.
     pub(super) fn trouble(self: &Arc<Self>) -> Option<String> {
         let state = self.state();
         if state != NodeState::Running {
             return Some(match state {
-                NodeState::Leaving | NodeState::Left => "the node has left the cluster, or is leaving it".into(),
+                NodeState::Leaving | NodeState::Left => "the node has left the cluster or is leaving".into(),
                 _ => self.why_not().text,
             });
         }
@@ -47,10 +47,10 @@ impl Shared {
         let look = self.peek(|live| (live.engine.settled(), live.engine.health(), live.engine.live()));
         match look {
             None => Some(self.why_not().text),
-            Some((None, ..)) => Some("the node is joining: its first view of the cluster is not complete yet".into()),
+            Some((None, ..)) => Some("the node is joining: its initial member list is incomplete".into()),
             Some((Some(Err(e)), ..)) => Some(e.text),
             Some((Some(Ok(())), health, live)) => (health >= worst && worst > 0 && live > 1).then(|| {
-                format!("no member answers in time: the fault is probably here, because the health score is {health}")
+                format!("no member answers in time (health score is {health}); check this node's network and CPU")
             }),
         }
     }

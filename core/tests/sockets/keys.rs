@@ -182,7 +182,8 @@ fn a_key_in_a_file_that_all_users_can_read_is_a_warning_in_the_log() {
         let node = Node::new_with(&config, None, Adopt::default(), Some(log)).unwrap();
         node.start().unwrap();
         node.dispatch(0).unwrap();
-        let expected = format!("{} has a key, and is open to all users (mode {mode:o}): chmod o-rw", path.display());
+        let expected =
+            format!("{} contains a key and is open to all users (mode {mode:o}): chmod o-rw", path.display());
         assert_eq!(told.try_iter().collect::<Vec<_>>(), Vec::from_iter(warns.then_some(expected)));
     }
     fs::remove_file(&path).unwrap();

@@ -128,7 +128,7 @@ fn every_counter_is_a_metric() {
 
 #[test]
 fn the_page_lists_all_metrics_and_no_name_disappears() {
-    const HEAD: &str = "| metric | type | labels | what it tells |\n|---|---|---|---|\n";
+    const HEAD: &str = "| Metric | Type | Labels | Description |\n|---|---|---|---|\n";
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
     let page = fs::read_to_string(path).unwrap();
     let (text, old) = page.split_once(HEAD).expect("the page ends with the table");

@@ -1,4 +1,4 @@
-//! `docs/reference/configuration.md` is made from the table of options. This test compares the two, and `BRUIT_UPDATE=1` rewrites the page.
+//! `docs/reference/configuration.md` is generated from the option table. `BRUIT_UPDATE=1` rewrites it.
 
 use bruit_core::config::{Config, DEFAULT_PORT, META_KEY_MAX, OptionDesc, Profile, Resources};
 use bruit_core::runtime::Stats;
@@ -91,29 +91,18 @@ fn resources() -> String {
 const RESOURCES: &str = "
 ## Resources
 
-`resources` suits a node to what it may use: `high` for clusters that carry much data, `low` for small devices.
+`resources` overrides these defaults in every profile. `high` moves bulk data faster and retains more broadcasts. `low` uses less
+memory and idle traffic, but detects failures later. Members may differ. With `high`, raise Linux's `net.core.rmem_max` to 8 MiB
+to get the full receive buffer.
 
-What changes with it, in the simulator ([core/tests/engine/resources.rs](../../core/tests/engine/resources.rs)):
-
-| | `normal` | `high` | `low` |
-|---|---:|---:|---:|
-| 8 MB of messages to a member | 101 ms | 21 ms | |
-| packets that one of 30 idle members sends in a minute | 122 | 122 | 24 |
-| what a member keeps of 20 MB of broadcasts, for others | 16.7 MB | 20.0 MB | 0.5 MB |
-| the death of one of 30 members is known after | 2.6 s | 2.6 s | 10.8 s |
-
-Members of one cluster may differ. With `high`, Linux gives the whole receive buffer only if `net.core.rmem_max` is 8 MiB.
-
-These options have other defaults then, whatever the profile is:
-
-| option | `normal`, lan | `high` | `low` |
+| Option | `normal`, lan | `high` | `low` |
 |---|---|---|---|
 ";
 
 /// The page shows no real key, because readers would copy it.
-const KEY: &str = "<what openssl rand -base64 32 printed>";
+const KEY: &str = "<output of openssl rand -base64 32>";
 
-const HEAD: &str = "| option | lan | wan | local | accepted | live | what it does | where the default comes from |\n\
+const HEAD: &str = "| Option | lan | wan | local | Values | Live | Description | Basis of the default |\n\
                     |---|---|---|---|---|---|---|---|\n";
 
 fn row(desc: &OptionDesc) -> String {
@@ -156,74 +145,67 @@ fn introduction() -> String {
     format!(
         r#"# Configuration
 
-<!-- Made from the table in core/src/config/options.rs by core/tests/engine/configuration_doc.rs. Change it there. -->
+<!-- Generated from core/proto/src/config/options.rs by core/tests/source/configuration_doc.rs. Edit those files. -->
 
-Every option has a key:
+A node needs only a key and a seed. Set any other option by name:
 
 - C: `bruit_config_set(config, "probe_interval", "2s")`
 - Python: `bruit.Node(probe_interval="2s")`
-- Rust: `config.set("probe_interval", "2s")`, the typed field `config.probe_interval`, or `Config::builder(Profile::Lan).probe_interval(…)`
-- a file: the line `probe_interval = 2s`
+- Rust: `config.set("probe_interval", "2s")`, the field `config.probe_interval`, or `Config::builder(Profile::Lan).probe_interval(…)`
+- File: `probe_interval = 2s`
 
-You need not set any of them. A node with a key and a seed runs on the defaults.
+## Profiles and defaults
 
-## How to read the tables
+`profile` selects a column of defaults: `lan` for one data centre, `wan` for distant members or lossy links, and `local` for one
+machine. [`resources`](#resources) overrides some of them. An option that you set always keeps its value.
 
-**Profiles.** `profile` picks a column of defaults: `lan` for one data centre, `wan` for members that are far apart or
-behind lossy links, `local` for one machine (tests, worker processes). An option that you set keeps its value, whether
-you choose the profile before or after it. [`resources`](#resources) changes some of
-them for much data, and for small devices.
+In the tables' last column, *tuned* refers to the parameter sweeps in [Tuning](../operations/tuning.md), and *heuristic* marks a
+value that was not derived and may change. Three values are another library's LAN, WAN and local defaults. SWIM is Das, Gupta and
+Motivala (2002); Lifeguard is Dadgar, Phillips and Currey (2017).
 
-**Values** are text with their unit. A value that you read can be set again.
+## Value syntax
 
-| kind | is written as |
+Any value that you read can be set again.
+
+| Kind | Syntax |
 |---|---|
-| duration | `200ms`, `1.5s`, `2m`, `1h`; also `us` and `ns`. A plain number is refused, because it could mean seconds or milliseconds. Only `0` needs no unit |
-| size | `1400B`, `64KiB`, `1MiB`, `1GiB`, or a plain number of bytes. `KB` and `MB` are refused, because they have two meanings |
-| count | a whole number |
-| factor | at most three decimals: `3`, `1.5` |
-| choice | one of the words in the column *accepted* |
-| address | `host:port`, an IP address alone, or a port alone: see [network.md](../operations/network.md#how-addresses-are-written) |
+| duration | `200ms`, `1.5s`, `2m`, `1h`; also `us` and `ns`. Only `0` may omit the unit |
+| size | `1400B`, `64KiB`, `1MiB`, `1GiB`, or a number of bytes. `KB` and `MB` are rejected as ambiguous |
+| count | an integer |
+| factor | up to three decimals: `3`, `1.5` |
+| address | `host:port`, an IP address or a port: see [address syntax](../operations/network.md#address-syntax) |
 
-**Live** options ({live} of {all}) can also change while the node runs: `bruit_node_set` in C, `Node::set` in Rust.
-For the other options these calls return E_STATE.
+A malformed or out-of-range value is rejected immediately and changes nothing. Creating a node also checks that
+`probe_timeout_min` ≤ `probe_timeout` < `probe_interval`, `gossip_flush` ≤ `gossip_interval`, `seed_retry_min` ≤ `seed_retry_max`,
+`app_version_min` ≤ `app_version` and `meta_inline` ≤ `max_datagram` / 2; that the metadata fits in `meta_max`; and that there is a
+key, unless `bind` is a loopback address or `insecure_plaintext` is set.
 
-**A whole new configuration** can replace the old one, for example after a change of its file: `bruit_node_configure` in
-C, `node.configure` in Python, `Node::configure` in Rust. The node checks and applies it as a whole, or changes nothing.
-Changing the options one by one could fail half-way, because of the rules below. Live options, seeds, keys and metadata
-change at once. The call returns the names of the other options that differ and need a restart.
+## Live changes and reloading
 
-**Errors.** A value that is malformed or out of bounds is refused at once, and nothing changes. Making a node checks that
-the options fit together:
-`probe_timeout_min` ≤ `probe_timeout` < `probe_interval`; `gossip_flush` ≤ `gossip_interval`;
-`seed_retry_min` ≤ `seed_retry_max`; `app_version_min` ≤ `app_version`; `meta_inline` at most half of `max_datagram`;
-the initial metadata within `meta_max`; and a key, unless `bind` is a loopback address or `insecure_plaintext` is set.
+Live options ({live} of {all}) can change at run time through `bruit_node_set` or `Node::set`; others return E_STATE.
 
-**Where a default comes from.** SWIM is Das, Gupta, Motivala (DSN 2002); Lifeguard is Dadgar, Phillips, Currey (2017);
-memberlist and Serf are HashiCorp's libraries. If a source gives three numbers, they belong to their LAN, WAN and local
-profiles.
-"Chosen by feel" means that nobody derived the number, and a better reason may change it. A default that is less cautious
-than its model is marked as a departure, or the model's value stands beside it.
+To reload a whole configuration atomically, call `bruit_node_configure`, `node.configure` or `Node::configure`. Live options, seeds,
+keys and metadata apply immediately, and the call returns the changed options that need a restart.
 
 ## Seeds, keys and metadata
 
-There may be any number of these, and they have their own calls (`bruit_config_add_seed`, `_add_key`, `_set_meta`; in Python the
-arguments `seeds`, `keys` and `meta`).
+These are repeatable, and have their own calls: `bruit_config_add_seed`, `_add_key` and `_set_meta`, or Python's `seeds`, `keys` and
+`meta` arguments.
 
-| in a file | meaning |
+| In a file | Meaning |
 |---|---|
-| `seed = host[:port]` | A member to contact first, or several with commas between them. The node resolves names again at each attempt, and never stops trying. One live member is enough. A node may name itself |
-| `key = …` | 32 random bytes, the same at all members, as base64 (44 characters: `openssl rand -base64 32`) or hex (64). The first key seals packets, and all keys open them, so that a cluster can change its key without an interruption |
-| `meta.NAME = text` | Metadata of this node, which all members can read. NAME has 1 to {META_KEY_MAX} bytes, without `=` and control characters |
+| `seed = host[:port]` | One or more comma-separated members to join through. The node retries indefinitely, resolving names each time. One live seed is enough, and a node may list itself |
+| `key = …` | The cluster key: 32 random bytes as base64 (`openssl rand -base64 32`) or hex. The first key encrypts and all keys decrypt, which allows rotation without downtime |
+| `meta.NAME = text` | Metadata that all members can read. NAME is 1 to {META_KEY_MAX} bytes, without `=` or control characters |
 
-## A file
+## Configuration files
 
 <!-- not run: its seeds are other machines, and its key is a placeholder -->
 ```
 # node1.conf: blank lines and comments are ignored. A later line overrides an earlier one.
 name           = node1
 bind           = 0.0.0.0:{DEFAULT_PORT}
-cluster        = "shop, north"          # a value in quotes is taken as it is
+cluster        = "shop, north"          # a value in quotes is literal
 profile        = wan
 probe_interval = 3s
 seed           = node2.example
@@ -232,16 +214,13 @@ key            = {KEY}
 meta.role      = db
 ```
 
-An error names the file and the line. A file with an error changes nothing.
+An error names the file and line, and leaves the configuration unchanged.
 
-Many notations are accepted:
-
-- The text is UTF-8, or UTF-16 with a byte-order mark. Lines end with LF, CR LF or CR. Other encodings are refused.
-- Quotes are `"…"`, `'…'`, `“…”`, `«…»` and similar ones. A quote without its partner is refused.
-- A `#` begins a comment at the start of a line and after a blank, but not in quotes: `meta.color = '#ff8800'`.
-- Keys, and words such as `wan` or `true`, may have capitals. A `:` may stand for the `=`. A comma at the end is ignored.
-
-Metadata is free text, and keeps quotes and commas that belong to it.
+- The encoding is UTF-8, or UTF-16 with a byte-order mark. Lines end with LF, CR LF or CR.
+- Quotes (`"…"`, `'…'`, `“…”`, `«…»` and similar) must be paired.
+- An unquoted `#` starts a comment at the start of a line or after whitespace: write `meta.color = '#ff8800'`.
+- Option names and keywords are case-insensitive, `:` may replace `=`, and a trailing comma is ignored.
+- Metadata is free text, and keeps its own quotes and commas.
 "#,
         all = Config::descs().len(),
     )

@@ -1,5 +1,4 @@
-//! Addresses as people write them: `host:port`, a port alone (`:7000` or `7000`), or an IP address alone. An IPv6 address
-//! needs brackets only together with a port.
+//! Address syntax: `host:port`, a bare port (`:7000` or `7000`) or a bare IP address. IPv6 needs brackets only with a port.
 
 use alloc::format;
 use alloc::string::String;
@@ -48,8 +47,8 @@ pub(super) fn contact(text: &str) -> Option<(&str, u16)> {
     Some((host.unwrap_or("127.0.0.1"), port.unwrap_or(DEFAULT_PORT))).filter(|(_, port)| *port > 0)
 }
 
-/// Host and port to listen on. A port alone stands for all addresses of this machine. A name needs a port, because a
-/// word alone is more likely a mistake.
+/// The host and port to listen on. A bare port means all interfaces. A host name needs a port, since a lone word is probably
+/// a mistake.
 pub(super) fn listen(text: &str) -> Option<(&str, u16)> {
     match split(text)? {
         Parts { host, port: Some(port) } => Some((host.unwrap_or("0.0.0.0"), port)),
@@ -57,8 +56,7 @@ pub(super) fn listen(text: &str) -> Option<(&str, u16)> {
     }
 }
 
-/// Whether this is an address that other members can use. A port alone leaves the host to the node, and an IP address
-/// alone leaves the port to it.
+/// Whether the address can be advertised. The node fills in an omitted host or port.
 pub(super) fn is_advertised(text: &str) -> bool {
     split(text).is_some_and(|Parts { host, port }| match port {
         Some(port) => port > 0,
@@ -66,7 +64,7 @@ pub(super) fn is_advertised(text: &str) -> bool {
     })
 }
 
-/// What to write instead of a malformed address: `usual`, if there is no better advice.
+/// The advice for a malformed address, or `usual` if there is none more specific.
 #[doc(hidden)]
 pub fn expected(text: &str, usual: &str) -> String {
     brackets_needed(text).unwrap_or_else(|| usual.into())
@@ -78,8 +76,7 @@ pub fn port_alone(text: &str) -> Option<u16> {
     number(text.strip_prefix(':').unwrap_or(text))
 }
 
-/// What to write if the end of an IPv6 address without brackets can only be a port. `::1:7000` is an address, and has been accepted as
-/// one since the first release.
+/// The advice for an unbracketed IPv6 address that can only end in a port. `::1:7000` is a valid address, and stays one.
 #[doc(hidden)]
 pub fn brackets_needed(text: &str) -> Option<String> {
     let (host, port) = text.rsplit_once(':')?;

@@ -1,6 +1,4 @@
-//! Makes a configuration that is valid, with the profile first: it gives the defaults for everything else.
-//!
-//! The methods for the options come from their table (`options.rs`).
+//! The configuration builder. Its option setters are generated in `options.rs`.
 
 use alloc::string::String;
 
@@ -8,7 +6,7 @@ use super::options::DESCS;
 use super::{Config, Profile, Resources, text};
 use crate::error::{Code, Error, Result};
 
-/// A configuration that is being written. Each option has a method, and [`ConfigBuilder::build`] checks all of them.
+/// Builds a [`Config`]. Each option has a setter, and [`ConfigBuilder::build`] validates the result.
 #[derive(Clone, Debug)]
 #[must_use = "`build` returns the configuration"]
 pub struct ConfigBuilder {
@@ -19,7 +17,7 @@ pub struct ConfigBuilder {
 }
 
 impl Config {
-    /// Begins a configuration with the defaults of a profile.
+    /// Starts a builder with a profile's defaults.
     ///
     /// ```
     /// use bruit_proto::config::{Config, Profile};
@@ -32,7 +30,7 @@ impl Config {
     ///     .probe_interval(Duration::from_secs(3))
     ///     .meta("role", "db")
     ///     .build()?;
-    /// assert_eq!(config.get("probe_timeout")?, "1500ms"); // that of `wan`
+    /// assert_eq!(config.get("probe_timeout")?, "1500ms"); // the `wan` default
     /// # Ok::<(), bruit_proto::Error>(())
     /// ```
     pub fn builder(profile: Profile) -> ConfigBuilder {
@@ -45,8 +43,7 @@ impl Config {
 }
 
 impl ConfigBuilder {
-    /// Adds the address of a member to contact first, `host[:port]`, or a way to find members: see [`Config::add_seed`]. Any one
-    /// member is enough.
+    /// Adds a seed; see [`Config::add_seed`]. One live seed is enough.
     pub fn seed(mut self, address: impl Into<String>) -> ConfigBuilder {
         let address = address.into();
         if !self.config.seeds.contains(&address) {
@@ -55,12 +52,12 @@ impl ConfigBuilder {
         self
     }
 
-    /// [`ConfigBuilder::seed`] for each of some addresses.
+    /// Adds several seeds; see [`ConfigBuilder::seed`].
     pub fn seeds(self, addresses: impl IntoIterator<Item = impl Into<String>>) -> ConfigBuilder {
         addresses.into_iter().fold(self, ConfigBuilder::seed)
     }
 
-    /// Adds a key of the cluster. The first key seals packets, and all keys open them.
+    /// Adds a cluster key. The first key encrypts, and all decrypt.
     pub fn key(mut self, key: [u8; 32]) -> ConfigBuilder {
         if !self.config.keys.contains(&key) {
             self.config.keys.push(key);
@@ -87,17 +84,17 @@ impl ConfigBuilder {
         self
     }
 
-    /// The configuration. The errors are those of [`Config::validate`], and name what to change.
+    /// Returns the configuration, or an error from [`Config::validate`].
     pub fn build(self) -> Result<Config> {
         if self.has_bad_key {
-            let text = "a key that is no key: expected 32 bytes as base64 (44 characters) or hex (64)";
+            let text = "invalid key: expected 32 bytes as base64 (44 characters) or hex (64)";
             return Err(Error::new(Code::Invalid, text));
         }
         self.config.validate()?;
         Ok(self.config)
     }
 
-    /// An option was written, so it keeps its value. The others have the defaults of the profile and the resources.
+    /// Marks an option as set, so that `profile` and `resources` leave it alone.
     pub(super) fn written(mut self, key: &str) -> ConfigBuilder {
         let row = DESCS.iter().position(|desc| desc.key == key).expect("the methods are made from the same table");
         self.config.explicit |= 1 << row;

@@ -1,15 +1,14 @@
-//! Decodes files as editors save them: bytes in, text out. It serves configurations and the simulator's scenarios.
+//! Decodes configuration and scenario files.
 //!
-//! The text is UTF-8, with or without a byte-order mark, or UTF-16 with one. Any other encoding is refused with the
-//! number of the line, because a wrong guess would silently change names and metadata.
+//! Only UTF-8, and UTF-16 with a byte-order mark, are accepted: guessing another encoding could silently alter names and
+//! metadata.
 
 use alloc::format;
 use alloc::string::String;
 
 use crate::error::{Code, Error, Result};
 
-/// The text of a file, with LF at the end of each line. `E_INVALID` names the first line that is neither UTF-8 nor,
-/// after its byte-order mark, UTF-16.
+/// Decodes a file and normalises line endings to LF. `E_INVALID` names the first line that cannot be decoded.
 pub fn decode(bytes: &[u8]) -> Result<String> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
@@ -43,14 +42,14 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String> {
                 let unit = e.unpaired_surrogate();
                 return Err(refused(
                     &text,
-                    &format!("0x{unit:04x} is half a character in UTF-16: the file is damaged"),
+                    &format!("0x{unit:04x} is an unpaired UTF-16 surrogate: the file is corrupt"),
                 ));
             }
         }
     }
     match rest {
         [] => Ok(text),
-        _ => Err(refused(&text, "the file ends in the middle of a character of UTF-16")),
+        _ => Err(refused(&text, "the file ends in the middle of a UTF-16 character")),
     }
 }
 
@@ -59,7 +58,7 @@ fn refused(before: &str, why: &str) -> Error {
     Error::new(Code::Invalid, format!("line {}: {why}", super::line::lines(before).count()))
 }
 
-/// Reads from the disk. An engine without an operating system does not have this part.
+/// File access, which needs `std`.
 #[cfg(feature = "std")]
 mod disk {
     use std::fs::File;
@@ -69,11 +68,11 @@ mod disk {
 
     use super::{Code, Config, Error, Result, String, decode, format};
 
-    /// Largest file, in bytes. No real configuration is that long.
+    /// The maximum file size, in bytes.
     const FILE_MAX: u64 = 1 << 20;
 
-    /// The text of a configuration or a scenario. Errors name the file: `E_IO`; `E_TOO_BIG` above 1 MiB; `E_INVALID` if
-    /// [`decode`] refuses the text.
+    /// Reads a configuration or scenario file. Fails, naming the file, with `E_IO`, `E_TOO_BIG` above 1 MiB, or `E_INVALID`
+    /// from [`decode`].
     pub fn read(path: impl AsRef<Path>) -> Result<String> {
         let path = path.as_ref();
         let failed = |e: std::io::Error| Error::io(path.display(), &e);
@@ -86,14 +85,14 @@ mod disk {
         decode(&bytes).map_err(|e| in_file(path, e))
     }
 
-    /// Puts the name of the file in front of an error about its text.
+    /// Prefixes an error with the file's name.
     pub fn in_file(path: impl AsRef<Path>, e: Error) -> Error {
         Error { text: format!("{}: {}", path.as_ref().display(), e.text), ..e }
     }
 
     impl Config {
-        /// [`Config::load`] for a file in UTF-8, or in UTF-16 with a byte-order mark. Errors name the file and the
-        /// line. After an error nothing has changed.
+        /// Like [`Config::load`], for a file in UTF-8, or UTF-16 with a byte-order mark. An error names the file and line,
+        /// and changes nothing.
         pub fn load_file(&mut self, path: impl AsRef<Path>) -> Result<()> {
             let path = path.as_ref();
             let text = read(path).map_err(super::super::unchanged)?;
@@ -105,8 +104,8 @@ mod disk {
             Ok(())
         }
 
-        /// Says that a key comes from this file. If all users of the machine may read or change the file, a node with this
-        /// configuration logs a warning when it starts. [`Config::load_file`] calls it.
+        /// Records that a key came from this file, so that the node warns at startup if it is world-readable or
+        /// world-writable. [`Config::load_file`] calls this.
         pub fn note_key_file(&mut self, path: impl AsRef<Path>) {
             self.exposure.0 = self.exposure.0.take().or_else(|| exposure(path));
         }
@@ -117,17 +116,16 @@ mod disk {
         }
     }
 
-    /// A warning if all users of the machine may read or change a file that has a key.
+    /// A warning if a key file is world-readable or world-writable.
     pub fn exposure(path: impl AsRef<Path>) -> Option<String> {
         let path = path.as_ref();
         let mode = path.metadata().ok().filter(|about| about.is_file())?.mode() & 0o777;
-        let text = || format!("{} has a key, and is open to all users (mode {mode:o}): chmod o-rw", path.display());
+        let text = || format!("{} contains a key and is open to all users (mode {mode:o}): chmod o-rw", path.display());
         (mode & 0o006 != 0).then(text)
     }
 }
 
-/// The warning about a file that a configuration's key has come from. It is no setting, so it makes no two
-/// configurations differ.
+/// The warning about a key file's permissions. It is ignored when comparing configurations.
 #[derive(Clone, Default)]
 pub(super) struct Exposure(#[cfg(feature = "std")] Option<String>);
 

@@ -1,8 +1,7 @@
-//! Reads lines `key = value`, as people type them and programs save them.
+//! A lenient parser for `key = value` lines.
 //!
-//! A value may have quotes around it or a comment behind it, a colon may stand for the `=`, and the line may end with a
-//! comma. All of these read like the clean line. Metadata and titles are free text, which may contain the same
-//! characters. There a quote or a comma belongs to the text, unless that makes no sense.
+//! It accepts quotes, trailing comments and commas, and `:` for `=`. Metadata and titles are free text, so they keep quotes
+//! and commas that plausibly belong to them.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -10,7 +9,7 @@ use alloc::string::String;
 
 use crate::error::{Code, Error, Result};
 
-/// Opening quotes, and the quotes that may close each. Languages differ.
+/// Opening quotes and their possible closing quotes, which vary by language.
 const QUOTES: &[(char, &str)] = &[
     ('"', "\""),
     ('\'', "'"),
@@ -44,7 +43,7 @@ pub fn lines(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Removes blanks at both ends. Text from web pages may contain blanks of no width.
+/// Trims whitespace, including the zero-width spaces of text pasted from web pages.
 #[doc(hidden)]
 pub fn trim(text: &str) -> &str {
     text.trim_matches(is_blank)
@@ -54,7 +53,7 @@ fn is_blank(c: char) -> bool {
     c.is_whitespace() || matches!(c, '\u{200b}' | '\u{2060}' | '\u{feff}')
 }
 
-/// What stands in one line of a list, without comment, quotes, and the empty columns of a spreadsheet. Empty if there is nothing.
+/// The content of a list's line, without comment, quotes or empty CSV columns.
 #[cfg(feature = "std")]
 #[doc(hidden)]
 pub fn item(line: &str) -> &str {
@@ -75,11 +74,11 @@ fn without_commas(text: &str) -> &str {
     text.trim_end_matches(|c| c == ',' || is_blank(c))
 }
 
-/// How the file writes its lines. The same line can mean different things in different files.
+/// A file's conventions, which disambiguate its lines.
 #[derive(Clone, Copy, Default)]
 #[doc(hidden)]
 pub struct Habits {
-    /// Every line ends with a comma, as from a spreadsheet. So the comma does not belong to free text either.
+    /// Every line ends with a comma, as in a CSV export, so it is stripped from free text too.
     commas: bool,
 }
 
@@ -105,7 +104,7 @@ impl Habits {
         }
         // Error texts never quote the line, because a text in the wrong place may be a key.
         if line.contains('\u{1b}') {
-            return Err(malformed("text without the colour codes of a terminal"));
+            return Err(malformed("text without terminal colour codes"));
         }
         let Some(at) = separator(line) else {
             return Err(malformed("key = value, or a comment that begins with #"));
@@ -122,7 +121,7 @@ impl Habits {
         let inside = &text[quote.len_utf8()..];
         let mut ends = inside.match_indices(|c| partners.contains(c)).peekable();
         if ends.peek().is_none() {
-            return Err(malformed("a second quote at the end of a value that begins with one"));
+            return Err(malformed("a closing quote"));
         }
         let closes = |&(at, partner): &(usize, &str)| is_over(&inside[at + partner.len()..]);
         // There may be apostrophes within single quotes.
@@ -131,21 +130,21 @@ impl Habits {
             Some((end, _)) => Ok(&inside[..end]),
             // The text begins with a quotation, but has more after it.
             None if is_free && *quote != '"' => self.bare(text, is_free),
-            None => Err(malformed(
-                "one value in quotes, and after it at most a comment; quotes in it may be of another kind",
-            )),
+            None => {
+                Err(malformed("one quoted value, followed at most by a comment; use another kind of quote inside it"))
+            }
         }
     }
 
     fn bare(self, text: &str, is_free: bool) -> Result<&str> {
         let value = uncommented(text);
         if is_free && value.is_empty() && text[1.min(text.len())..].starts_with(|c: char| c.is_alphanumeric()) {
-            return Err(malformed("quotes around a value that begins with #, or a blank after the # of a comment"));
+            return Err(malformed("quotes around a value that begins with #, or a space after the # of a comment"));
         }
         let value = if is_free && !self.commas { value } else { without_commas(value) };
         match value.chars().next_back().filter(|&last| is_quote(last)) {
             Some(last) if !is_free || is_alone(value, last) => {
-                Err(malformed("no quote at the end of a value that has none at its beginning"))
+                Err(malformed("an opening quote to match the closing one"))
             }
             _ => Ok(value),
         }

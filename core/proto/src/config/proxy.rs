@@ -1,6 +1,6 @@
 //! The option `proxy`: `socks5://[user:password@]host:port` or `http://[user:password@]host:port`.
 //!
-//! The password is in the option's value, so no error text and no `get` shows that.
+//! The password is redacted from errors and `get`.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -92,7 +92,7 @@ fn decoded(text: &str) -> Option<String> {
     String::from_utf8(found).ok().filter(|text| !text.contains(|c: char| c.is_control()))
 }
 
-/// The notation of the option. An empty text: no proxy.
+/// The `proxy` option's syntax. Empty means no proxy.
 pub(super) struct ProxyUrl;
 
 impl Codec for ProxyUrl {
@@ -125,8 +125,7 @@ impl Config {
         self.transport == Transport::Tcp || !self.proxy.is_empty()
     }
 
-    /// Refuses options that would lead past the proxy. Half a proxy is worse than none: the datagrams would tell everybody
-    /// where this node is.
+    /// Rejects options that would bypass the proxy and reveal the node's address.
     pub(super) fn check_proxy(&self) -> Result<()> {
         if self.proxy.is_empty() {
             return Ok(());
@@ -137,18 +136,18 @@ impl Config {
         };
         if self.transport == Transport::Both && super::row("transport").is_ok_and(|row| self.explicit >> row & 1 == 1) {
             return refuse(
-                "proxy and transport = both: datagrams do not go through a proxy; set transport = tcp".into(),
+                "proxy conflicts with transport = both: datagrams cannot use a proxy; set transport = tcp".into(),
             );
         }
         if let Some(seed) = self.seeds.iter().find(|seed| seed.starts_with("mdns+")) {
             return refuse(format!(
-                "proxy and the seed {seed}: multicast DNS does not go through a proxy; name a seed that the proxy can reach"
+                "proxy conflicts with seed {seed}: multicast DNS cannot use a proxy; use a seed that the proxy can reach"
             ));
         }
         if let Some(Parts { host: Some(host), .. }) = address::split(&self.advertise) {
             if host.eq_ignore_ascii_case(&proxy.host) {
                 return refuse(format!(
-                    "advertise = {:?} is the proxy: other members would call it instead of this node; leave advertise out, or name an address at which they reach this node",
+                    "advertise = {:?} is the proxy, not this node; omit advertise, or set an address at which members can reach this node",
                     self.advertise
                 ));
             }
@@ -206,7 +205,7 @@ mod tests {
         };
         let proxy = ("proxy", "http://proxy.test:3128");
         assert!(refusal(&[proxy, ("transport", "both")], "a:1").contains("set transport = tcp"));
-        assert!(refusal(&[proxy, ("advertise", "proxy.test:7000")], "a:1").contains("leave advertise out"));
+        assert!(refusal(&[proxy, ("advertise", "proxy.test:7000")], "a:1").contains("omit advertise"));
         assert_eq!(refusal(&[proxy], "a:1"), "");
         assert_eq!(refusal(&[proxy, ("transport", "tcp"), ("advertise", "10.0.0.7:7000")], "a:1"), "");
     }

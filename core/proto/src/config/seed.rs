@@ -1,13 +1,13 @@
-//! What a seed can be. One text names an address, or a way to find addresses:
+//! Seed syntax. A seed is an address or a discovery source:
 //!
-//! | text | the members at |
+//! | seed | resolves to |
 //! |---|---|
 //! | `host[:port]`, `:port` | this address, or all addresses of this name |
-//! | `srv+_name._proto.domain` | the targets of these service records in the DNS |
-//! | `mdns+name` | the addresses that answer on this link |
+//! | `srv+_name._proto.domain` | the targets of these SRV records |
+//! | `mdns+name` | the addresses that answer multicast DNS |
 //! | `wss://host[:port][/path]`, `ws://…` | the member that accepts WebSockets there |
-//! | `file:PATH` | the seeds in a file, one a line |
-//! | `exec:COMMAND` | the seeds that a command prints, one a line |
+//! | `file:PATH` | the seeds in a file, one per line |
+//! | `exec:COMMAND` | the seeds that a command prints, one per line |
 
 use alloc::format;
 
@@ -20,19 +20,19 @@ const TEXT_MAX: usize = 4000;
 /// The longest name in the DNS, in letters.
 const DOMAIN_MAX: usize = 253;
 
-/// A seed, by the way to its addresses.
+/// A parsed seed: an address or a discovery source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seed<'a> {
     /// [`contact`] splits it.
     Address(&'a str),
     /// The whole name of the service, such as `_shop._tcp.example.com`.
     Service(&'a str),
-    /// The name that members on this link share.
+    /// The mDNS service name.
     Link(&'a str),
-    /// A member behind HTTP.
+    /// A WebSocket URL.
     WebSocket(&'a str),
     File(&'a str),
-    /// For the system's shell.
+    /// A shell command.
     Command(&'a str),
 }
 
@@ -80,7 +80,7 @@ impl<'a> Seed<'a> {
     }
 }
 
-/// The seeds in one value of a configuration file, with commas between them. A command takes the rest of the value.
+/// Splits a comma-separated list of seeds. An `exec:` seed consumes the rest of the value.
 pub(super) fn listed(value: &str) -> impl Iterator<Item = &str> {
     let mut rest = value;
     core::iter::from_fn(move || {

@@ -219,14 +219,14 @@ fn a_wrong_key_gets_the_nearest_one() {
     refused(Code::NotFound, "is \"gossip_fanout\" meant?", config.set("gossip_fan_out", "3"));
     refused(Code::NotFound, "is \"bind\" meant?", config.get("bnid"));
     refused(Code::NotFound, "no option \"frobnicate\"", config.set("frobnicate", "3"));
-    refused(Code::NotFound, "added, not set", config.set("seeds", "a"));
+    refused(Code::NotFound, "seeds are added", config.set("seeds", "a"));
     for (other, hint) in [
         ("port", "is \"bind\" meant? It takes both"),
         ("host", "is \"bind\" meant? It takes both"),
         ("peers", "seed = host:port in a file"),
-        ("secret-key", "by add_key"),
+        ("secret-key", "with add_key"),
         ("label", "is \"cluster\" meant?"),
-        ("tags", "by set_meta"),
+        ("tags", "with set_meta"),
     ] {
         refused(Code::NotFound, hint, config.set(other, "a"));
         refused(Code::NotFound, hint, config.load(&format!("{other} = a")));
@@ -241,8 +241,8 @@ fn only_live_options_change_while_running() {
     let config = local();
     let changed = config.set_live("probe_interval", "2s").unwrap();
     assert_eq!((config.probe_interval.as_secs(), changed.probe_interval.as_secs()), (1, 2));
-    refused(Code::State, "before the start", config.set_live("bind", "127.0.0.1:1"));
-    refused(Code::State, "before the start", config.set_live("profile", "wan"));
+    refused(Code::State, "before starting", config.set_live("bind", "127.0.0.1:1"));
+    refused(Code::State, "before starting", config.set_live("profile", "wan"));
     refused(Code::NotFound, "probe_interval", config.set_live("probe_intervall", "2s"));
     refused(Code::Invalid, "duration", config.set_live("probe_interval", "2"));
     refused(Code::Invalid, "less than probe_interval", config.set_live("probe_timeout", "1s"));
@@ -382,7 +382,7 @@ fn a_port_alone_is_on_this_machine_and_an_ipv6_address_alone_needs_no_brackets()
         config.add_seed(text).unwrap();
         config.validate().unwrap();
         config.set("bind", text).unwrap();
-        refused(Code::Auth, "reached from outside", config.validate());
+        refused(Code::Auth, "reachable from other hosts", config.validate());
     }
     for text in ["::1", "fd00::7", "fe80::1%eth0", "2001:db8::10:20", "::1:7000", "10.0.0.7"] {
         assert_eq!(contact(text).unwrap(), (text, DEFAULT_PORT));
@@ -467,8 +467,8 @@ fn a_file_is_read_whole_or_not_at_all() {
         ("\n\nnames = x", Code::NotFound, "line 3: no option \"names\"; is \"name\" meant?"),
         ("name = x\nprobe_timeout = 5", Code::Invalid, "line 2: probe_timeout = \"5\": expected a duration"),
         ("seed = a:", Code::Address, "line 1: address \"a:\""),
-        ("name = \"a\" b", Code::Invalid, "one value in quotes"),
-        ("name = \"a", Code::Invalid, "a second quote"),
+        ("name = \"a\" b", Code::Invalid, "one quoted value"),
+        ("name = \"a", Code::Invalid, "a closing quote"),
         ("meta. = a", Code::Invalid, "metadata key"),
         ("key = abc", Code::Invalid, "line 1: a key of 3 characters"),
         ("[node]", Code::Invalid, "key = value"),
@@ -554,7 +554,7 @@ fn a_file_means_the_same_however_it_is_typed_or_saved() {
                 Config::new().load(&format!("{key} = {open}shop")),
             );
         }
-        refused(Code::Invalid, "no quote at the end", Config::new().load(&format!("cluster = shop{close}")));
+        refused(Code::Invalid, "an opening quote", Config::new().load(&format!("cluster = shop{close}")));
     }
 }
 
@@ -584,7 +584,7 @@ fn metadata_is_free_text() {
     }
     // A comment, or a colour that nobody sees to be missing?
     refused(Code::Invalid, "quotes around a value that begins with #", Config::new().load("meta.color = #ff8800"));
-    refused(Code::Invalid, "no quote at the end", Config::new().load("meta.role = db\""));
+    refused(Code::Invalid, "an opening quote", Config::new().load("meta.role = db\""));
 }
 
 #[test]
@@ -602,8 +602,8 @@ fn bytes_are_read_as_their_mark_says_and_other_encodings_are_refused() {
     let unmarked: Vec<u8> = little().skip(2).collect();
     refused(Code::Invalid, "line 1: a NUL character", decode(&unmarked[..14]));
     let half: Vec<u8> = little().take(2 + 2 * 24).collect();
-    refused(Code::Invalid, "line 2: 0xd83d is half a character", decode(&half));
-    refused(Code::Invalid, "in the middle of a character", decode(&little().take(5).collect::<Vec<_>>()));
+    refused(Code::Invalid, "line 2: 0xd83d is an unpaired UTF-16 surrogate", decode(&half));
+    refused(Code::Invalid, "in the middle of a UTF-16 character", decode(&little().take(5).collect::<Vec<_>>()));
 }
 
 #[test]
@@ -613,7 +613,7 @@ fn seeds_and_metadata_are_read_back_and_keys_are_not() {
     assert_eq!(config.get("seeds").unwrap(), "10.0.0.7, node2.example:7");
     assert_eq!(config.get("meta").unwrap(), "role, url, raw");
     assert_eq!(config.get("meta.role").unwrap(), "data base");
-    refused(Code::NotFound, "no metadata \"zone\"", config.get("meta.zone"));
+    refused(Code::NotFound, "no metadata key \"zone\"", config.get("meta.zone"));
     refused(Code::Invalid, "1 bytes that are not UTF-8", config.get("meta.raw"));
     refused(Code::NotFound, "add_key", config.get("keys"));
 }

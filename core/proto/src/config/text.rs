@@ -10,12 +10,12 @@ use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::time::Duration;
 
-/// The notation of one kind of value. The `range` of `read` uses the same notation.
+/// The syntax of one kind of value, which the `range` of `read` also uses.
 pub(super) trait Codec {
     type Value;
     const KIND: OptionKind;
     const UNIT: &'static str = "";
-    /// What a user needs to know to write such a value. It ends an error text.
+    /// The expected syntax, for error messages.
     const EXPECTED: &'static str;
     /// Shown if the row has no range.
     const BOUNDS: &'static str = Self::EXPECTED;
@@ -29,7 +29,7 @@ pub(super) trait Codec {
         true
     }
 
-    /// What to write instead of `text`, which `parse` has refused.
+    /// The advice for a `text` that `parse` rejected.
     fn expected(_text: &str) -> String {
         Self::EXPECTED.into()
     }
@@ -133,7 +133,7 @@ impl Codec for Size {
     ordered!();
 }
 
-/// A duration needs its unit, because a plain number can mean seconds or milliseconds.
+/// A duration. The unit is required, since a bare number could mean seconds or milliseconds.
 pub(super) struct Time;
 
 const TIMES: &[(&str, u64)] = &[
@@ -183,7 +183,7 @@ impl Codec for Ratio {
     ordered!();
 }
 
-/// A node's name. If it is empty, the runtime makes one.
+/// A node name, or empty to generate one.
 pub(super) struct Name;
 
 impl Codec for Name {
@@ -200,13 +200,13 @@ impl Codec for Name {
     }
 }
 
-/// Some members, by name.
+/// A list of member names.
 pub(super) struct Names;
 
 impl Codec for Names {
     type Value = String;
     const KIND: OptionKind = OptionKind::Text;
-    const EXPECTED: &'static str = "at most 9 different names of members with commas between them, or nothing";
+    const EXPECTED: &'static str = "at most 9 distinct member names separated by commas, or nothing";
 
     fn parse(text: &str) -> Option<String> {
         let names: Vec<&str> = names(text).collect();
@@ -263,7 +263,7 @@ impl Codec for Listen {
     }
 }
 
-/// The address that other members use. If it is empty, the node finds it out.
+/// The advertised address, or empty to derive it.
 pub(super) struct Advertised;
 
 impl Codec for Advertised {
@@ -285,7 +285,7 @@ impl Codec for Advertised {
     }
 }
 
-/// The address of the server for monitoring. If it is empty, there is none. A port alone is one of 127.0.0.1.
+/// The monitoring server's address, or empty for none. A bare port binds to 127.0.0.1.
 pub(super) struct HttpAddress;
 
 impl Codec for HttpAddress {
@@ -293,7 +293,7 @@ impl Codec for HttpAddress {
     const KIND: OptionKind = OptionKind::Text;
     const EXPECTED: &'static str = match cfg!(feature = "http") {
         true => "a port, such as 9100, or address:port, such as 0.0.0.0:9100, or nothing",
-        false => "nothing, because bruit was built without its feature `http`",
+        false => "nothing, because bruit was built without the `http` feature",
     };
     const BOUNDS: &'static str = "a port, such as 9100, or address:port, such as 0.0.0.0:9100, or nothing";
     const CODE: Code = Code::Address;
@@ -312,7 +312,7 @@ impl Codec for HttpAddress {
     }
 }
 
-/// A name server. If it is empty, the system names it.
+/// A name server, or empty for the system's.
 pub(super) struct NameServer;
 
 impl Codec for NameServer {
@@ -331,15 +331,15 @@ impl Codec for NameServer {
     }
 }
 
-/// The address of a name server, with the port of the DNS if it has none.
+/// Parses a name server's address. The port defaults to 53.
 pub(super) fn name_server(text: &str) -> Option<SocketAddr> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let with_port = text.parse().ok().filter(|addr: &SocketAddr| addr.port() > 0);
     with_port.or_else(|| Some(SocketAddr::new(bare.parse::<IpAddr>().ok()?, 53)))
 }
 
-/// Reads a key in one of its usual forms: base64 (44 characters) or hex (64 characters). `None` gives no reason,
-/// because a key must never appear in an error text.
+/// Decodes a key from base64 (44 characters) or hex (64). It reports no reason, since a key must never reach an error
+/// message.
 pub(super) fn key_bytes(text: &str) -> Option<[u8; 32]> {
     let mut key = [0; 32];
     match text.len() {

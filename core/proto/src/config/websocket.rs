@@ -1,5 +1,4 @@
-//! The address of a member that is reached through HTTP: `wss://host[:port][/path]`, or `ws://…` without TLS. The values
-//! of the options for such links.
+//! WebSocket URLs (`wss://host[:port][/path]`, or `ws://…` without TLS) and the `websocket` options.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,14 +8,14 @@ use super::text::Codec;
 use super::{Config, OptionKind};
 use crate::error::{Code, Error, Result};
 
-/// The longest path, with its query. Chosen: servers refuse longer ones.
+/// The maximum length of the path and query. A heuristic: servers reject longer ones.
 const PATH_MAX: usize = 1024;
 
-/// What to write as such an address.
+/// The expected syntax, for error messages.
 pub(crate) const EXPECTED: &str =
     "wss://host[:port][/path] or ws://host[:port][/path], such as wss://gossip.example/bruit";
 
-/// The parts of such an address (RFC 6455 §3).
+/// A parsed WebSocket URL (RFC 6455 §3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct WebSocketUrl<'a> {
@@ -29,7 +28,7 @@ pub struct WebSocketUrl<'a> {
     pub path: &'a str,
 }
 
-/// Whether this text is the address of a WebSocket. It may be malformed.
+/// Whether the text has a WebSocket scheme. It may still be malformed.
 pub(crate) fn is_url(text: &str) -> bool {
     after_scheme(text).is_some()
 }
@@ -52,7 +51,7 @@ pub(super) fn unsupported(what: &str) -> Error {
 }
 
 impl Config {
-    /// Whether the options for links through HTTP fit together.
+    /// Validates the `websocket` options together.
     pub(super) fn check_websocket(&self) -> Result<()> {
         let refuse = |text: &str| Err(Error::new(Code::Invalid, text));
         if self.websocket.is_empty() {
@@ -65,7 +64,7 @@ impl Config {
             return refuse("websocket_cert and websocket_key: expected both files, or neither");
         }
         if !self.is_sealed() && !self.insecure_plaintext && !super::is_loopback(&self.websocket) {
-            let text = "websocket can be reached from outside, and packets are not sealed: add a key, listen at 127.0.0.1, or set insecure_plaintext = true";
+            let text = "websocket is reachable from other hosts and packets are not encrypted: add a key, listen on 127.0.0.1, or set insecure_plaintext = true";
             return Err(Error::new(Code::Auth, text));
         }
         Ok(())
@@ -83,7 +82,7 @@ fn is_path(text: &str) -> bool {
     text.starts_with('/') && text.len() <= PATH_MAX && text.bytes().all(|b| b.is_ascii_graphic() && b != b'#')
 }
 
-/// The address for the listener. Port 0 is of no use, because the clients' addresses need a port that lasts.
+/// The listen address. Port 0 is rejected, since clients need a stable port.
 pub(super) struct WebSocketListen;
 
 impl Codec for WebSocketListen {
@@ -108,7 +107,7 @@ pub(super) struct UrlPath;
 impl Codec for UrlPath {
     type Value = String;
     const KIND: OptionKind = OptionKind::Text;
-    const EXPECTED: &'static str = "a path such as / or /bruit, without blanks and '?'";
+    const EXPECTED: &'static str = "a path such as / or /bruit, without spaces or '?'";
 
     fn parse(text: &str) -> Option<String> {
         (is_path(text) && !text.contains('?')).then(|| text.into())
@@ -119,7 +118,7 @@ impl Codec for UrlPath {
     }
 }
 
-/// A bearer token (RFC 6750 §2.1). No error and no `get` shows it.
+/// A bearer token (RFC 6750 §2.1), redacted from errors and `get`.
 pub(super) struct Token;
 
 /// Shown instead of a token.

@@ -83,7 +83,7 @@ impl Engine {
             // The name was lost to another run.
             (Life::Silent, Some(text)) => Some(Err(Error::new(Code::Refused, text.as_str()))),
             (Life::Leaving { .. } | Life::Silent, _) => {
-                Some(Err(Error::new(Code::Canceled, "the node left before its first view was complete")))
+                Some(Err(Error::new(Code::Canceled, "the node left before its initial member list was complete")))
             }
             (Life::Member, _) if !self.settled || self.contacts.is_entering() => None,
             (Life::Member, Some(text)) => Some(Err(Error::new(Code::Refused, text.as_str()))),

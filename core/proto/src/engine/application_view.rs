@@ -209,8 +209,11 @@ impl Engine {
 
     pub(super) fn conflict(&mut self, winner: &Entry, out: &mut Outbox) {
         let mut event = Event::new(EventKind::Conflict, self.version);
-        let text =
-            alloc::format!("{} runs at {} with a higher epoch; this node is silent now", winner.name, winner.addr());
+        let text = alloc::format!(
+            "{} runs at {} with a higher epoch; this node has stopped sending",
+            winner.name,
+            winner.addr()
+        );
         event.member = Some(Arc::new(snapshot_of(winner, Relation::Other, &self.snapshots.no_meta)));
         out.events.push(event.text(text));
     }

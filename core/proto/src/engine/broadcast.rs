@@ -35,7 +35,7 @@ pub fn except(body: &Body, names: &[&str]) -> Result<Body> {
     }
     // There is room for a request for receipts as well.
     if terms.len() > TERMS_MAX - 64 {
-        let text = alloc::format!("{} excluded members: expected names of at most 16 KiB together", names.len());
+        let text = alloc::format!("{} excluded members: expected at most 16 KiB of names in total", names.len());
         return Err(Error::new(Code::TooBig, text));
     }
     Ok(Body::asking(body.topic(), &terms, body.data()))
@@ -79,8 +79,7 @@ impl Engine {
         let (before, most) = (at_once.map(Body::len).sum::<usize>(), limit(&self.config));
         if before >= most {
             let text = alloc::format!(
-                "{} broadcasts, of which all but the last have {before} bytes: expected less than {most}, a quarter of \
-                 link_queue or half of broadcast_window; nothing was sent",
+                "a batch of {} broadcasts has {before} bytes before its last: expected less than {most} (a quarter of link_queue or half of broadcast_window); nothing was sent",
                 bodies.len()
             );
             return Err(Error::new(Code::TooBig, text));
@@ -121,7 +120,7 @@ impl Engine {
         }
         self.counters.broadcasts_busy += 1;
         self.large_waits = true;
-        Err(Error::new(Code::Busy, "parts of an earlier large broadcast have yet to be sent; nothing was sent"))
+        Err(Error::new(Code::Busy, "an earlier large broadcast is still being sent; nothing was sent"))
     }
 
     /// Sends the next parts of large broadcasts.
@@ -141,7 +140,7 @@ impl Engine {
             DATA_TOPIC => self.collections_wait = true,
             _ => self.broadcaster_waits = true,
         }
-        Err(Error::new(Code::Busy, "the queues to the neighbours are full of earlier broadcasts; nothing was sent"))
+        Err(Error::new(Code::Busy, "the broadcast queues to the neighbours are full; nothing was sent"))
     }
 
     fn send_to_all(&mut self, now: Now, body: Body, how: ToAll, out: &mut Outbox) -> u64 {

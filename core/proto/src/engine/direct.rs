@@ -48,7 +48,7 @@ impl Engine {
         let (peer, to) = self.listed_receiver(to, &body)?;
         let receipt = if how == Sending::Receipt { Some(self.new_receipt()?) } else { None };
         let id = receipt.unwrap_or(0);
-        let run = to.run.ok_or_else(|| Error::new(Code::NotFound, "there is no such member; nothing was sent"))?;
+        let run = to.run.ok_or_else(|| Error::new(Code::NotFound, "no such member; nothing was sent"))?;
         if run == self.members.local().run {
             self.must_have_room_for_us(now, run, body.topic())?;
             self.deliver(now, run, (Manner::Reliable, id), body, out);
@@ -79,10 +79,11 @@ impl Engine {
     ) -> Result<u64> {
         let to = self.receiver(to, &body)?;
         let Some(run) = to.run else {
-            return Err(Error::new(Code::NotFound, "there is no such member; nothing was sent"));
+            return Err(Error::new(Code::NotFound, "no such member; nothing was sent"));
         };
         if self.requests.len() >= self.config.max_requests {
-            let text = format!("{} requests wait for answers (max_requests); nothing was sent", self.requests.len());
+            let text =
+                format!("{} requests are already outstanding (max_requests); nothing was sent", self.requests.len());
             return Err(Error::new(Code::Limit, text));
         }
         let is_to_us = run == self.members.local().run;
@@ -127,7 +128,7 @@ impl Engine {
             self.on_reply(run, id, status, body, out);
             return Ok(());
         }
-        let gone = || Error::new(Code::Unreachable, "the member that asked is dead or has left");
+        let gone = || Error::new(Code::Unreachable, "the requester is dead or has left");
         let entry = self.members.find(run).and_then(|peer| self.members.get(peer)).filter(|e| e.is_live());
         let entry = entry.ok_or_else(gone)?;
         must_fit(entry, &body)?;
@@ -314,10 +315,10 @@ impl Engine {
         self.counters.messages_refused += 1;
         let most = self.config.send_queue;
         let text = match full {
-            Full::Queue => format!("{most} bytes wait for this member already (send_queue); nothing was sent"),
+            Full::Queue => format!("{most} bytes are already queued for this member (send_queue); nothing was sent"),
             Full::Held => {
                 format!(
-                    "this member's application is behind with this topic, and {most} bytes wait here (send_queue); nothing was sent"
+                    "this member's application is behind on this topic, and {most} bytes are queued (send_queue); nothing was sent"
                 )
             }
         };

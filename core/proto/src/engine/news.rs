@@ -524,9 +524,7 @@ impl Engine {
         match self.damping.on_accused(now.mono, &self.config, accusation, failing, live) {
             Response::Refute => return false,
             Response::Hold { first } if first => {
-                let text = || {
-                    "other members consider this node dead, again: it comes back when its probes are answered".into()
-                };
+                let text = || "this node was declared dead repeatedly; it will rejoin once its probes succeed".into();
                 self.warn(now, Warning::Held, text, out);
             }
             Response::Hold { .. } => {}

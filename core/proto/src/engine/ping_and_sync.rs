@@ -86,7 +86,7 @@ impl Engine {
             None => self.draw_one().ok_or_else(|| Error::new(Code::NotFound, "there is no other member to ask"))?,
         };
         if with.run == Some(me) {
-            return Err(Error::new(Code::Invalid, "a node cannot compare notes with itself: expected another member"));
+            return Err(Error::new(Code::Invalid, "a node cannot sync with itself: expected another member"));
         }
         let kind = Kind::Sync { round: 1, before: self.exchanged_so_far(), is_asked: true };
         self.begin_check(now, Destination { via: Via::Stream, ..with }, timeout, kind, out)
@@ -100,9 +100,10 @@ impl Engine {
         kind: Kind,
         out: &mut Outbox,
     ) -> Result<u64> {
-        let Some(run) = to.run else { return Err(Error::new(Code::NotFound, "there is no such member")) };
+        let Some(run) = to.run else { return Err(Error::new(Code::NotFound, "no such member")) };
         if self.requests.len() >= self.config.max_requests {
-            let text = format!("{} requests wait for answers (max_requests); nothing was sent", self.requests.len());
+            let text =
+                format!("{} requests are already outstanding (max_requests); nothing was sent", self.requests.len());
             return Err(Error::new(Code::Limit, text));
         }
         // Calls that ended without an ACK.

@@ -55,11 +55,12 @@ impl Engine {
     pub fn query(&mut self, now: Now, question: &Question<'_>, out: &mut Outbox) -> Result<u64> {
         self.must_be_member()?;
         if self.config.membership == Membership::Partial {
-            let text = "a query needs a table of all members: membership = full; nothing was sent";
+            let text = "queries require membership = full; nothing was sent";
             return Err(Error::new(Code::State, text));
         }
         if self.queries.len() >= self.config.max_queries {
-            let text = format!("{} queries wait for answers (max_queries); nothing was sent", self.queries.len());
+            let text =
+                format!("{} queries are already outstanding (max_queries); nothing was sent", self.queries.len());
             return Err(Error::new(Code::Limit, text));
         }
         let timeout = question.timeout.unwrap_or_else(|| self.query_timeout());
@@ -131,7 +132,7 @@ impl Engine {
         };
         if data.len() > self.config.query_answer_max {
             let text = format!(
-                "an answer of {} bytes, query_answer_max is {}; nothing was sent",
+                "an answer of {} bytes exceeds query_answer_max = {}; nothing was sent",
                 data.len(),
                 self.config.query_answer_max
             );
@@ -142,7 +143,7 @@ impl Engine {
             self.on_answer(run, query.id, status, body, out);
             return Ok(());
         }
-        let gone = || Error::new(Code::Unreachable, "the member that asked is dead or has left");
+        let gone = || Error::new(Code::Unreachable, "the requester is dead or has left");
         let to = self.members.find(run).and_then(|peer| self.members.get(peer)).filter(|e| e.is_live());
         let to = to.ok_or_else(gone)?.to();
         let letter = LaneItem { kind: ItemKind::ANSWER, id: query.id, status, body };

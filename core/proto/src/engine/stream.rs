@@ -52,7 +52,7 @@ impl Engine {
         self.must_stay()?;
         let to = self.receiver(to, &body)?;
         let Some(run) = to.run else {
-            return Err(Error::new(Code::NotFound, "there is no such member; nothing was opened"));
+            return Err(Error::new(Code::NotFound, "no such member; nothing was opened"));
         };
         let window = self.config.stream_window as u64;
         let opened = self.streams.open(run, window, self.stream_limits());

@@ -25,8 +25,7 @@ const ASKING: u32 = 4;
 /// by then dead voters are suspected.
 const ASKING_MAX: u32 = 30;
 
-pub(super) const MAJORITY_LIVES: &str =
-    "a majority of the voters is working; change the voters with set_voters instead; nothing changed";
+pub(super) const MAJORITY_LIVES: &str = "the voters still have a quorum; use set_voters instead; nothing changed";
 
 /// The application's last call of [`Engine::reset_voters`].
 #[derive(Debug, Default)]
@@ -79,7 +78,7 @@ impl Engine {
         self.must_be_able_to_agree()?;
         let seats = self.seats(names)?;
         if !seats.contains(&self.members.local().name) {
-            let text = "the new voters: expected this node among them, because it asks the others; nothing changed";
+            let text = "the new voters must include this node, which contacts the others; nothing changed";
             return Err(Error::new(Code::Invalid, text));
         }
         let hears = self.agreement.group.as_ref().is_some_and(|group| group.raft().leader().is_some());

@@ -625,10 +625,10 @@ impl Contacts {
                 Silence::Closed => said.push(format!("no process listens at {name}")),
                 Silence::Unresolved => said.push(match self.causes.iter().find(|(seed, _)| seed == name) {
                     Some((_, cause)) => cause.clone(),
-                    None if name == SEED_FUNCTION => format!("{name} has named no address"),
+                    None if name == SEED_FUNCTION => format!("{name} returned no address"),
                     None => format!("{name} does not resolve"),
                 }),
-                Silence::Undecided => said.push(format!("{name} has answered, but has not let this node in yet")),
+                Silence::Undecided => said.push(format!("{name} answered but has not admitted this node yet")),
                 Silence::None => {}
             }
         }

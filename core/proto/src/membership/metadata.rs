@@ -213,7 +213,7 @@ impl Metadata {
         let size = size - hidden(COLLECTIONS_KEY) - hidden(VOTERS_KEY);
         if size > max || keys > META_KEYS_MAX {
             let text = alloc::format!(
-                "metadata would take {size} bytes in {keys} keys, the limits are {max} and {META_KEYS_MAX}; nothing changed"
+                "metadata would take {size} bytes in {keys} keys, but the limits are {max} and {META_KEYS_MAX}; nothing changed"
             );
             return Err(Error::new(Code::TooBig, text));
         }
@@ -239,10 +239,7 @@ impl Metadata {
         let value: Vec<u8> =
             open.iter().flat_map(|(id, writer)| [id.0, writer.get()]).flat_map(u64::to_le_bytes).collect();
         if open.len() > COLLECTIONS_MAX || self.size() + value.len() > METADATA_MAX {
-            let text = alloc::format!(
-                "{} collections are open, and there is no room for another; nothing changed",
-                open.len() - 1
-            );
+            let text = alloc::format!("{} collections are open, which is the limit; nothing changed", open.len() - 1);
             return Err(Error::new(Code::Limit, text));
         }
         self.set(now, &[(COLLECTIONS_KEY, (!open.is_empty()).then_some(&value[..]))], METADATA_MAX)

@@ -177,17 +177,17 @@ macro_rules! rejects {
 }
 
 rejects! {
-    Short, "short", "shorter than any packet of bruit";
-    Version, "version", "sent by another version of bruit, or not by bruit at all";
-    Flags, "flags", "with a flag that this version does not know";
-    Session, "session", "with the run id 0 as their sender";
+    Short, "short", "too short";
+    Version, "version", "from another version of bruit, or another program";
+    Flags, "flags", "unknown flag";
+    Session, "session", "sender's run ID is 0";
     Loopback, "loopback", "sent by this node itself";
-    Mode, "mode", "encrypted although this node has no key, or not encrypted although it has one";
-    Key, "key", "encrypted with a key that this node does not have, or for a cluster with another label";
-    Replay, "replay", "received before, or so old that this is not known any more";
-    DeriveLimit, "derive_limit", "from unknown senders of a network that had more than derive_rate of them in a second";
-    Tag, "tag", "with a wrong authentication tag: damaged, forged, replayed from elsewhere, or for another run";
-    Checksum, "checksum", "with a wrong checksum: damaged, of another cluster, or for another run";
+    Mode, "mode", "encrypted but this node has no key, or unencrypted but it has one";
+    Key, "key", "encrypted with an unknown key, or for another cluster label";
+    Replay, "replay", "replayed, or older than the replay window";
+    DeriveLimit, "derive_limit", "from unknown senders on a network that exceeded derive_rate";
+    Tag, "tag", "bad authentication tag: corrupt, forged, replayed from elsewhere, or for another run";
+    Checksum, "checksum", "bad checksum: corrupt, or for another cluster or run";
 }
 
 /// Seals the packets of one node, for all of its threads, and has the keys that open the packets of others.

@@ -104,7 +104,7 @@ fn one_warning_names_a_member_that_gets_datagrams_but_no_streams() {
     world.run_for(secs(50));
     let told = warnings(&world, nodes[0]);
     assert_eq!(told.len(), 1, "{told:?}");
-    for part in [&**world.name(nodes[1]), &world.address(nodes[1]).to_string(), "not by TCP", "what this node sends"] {
+    for part in [&**world.name(nodes[1]), &world.address(nodes[1]).to_string(), "not by TCP", "gets no response"] {
         assert!(told[0].contains(part), "{part} is not in {told:?}");
     }
     world.run_for(secs(60));

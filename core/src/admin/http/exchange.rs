@@ -31,20 +31,19 @@ impl Request {
             Ok(httparse::Status::Complete(_)) => {}
             Ok(httparse::Status::Partial) if head.len() < HEAD_MAX => return Request::Partial,
             Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
-                return Request::Wrong(431, "the head of the request is too large");
+                return Request::Wrong(431, "the request headers are too large");
             }
-            Err(_) => return Request::Wrong(400, "this is no HTTP request"),
+            Err(_) => return Request::Wrong(400, "malformed HTTP request"),
         }
         let is_head = match request.method {
             Some("GET") => false,
             Some("HEAD") => true,
-            _ => return Request::Wrong(405, "only GET and HEAD: nothing can be changed here"),
+            _ => return Request::Wrong(405, "this server is read-only; use GET or HEAD"),
         };
         let mut hosts = request.headers.iter().filter(|field| field.name.eq_ignore_ascii_case("host"));
         let is_ours = |host: &[u8]| std::str::from_utf8(host).is_ok_and(is_local);
         if only_local && !hosts.all(|field| is_ours(field.value)) {
-            let text =
-                "this server answers under localhost and IP addresses only, because it listens on a loopback address";
+            let text = "this server listens on loopback, so the Host header must be localhost or an IP address";
             return Request::Wrong(421, text);
         }
         let path = request.path.unwrap_or("/").split(['?', '#']).next().unwrap_or("/");

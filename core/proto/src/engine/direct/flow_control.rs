@@ -137,11 +137,11 @@ impl Engine {
         self.counters.messages_refused += 1;
         let text = match behind {
             Some(_) => {
-                format!("this node's application is behind with topic {topic:?} (inbox_bytes); nothing was sent")
+                format!("this node's application is behind on topic {topic:?} (inbox_bytes); nothing was sent")
             }
             None => {
                 format!(
-                    "{} bytes wait for this node's application already (inbox_bytes); nothing was sent",
+                    "{} bytes are already queued for this node's application (inbox_bytes); nothing was sent",
                     self.backlog()
                 )
             }

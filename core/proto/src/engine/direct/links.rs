@@ -107,12 +107,10 @@ impl Engine {
         }
         let text = || match refused {
             true => format!(
-                "{name} answers by UDP and not by TCP: connections from this node to {addr} are refused. Is that port \
-                 open, and published, for TCP as well?"
+                "{name} answers by UDP and not by TCP: connections to {addr} are refused; open and publish that port for TCP too"
             ),
             false => format!(
-                "{name} answers by UDP and not by TCP: what this node sends by stream to {addr} gets no answer. Does a \
-                 firewall or a proxy stand between?"
+                "{name} answers by UDP and not by TCP: data sent to {addr} gets no response; check for a firewall or proxy"
             ),
         };
         self.warn_of(now, run, text, out);

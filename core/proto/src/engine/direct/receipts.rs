@@ -23,7 +23,7 @@ impl Engine {
     /// A number for a receipt, if one more can be awaited.
     pub(super) fn new_receipt(&mut self) -> Result<u64> {
         if self.receipts.len() >= AWAITED_MAX {
-            let text = alloc::format!("{AWAITED_MAX} messages wait for their receipts; nothing was sent");
+            let text = alloc::format!("{AWAITED_MAX} messages are already awaiting receipts; nothing was sent");
             return Err(Error::new(Code::Limit, text));
         }
         Ok(self.requests.number())

@@ -35,12 +35,12 @@ impl Engine {
     ) -> Result<u64> {
         self.must_be_member()?;
         if self.config.membership == Membership::Partial {
-            let text = "a receipt from all members needs a table of all: membership = full; nothing was sent";
+            let text = "receipts from all members require membership = full; nothing was sent";
             return Err(Error::new(Code::State, text));
         }
         if self.queries.len() >= self.config.max_queries {
             let text = format!(
-                "{} queries and broadcasts wait for members (max_queries); nothing was sent",
+                "{} queries and broadcast receipts are already outstanding (max_queries); nothing was sent",
                 self.queries.len()
             );
             return Err(Error::new(Code::Limit, text));
