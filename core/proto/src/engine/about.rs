@@ -17,20 +17,20 @@ impl Engine {
             about.heard = Some(Duration::ZERO);
             return Ok(about);
         }
-        let (by_lanes, by_datagram) = (self.lanes.both_ways(entry.run), entry.metadata.by_datagram());
+        let (by_lanes, by_datagram) = (self.messaging.lanes.both_ways(entry.run), entry.metadata.by_datagram());
         (about.sent, about.received) = (by_lanes.sent, by_lanes.received);
         about.sent += by_datagram.sent;
         about.received += by_datagram.received;
-        about.queued = self.lanes.queued(entry.run);
+        about.queued = self.messaging.lanes.queued(entry.run);
         about.heard = entry.arrival.age(now.mono);
         about.rtt = entry.rtt.mean();
         about.phi = self.phi(now, name);
-        about.reliability = self.probe.reliability.score(entry.run);
+        about.reliability = self.detection.probe.reliability.score(entry.run);
         let peer = self.members.find(entry.run);
-        let accusers = peer.into_iter().flat_map(|peer| self.suspicions.accusers(peer));
+        let accusers = peer.into_iter().flat_map(|peer| self.detection.suspicions.accusers(peer));
         let name = |run| self.members.find(run).and_then(|peer| self.members.get(peer)).map(|entry| entry.name.clone());
         about.accusers = accusers.filter_map(name).collect();
-        about.lists_differ = self.antientropy.dissents(entry.run);
+        about.lists_differ = self.dissemination.anti_entropy.dissents(entry.run);
         Ok(about)
     }
 }

@@ -37,7 +37,7 @@ impl Engine {
             return false;
         }
         let (run, ours) = (self.members.local().run, self.members.local().addr());
-        if self.advertised_address.has_moved() && observed.ip() == ours.ip() && by.home.is_some() {
+        if self.joining.advertised_address.has_moved() && observed.ip() == ours.ip() && by.home.is_some() {
             // The member still lists the old address.
             self.send_member(now, by.back, run, out);
         }
@@ -49,7 +49,7 @@ impl Engine {
         }
         // The port of an outgoing TCP connection says nothing.
         let observed = if via == Via::Stream { SocketAddr::new(observed.ip(), 0) } else { observed };
-        let asks = self.advertised_address.on_seen(now.mono, &self.config, ours, by.from.ip(), observed);
+        let asks = self.joining.advertised_address.on_seen(now.mono, &self.config, ours, by.from.ip(), observed);
         out.interfaces |= asks;
         asks
     }
@@ -58,7 +58,7 @@ impl Engine {
     pub(super) fn on_interfaces(&mut self, now: Now, here: &[IpAddr], out: &mut Outbox) {
         let ours = self.members.local().addr();
         if matches!(self.life, Life::Member) {
-            match self.advertised_address.find(now.mono, &self.config, ours, here) {
+            match self.joining.advertised_address.find(now.mono, &self.config, ours, here) {
                 Finding::Stay => {}
                 Finding::Unsure(observed) => self.warn_of_address(now, observed, out),
                 Finding::Move(addr) => {
@@ -68,7 +68,7 @@ impl Engine {
                         e.move_to(addr);
                         e.incarnation = e.incarnation.next();
                     });
-                    self.rumors.stop(Rumor { about: me, aspect: Aspect::Status });
+                    self.dissemination.rumors.stop(Rumor { about: me, aspect: Aspect::Status });
                     self.announce(now);
                 }
             }
@@ -81,7 +81,7 @@ impl Engine {
     /// which every version can read.
     pub(super) fn on_called(&mut self, now: Now, by: &Sender, out: &mut Outbox) {
         if by.home.is_some() {
-            self.advertised_address.on_reached(now.mono, self.members.local().addr(), by.from);
+            self.joining.advertised_address.on_reached(now.mono, self.members.local().addr(), by.from);
         }
         let listed = match by.home {
             Some(home) => Some(home.addr),
@@ -89,11 +89,11 @@ impl Engine {
         };
         let Some(listed) = listed.filter(|&listed| listed != by.from) else { return };
         if listed.ip() != by.from.ip() {
-            let cookie = self.cookies.cookie(now, by.from, by.run);
+            let cookie = self.joining.cookies.cookie(now, by.from, by.run);
             out.send(by.back, &Frame::Cookie { cookie, observed: by.from });
         }
         let is_elsewhere = (listed.ip(), listed.port()) != (by.from.ip(), by.from.port());
-        if is_elsewhere && self.advertised_address.should_ask(now.mono, &self.config, by.run) {
+        if is_elsewhere && self.joining.advertised_address.should_ask(now.mono, &self.config, by.run) {
             // Or it was never at the listed address, and another member said so.
             let runs = self.entry_frames.runs(iter::once(by.run));
             out.send(by.back, &Frame::Want { runs });
@@ -103,6 +103,6 @@ impl Engine {
     fn warn_of_address(&mut self, now: Now, observed: SocketAddr, out: &mut Outbox) {
         let ours = self.members.local().addr();
         let text = || format!("other members see this node at {}, but it advertises {ours}", observed.ip());
-        self.warn(now, Warning::Address, text, out);
+        self.views.warn(now, Warning::Address, text, out);
     }
 }

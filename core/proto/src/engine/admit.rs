@@ -16,7 +16,7 @@ impl Engine {
     /// From now on (or no longer) the application decides about each joiner; [`Outbox::joiners`] has them. Joiners that
     /// still wait when it stops to decide are accepted.
     pub fn judge_joiners(&mut self, now: Now, judges: bool, out: &mut Outbox) {
-        for run in self.admission.judge(judges) {
+        for run in self.joining.admission.judge(judges) {
             self.judged_joiner(now, run, Ok(()), out);
         }
     }
@@ -30,7 +30,7 @@ impl Engine {
             Ok(()) => {
                 // The joiner tries again, at the latest after the longest pause between calls to seeds.
                 let until = now.mono + self.config.seed_retry_max * 2;
-                let waiting = self.admission.accept(run, until);
+                let waiting = self.joining.admission.accept(run, until);
                 if let Some(waiting) = waiting.filter(|waiting| waiting.is_fresh(now.mono, self.config.join_timeout)) {
                     let by = Sender { run, from: waiting.back.addr, back: waiting.back, home: None };
                     if let Some(Frame::Join { record, seeks, .. }) = join_of(&waiting.join) {
@@ -39,7 +39,7 @@ impl Engine {
                 }
             }
             Err(reason) => {
-                if let Some(waiting) = self.admission.refuse(run) {
+                if let Some(waiting) = self.joining.admission.refuse(run) {
                     self.counters.joins_refused += 1;
                     let text = if reason.is_empty() { NO_REASON } else { reason };
                     out.send(waiting.back, &Frame::Refused { reason: REFUSED_APPLICATION, text });
@@ -59,11 +59,11 @@ impl Engine {
         out: &mut Outbox,
     ) -> bool {
         let join = Frame::Join { cookie: [0; COOKIE_LEN], record: *record, seeks };
-        match self.admission.on_join(now.mono, by.run, by.back, join) {
+        match self.joining.admission.on_join(now.mono, by.run, by.back, join) {
             Decision::Admitted => return true,
             Decision::Ask => {
                 self.counters.joins_judged += 1;
-                out.joiners.push(self.joiner_snapshot(now, record));
+                out.joiners.push(self.views.joiner_snapshot(now, record));
             }
             Decision::Waits => {}
             Decision::TooMany => self.counters.joins_unjudged += 1,

@@ -392,7 +392,7 @@ impl Engine {
             self.counters.claims_abandoned += 1;
             let text = "a handler or job was still running when this node left or stopped. Its locks are invalid now, and other \
                         members get them after quorum_lease. Give leave a longer timeout, or in a handler or job a timeout of 0";
-            self.warn(now, Warning::Claims, || text.into(), out);
+            self.views.warn(now, Warning::Claims, || text.into(), out);
         }
         self.agree(now, out, |agreement, cx, events| {
             agreement.client.end_all(cx.now, !is_working, events);
@@ -452,7 +452,7 @@ impl Engine {
         self.find_voters(now, &mut events, out);
         self.witness_sessions(&mut events);
         if is_reset_refused {
-            self.warn(
+            self.views.warn(
                 now,
                 Warning::Reset,
                 || format!("reset_voters was refused: {}", super::voters::MAJORITY_LIVES),

@@ -23,11 +23,11 @@ impl Engine {
     pub fn start(&mut self, now: Now, out: &mut Outbox) {
         if matches!(self.life, Life::New) {
             self.life = Life::Member;
-            self.newcomer = now.mono;
-            let topics = self.tree.validated_topics();
-            self.tree = Plumtree::new(now.mono);
-            self.tree.validate_topics(cx!(self, now, out), topics);
-            self.contacts.call_seeds(cx!(self, now, out));
+            self.joining.newcomer = now.mono;
+            let topics = self.broadcasts.tree.validated_topics();
+            self.broadcasts.tree = Plumtree::new(now.mono);
+            self.broadcasts.tree.validate_topics(cx!(self, now, out), topics);
+            self.joining.contacts.call_seeds(cx!(self, now, out));
             self.start_membership(now, out);
             self.finish(now, out);
         }
@@ -54,8 +54,8 @@ impl Engine {
             Some(entry)
         });
         let listed = self.members.insert_all(least, entries);
-        self.newcomer = now.mono;
-        self.view_changed();
+        self.joining.newcomer = now.mono;
+        self.views.invalidate();
         listed
     }
 
@@ -64,7 +64,7 @@ impl Engine {
     /// is a member.
     pub fn join(&mut self, now: Now, names: &[Vec<SocketAddr>], out: &mut Outbox) -> Result<u64> {
         self.must_stay()?;
-        let id = self.contacts.join(cx!(self, now, out), &self.members, names);
+        let id = self.joining.contacts.join(cx!(self, now, out), &self.members, names);
         self.contact_tick(now, out);
         self.finish(now, out);
         Ok(id)
@@ -72,20 +72,20 @@ impl Engine {
 
     /// The result so far of a join that has not ended, for a caller that stops waiting.
     pub fn joined(&self, id: u64) -> Option<Completion> {
-        self.contacts.outcome(id)
+        self.joining.contacts.outcome(id)
     }
 
     /// Whether the first view is complete ([`EventKind::Settled`](crate::view::EventKind::Settled)). `None`: not yet.
     /// `E_REFUSED`: members refuse this node, and [`Engine::refusal`] says why. `E_CANCELED`: the node has left before.
     pub fn settled(&self) -> Option<Result<()>> {
-        match (&self.life, &self.refusal) {
+        match (&self.life, &self.joining.refusal) {
             (Life::New, _) => None,
             // The name was lost to another run.
             (Life::Silent, Some(text)) => Some(Err(Error::new(Code::Refused, text.as_str()))),
             (Life::Leaving { .. } | Life::Silent, _) => {
                 Some(Err(Error::new(Code::Canceled, "the node left before its initial member list was complete")))
             }
-            (Life::Member, _) if !self.settled || self.contacts.is_entering() => None,
+            (Life::Member, _) if !self.joining.settled || self.joining.contacts.is_entering() => None,
             (Life::Member, Some(text)) => Some(Err(Error::new(Code::Refused, text.as_str()))),
             (Life::Member, None) => Some(Ok(())),
         }
@@ -93,7 +93,7 @@ impl Engine {
 
     /// Why members refused this node, until one accepts it.
     pub fn refusal(&self) -> Option<&str> {
-        self.refusal.as_deref()
+        self.joining.refusal.as_deref()
     }
 
     /// Changes keys of this node's metadata, all at once; `None` deletes a key. A key that would have expired stays now.
@@ -107,7 +107,7 @@ impl Engine {
             self.change(me, |e| e.metadata.set(now.mono, changes, max)).expect("we are always in our own table")?;
         self.lifetimes.forget(changes.iter().map(|(key, _)| *key));
         if changed {
-            self.view_changed();
+            self.views.invalidate();
             self.spread(now, me, Aspect::Metadata);
             if !matches!(self.life, Life::New) {
                 self.finish(now, out);
@@ -132,11 +132,11 @@ impl Engine {
     /// Takes new values of the live options, and new seeds.
     pub fn reconfigure(&mut self, now: Instant, config: Arc<Config>) {
         if config.seeds != self.config.seeds {
-            self.contacts.change_seeds(now, &self.config.seeds, &config.seeds);
+            self.joining.contacts.change_seeds(now, &self.config.seeds, &config.seeds);
         }
         self.config = config;
         // Some members may now be forgotten earlier.
-        self.forget = Some(now);
+        self.departed.next_sweep = Some(now);
     }
 
     /// The seeds. Their numbers in [`Outbox::resolve`] and [`Input::Resolved`](super::Input::Resolved) are indexes into
@@ -148,7 +148,7 @@ impl Engine {
     /// Sends this node's record to all members, although its incarnation is the same.
     pub(super) fn announce(&mut self, now: Now) {
         let me = self.members.me();
-        self.view_changed();
+        self.views.invalidate();
         self.spread(now, me, Aspect::Record);
     }
 

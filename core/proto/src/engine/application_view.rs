@@ -14,7 +14,7 @@ use crate::time::{Duration, Instant, Now};
 use crate::view::{Event, EventKind, Member, MemberState, Meta, View, changed};
 use crate::wire::frame::{Record, UNPACKS};
 
-/// A warning of one kind is given at most once in this time, because it reports a state of the network, and no news.
+/// The minimum interval between warnings of one kind, which report conditions rather than events.
 const WARN_AGAIN: Duration = Duration::from_secs(60);
 
 /// The kinds of warnings.
@@ -36,10 +36,9 @@ pub(super) enum Warning {
     Claims,
 }
 
-pub(super) const WARNINGS: usize = 9;
+const WARNINGS: usize = 9;
 
-/// How many members are named in warnings in that time, at most. If more members have the same trouble, the network has
-/// it.
+/// The maximum number of members named in warnings per interval. Beyond that, the network is at fault.
 const WARNED_OF_MAX: usize = 16;
 
 /// The relation of a member to this node.
@@ -60,8 +59,7 @@ impl Relation {
     }
 }
 
-/// The application's snapshots of members, by slot. Each is kept until its member changes. Until the application asks
-/// for a view, none is kept, and events get new ones.
+/// Member snapshots, cached by slot until the member changes. Caching starts with the first view.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     kept: Vec<Option<Arc<Member>>>,
@@ -98,7 +96,7 @@ impl Snapshots {
         }
     }
 
-    /// The member has changed, or another one has its slot.
+    /// Invalidates the snapshot of a member that changed, or whose slot was reused.
     pub fn forget(&mut self, peer: Peer) {
         if let Some(kept) = self.kept.get_mut(peer.slot as usize) {
             *kept = None;
@@ -106,28 +104,37 @@ impl Snapshots {
     }
 }
 
+/// What the application has been shown: snapshots of the member table, and warnings.
+pub(super) struct Views {
+    /// Incremented by every change that an event reports.
+    pub version: u64,
+    cached: Option<Arc<View>>,
+    pub snapshots: Snapshots,
+    /// When each kind of warning was last issued.
+    warned: [Option<Instant>; WARNINGS],
+}
+
 impl Engine {
     /// Counts every change that an event reports.
     pub fn view_version(&self) -> u64 {
-        self.version
+        self.views.version
     }
 
-    /// All members now. The view stays the same until something changes, except for round-trip times, which may be a
-    /// second old.
+    /// The current member list. It is cached until something changes, so round-trip times may be a second old.
     pub fn view(&mut self, now: Now) -> Arc<View> {
-        let view = match self.view.take().filter(|v| v.version == self.version) {
+        let view = match self.views.cached.take().filter(|v| v.version == self.views.version) {
             Some(view) if now.mono.since(view.taken) < Duration::from_secs(1) => view,
             Some(view) => self.with_round_trips(now, &view),
             None => self.survey(now),
         };
-        self.view = Some(view.clone());
+        self.views.cached = Some(view.clone());
         view
     }
 
-    /// This node alone. The first view makes and keeps a snapshot of each member. A process with thousands of nodes,
-    /// each with as many members, should ask for no view, but for this, for [`Engine::state`] and for [`Engine::live`].
+    /// The local member. A view caches a snapshot of every member, so a process with thousands of nodes should use this,
+    /// [`Engine::state`] and [`Engine::live`] instead.
     pub fn local(&self) -> Member {
-        snapshot_of(self.members.local(), Relation::Local, &self.snapshots.no_meta)
+        snapshot_of(self.members.local(), Relation::Local, &self.views.snapshots.no_meta)
     }
 
     /// The state of one member. `None` if it is not listed.
@@ -142,7 +149,7 @@ impl Engine {
     }
 
     fn survey(&mut self, now: Now) -> Arc<View> {
-        let Engine { members, snapshots, overlay, .. } = self;
+        let (members, snapshots, overlay) = (&self.members, &mut self.views.snapshots, &self.broadcasts.overlay);
         snapshots.keep(members.slots());
         let mut rows: Vec<(Arc<Member>, Duration)> = members
             .iter()
@@ -151,13 +158,13 @@ impl Engine {
         rows.sort_unstable_by(|a, b| a.0.name.cmp(&b.0.name));
         let local = rows.iter().position(|(m, _)| m.is_local).expect("we are always in our own table");
         let (members, rtt): (Vec<_>, _) = rows.into_iter().unzip();
-        Arc::new(View { version: self.version, taken: now.mono, members: members.into(), rtt, local })
+        Arc::new(View { version: self.views.version, taken: now.mono, members: members.into(), rtt, local })
     }
 
     /// One member as the application sees it.
     pub(super) fn snapshot(&mut self, peer: Peer) -> Option<Arc<Member>> {
         let entry = self.members.get(peer)?;
-        Some(self.snapshots.of(peer, entry, Relation::of(&self.members, &self.overlay, entry)))
+        Some(self.views.snapshots.of(peer, entry, Relation::of(&self.members, &self.broadcasts.overlay, entry)))
     }
 
     /// Whether that run is a live member that understands PACKED.
@@ -166,16 +173,9 @@ impl Engine {
         entry.is_some_and(|entry| entry.is_live() && entry.metadata.traits().flags & UNPACKS != 0)
     }
 
-    /// A joiner that is not listed yet, as the application sees it.
-    pub(super) fn joiner_snapshot(&self, now: Now, record: &Record<'_>) -> Arc<Member> {
-        let mut entry = table::entry(record, Engine::name(record), MemberState::Alive, now.mono);
-        entry.metadata.apply(now.mono, Version(0), record.version, true, record.state);
-        Arc::new(snapshot_of(&entry, Relation::Other, &self.snapshots.no_meta))
-    }
-
     /// Changes an entry in a field that its snapshot shows.
     pub(super) fn change<T>(&mut self, peer: Peer, change: impl FnOnce(&mut Entry) -> T) -> Option<T> {
-        self.snapshots.forget(peer);
+        self.views.snapshots.forget(peer);
         let result = self.members.update(peer, change);
         if self.identities.is_on() && peer == self.members.me() {
             self.sign_own_entry();
@@ -183,28 +183,41 @@ impl Engine {
         result
     }
 
-    /// The table has changed in a way that the application sees.
-    pub(super) fn view_changed(&mut self) {
-        self.version += 1;
-        self.view = None;
-    }
-
-    /// The member has become a neighbour, or is none any more.
+    /// Called when a member enters or leaves the active view.
     pub(super) fn on_neighbour_change(&mut self, run: RunId) {
-        self.members.find(run).into_iter().for_each(|peer| self.snapshots.forget(peer));
-        self.view_changed();
+        self.members.find(run).into_iter().for_each(|peer| self.views.snapshots.forget(peer));
+        self.views.invalidate();
     }
 
     pub(super) fn report(&mut self, kind: EventKind, peer: Peer, before: Option<Arc<Member>>, out: &mut Outbox) {
-        self.view_changed();
+        self.views.invalidate();
         let member = self.snapshot(peer);
-        let mut event = Event::new(kind, self.version);
+        let mut event = Event::new(kind, self.views.version);
         if let (Some(before), Some(member)) = (&before, &member) {
             event.changed = difference(before, member);
         }
         event.member = member;
         event.before = before;
         out.events.push(event);
+    }
+}
+
+impl Views {
+    pub(super) fn new() -> Views {
+        Views { version: 1, cached: None, snapshots: Snapshots::default(), warned: Default::default() }
+    }
+
+    /// Records a change to the member table that the application can see.
+    pub(super) fn invalidate(&mut self) {
+        self.version += 1;
+        self.cached = None;
+    }
+
+    /// A snapshot of a joiner that is not listed yet.
+    pub(super) fn joiner_snapshot(&self, now: Now, record: &Record<'_>) -> Arc<Member> {
+        let mut entry = table::entry(record, Engine::name(record), MemberState::Alive, now.mono);
+        entry.metadata.apply(now.mono, Version(0), record.version, true, record.state);
+        Arc::new(snapshot_of(&entry, Relation::Other, &self.snapshots.no_meta))
     }
 
     pub(super) fn conflict(&mut self, winner: &Entry, out: &mut Outbox) {
@@ -230,10 +243,8 @@ impl Engine {
         }
         out.events.push(event);
     }
-}
 
-impl Engine {
-    /// Warns that streams do not reach a member. At most once in a while for each member.
+    /// Warns that TCP does not reach a member. Rate-limited per member.
     pub(super) fn warn_of(&mut self, now: Now, run: RunId, text: impl FnOnce() -> String, out: &mut Outbox) {
         let warned = &mut self.snapshots.warned_of;
         warned.retain(|&(at, _)| now.mono.since(at) < WARN_AGAIN);
@@ -262,7 +273,7 @@ fn snapshot_of(entry: &Entry, relation: Relation, no_meta: &Arc<Meta>) -> Member
     }
 }
 
-/// In which fields two snapshots of a member differ.
+/// The fields in which two snapshots of a member differ.
 fn difference(before: &Member, after: &Member) -> u32 {
     let bit = |differs: bool, bit: u32| if differs { bit } else { 0 };
     bit(before.state != after.state, changed::STATE)

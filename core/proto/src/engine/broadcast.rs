@@ -6,16 +6,17 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use super::frames::Sender;
+use super::membership::Neighbourhood;
 use super::mutants::Mutant;
 use super::{Counters, Engine, Life, cx};
 use crate::broadcast::flow::limit;
 use crate::broadcast::large;
-use crate::broadcast::{Counts, LINKS_MAX, Lost};
-use crate::config::Broadcast;
+use crate::broadcast::{Counts, LINKS_MAX, Lost, Plumtree};
+use crate::config::{Broadcast, Config};
 use crate::cx::Cx;
 use crate::error::{Code, Error, Result};
 use crate::id::{NodeName, Peer, RunId};
-use crate::membership::hyparview::{Change, NEIGHBOURS_MAX};
+use crate::membership::hyparview::{Change, Hyparview, NEIGHBOURS_MAX};
 use crate::message::{Body, DATA_TOPIC, Delivery, Listener, Manner, ToAll, ValidationResult, Verdict};
 use crate::outbox::{Destination, Outbox, Via};
 use crate::time::{Instant, Now};
@@ -45,6 +46,19 @@ const _: () = assert!(NEIGHBOURS_MAX == LINKS_MAX, "every neighbour has a place 
 
 /// How many members a waking member wakes for certain.
 const WOKEN: usize = 2;
+
+/// The state of broadcasting: the HyParView overlay, and Plumtree on top of it.
+pub(super) struct Broadcasts {
+    pub overlay: Hyparview,
+    pub neighbourhood: Neighbourhood,
+    pub tree: Plumtree,
+    /// Backpressure rejected one of the application's broadcasts.
+    broadcaster_waits: bool,
+    /// A large broadcast was rejected because an earlier one was still being sent.
+    large_waits: bool,
+    /// Backpressure rejected a collection's writes.
+    collections_wait: bool,
+}
 
 impl Engine {
     /// Sends a broadcast to all members. Returns its sequence number.
@@ -115,18 +129,18 @@ impl Engine {
 
     /// One large broadcast leaves after the other, and this node keeps only the next one.
     fn must_have_sent_parts(&mut self, is_large: bool) -> Result<()> {
-        if !is_large || !self.tree.has_parts_to_send() {
+        if !is_large || !self.broadcasts.tree.has_parts_to_send() {
             return Ok(());
         }
         self.counters.broadcasts_busy += 1;
-        self.large_waits = true;
+        self.broadcasts.large_waits = true;
         Err(Error::new(Code::Busy, "an earlier large broadcast is still being sent; nothing was sent"))
     }
 
     /// Sends the next parts of large broadcasts.
     pub(super) fn send_parts(&mut self, now: Now, out: &mut Outbox) {
-        if self.tree.has_parts_to_send() && matches!(self.life, Life::Member) {
-            self.tree.send_parts(cx!(self, now, out), &self.members);
+        if self.broadcasts.tree.has_parts_to_send() && matches!(self.life, Life::Member) {
+            self.broadcasts.tree.send_parts(cx!(self, now, out), &self.members);
         }
     }
 
@@ -137,35 +151,37 @@ impl Engine {
         }
         self.counters.broadcasts_busy += 1;
         match topic {
-            DATA_TOPIC => self.collections_wait = true,
-            _ => self.broadcaster_waits = true,
+            DATA_TOPIC => self.broadcasts.collections_wait = true,
+            _ => self.broadcasts.broadcaster_waits = true,
         }
         Err(Error::new(Code::Busy, "the broadcast queues to the neighbours are full; nothing was sent"))
     }
 
     fn send_to_all(&mut self, now: Now, body: Body, how: ToAll, out: &mut Outbox) -> u64 {
         if self.config.broadcast == Broadcast::Tree && !self.takes_ring(now, &body, out) {
-            self.tree.ring.end();
+            self.broadcasts.tree.ring.end();
             self.wake_overlay(now, false, out);
         }
         self.counters.broadcasts += 1;
-        let delivery = self.tree.broadcast(cx!(self, now, out), &self.members, body, how.ordered);
+        let delivery = self.broadcasts.tree.broadcast(cx!(self, now, out), &self.members, body, how.ordered);
         let Manner::Broadcast { seq } = delivery.manner else { unreachable!("a broadcast is one") };
         if how.loopback && !Except::has(delivery.body.terms(), &self.members.local().name) {
-            self.tree.hear_ourselves(delivery);
+            self.broadcasts.tree.hear_ourselves(delivery);
         }
         seq
     }
 
     /// Whether a broadcast of this node travels by the ring. That needs a table on which all members most likely agree.
     fn takes_ring(&mut self, now: Now, body: &Body, out: &mut Outbox) -> bool {
-        if self.overlay.is_awake() && !self.tree.ring.is_used(now.mono) {
+        if self.broadcasts.overlay.is_awake() && !self.broadcasts.tree.ring.is_used(now.mono) {
             return false;
         }
-        let is_calm = now.mono.since(self.newcomer) >= self.config.gossip_interval && self.suspicions.is_empty();
-        let takes = is_calm && self.members.live_len() > 1 && self.tree.take_ring(now.mono, &self.config, body);
-        if takes && !self.overlay.is_awake() {
-            self.tree.ring.begin(cx!(self, now, out));
+        let is_calm = now.mono.since(self.joining.newcomer) >= self.config.gossip_interval
+            && self.detection.suspicions.is_empty();
+        let takes =
+            is_calm && self.members.live_len() > 1 && self.broadcasts.tree.take_ring(now.mono, &self.config, body);
+        if takes && !self.broadcasts.overlay.is_awake() {
+            self.broadcasts.tree.ring.begin(cx!(self, now, out));
         }
         takes
     }
@@ -173,14 +189,14 @@ impl Engine {
     /// The broadcasts under a topic that this node keeps, also its own; with `"*"` those of all topics.
     /// They count as delivered, so the application has to read them.
     pub fn kept(&mut self, now: Now, topic: &str) -> Vec<Delivery> {
-        self.tree.kept(now, &self.members, topic)
+        self.broadcasts.tree.kept(now, &self.members, topic)
     }
 
     /// A new listener wants the broadcasts under a topic that the cluster still keeps. They come as messages for this
     /// listener only. Their [end](Delivery::is_end_of_history) follows: broadcasts before it are not for the listener,
     /// and all later ones are.
     pub fn add_late_listener(&mut self, now: Now, listener: Listener, topic: &str, out: &mut Outbox) {
-        self.tree.add_late_listener(now, listener, topic);
+        self.broadcasts.tree.add_late_listener(now, listener, topic);
         self.history_tick(now, out);
         self.finish(now, out);
     }
@@ -191,7 +207,7 @@ impl Engine {
     }
 
     pub(super) fn on_kept(&mut self, now: Now, from: Destination, body: &[u8], out: &mut Outbox) {
-        if !matches!(self.life, Life::Member) || !self.tree.on_kept(cx!(self, now, out), from, body) {
+        if !matches!(self.life, Life::Member) || !self.broadcasts.tree.on_kept(cx!(self, now, out), from, body) {
             self.counters.unexpected += 1;
         }
         self.history_tick(now, out);
@@ -199,12 +215,13 @@ impl Engine {
 
     /// Gives late listeners their history, if it is complete.
     fn history_tick(&mut self, now: Now, out: &mut Outbox) {
-        if !matches!(self.life, Life::Member) || self.tree.history_deadline().is_none_or(|at| at > now.mono) {
+        if !matches!(self.life, Life::Member) || self.broadcasts.tree.history_deadline().is_none_or(|at| at > now.mono)
+        {
             return;
         }
-        while self.tree.on_history_deadline(cx!(self, now, out), &self.members, self.settled) {
+        while self.broadcasts.tree.on_history_deadline(cx!(self, now, out), &self.members, self.joining.settled) {
             self.deliver_broadcasts(now, out);
-            let Some(mut history) = self.tree.history(now, &self.members) else { return };
+            let Some(mut history) = self.broadcasts.tree.history(now, &self.members) else { return };
             out.messages.append(&mut history);
         }
     }
@@ -213,7 +230,7 @@ impl Engine {
     /// before [`Engine::validated`]; [`Outbox::questions`] has the ones to validate. The topics replace the earlier
     /// ones, and waiting broadcasts under other topics are accepted.
     pub fn validate(&mut self, now: Now, topics: BTreeSet<String>, out: &mut Outbox) {
-        self.tree.validate_topics(cx!(self, now, out), topics);
+        self.broadcasts.tree.validate_topics(cx!(self, now, out), topics);
         self.finish(now, out);
     }
 
@@ -225,39 +242,39 @@ impl Engine {
 
     /// The same, with a third possibility: the broadcast is for this application only.
     pub fn end_validation(&mut self, now: Now, origin: RunId, seq: u64, result: ValidationResult, out: &mut Outbox) {
-        if let Some(rejected) = self.tree.on_verdict(cx!(self, now, out), origin, seq, result) {
+        if let Some(rejected) = self.broadcasts.tree.on_verdict(cx!(self, now, out), origin, seq, result) {
             self.confirm(now, &rejected, Some(Code::Refused), out);
         }
         self.finish(now, out);
     }
 
     fn is_busy(&mut self, now: Now, most: usize) -> bool {
-        self.members.live_len() > 1 && self.tree.is_busy(now.mono, &self.config, &self.members, most)
+        self.members.live_len() > 1 && self.broadcasts.tree.is_busy(now.mono, &self.config, &self.members, most)
     }
 
     /// This node's neighbours in the overlay.
     pub fn neighbours(&self) -> &[RunId] {
-        self.overlay.neighbours()
+        self.broadcasts.overlay.neighbours()
     }
 
     /// Nodes that this node remembers as possible neighbours.
     pub fn remembered(&self) -> impl Iterator<Item = RunId> + '_ {
-        self.overlay.remembered()
+        self.broadcasts.overlay.remembered()
     }
 
     /// Whether [`Input::Severed`](super::Input) of that run would change anything.
     pub fn minds_link(&self, run: RunId) -> bool {
-        self.overlay.is_neighbour(run) || self.lanes.waiting(run) > 0
+        self.broadcasts.overlay.is_neighbour(run) || self.messaging.lanes.waiting(run) > 0
     }
 
     /// Where those nodes are.
     pub fn passive_view(&self) -> impl Iterator<Item = SocketAddr> + '_ {
-        self.overlay.passive_view().map(|node| node.addr)
+        self.broadcasts.overlay.passive_view().map(|node| node.addr)
     }
 
     /// How many hops a kept broadcast has come.
     pub fn hops(&self, origin: RunId, seq: u64) -> Option<u32> {
-        self.tree.hops(origin, seq)
+        self.broadcasts.tree.hops(origin, seq)
     }
 
     /// A frame of the overlay or of a tree, from a live member at its listed address.
@@ -269,7 +286,7 @@ impl Engine {
         frame: Frame<'_>,
         out: &mut Outbox,
     ) {
-        self.on_sign_of_link(by);
+        self.detection.on_sign_of_link(by);
         if !matches!(self.life, Life::Member) {
             return;
         }
@@ -279,19 +296,19 @@ impl Engine {
         let (from, stream) = (by.run, Destination { via: Via::Stream, ..home });
         let (cx, members) = (cx!(self, now, out), &self.members);
         let change = match frame {
-            Frame::OverlayJoin => self.overlay.on_join(cx, members, from),
-            Frame::ForwardJoin { ttl, node } => self.overlay.on_forward_join(cx, members, from, ttl, node),
+            Frame::OverlayJoin => self.broadcasts.overlay.on_join(cx, members, from),
+            Frame::ForwardJoin { ttl, node } => self.broadcasts.overlay.on_forward_join(cx, members, from, ttl, node),
             Frame::Neighbor { urgent, record } => return self.on_neighbor(now, by, urgent, record, out),
             Frame::NeighborReply { accepted, record } => {
                 return self.on_neighbor_reply(now, by, accepted, record, out);
             }
-            Frame::Disconnect { instead } => self.overlay.on_disconnect(cx, members, from, instead),
+            Frame::Disconnect { instead } => self.broadcasts.overlay.on_disconnect(cx, members, from, instead),
             Frame::Shuffle { ttl, node, contacts } => {
-                self.overlay.on_shuffle(cx, members, from, ttl, node, contacts);
+                self.broadcasts.overlay.on_shuffle(cx, members, from, ttl, node, contacts);
                 return;
             }
             Frame::ShuffleReply { contacts } => {
-                self.overlay.on_shuffle_reply(cx, members, contacts);
+                self.broadcasts.overlay.on_shuffle_reply(cx, members, contacts);
                 return;
             }
             frame => return self.on_tree_frame(now, from, stream, frame, out),
@@ -302,14 +319,14 @@ impl Engine {
     /// Every frame of the overlay or of a tree wakes the overlay, unless broadcasts travel by the ring.
     fn wake_overlay_for(&mut self, now: Now, frame: &Frame<'_>, out: &mut Outbox) {
         match frame {
-            Frame::Gossip(gossip) if self.tree.stays_on_ring(&self.config, gossip) => {
-                if !self.overlay.is_awake() {
-                    self.tree.ring.begin(cx!(self, now, out));
+            Frame::Gossip(gossip) if self.broadcasts.tree.stays_on_ring(&self.config, gossip) => {
+                if !self.broadcasts.overlay.is_awake() {
+                    self.broadcasts.tree.ring.begin(cx!(self, now, out));
                 }
                 return;
             }
-            Frame::Gossip(_) | Frame::OverlayJoin => self.tree.ring.end(),
-            _ if self.tree.ring.is_used(now.mono) => return,
+            Frame::Gossip(_) | Frame::OverlayJoin => self.broadcasts.tree.ring.end(),
+            _ if self.broadcasts.tree.ring.is_used(now.mono) => return,
             _ => {}
         }
         self.wake_overlay(now, true, out);
@@ -318,14 +335,14 @@ impl Engine {
     /// Wakes the overlay. Random links soon wake nearly all members. For the others, each member that wakes also wakes
     /// the next ones on the ring.
     fn wake_overlay(&mut self, now: Now, called: bool, out: &mut Outbox) {
-        if !self.overlay.wake(cx!(self, now, out), &self.members, called) {
+        if !self.broadcasts.overlay.wake(cx!(self, now, out), &self.members, called) {
             return;
         }
-        self.tree.stir(cx!(self, now, out));
+        self.broadcasts.tree.stir(cx!(self, now, out));
         for steps in 1..=WOKEN.min(self.members.live_len() - 1) {
             let next = self.members.ahead(steps).and_then(|place| self.members.standing_at(place));
             if let Some(to) = next.map(|(_, e)| e.to()) {
-                self.tree.tell(cx!(self, now, out), to, true, false);
+                self.broadcasts.tree.tell(cx!(self, now, out), to, true, false);
             }
         }
     }
@@ -336,31 +353,31 @@ impl Engine {
         match frame {
             Frame::Gossip(gossip) => {
                 if !gossip.way.repair && !gossip.way.lot {
-                    self.overlay.on_neighbour_frame(cx, members, from);
+                    self.broadcasts.overlay.on_neighbour_frame(cx, members, from);
                 }
                 if gossip.way.repair && careless {
                     return;
                 }
                 // The origin is usually listed before its first broadcast arrives. If not, its record is requested.
-                if !self.tree.on_gossip(cx, members, to, &gossip) {
+                if !self.broadcasts.tree.on_gossip(cx, members, to, &gossip) {
                     let runs = self.entry_frames.runs(core::iter::once(gossip.origin));
                     cx.out.send(to, &Frame::Want { runs });
                 }
             }
-            Frame::Ihave(ihave) => self.tree.on_ihave(cx, members, from, ihave),
-            Frame::Graft(graft) => self.tree.on_graft(cx, members, to, graft),
-            Frame::Prune { origin, own } => self.tree.on_prune(cx, from, origin, own),
-            Frame::Idontwant { origin, seq } => self.tree.on_idontwant(cx, members, from, origin, seq),
+            Frame::Ihave(ihave) => self.broadcasts.tree.on_ihave(cx, members, from, ihave),
+            Frame::Graft(graft) => self.broadcasts.tree.on_graft(cx, members, to, graft),
+            Frame::Prune { origin, own } => self.broadcasts.tree.on_prune(cx, from, origin, own),
+            Frame::Idontwant { origin, seq } => self.broadcasts.tree.on_idontwant(cx, members, from, origin, seq),
             Frame::Vector { ask, neighbour, marks } => {
                 if neighbour {
-                    self.overlay.on_neighbour_frame(cx, members, from);
+                    self.broadcasts.overlay.on_neighbour_frame(cx, members, from);
                 } else {
-                    self.overlay.on_sign(from);
+                    self.broadcasts.overlay.on_sign(from);
                 }
-                self.tree.on_vector(cx, members, to, ask, marks);
+                self.broadcasts.tree.on_vector(cx, members, to, ask, marks);
             }
             Frame::Gone { origin, upto, before, age } => {
-                self.tree.on_gone(cx, from, origin, upto, before.then_some(age))
+                self.broadcasts.tree.on_gone(cx, from, origin, upto, before.then_some(age))
             }
             _ => self.counters.unexpected += 1,
         }
@@ -371,7 +388,7 @@ impl Engine {
     pub(super) fn relink(&mut self, now: Now, change: Change, met: Option<(&Sender, Record<'_>)>, out: &mut Outbox) {
         if let Some(run) = change.down {
             self.counters.neighbours_lost += 1;
-            self.tree.on_down(cx!(self, now, out), run);
+            self.broadcasts.tree.on_down(cx!(self, now, out), run);
             self.on_neighbour_change(run);
             self.on_neighbour_lost(now, run, out);
         }
@@ -380,7 +397,7 @@ impl Engine {
                 self.list_neighbour(now, by, record, out);
             }
             self.on_neighbour_change(run);
-            self.tree.on_up(cx!(self, now, out), &self.members, run);
+            self.broadcasts.tree.on_up(cx!(self, now, out), &self.members, run);
         }
     }
 
@@ -388,105 +405,105 @@ impl Engine {
     pub(super) fn on_member_up(&mut self, now: Now, peer: Peer, by_us: bool, out: &mut Outbox) {
         let Some(run) = self.members.get(peer).map(|e| e.run) else { return };
         self.offer_as_neighbour(now, run, by_us, out);
-        self.tree.on_record(cx!(self, now, out), &self.members, run);
-        self.tree.on_newcomer(cx!(self, now, out));
+        self.broadcasts.tree.on_record(cx!(self, now, out), &self.members, run);
+        self.broadcasts.tree.on_newcomer(cx!(self, now, out));
     }
 
     /// A run is dead, has left, or was replaced.
     pub(super) fn on_member_down(&mut self, now: Now, run: RunId, out: &mut Outbox) {
-        let change = self.overlay.on_gone(cx!(self, now, out), run);
+        let change = self.broadcasts.overlay.on_gone(cx!(self, now, out), run);
         self.relink(now, change, None, out);
     }
 
     pub(super) fn on_link_severed(&mut self, now: Now, run: RunId, out: &mut Outbox) {
-        if self.overlay.on_severed(cx!(self, now, out), run) {
-            self.tree.on_severed(cx!(self, now, out), run);
+        if self.broadcasts.overlay.on_severed(cx!(self, now, out), run) {
+            self.broadcasts.tree.on_severed(cx!(self, now, out), run);
         }
     }
 
     pub(super) fn on_stream_unreachable(&mut self, now: Now, addr: core::net::SocketAddr, out: &mut Outbox) {
         self.note_refusing_replica(now, addr);
         self.on_connection_refused(now, addr, out);
-        let change = self.overlay.on_unreachable(cx!(self, now, out), &self.members, addr);
+        let change = self.broadcasts.overlay.on_unreachable(cx!(self, now, out), &self.members, addr);
         self.relink(now, change, None, out);
     }
 
     pub(super) fn broadcast_tick(&mut self, now: Now, out: &mut Outbox) {
         self.history_tick(now, out);
-        if self.tree.ring.wakes(now.mono) {
+        if self.broadcasts.tree.ring.wakes(now.mono) {
             self.wake_overlay(now, true, out);
         }
-        while let Some(run) = self.overlay.on_deadline(cx!(self, now, out), &self.members) {
+        while let Some(run) = self.broadcasts.overlay.on_deadline(cx!(self, now, out), &self.members) {
             self.relink(now, Change { up: None, down: Some(run) }, None, out);
         }
-        while let Some(run) = self.overlay.asks_again(cx!(self, now, out)) {
-            self.tree.on_severed(cx!(self, now, out), run);
+        while let Some(run) = self.broadcasts.overlay.asks_again(cx!(self, now, out)) {
+            self.broadcasts.tree.on_severed(cx!(self, now, out), run);
         }
-        while let Some(lost) = self.tree.on_deadline(cx!(self, now, out), &self.members) {
+        while let Some(lost) = self.broadcasts.tree.on_deadline(cx!(self, now, out), &self.members) {
             self.report_gap(lost, out);
         }
-        if self.tree.compares(cx!(self, now, out), &self.members) {
+        if self.broadcasts.tree.compares(cx!(self, now, out), &self.members) {
             // A neighbour, or any member: parts of an overlay without a link between them have members in common.
-            let one = self.rng.index(2 * self.overlay.neighbours().len());
-            let neighbour = self.overlay.neighbours().get(one).and_then(|&run| self.home(run, Via::Stream));
+            let one = self.rng.index(2 * self.broadcasts.overlay.neighbours().len());
+            let neighbour = self.broadcasts.overlay.neighbours().get(one).and_then(|&run| self.home(run, Via::Stream));
             let by_lot = neighbour.is_none();
             let to = neighbour.or_else(|| self.draw_one());
-            to.into_iter().for_each(|to| self.tree.tell(cx!(self, now, out), to, true, !by_lot));
+            to.into_iter().for_each(|to| self.broadcasts.tree.tell(cx!(self, now, out), to, true, !by_lot));
         }
     }
 
     pub(super) fn report_gap(&mut self, lost: Lost, out: &mut Outbox) {
-        let mut event = Event::new(EventKind::Gap, self.version);
+        let mut event = Event::new(EventKind::Gap, self.views.version);
         event.member = self.members.find(lost.origin).and_then(|peer| self.snapshot(peer));
         (event.id, event.count) = (lost.first, lost.count);
         // An unlisted origin is known only by the name in its broadcasts, and perhaps none has arrived.
-        let of =
-            self.tree.name(lost.origin).map_or_else(|| alloc::format!("{:?}", lost.origin), |name| name.to_string());
+        let of = self
+            .broadcasts
+            .tree
+            .name(lost.origin)
+            .map_or_else(|| alloc::format!("{:?}", lost.origin), |name| name.to_string());
         out.events.push(event.text(alloc::format!("{of} {} to {}", lost.first, lost.last)));
-    }
-
-    pub(super) fn broadcast_deadline(&self) -> Option<Instant> {
-        let (overlay, tree) = (self.overlay.deadline(), self.tree.deadline(self.config.broadcast_keep));
-        overlay.into_iter().chain(tree).min()
     }
 
     /// Delivers broadcasts as far as the application has room. If a broadcast of this node was refused, it may be tried
     /// again once there is some room.
     #[inline]
     pub(super) fn deliver_broadcasts(&mut self, now: Now, out: &mut Outbox) {
-        if self.tree.has_deliveries() {
+        if self.broadcasts.tree.has_deliveries() {
             self.deliver_waiting(now, out);
         }
-        if self.broadcaster_waits || self.collections_wait || self.large_waits {
+        if self.broadcasts.broadcaster_waits || self.broadcasts.collections_wait || self.broadcasts.large_waits {
             self.report_room(now, out);
         }
     }
 
     /// Tells those that wait for room for a broadcast, if there is some.
     fn report_room(&mut self, now: Now, out: &mut Outbox) {
-        if (self.broadcaster_waits || self.collections_wait) && !self.is_busy(now, limit(&self.config) / 2) {
-            out.wake |= core::mem::take(&mut self.collections_wait);
-            if core::mem::take(&mut self.broadcaster_waits) {
+        if (self.broadcasts.broadcaster_waits || self.broadcasts.collections_wait)
+            && !self.is_busy(now, limit(&self.config) / 2)
+        {
+            out.wake |= core::mem::take(&mut self.broadcasts.collections_wait);
+            if core::mem::take(&mut self.broadcasts.broadcaster_waits) {
                 self.report_writable(self.members.local().run, out);
             }
         }
-        if self.large_waits && !self.tree.has_parts_to_send() {
-            self.large_waits = false;
+        if self.broadcasts.large_waits && !self.broadcasts.tree.has_parts_to_send() {
+            self.broadcasts.large_waits = false;
             self.report_writable(self.members.local().run, out);
         }
     }
 
     fn deliver_waiting(&mut self, now: Now, out: &mut Outbox) {
-        while let Some(lost) = self.tree.given_up() {
+        while let Some(lost) = self.broadcasts.tree.given_up() {
             self.report_gap(lost, out);
         }
-        if self.tree.waiting_bytes() > self.config.broadcast_window {
-            for lost in self.tree.overrun(self.config.broadcast_window) {
+        if self.broadcasts.tree.waiting_bytes() > self.config.broadcast_window {
+            for lost in self.broadcasts.tree.overrun(self.config.broadcast_window) {
                 self.report_gap(lost, out);
             }
         }
         let (parrot, first) = (self.is(Mutant::Parrot), out.messages.len());
-        while let Some(delivery) = self.tree.next_delivery(self.config.inbox_bytes) {
+        while let Some(delivery) = self.broadcasts.tree.next_delivery(self.config.inbox_bytes) {
             let again = parrot && matches!(delivery.manner, Manner::Broadcast { seq } if seq % 4 == 1);
             out.messages.extend(again.then(|| delivery.clone()));
             self.confirm(now, &delivery, None, out);
@@ -496,12 +513,30 @@ impl Engine {
             let heard = out.messages.split_off(first);
             heard.into_iter().for_each(|delivery| self.on_query(now, delivery, out));
         }
-        out.data.append(self.tree.data());
-        out.questions.append(self.tree.questions());
+        out.data.append(self.broadcasts.tree.data());
+        out.questions.append(self.broadcasts.tree.questions());
+    }
+}
+
+impl Broadcasts {
+    pub(super) fn new(now: Instant, me: RunId) -> Broadcasts {
+        Broadcasts {
+            overlay: Hyparview::default(),
+            neighbourhood: Neighbourhood::new(now, me),
+            tree: Plumtree::new(now),
+            broadcaster_waits: false,
+            large_waits: false,
+            collections_wait: false,
+        }
+    }
+
+    pub(super) fn deadline(&self, config: &Config) -> Option<Instant> {
+        let (overlay, tree) = (self.overlay.deadline(), self.tree.deadline(config.broadcast_keep));
+        overlay.into_iter().chain(tree).min()
     }
 
     /// Adds what the overlay and the trees count.
-    pub(super) fn with_broadcasts(&self, counters: Counters) -> Counters {
+    pub(super) fn add_counters(&self, counters: Counters) -> Counters {
         let Counts { delivered, copies, pushed, repaired, answered, .. } = self.tree.counts;
         let Counts { grafts, prunes, shortcuts, gone, lost, .. } = self.tree.counts;
         let Counts { before, stale, unlisted, refused, vectors, forgotten, held, overrun, .. } = self.tree.counts;

@@ -107,8 +107,8 @@ impl Engine {
                 continue;
             }
             let letter = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, bytes) };
-            let room = self.room();
-            let _ = self.lanes.push(cx!(self, now, out), home, letter, room);
+            let room = self.messaging.room(&self.config);
+            let _ = self.messaging.lanes.push(cx!(self, now, out), home, letter, room);
         }
         self.finish(now, out);
     }

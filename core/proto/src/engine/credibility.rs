@@ -41,7 +41,7 @@ impl Engine {
         }
         if is_about_us && incarnation > self.members.local().incarnation {
             // A sender that invented an incarnation may have invented an address as well.
-            self.advertised_address.on_false_claim();
+            self.joining.advertised_address.on_false_claim();
         }
         // This node knows best whether it has left. The claim is refuted like a death.
         let status = if is_about_us && status == MemberState::Left { MemberState::Dead } else { status };
@@ -84,14 +84,14 @@ impl Engine {
     fn override_false_claims(&mut self, now: Now, claimed: &Record<'_>) {
         let me = self.members.local();
         if claimed.incarnation > me.incarnation {
-            self.advertised_address.on_false_claim();
+            self.joining.advertised_address.on_false_claim();
         }
         if claimed.version > me.metadata.version() && matches!(self.life, Life::Member) {
             let me = self.members.me();
             // Not simply the next version: other members may have false metadata under that one, and would never notice.
             let above = Version(claimed.version.0 + self.rng.below(1 << 16));
             self.change(me, |e| e.metadata.raise_version_above(above));
-            self.view_changed();
+            self.views.invalidate();
             self.spread(now, me, Aspect::Metadata);
         }
     }

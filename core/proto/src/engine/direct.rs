@@ -46,7 +46,7 @@ impl Engine {
     /// [`Completion::Writable`] reports when there is room again. After an error nothing was sent.
     pub fn send(&mut self, now: Now, to: &str, body: Body, how: Sending, out: &mut Outbox) -> Result<Option<u64>> {
         let (peer, to) = self.listed_receiver(to, &body)?;
-        let receipt = if how == Sending::Receipt { Some(self.new_receipt()?) } else { None };
+        let receipt = if how == Sending::Receipt { Some(self.messaging.new_receipt()?) } else { None };
         let id = receipt.unwrap_or(0);
         let run = to.run.ok_or_else(|| Error::new(Code::NotFound, "no such member; nothing was sent"))?;
         if run == self.members.local().run {
@@ -60,7 +60,7 @@ impl Engine {
         } else {
             self.queue_message(now, to, LaneItem { kind: ItemKind::MESSAGE, id, status: 0, body }, out)?;
         }
-        self.receipts.extend(receipt.map(|id| (run, id)));
+        self.messaging.receipts.extend(receipt.map(|id| (run, id)));
         self.counters.messages_sent += 1;
         self.finish(now, out);
         Ok(receipt)
@@ -81,9 +81,11 @@ impl Engine {
         let Some(run) = to.run else {
             return Err(Error::new(Code::NotFound, "no such member; nothing was sent"));
         };
-        if self.requests.len() >= self.config.max_requests {
-            let text =
-                format!("{} requests are already outstanding (max_requests); nothing was sent", self.requests.len());
+        if self.messaging.requests.len() >= self.config.max_requests {
+            let text = format!(
+                "{} requests are already outstanding (max_requests); nothing was sent",
+                self.messaging.requests.len()
+            );
             return Err(Error::new(Code::Limit, text));
         }
         let is_to_us = run == self.members.local().run;
@@ -91,7 +93,7 @@ impl Engine {
             self.must_stay()?;
             self.must_have_room_for_us(now, run, body.topic())?;
         }
-        let id = self.requests.ask(run, timeout.map(|timeout| now.mono + timeout));
+        let id = self.messaging.requests.ask(run, timeout.map(|timeout| now.mono + timeout));
         if is_to_us {
             self.counters.requests += 1;
             self.deliver(now, run, (Manner::Request { id }, 0), body, out);
@@ -99,7 +101,7 @@ impl Engine {
         }
         let letter = LaneItem { kind: ItemKind::REQUEST, id, status: 0, body };
         if let Err(e) = self.queue_message(now, to, letter, out) {
-            self.requests.end(id, None);
+            self.messaging.requests.end(id, None);
             return Err(e);
         }
         self.counters.requests += 1;
@@ -112,7 +114,7 @@ impl Engine {
     pub fn reply(&mut self, now: Now, run: RunId, id: u64, answer: AnswerContent<'_>, out: &mut Outbox) -> Result<()> {
         self.must_be_there()?;
         let given = self.give_reply(now, run, id, answer, out);
-        self.note_answer(run, id, answer.is_err(), &given);
+        self.leave.note_answer(run, id, answer.is_err(), &given);
         given?;
         self.finish(now, out);
         Ok(())
@@ -140,11 +142,11 @@ impl Engine {
     /// Ends the wait for a reply, or for the answers to a query. [`Completion::Replied`] or [`Completion::Gathered`]
     /// follows, with E_CANCELED. False if it has ended already.
     pub fn cancel(&mut self, id: u64, out: &mut Outbox) -> bool {
-        let ended = self.requests.end(id, None);
+        let ended = self.messaging.requests.end(id, None);
         if ended {
             self.end_request(id, Code::Canceled, "canceled by the caller", out);
         }
-        ended || self.cancel_query(id, out)
+        ended || self.messaging.cancel_query(id, out)
     }
 
     // --- what arrives ---
@@ -154,14 +156,14 @@ impl Engine {
     }
 
     pub(super) fn on_item(&mut self, now: Now, by: &Sender, item: Item<'_>, out: &mut Outbox) {
-        self.on_sign_of_link(by);
+        self.detection.on_sign_of_link(by);
         let lane = item.lane;
-        if self.is_overdrawn(lane) {
+        if self.messaging.is_overdrawn(&self.config, lane) {
             self.counters.items_refused += 1;
             return;
         }
-        let (room, mut arrived) = (self.room(), core::mem::take(&mut self.arrived));
-        match self.lanes.on_item(cx!(self, now, out), by.run, by.back.via, item, room, &mut arrived) {
+        let (room, mut arrived) = (self.messaging.room(&self.config), core::mem::take(&mut self.messaging.arrived));
+        match self.messaging.lanes.on_item(cx!(self, now, out), by.run, by.back.via, item, room, &mut arrived) {
             Fate::Taken => {}
             Fate::Copy => self.counters.items_seen += 1,
             Fate::Refused => self.counters.items_refused += 1,
@@ -187,15 +189,15 @@ impl Engine {
                 _ => self.counters.unexpected += 1,
             }
         }
-        self.arrived = arrived;
+        self.messaging.arrived = arrived;
     }
 
     pub(super) fn on_item_ack(&mut self, now: Now, home: Destination, ack: (Lane, u64, u64, u64), out: &mut Outbox) {
         let (lane, series, upto, room) = ack;
-        home.run.into_iter().for_each(|run| self.probe.dead_links.on_frame(run));
-        let roomy = self.lanes.on_ack(cx!(self, now, out), home, lane, series, upto, room);
+        home.run.into_iter().for_each(|run| self.detection.probe.dead_links.on_frame(run));
+        let roomy = self.messaging.lanes.on_ack(cx!(self, now, out), home, lane, series, upto, room);
         let Some(run) = home.run else { return };
-        if roomy && self.refused.remove(&run) {
+        if roomy && self.messaging.refused.remove(&run) {
             self.report_writable(run, out);
         }
     }
@@ -214,7 +216,7 @@ impl Engine {
     }
 
     fn on_reply(&mut self, by: RunId, id: u64, status: u32, body: Body, out: &mut Outbox) {
-        if !self.requests.end(id, Some(by)) {
+        if !self.messaging.requests.end(id, Some(by)) {
             self.counters.replies_late += 1;
             return;
         }
@@ -224,7 +226,7 @@ impl Engine {
     // --- timers, and members that are gone ---
 
     pub(super) fn direct_tick(&mut self, now: Now, out: &mut Outbox) {
-        while let Some(id) = self.requests.on_deadline(now.mono) {
+        while let Some(id) = self.messaging.requests.on_deadline(now.mono) {
             self.counters.requests_timed_out += 1;
             self.end_request(id, Code::Timeout, "no answer in time", out);
         }
@@ -232,26 +234,26 @@ impl Engine {
 
     /// Sends the acknowledgements and retransmissions that are due.
     pub(super) fn lane_tick(&mut self, now: Now, out: &mut Outbox) {
-        if self.lanes.deadline().is_some_and(|at| at <= now.mono) {
-            let room = self.room();
-            self.lanes.on_deadline(cx!(self, now, out), &self.members, room);
+        if self.messaging.lanes.deadline().is_some_and(|at| at <= now.mono) {
+            let room = self.messaging.room(&self.config);
+            self.messaging.lanes.on_deadline(cx!(self, now, out), &self.members, room);
         }
     }
 
     pub(super) fn on_severed(&mut self, now: Now, run: RunId, out: &mut Outbox) {
-        self.lanes.on_severed(cx!(self, now, out), run);
+        self.messaging.lanes.on_severed(cx!(self, now, out), run);
     }
 
     /// That run is over, or considered so. Everybody who waits for it is told.
     pub(super) fn on_run_gone(&mut self, run: RunId, out: &mut Outbox) {
         self.fail_messages(run, out);
-        self.forget_requests_of(run);
-        for id in self.requests.fail(run) {
+        self.leave.forget_requests_of(run);
+        for id in self.messaging.requests.fail(run) {
             self.end_request(id, Code::Unreachable, "the member is dead or has left", out);
         }
-        self.stop_waiting_for(run, out);
+        self.messaging.stop_waiting_for(run, out);
         self.end_streams(run, out);
-        if self.refused.remove(&run) {
+        if self.messaging.refused.remove(&run) {
             // A caller that waits for room then learns that the member is gone.
             self.report_writable(run, out);
         }
@@ -259,15 +261,15 @@ impl Engine {
 
     /// Messages that wait for that run are no longer sent.
     pub(super) fn fail_messages(&mut self, run: RunId, out: &mut Outbox) {
-        for (id, status) in self.lanes.fail(run) {
-            self.queries.receipts.take_back(Receipt { to: run, id, status, tries: 0 });
+        for (id, status) in self.messaging.lanes.fail(run) {
+            self.messaging.queries.receipts.take_back(Receipt { to: run, id, status, tries: 0 });
         }
         self.fail_receipts(run, out);
     }
 
     /// This node has left, so no member will answer any more.
     pub(super) fn on_left(&mut self, out: &mut Outbox) {
-        self.cancel_queries(out);
+        self.messaging.cancel_queries(out);
         let runs: Vec<RunId> = self.members.iter().map(|(_, e)| e.run).collect();
         runs.into_iter().for_each(|run| self.on_run_gone(run, out));
     }
@@ -309,9 +311,9 @@ impl Engine {
         letter: LaneItem,
         out: &mut Outbox,
     ) -> Result<()> {
-        let room = self.room();
-        let Err(full) = self.lanes.push(cx!(self, now, out), to, letter, room) else { return Ok(()) };
-        self.refused.extend(to.run);
+        let room = self.messaging.room(&self.config);
+        let Err(full) = self.messaging.lanes.push(cx!(self, now, out), to, letter, room) else { return Ok(()) };
+        self.messaging.refused.extend(to.run);
         self.counters.messages_refused += 1;
         let most = self.config.send_queue;
         let text = match full {
@@ -339,13 +341,13 @@ impl Engine {
         }
         delivery.receipt = receipt;
         delivery.passage = Passage { received: now.wall, through: Some(run), ..Passage::default() };
-        delivery.account = self.unread.add(&delivery.body, delivery.weight(), self.config.inbox_bytes);
+        delivery.account = self.messaging.unread.add(&delivery.body, delivery.weight(), self.config.inbox_bytes);
         self.pause_if_behind(now, &delivery, out);
         if receipt > 0 {
             self.plan_receipt(now, run, receipt, None, out);
         }
         if let Manner::Request { id } = manner {
-            self.note_request(run, id, None);
+            self.leave.note_request(run, id, None);
         }
         if self.is(Mutant::Stammerer) {
             out.messages.push(delivery.clone());
@@ -357,7 +359,7 @@ impl Engine {
         let Some(peer) = self.members.find(run) else { return };
         let Some(to) = self.members.get(peer).map(|e| e.name.clone()) else { return };
         out.completions.push(Completion::Writable { to });
-        let mut event = Event::new(EventKind::Writable, self.version);
+        let mut event = Event::new(EventKind::Writable, self.views.version);
         event.member = self.snapshot(peer);
         out.events.push(event);
     }

@@ -15,7 +15,7 @@ use super::news::StatusNews;
 use crate::config::Membership;
 use crate::error::{Code, Error, Result};
 use crate::id::{Incarnation, Peer, RunId};
-use crate::membership::forgotten::{Mark, NoteResult};
+use crate::membership::forgotten::{Forgotten, Mark, NoteResult};
 use crate::membership::rumor::{Aspect, Rumor};
 use crate::membership::table::Entry;
 use crate::outbox::{Destination, Outbox};
@@ -23,8 +23,17 @@ use crate::time::{Duration, Instant, Now};
 use crate::view::{Event, EventKind, MemberState};
 use crate::wire::frame::Frame;
 
-/// How long at least between two searches for entries to forget.
+/// The minimum interval between sweeps for expired entries.
 const FORGET_EVERY: Duration = Duration::from_millis(500);
+
+/// The state of removing dead and departed members from the table.
+#[derive(Default)]
+pub(super) struct Departed {
+    /// When to next look for expired entries.
+    pub next_sweep: Option<Instant>,
+    /// Tombstones of the dead members that an application removed.
+    pub forgotten: Forgotten,
+}
 
 impl Engine {
     /// Removes a member that is dead or has left from every member's list. With `membership = partial` only from this
@@ -93,14 +102,79 @@ impl Engine {
     }
 
     fn mark_forgotten(&mut self, now: Now, run: RunId, incarnation: Incarnation, left: Duration) {
-        if let NoteResult::News { number, dropped } = self.forgotten.note(now.mono, run, incarnation, left) {
+        if let NoteResult::News { number, dropped } = self.departed.forgotten.note(now.mono, run, incarnation, left) {
             self.counters.forgets += 1;
             self.counters.forgets_dropped += u64::from(dropped);
-            self.rumors.start(now.mono, &self.config, Rumor::of_forgotten(number));
+            self.dissemination.rumors.start(now.mono, &self.config, Rumor::of_forgotten(number));
         }
     }
 
-    /// An unlisted run is reported as alive. True: an application removed it from the list, and the sender is told so.
+    /// A member compares its table with ours, or pulls it. It also gets some of the removals, which it may have missed.
+    pub(super) fn send_removals(&mut self, now: Now, to: Destination, out: &mut Outbox) {
+        for mark in self.departed.forgotten.some(now.mono, &mut self.rng) {
+            out.send(to, &forget_frame(now, mark));
+        }
+    }
+
+    // --- the list of this node ---
+
+    pub(super) fn forget_the_gone(&mut self, now: Now, out: &mut Outbox) {
+        if self.departed.next_sweep.is_none_or(|at| now.mono < at) {
+            return;
+        }
+        let term = |status| match status {
+            MemberState::Dead => Some(self.config.forget_dead),
+            MemberState::Left => Some(self.config.forget_left),
+            MemberState::Alive | MemberState::Suspect => None,
+        };
+        let is_marked = |e: &Entry| self.departed.forgotten.covers(now.mono, e.run, e.incarnation);
+        let end = |e: &Entry| if is_marked(e) { Some(now.mono) } else { Some(e.since + term(e.status)?) };
+        let ends = self.members.gone().filter_map(|(peer, e)| Some((peer, end(e)?)));
+        let (mut over, mut next): (Vec<Peer>, Option<Instant>) = Default::default();
+        for (peer, end) in ends.filter(|&(peer, _)| peer != self.members.me()) {
+            if end <= now.mono {
+                over.push(peer);
+            } else {
+                next = Some(next.map_or(end, |n| n.min(end)));
+            }
+        }
+        self.departed.next_sweep = next.map(|n| n.max(now.mono + FORGET_EVERY));
+        for peer in over {
+            self.remove_member(peer, out);
+        }
+    }
+
+    /// Frees a slot in a full table by evicting the member that has been gone the longest.
+    pub(super) fn make_room(&mut self, out: &mut Outbox) -> bool {
+        let gone = self.members.oldest_gone();
+        gone.into_iter().for_each(|peer| self.remove_member(peer, out));
+        gone.is_some()
+    }
+
+    pub(super) fn remove_member(&mut self, peer: Peer, out: &mut Outbox) {
+        let snapshot = self.snapshot(peer);
+        self.views.snapshots.forget(peer);
+        self.detection.stalls.forget(peer);
+        for aspect in Aspect::ALL {
+            self.dissemination.rumors.stop(Rumor { about: peer, aspect });
+        }
+        if let Some(entry) = self.members.remove(peer) {
+            self.messaging.lanes.forget(entry.run);
+            self.detection.probe.reliability.forget(entry.run);
+            if entry.status == MemberState::Dead {
+                let most = if self.is(Mutant::Hoarder) { usize::MAX } else { self.config.max_remembered };
+                self.joining.contacts.remember(entry.addr(), most);
+            }
+        }
+        self.views.invalidate();
+        let mut event = Event::new(EventKind::Forgotten, self.views.version);
+        event.member = snapshot;
+        out.events.push(event);
+    }
+}
+
+impl Departed {
+    /// Whether an unlisted run that is reported alive has a tombstone. If so, tells the sender.
     pub(super) fn is_forgotten(
         &mut self,
         now: Now,
@@ -120,74 +194,11 @@ impl Engine {
         true
     }
 
-    /// A member compares its table with ours, or pulls it. It also gets some of the removals, which it may have missed.
-    pub(super) fn send_removals(&mut self, now: Now, to: Destination, out: &mut Outbox) {
-        for mark in self.forgotten.some(now.mono, &mut self.rng) {
-            out.send(to, &forget_frame(now, mark));
-        }
-    }
-
-    // --- the list of this node ---
-
-    /// Makes sure that a timer runs until a member that died or left can be forgotten.
-    pub(super) fn schedule_forgetting(&mut self, now: Now) {
+    /// Schedules a sweep after a member died or left.
+    pub(super) fn schedule_sweep(&mut self, now: Now) {
         // It may have been dead for long when this node learned of it.
         let soon = now.mono + FORGET_EVERY;
-        self.forget = Some(self.forget.map_or(soon, |at| at.min(soon)));
-    }
-
-    pub(super) fn forget_the_gone(&mut self, now: Now, out: &mut Outbox) {
-        if self.forget.is_none_or(|at| now.mono < at) {
-            return;
-        }
-        let term = |status| match status {
-            MemberState::Dead => Some(self.config.forget_dead),
-            MemberState::Left => Some(self.config.forget_left),
-            MemberState::Alive | MemberState::Suspect => None,
-        };
-        let is_marked = |e: &Entry| self.forgotten.covers(now.mono, e.run, e.incarnation);
-        let end = |e: &Entry| if is_marked(e) { Some(now.mono) } else { Some(e.since + term(e.status)?) };
-        let ends = self.members.gone().filter_map(|(peer, e)| Some((peer, end(e)?)));
-        let (mut over, mut next): (Vec<Peer>, Option<Instant>) = Default::default();
-        for (peer, end) in ends.filter(|&(peer, _)| peer != self.members.me()) {
-            if end <= now.mono {
-                over.push(peer);
-            } else {
-                next = Some(next.map_or(end, |n| n.min(end)));
-            }
-        }
-        self.forget = next.map(|n| n.max(now.mono + FORGET_EVERY));
-        for peer in over {
-            self.remove_member(peer, out);
-        }
-    }
-
-    /// Makes room in a full table: forgets the member that has been dead or gone for the longest, before its time.
-    pub(super) fn make_room(&mut self, out: &mut Outbox) -> bool {
-        let gone = self.members.oldest_gone();
-        gone.into_iter().for_each(|peer| self.remove_member(peer, out));
-        gone.is_some()
-    }
-
-    pub(super) fn remove_member(&mut self, peer: Peer, out: &mut Outbox) {
-        let snapshot = self.snapshot(peer);
-        self.snapshots.forget(peer);
-        self.stalls.forget(peer);
-        for aspect in Aspect::ALL {
-            self.rumors.stop(Rumor { about: peer, aspect });
-        }
-        if let Some(entry) = self.members.remove(peer) {
-            self.lanes.forget(entry.run);
-            self.probe.reliability.forget(entry.run);
-            if entry.status == MemberState::Dead {
-                let most = if self.is(Mutant::Hoarder) { usize::MAX } else { self.config.max_remembered };
-                self.contacts.remember(entry.addr(), most);
-            }
-        }
-        self.view_changed();
-        let mut event = Event::new(EventKind::Forgotten, self.version);
-        event.member = snapshot;
-        out.events.push(event);
+        self.next_sweep = Some(self.next_sweep.map_or(soon, |at| at.min(soon)));
     }
 }
 

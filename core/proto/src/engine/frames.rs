@@ -166,7 +166,7 @@ impl Engine {
             return None;
         }
         if watches {
-            self.heartbeats.on_life(now.mono, peer);
+            self.detection.heartbeats.on_life(now.mono, peer);
         }
         Some(Destination { via: packet.via, ..entry.to() })
     }
@@ -191,21 +191,21 @@ impl Engine {
             Frame::Hello { protocol, app, .. } => self.on_hello(now, by, protocol, app, out),
             Frame::Cookie { cookie, observed } => {
                 let waits = self.on_observed(now, by, via, observed, out);
-                self.contacts.on_cookie(now.mono, by.from, by.run, cookie);
+                self.joining.contacts.on_cookie(now.mono, by.from, by.run, cookie);
                 if !waits {
                     self.contact_tick(now, out);
                 }
             }
             Frame::Refused { text, .. } => {
-                if self.contacts.on_refused(cx!(self, now, out), by.from, by.run, text) {
+                if self.joining.contacts.on_refused(cx!(self, now, out), by.from, by.run, text) {
                     if self.members.live_len() < 2 {
-                        self.refusal = Some(text.into());
+                        self.joining.refusal = Some(text.into());
                     }
-                    self.warn(now, Warning::Refused, || format!("{} refused this node: {text}", by.from), out);
+                    self.views.warn(now, Warning::Refused, || format!("{} refused this node: {text}", by.from), out);
                 }
             }
             Frame::Join { cookie, record, seeks } => {
-                if self.cookies.accepts(now, by.from, by.run, &cookie) && record.run == by.run {
+                if self.joining.cookies.accepts(now, by.from, by.run, &cookie) && record.run == by.run {
                     self.on_join(now, by, self.credible(record), seeks, out);
                 } else {
                     self.counters.cookies_bad += 1;
@@ -221,7 +221,7 @@ impl Engine {
                 let (beat, fingerprint) = self.on_ping_fields(now, by, beat, fingerprint);
                 out.send(by.back, &Frame::Ack { seq, beat, fingerprint });
                 if self.is(Mutant::Babbler) {
-                    self.probe.send_ping(cx!(self, now, out), &self.members, by.back);
+                    self.detection.probe.send_ping(cx!(self, now, out), &self.members, by.back);
                 }
             }
             Frame::Ack { seq, beat, fingerprint } => self.on_ack(now, by, via, seq, beat, fingerprint, out),
@@ -231,11 +231,11 @@ impl Engine {
                     return;
                 }
                 let target = Destination { addr, run: Some(target), via: Via::Datagram };
-                self.probe.on_ping_req(cx!(self, now, out), &self.members, by.back, seq, target);
+                self.detection.probe.on_ping_req(cx!(self, now, out), &self.members, by.back, seq, target);
             }
             Frame::Nack { seq } => {
                 self.counters.nacks += 1;
-                if self.probe.on_nack(by.run, seq) {
+                if self.detection.probe.on_nack(by.run, seq) {
                     self.on_contact(now, out);
                 }
             }
@@ -244,9 +244,9 @@ impl Engine {
             Frame::Heartbeats { idle, fingerprint, beats } => {
                 let Some(home) = by.home else { return };
                 self.on_contact(now, out);
-                self.heartbeats.on_idle(now.mono, idle);
+                self.detection.heartbeats.on_idle(now.mono, idle);
                 beats.iter().for_each(|(run, count)| self.on_heartbeat(now, run, count, allowance, out));
-                self.antientropy.on_fingerprint(cx!(self, now, out), &self.members, home, fingerprint);
+                self.dissemination.anti_entropy.on_fingerprint(cx!(self, now, out), &self.members, home, fingerprint);
             }
 
             // News of members.
@@ -344,11 +344,11 @@ impl Engine {
         let (cx, members, entry_frames) = (cx!(self, now, out), &self.members, &mut self.entry_frames);
         match frame {
             Frame::Digest { sums } => {
-                self.antientropy.on_digest(cx, members, entry_frames, home, sums);
+                self.dissemination.anti_entropy.on_digest(cx, members, entry_frames, home, sums);
                 self.send_removals(now, home, out);
             }
             Frame::Summary { bits, bucket, entries } => {
-                self.antientropy.on_summary(cx, members, entry_frames, home, bits, bucket, entries);
+                self.dissemination.anti_entropy.on_summary(cx, members, entry_frames, home, bits, bucket, entries);
             }
             Frame::Want { runs } => {
                 let most = out.bytes() + self.config.sync_packets * self.config.max_datagram;
@@ -361,14 +361,14 @@ impl Engine {
             }
             Frame::TablePull { cursor } => {
                 self.counters.table_pulls += 1;
-                self.antientropy.on_table_pull(cx, members, entry_frames, home, cursor);
+                self.dissemination.anti_entropy.on_table_pull(cx, members, entry_frames, home, cursor);
                 if cursor == 0 {
                     self.send_removals(now, home, out);
                 }
             }
             Frame::TableNext { cursor } => {
                 if let Some(run) = home.run {
-                    self.contacts.on_table_next(cx, members, run, cursor);
+                    self.joining.contacts.on_table_next(cx, members, run, cursor);
                 }
                 self.contact_tick(now, out);
             }
@@ -401,7 +401,7 @@ impl Engine {
             out.send(by.back, &Frame::Refused { reason, text: &text });
             return;
         }
-        let cookie = self.cookies.cookie(now, by.from, by.run);
+        let cookie = self.joining.cookies.cookie(now, by.from, by.run);
         out.send(by.back, &Frame::Cookie { cookie, observed: observed(by.from) });
     }
 
@@ -444,7 +444,7 @@ impl Engine {
                 known = entry.epoch;
             } else {
                 let (holder, at, epoch) = (entry.run, entry.to(), entry.epoch);
-                match self.dispute_name(now, holder, at, self.probe.longest(&self.config), out) {
+                match self.dispute_name(now, holder, at, self.detection.probe.longest(&self.config), out) {
                     HolderStatus::Ping | HolderStatus::Waiting => return,
                     HolderStatus::Answered => return self.refuse_name(now, by, peer, out),
                     HolderStatus::Silent => known = epoch,
@@ -476,15 +476,15 @@ impl Engine {
         patience: Duration,
         out: &mut Outbox,
     ) -> HolderStatus {
-        let status = self.name_conflicts.holder_status(now.mono, holder, patience);
+        let status = self.joining.name_conflicts.holder_status(now.mono, holder, patience);
         if matches!(status, HolderStatus::Ping | HolderStatus::Waiting) {
             for via in [Via::Datagram, Via::Stream] {
-                self.probe.send_ping(cx!(self, now, out), &self.members, Destination { via, ..at });
+                self.detection.probe.send_ping(cx!(self, now, out), &self.members, Destination { via, ..at });
             }
         }
         if let (HolderStatus::Ping, Some(peer)) = (status, self.members.find(holder)) {
             if let Some(entry) = self.members.get(peer) {
-                self.probe.start_probe(cx!(self, now, out), &self.members, peer, entry);
+                self.detection.probe.start_probe(cx!(self, now, out), &self.members, peer, entry);
             }
         }
         status
@@ -496,7 +496,7 @@ impl Engine {
         let long = self.is_out_of_touch(now);
         self.entry_frames.touch(now.mono, long);
         let pace = self.pace();
-        let silent = self.suspicion_clock.on_answer(now.mono, pace);
+        let silent = self.detection.clock.on_answer(now.mono, pace);
         if silent {
             self.ping_next_suspects(now, out);
         }
@@ -518,20 +518,20 @@ impl Engine {
         if Engine::is_of_check(seq) {
             return self.on_check(now, by, seq, out);
         }
-        self.name_conflicts.on_answer(by.run);
-        let Some(answer) = self.probe.on_ack(cx!(self, now, out), by.run, seq, beat, via) else { return };
+        self.joining.name_conflicts.on_answer(by.run);
+        let Some(answer) = self.detection.probe.on_ack(cx!(self, now, out), by.run, seq, beat, via) else { return };
         self.counters.acks += 1;
         self.counters.acks_late += u64::from(answer.late);
         if answer.run == by.run {
-            self.on_sign_of_link(by);
+            self.detection.on_sign_of_link(by);
         }
         let reminded = self.on_contact(now, out);
         self.on_farewell_answer(answer.run);
         let Some(peer) = self.members.find(answer.run) else { return };
-        self.reprobes.end(peer);
+        self.detection.reprobes.end(peer);
         // An ACK through a relay counts for a listed member. A run with this node's own name is not listed, and has to
         // answer itself.
-        self.name_conflicts.on_answer(answer.run);
+        self.joining.name_conflicts.on_answer(answer.run);
         if self.is(Mutant::Nervous) && seq.is_multiple_of(32) {
             self.suspect(now, peer, out);
         }
@@ -539,7 +539,7 @@ impl Engine {
             entry.note_alive(now.mono);
             if let Some(rtt) = answer.rtt {
                 entry.rtt.sample(rtt);
-                self.round_trips += rtt;
+                self.detection.round_trips += rtt;
             }
         }
         let Some(entry) = self.members.get(peer) else { return };
@@ -547,19 +547,20 @@ impl Engine {
         if entry.status == MemberState::Suspect && itself {
             // It has answered directly, and our ping has told it of the suspicion, so it gets its whole time again.
             // What other members know better they will report.
-            let clock = self.suspicion_clock.time(now.mono, self.pace());
+            let clock = self.detection.clock.time(now.mono, self.pace());
             let live = self.members.live_len();
-            let inputs = DurationInputs { live, patience: self.stalls.patience(now.mono, &self.config, live, peer) };
-            self.suspicions.renew(clock, &self.config, inputs, peer, entry.incarnation);
+            let inputs =
+                DurationInputs { live, patience: self.detection.stalls.patience(now.mono, &self.config, live, peer) };
+            self.detection.suspicions.renew(clock, &self.config, inputs, peer, entry.incarnation);
         }
         self.counters.acks_by_stream += u64::from(answer.by_stream);
         if answer.again && !self.is_by_stream_only(answer.run) {
             let text = format!("{} answers by TCP and not by UDP: datagrams are lost on the way", entry.name);
-            self.warn(now, Warning::UdpBlocked, || text, out);
+            self.views.warn(now, Warning::UdpBlocked, || text, out);
         } else if answer.late && !reminded && entry.status == MemberState::Suspect && self.config.buddy {
             // The member is slow, and not dead. This ping carries the suspicion, so its next answer carries the
             // refutation.
-            self.probe.send_ping(cx!(self, now, out), &self.members, entry.to());
+            self.detection.probe.send_ping(cx!(self, now, out), &self.members, entry.to());
         }
         if by.run == answer.run && !self.is(Mutant::Incurious) {
             self.on_ack_fields(now, by, beat, fingerprint, out);
@@ -571,15 +572,15 @@ impl Engine {
         let me = self.members.me();
         let Some(peer) = self.members.find(run).filter(|&peer| peer != me) else { return };
         let Some(entry) = self.members.note(peer).filter(|e| e.is_live()) else { return };
-        if !self.heartbeats.on_count(now.mono, peer, run, count) {
+        if !self.detection.heartbeats.on_count(now.mono, peer, run, count) {
             return;
         }
         entry.note_alive(now.mono);
-        self.probe.reliability.on_answer(run);
+        self.detection.probe.reliability.on_answer(run);
         if entry.status == MemberState::Suspect && allowance.has(out) {
             // The member is alive. This ping carries the suspicion, and its answer the refutation.
             let to = entry.to();
-            self.probe.send_ping(cx!(self, now, out), &self.members, to);
+            self.detection.probe.send_ping(cx!(self, now, out), &self.members, to);
         }
     }
 
@@ -617,7 +618,7 @@ impl Engine {
             return;
         }
         self.counters.exchanges += 1;
-        self.antientropy.exchange(cx!(self, now, out), &self.members, with);
+        self.dissemination.anti_entropy.exchange(cx!(self, now, out), &self.members, with);
     }
 
     /// An earlier run with our name had an epoch at least as high as ours.
@@ -638,14 +639,14 @@ impl Engine {
     pub(super) fn pull_metadata(&mut self, now: Now, by: &Sender, peer: Peer, out: &mut Outbox) {
         let Some(from) = by.home else { return };
         let Some(entry) = self.members.get(peer) else { return };
-        if self.pulls.get(&peer).is_some_and(|&until| now.mono < until) {
+        if self.dissemination.pulls.get(&peer).is_some_and(|&until| now.mono < until) {
             return;
         }
-        if self.pulls.len() >= PULLS_MAX {
-            self.pulls.retain(|_, until| now.mono < *until);
+        if self.dissemination.pulls.len() >= PULLS_MAX {
+            self.dissemination.pulls.retain(|_, until| now.mono < *until);
         }
-        if self.pulls.len() < PULLS_MAX {
-            self.pulls.insert(peer, now.mono + self.config.gossip_interval * 2);
+        if self.dissemination.pulls.len() < PULLS_MAX {
+            self.dissemination.pulls.insert(peer, now.mono + self.config.gossip_interval * 2);
         }
         let (run, have): (RunId, Version) = (entry.run, entry.metadata.have());
         out.send(from, &Frame::StatePull { run, have });

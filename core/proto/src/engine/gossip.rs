@@ -1,23 +1,44 @@
-//! How news leaves: in packets of its own, and in the rest of others. [`rumor`](crate::membership::rumor) decides what leaves
-//! when, and how often.
+//! Sends membership updates, in gossip rounds and piggybacked on other packets. [`rumor`](crate::membership::rumor) decides
+//! which, when and how often.
 
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use super::detection::Detection;
 use super::{Engine, forget};
+use crate::config::Config;
 use crate::id::Peer;
-use crate::membership::rumor::{AddResult, Aspect};
-use crate::membership::table::DRAW_MAX;
+use crate::membership::anti_entropy::AntiEntropy;
+use crate::membership::gossip_partners::GossipPartners;
+use crate::membership::join_burst::Crowd;
+use crate::membership::rumor::{AddResult, Aspect, Rumors};
+use crate::membership::table::{DRAW_MAX, Members};
 use crate::outbox::{Destination, Outbox, Via};
-use crate::time::Now;
+use crate::rng::Rng;
+use crate::time::{Instant, Now};
 use crate::view::MemberState;
 use crate::wire::frame::Frame;
 
-/// How many members that died recently still receive news. If there are more, the latest do.
+/// The maximum number of recently dead members that still receive gossip. The oldest is evicted first.
 pub(super) const RECENT_DEATHS_MAX: usize = 64;
+
+/// The state of spreading membership updates, by gossip and by anti-entropy.
+pub(super) struct Dissemination {
+    pub rumors: Rumors,
+    pub anti_entropy: AntiEntropy,
+    pub partners: GossipPartners,
+    pub crowd: Crowd,
+    /// Members that died recently, and when. They still receive gossip.
+    pub recent_deaths: VecDeque<(Instant, Peer)>,
+    /// Outstanding metadata pulls, each with the earliest time for a retry.
+    pub pulls: BTreeMap<Peer, Instant>,
+    /// Whether the application has subscribed to gossip events.
+    pub is_observed: bool,
+}
 
 impl Engine {
     /// Sends one datagram of news to each of `gossip_fanout` members.
-    // Apart, because each turn ends with a look whether it is time for this, and should have no room for the array.
+    // Kept out of line, so that the check at the end of every turn needs no stack space for the array.
     #[inline(never)]
     pub(super) fn gossip(&mut self, now: Now, out: &mut Outbox) {
         let first = out.len();
@@ -28,9 +49,9 @@ impl Engine {
             to[n] = Some(partner);
             n += 1;
         });
-        to[n] = self.draw_dead_member(now);
+        to[n] = self.dissemination.draw_dead_member(now, &self.config, &self.members, &mut self.rng);
         for to in to.into_iter().flatten() {
-            if !self.rumors.may_spend(now.mono, &self.config, self.config.max_datagram) {
+            if !self.dissemination.rumors.may_spend(now.mono, &self.config, self.config.max_datagram) {
                 self.counters.gossip_over_budget += 1;
                 break;
             }
@@ -46,7 +67,8 @@ impl Engine {
 
     /// Sends each joiner of a [`crowd`](crate::membership::join_burst) the records of those that came after it.
     pub(super) fn introduce_crowd(&mut self, now: Now, out: &mut Outbox) {
-        let joiners = self.crowd.on_deadline(now.mono).filter(|_| !self.is_paused() && !self.imitates_memberlist());
+        let joiners =
+            self.dissemination.crowd.on_deadline(now.mono).filter(|_| !self.is_paused() && !self.imitates_memberlist());
         let Some(joiners) = joiners else { return };
         let mut bytes = Vec::new();
         for (at, &joiner) in joiners.iter().enumerate() {
@@ -56,7 +78,7 @@ impl Engine {
                 let record = Frame::Record(self.entry_frames.record(now.mono, &self.config, entry));
                 bytes.clear();
                 record.write(&mut bytes);
-                if !self.rumors.may_spend(now.mono, &self.config, bytes.len()) {
+                if !self.dissemination.rumors.may_spend(now.mono, &self.config, bytes.len()) {
                     self.counters.gossip_over_budget += 1;
                     return;
                 }
@@ -67,41 +89,27 @@ impl Engine {
 
     /// Chooses members for gossip, as `gossip_order` says.
     pub(super) fn choose_partners(&mut self, k: usize, mut each: impl FnMut(Destination)) {
-        let Engine { gossip_partners, rng, members, probe, config, .. } = self;
-        let score = |run| probe.reliability.score(run);
-        gossip_partners.choose(rng, config.gossip_order, members, k, score, |entry| each(entry.to()));
+        let Engine { dissemination, rng, members, detection, config, .. } = self;
+        let score = |run| detection.probe.reliability.score(run);
+        dissemination.partners.choose(rng, config.gossip_order, members, k, score, |entry| each(entry.to()));
     }
 
-    pub(super) fn remember_death(&mut self, now: Now, peer: Peer) {
-        if self.recent_deaths.len() == RECENT_DEATHS_MAX {
-            self.recent_deaths.pop_front();
-        }
-        self.recent_deaths.push_back((now.mono, peer));
-    }
-
-    /// A random one of the members that died recently. If it is alive, it learns that it is considered dead, and
-    /// refutes.
-    fn draw_dead_member(&mut self, now: Now) -> Option<Destination> {
-        let term = self.config.gossip_to_dead;
-        while self.recent_deaths.front().is_some_and(|&(since, _)| now.mono.since(since) >= term) {
-            self.recent_deaths.pop_front();
-        }
-        let (_, peer) = *self.recent_deaths.get(self.rng.index(self.recent_deaths.len()))?;
-        self.members.get(peer).filter(|e| e.status == MemberState::Dead).map(|e| e.to())
-    }
-
-    /// Fills the rest of a packet with news. First comes what the receiver is accused of, so that it can refute at once
-    /// (Lifeguard §IV-C, the buddy system), and then the rumors that were sent least often.
+    /// Piggybacks updates on a packet: first any accusation against the receiver, so that it can refute immediately
+    /// (Lifeguard §IV-C, the buddy system), then the least-sent rumors.
     pub(super) fn add_news(&mut self, now: Now, i: usize, out: &mut Outbox) {
         // In a quiet cluster this saves looking the receiver up.
-        if self.rumors.is_empty() && self.suspicions.is_empty() && self.members.gone().next().is_none() {
+        if self.dissemination.rumors.is_empty()
+            && self.detection.suspicions.is_empty()
+            && self.members.gone().next().is_none()
+        {
             return;
         }
         let to = out.destination(i);
         let Some(peer) = to.run.and_then(|run| self.members.find(run)) else { return };
-        let Engine { members, suspicions, stalls, entry_frames, config, rumors, forgotten, .. } = self;
-        // News is for members, at their listed address. Otherwise the answer to a replayed HELLO could carry it
-        // elsewhere.
+        let Engine { members, entry_frames, config, .. } = self;
+        let Detection { suspicions, stalls, .. } = &mut self.detection;
+        let (rumors, forgotten) = (&mut self.dissemination.rumors, &mut self.departed.forgotten);
+        // Gossip goes only to a member's listed address, so that a replayed HELLO cannot redirect it.
         if members.get(peer).is_none_or(|e| !e.is_at(to.addr)) {
             return;
         }
@@ -144,6 +152,36 @@ impl Engine {
                 false => AddResult::NoRoom,
             }
         });
+    }
+}
+
+impl Dissemination {
+    pub(super) fn new(config: &Config, now: Instant) -> Dissemination {
+        Dissemination {
+            rumors: Rumors::default(),
+            anti_entropy: AntiEntropy::new(now, config.sync_interval, config.membership),
+            partners: GossipPartners::default(),
+            crowd: Crowd::default(),
+            recent_deaths: VecDeque::new(),
+            pulls: BTreeMap::new(),
+            is_observed: false,
+        }
+    }
+
+    pub(super) fn remember_death(&mut self, now: Now, peer: Peer) {
+        if self.recent_deaths.len() == RECENT_DEATHS_MAX {
+            self.recent_deaths.pop_front();
+        }
+        self.recent_deaths.push_back((now.mono, peer));
+    }
+
+    /// A random member that died recently. If it is in fact alive, gossip lets it refute its death.
+    fn draw_dead_member(&mut self, now: Now, config: &Config, members: &Members, rng: &mut Rng) -> Option<Destination> {
+        while self.recent_deaths.front().is_some_and(|&(since, _)| now.mono.since(since) >= config.gossip_to_dead) {
+            self.recent_deaths.pop_front();
+        }
+        let (_, peer) = *self.recent_deaths.get(rng.index(self.recent_deaths.len()))?;
+        members.get(peer).filter(|e| e.status == MemberState::Dead).map(|e| e.to())
     }
 }
 

@@ -21,15 +21,15 @@ const PATIENCE: u32 = 2;
 impl Engine {
     /// From now on [`Outbox::gossip`] has what gossip does, or no longer.
     pub fn report_gossip(&mut self, wanted: bool) {
-        if wanted != self.reports_gossip {
-            self.reports_gossip = wanted;
-            self.antientropy.partner = None;
+        if wanted != self.dissemination.is_observed {
+            self.dissemination.is_observed = wanted;
+            self.dissemination.anti_entropy.partner = None;
         }
     }
 
     /// A round has filled the packets from `first` on.
     pub(super) fn report_round(&self, first: usize, out: &mut Outbox) {
-        if !self.reports_gossip || first == out.len() {
+        if !self.dissemination.is_observed || first == out.len() {
             return;
         }
         let (mut to, mut news, mut bytes) = (Vec::new(), 0, 0);
@@ -43,10 +43,11 @@ impl Engine {
 
     /// Called at the end of every turn: follows an exchange that this node has begun, and reports those that have failed.
     pub(super) fn observe_exchanges(&mut self, now: Now, out: &mut Outbox) {
-        if !self.reports_gossip {
+        if !self.dissemination.is_observed {
             return;
         }
-        let failed: Vec<Check> = self.checks.extract_if(.., |check| !self.requests.is_open(check.id)).collect();
+        let failed: Vec<Check> =
+            self.messaging.checks.extract_if(.., |check| !self.messaging.requests.is_open(check.id)).collect();
         for check in failed.iter().filter(|check| check.is_exchange()) {
             let gone = self.home(check.run, crate::outbox::Via::Datagram).is_none();
             let error = match gone {
@@ -55,7 +56,7 @@ impl Engine {
             };
             self.report_exchange(now, check, Exchanged::default(), Some(error), out);
         }
-        if let Some(with) = self.antientropy.partner.take() {
+        if let Some(with) = self.dissemination.anti_entropy.partner.take() {
             self.follow_exchange(now, with, self.config.probe_interval * PATIENCE, out);
         }
     }
@@ -68,7 +69,7 @@ impl Engine {
         error: Option<Error>,
         out: &mut Outbox,
     ) {
-        let Some(member) = self.name_of(check.run).filter(|_| self.reports_gossip) else { return };
+        let Some(member) = self.name_of(check.run).filter(|_| self.dissemination.is_observed) else { return };
         let Exchanged { learned, told, broadcasts } = exchanged;
         let took = now.mono.since(check.sent);
         out.gossip.push(GossipEvent::Exchanged { member, learned, told, broadcasts, took, error });

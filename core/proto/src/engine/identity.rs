@@ -65,6 +65,15 @@ impl Identities {
         self.has_forgery = !statement.has_signed(label, &entry.name, entry.run, claim, signature);
         !self.has_forgery
     }
+
+    /// Whether the owner has signed a record before or after the listed one. `Equal` also without identities.
+    pub(super) fn order_of_statements(&self, record: &Record<'_>, listed: &Entry) -> Ordering {
+        if !self.is_on() {
+            return Ordering::Equal;
+        }
+        let serial = |traits: &Traits<'_>| Statement::of(traits).map(|statement| statement.serial);
+        serial(&record.traits).cmp(&serial(&listed.metadata.traits()))
+    }
 }
 
 impl Engine {
@@ -135,15 +144,6 @@ impl Engine {
             self.members.update(peer, |e| e.metadata.set_farewell(signature));
         }
         true
-    }
-
-    /// Whether the owner has signed a record before or after the listed one. `Equal` also without identities.
-    pub(super) fn order_of_statements(&self, record: &Record<'_>, listed: &Entry) -> Ordering {
-        if !self.identities.is_on() {
-            return Ordering::Equal;
-        }
-        let serial = |traits: &Traits<'_>| Statement::of(traits).map(|statement| statement.serial);
-        serial(&record.traits).cmp(&serial(&listed.metadata.traits()))
     }
 
     /// [`Engine::handle`] for one packet. Records of the `unproven` runs in it prove nothing.

@@ -21,7 +21,7 @@ impl Engine {
         out: &mut Outbox,
     ) -> Result<u64> {
         self.must_stay()?;
-        let id = self.contacts.join_also(cx!(self, now, out), &self.members, known, sought);
+        let id = self.joining.contacts.join_also(cx!(self, now, out), &self.members, known, sought);
         self.contact_tick(now, out);
         self.finish(now, out);
         Ok(id)
@@ -39,7 +39,7 @@ impl Engine {
         out: &mut Outbox,
     ) -> Result<()> {
         self.must_stay()?;
-        self.contacts.on_found(cx!(self, now, out), &self.members, of, addrs, is_last);
+        self.joining.contacts.on_found(cx!(self, now, out), &self.members, of, addrs, is_last);
         self.contact_tick(now, out);
         self.finish(now, out);
         Ok(())
@@ -47,7 +47,7 @@ impl Engine {
 
     /// Why a seed has no address. The warning about a node that is alone quotes it.
     pub fn explain(&mut self, seed: &str, cause: String) {
-        self.contacts.explain(seed, cause);
+        self.joining.contacts.explain(seed, cause);
     }
 
     /// Whether this node lists no other live member.

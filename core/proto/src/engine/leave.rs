@@ -161,33 +161,6 @@ impl Engine {
 
     // --- requests ---
 
-    /// The application gets a request. Of a query `until` says how long answers count.
-    pub(super) fn note_request(&mut self, run: RunId, id: u64, until: Option<Instant>) {
-        if self.leave.unanswered.len() < UNANSWERED_MAX {
-            self.leave.unanswered.insert((run, id), until);
-        }
-    }
-
-    /// The application has answered. If the answer was too large, or there was no room for it, another one may follow.
-    /// After an error none is expected.
-    pub(super) fn note_answer(&mut self, run: RunId, id: u64, is_error: bool, given: &Result<()>) {
-        let comes_again = |e: &Error| matches!(e.code, Code::Busy | Code::TooBig);
-        if is_error || !given.as_ref().is_err_and(comes_again) {
-            self.leave.unanswered.remove(&(run, id));
-        }
-    }
-
-    /// That run is gone, and nobody waits for answers to its requests.
-    pub(super) fn forget_requests_of(&mut self, run: RunId) {
-        let unanswered = &mut self.leave.unanswered;
-        let theirs: Vec<(RunId, u64)> = unanswered.range((run, 0)..=(run, u64::MAX)).map(|(&key, _)| key).collect();
-        theirs.iter().for_each(|key| _ = unanswered.remove(key));
-    }
-
-    pub(super) fn unanswered(&self) -> usize {
-        self.leave.unanswered.len()
-    }
-
     /// A member sends a request while this node leaves. True: it was told to ask another member.
     pub(super) fn refuse_if_leaving(&mut self, now: Now, run: RunId, id: u64, out: &mut Outbox) -> bool {
         let leaves = self.must_stay().is_err();
@@ -224,10 +197,6 @@ impl Engine {
         self.leave.closing.is_some()
     }
 
-    pub(super) fn closing_deadline(&self) -> Option<Instant> {
-        self.leave.closing.map(|closing| closing.until)
-    }
-
     /// Begins the farewell as soon as all is finished, or the time for that is over.
     pub(super) fn continue_closing(&mut self, now: Now, out: &mut Outbox) {
         let Some(Closing { until, end }) = self.leave.closing else { return };
@@ -236,15 +205,18 @@ impl Engine {
         if !is_working || until <= now.mono {
             self.retire(now, is_working, out);
         }
-        let waits = is_working || self.unanswered() > 0 || !self.receipts.is_empty() || self.lanes.has(is_owed);
-        let waits = waits || self.is_retiring() || self.tree.has_parts_to_send();
+        let waits = is_working
+            || self.leave.unanswered() > 0
+            || !self.messaging.receipts.is_empty()
+            || self.messaging.lanes.has(is_owed);
+        let waits = waits || self.is_retiring() || self.broadcasts.tree.has_parts_to_send();
         if now.mono < until && (waits || self.is_handing_over()) {
             return;
         }
-        let lost = self.lanes.count(is_owed);
+        let lost = self.messaging.lanes.count(is_owed);
         self.leave.lost_messages = lost > 0;
         self.counters.leave_messages_lost += lost as u64;
-        self.counters.leave_requests_failed += self.unanswered() as u64;
+        self.counters.leave_requests_failed += self.leave.unanswered() as u64;
         self.leave.closing = None;
         self.begin_farewell(now, end, out);
     }
@@ -258,15 +230,6 @@ impl Engine {
         }
     }
 
-    /// The name was lost to another run. Returns whether this node was closing.
-    pub(super) fn stop_closing(&mut self) -> bool {
-        self.leave.closing.take().is_some()
-    }
-
-    pub(super) fn has_lost_messages(&self) -> bool {
-        self.leave.lost_messages
-    }
-
     /// From now on other members see that this node has left.
     fn begin_farewell(&mut self, now: Now, end: Instant, out: &mut Outbox) {
         let me = self.members.me();
@@ -274,15 +237,15 @@ impl Engine {
             e.status = MemberState::Left;
             e.since = now.mono;
         });
-        self.view_changed();
+        self.views.invalidate();
         let left = self.entry_frames.status(now.mono, self.members.local(), core::iter::empty());
-        for to in self.contacts.joining() {
+        for to in self.joining.contacts.joining() {
             // By stream as well, because a datagram may overtake the JOIN that was sent before.
             out.send(to, &left);
             out.send(Destination { via: Via::Stream, ..to }, &left);
         }
-        self.contacts.abandon(out);
-        self.overlay.disband(cx!(self, now, out), &self.members);
+        self.joining.contacts.abandon(out);
+        self.broadcasts.overlay.disband(cx!(self, now, out), &self.members);
         self.life = Life::Leaving { until: end, again: now.mono, acknowledged: Vec::new() };
         if self.unconfirmed_broadcasts(now, out).is_empty() {
             self.spread(now, me, Aspect::Status);
@@ -319,7 +282,7 @@ impl Engine {
                 self.send_left(now, to, out);
             }
             if is_urgent || !unconfirmed.is_empty() {
-                handed += self.tree.hand_over(cx!(self, now, out), me, &unconfirmed, by_stream);
+                handed += self.broadcasts.tree.hand_over(cx!(self, now, out), me, &unconfirmed, by_stream);
                 self.send_left(now, by_stream, out);
             }
         }
@@ -332,13 +295,13 @@ impl Engine {
     /// must not spread before them. It is sent only together with them, and the members that have both spread it.
     pub(super) fn unconfirmed_broadcasts(&mut self, now: Now, out: &mut Outbox) -> Vec<u64> {
         let me = self.members.local().run;
-        self.tree.unconfirmed(cx!(self, now, out), me)
+        self.broadcasts.tree.unconfirmed(cx!(self, now, out), me)
     }
 
     fn send_left(&mut self, now: Now, to: Destination, out: &mut Outbox) {
         let left = self.entry_frames.status(now.mono, self.members.local(), core::iter::empty());
         out.send(to, &left);
-        self.probe.send_ping(cx!(self, now, out), &self.members, to);
+        self.detection.probe.send_ping(cx!(self, now, out), &self.members, to);
     }
 
     /// The receiver of an answer may be leaving, too. It must not count this node among the members that stay.
@@ -348,7 +311,10 @@ impl Engine {
         let has_it = |(other, frame): (Destination, Frame<'_>)| {
             other == to && matches!(frame, Frame::Left { run, .. } if run == me.run)
         };
-        if is_known && !out.frames().any(has_it) && self.tree.unconfirmed(cx!(self, now, out), me.run).is_empty() {
+        if is_known
+            && !out.frames().any(has_it)
+            && self.broadcasts.tree.unconfirmed(cx!(self, now, out), me.run).is_empty()
+        {
             out.try_append(i, &self.entry_frames.status(now.mono, me, core::iter::empty()));
         }
     }
@@ -408,19 +374,60 @@ impl Engine {
     pub(super) fn end_farewell(&mut self, out: &mut Outbox) {
         if matches!(self.life, Life::Leaving { .. }) {
             self.leave_done(self.is_farewell_known(), out);
-        } else if self.stop_closing() {
+        } else if self.leave.stop_closing() {
             self.leave_done(false, out);
         }
     }
 
     fn leave_done(&mut self, told: bool, out: &mut Outbox) {
-        let told = told && !self.has_lost_messages() && !self.has_lost_writes();
+        let told = told && !self.leave.has_lost_messages() && !self.has_lost_writes();
         self.life = Life::Silent;
         self.on_left(out);
         out.completions.push(Completion::LeaveDone { told });
-        let mut event = Event::new(EventKind::LeaveDone, self.version);
+        let mut event = Event::new(EventKind::LeaveDone, self.views.version);
         event.status = if told { 0 } else { Code::Timeout as i32 };
         out.events.push(event);
+    }
+}
+
+impl Leave {
+    /// Tracks a request that was delivered to the application. `until` is a query's deadline.
+    pub(super) fn note_request(&mut self, run: RunId, id: u64, until: Option<Instant>) {
+        if self.unanswered.len() < UNANSWERED_MAX {
+            self.unanswered.insert((run, id), until);
+        }
+    }
+
+    /// Stops tracking an answered request, unless the answer hit `E_BUSY` or `E_TOO_BIG` and may be retried.
+    pub(super) fn note_answer(&mut self, run: RunId, id: u64, is_error: bool, given: &Result<()>) {
+        let comes_again = |e: &Error| matches!(e.code, Code::Busy | Code::TooBig);
+        if is_error || !given.as_ref().is_err_and(comes_again) {
+            self.unanswered.remove(&(run, id));
+        }
+    }
+
+    /// Stops tracking the requests of a run that is gone.
+    pub(super) fn forget_requests_of(&mut self, run: RunId) {
+        let unanswered = &mut self.unanswered;
+        let theirs: Vec<(RunId, u64)> = unanswered.range((run, 0)..=(run, u64::MAX)).map(|(&key, _)| key).collect();
+        theirs.iter().for_each(|key| _ = unanswered.remove(key));
+    }
+
+    pub(super) fn unanswered(&self) -> usize {
+        self.unanswered.len()
+    }
+
+    /// The name was lost to another run. Returns whether this node was closing.
+    pub(super) fn stop_closing(&mut self) -> bool {
+        self.closing.take().is_some()
+    }
+
+    pub(super) fn has_lost_messages(&self) -> bool {
+        self.lost_messages
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.closing.map(|closing| closing.until)
     }
 }
 

@@ -25,26 +25,28 @@ mod imitation {
         /// outdated news is dropped silently, and a verdict is believed at once.
         pub fn imitate_memberlist(&mut self) {
             self.imitates_memberlist = true;
-            self.rumors.by_the_clock(Duration::from_nanos(self.rng.below(nanos(self.config.gossip_interval))));
+            self.dissemination
+                .rumors
+                .by_the_clock(Duration::from_nanos(self.rng.below(nanos(self.config.gossip_interval))));
         }
 
         /// When [`Engine::tick_while_hung`] has to be called.
         pub fn deadline_while_hung(&self) -> Option<Instant> {
-            self.suspicions.deadline().map(|at| self.suspicion_clock.when(at, self.pace()))
+            self.detection.suspicions.deadline().map(|at| self.detection.clock.when(at, self.pace()))
         }
 
         /// In memberlist a prober can hang in a send, while suspicions have timers of their own.
         pub fn tick_while_hung(&mut self, now: Now, out: &mut Outbox) {
             let pace = self.pace();
-            let clock = self.suspicion_clock.tick(now.mono, pace);
-            while let Some(ended) = self.suspicions.on_deadline(clock) {
+            let clock = self.detection.clock.tick(now.mono, pace);
+            while let Some(ended) = self.detection.suspicions.on_deadline(clock) {
                 self.declare_dead(now, ended.peer, out);
             }
         }
 
         /// The hanging prober returns from its send, and finds that the time for all answers is over.
         pub fn unhang(&mut self, now: Now, out: &mut Outbox) {
-            while let Some(peer) = self.probe.give_up(cx!(self, now, out), &self.members) {
+            while let Some(peer) = self.detection.probe.give_up(cx!(self, now, out), &self.members) {
                 self.suspect(now, peer, out);
             }
         }

@@ -27,6 +27,7 @@ use alloc::format;
 use alloc::string::String;
 use core::iter;
 
+use super::broadcast::Broadcasts;
 use super::frames::Sender;
 use super::news::StatusNews;
 use super::{Engine, Life, cx};
@@ -93,22 +94,14 @@ pub(super) fn table_max(config: &Config) -> usize {
 impl Engine {
     /// The smallest run id with which this node is connected, as far as it knows. Only with `membership = partial`.
     pub fn component_root(&self) -> RunId {
-        self.neighbourhood.component_root.root()
+        self.broadcasts.neighbourhood.component_root.root()
     }
 
     // --- joining ---
 
     pub(super) fn start_membership(&mut self, now: Now, out: &mut Outbox) {
         if self.config.membership == Membership::Partial {
-            self.overlay.wake(cx!(self, now, out), &self.members, true);
-        }
-    }
-
-    /// How many neighbours our JOIN asks for. `None` stands for `membership = full`.
-    pub(super) fn seeks(&self, now: Now) -> Option<u32> {
-        match self.config.membership {
-            Membership::Full => None,
-            Membership::Partial => Some(self.overlay.seeks(now.mono, &self.config)),
+            self.broadcasts.overlay.wake(cx!(self, now, out), &self.members, true);
         }
     }
 
@@ -144,7 +137,7 @@ impl Engine {
                 self.apply_record(now, &joiner, record, out);
                 if let Some(peer) = self.members.find(record.run) {
                     self.on_member_up(now, peer, true, out);
-                    self.crowd.on_join(now.mono, &self.config, record.run);
+                    self.dissemination.crowd.on_join(now.mono, &self.config, record.run);
                 }
                 let (live, fingerprint) = (self.members.live_len() as u64, self.members.fingerprint());
                 out.send(by.back, &Frame::Welcome { known_epoch: known, live, fingerprint });
@@ -155,7 +148,7 @@ impl Engine {
                 out.send(by.back, &Frame::Welcome { known_epoch: known, live, fingerprint });
                 if let Some(n) = seeks.filter(|&n| n > 0 && self.may_be_listed(&record)) {
                     let node = Contact { run: record.run, addr: record.addr };
-                    let change = self.overlay.admit(cx!(self, now, out), &self.members, node, n);
+                    let change = self.broadcasts.overlay.admit(cx!(self, now, out), &self.members, node, n);
                     self.relink(now, change, Some((by, record)), out);
                 }
             }
@@ -175,16 +168,16 @@ impl Engine {
         // If this is the first table, or nearly everything differs, the whole table is pulled. Otherwise anti-entropy
         // finds the differences.
         let mine = self.members.live_len() as u64;
-        let most = !self.contacts.has_table() || mine * 4 <= live;
+        let most = !self.joining.contacts.has_table() || mine * 4 <= live;
         let lists_all = self.config.membership == Membership::Full;
         let differs = lists_all && fingerprint != self.members.fingerprint();
         // A caller that waits for a join wants to know when the members of the other side are listed. A pull has an
         // end.
-        let pull = differs && (most || self.contacts.is_awaited(by.run));
-        if !self.contacts.on_welcome(cx!(self, now, out), by.run, pull.then_some(live as usize)) {
+        let pull = differs && (most || self.joining.contacts.is_awaited(by.run));
+        if !self.joining.contacts.on_welcome(cx!(self, now, out), by.run, pull.then_some(live as usize)) {
             return;
         }
-        self.refusal = None;
+        self.joining.refusal = None;
         self.raise_epoch_above(now, known);
         self.on_contact(now, out);
         if !lists_all {
@@ -198,14 +191,14 @@ impl Engine {
     /// Compares our island's root with the contact's. If they differ, the two islands have no link yet, and each side
     /// makes room for one.
     fn compare_islands(&mut self, now: Now, by: &Sender, root: u64, out: &mut Outbox) {
-        let same = self.component_root().get() == root || self.overlay.neighbours().is_empty();
-        self.contacts.on_roots_compared(same);
+        let same = self.component_root().get() == root || self.broadcasts.overlay.neighbours().is_empty();
+        self.joining.contacts.on_roots_compared(same);
         if !same {
             self.counters.islands += 1;
-            let was_asked = self.overlay.seeks(now.mono, &self.config) > 0;
-            self.overlay.open_up(now.mono + self.config.join_timeout);
+            let was_asked = self.broadcasts.overlay.seeks(now.mono, &self.config) > 0;
+            self.broadcasts.overlay.open_up(now.mono + self.config.join_timeout);
             if !was_asked {
-                self.contacts.call(cx!(self, now, out), by.from, None);
+                self.joining.contacts.call(cx!(self, now, out), by.from, None);
             }
         }
     }
@@ -214,11 +207,11 @@ impl Engine {
     pub(super) fn suggest_neighbours<'a>(&mut self, now: Now, records: impl Iterator<Item = Record<'a>>) -> usize {
         // This sends nothing.
         let mut out = Outbox::new(self.config.max_datagram);
-        let before = self.overlay.load().1;
+        let before = self.broadcasts.overlay.load().1;
         for Record { run, addr, .. } in records {
-            self.overlay.suggest(cx!(self, now, &mut out), &self.members, Contact { run, addr });
+            self.broadcasts.overlay.suggest(cx!(self, now, &mut out), &self.members, Contact { run, addr });
         }
-        self.overlay.load().1 - before
+        self.broadcasts.overlay.load().1 - before
     }
 
     // --- which members are listed ---
@@ -267,10 +260,10 @@ impl Engine {
             return self.counters.unexpected += 1;
         };
         if let Some(record) = record.as_ref().filter(|record| !self.may_be_listed(record)) {
-            self.overlay.answer(cx!(self, now, out), &self.members, back, false);
+            self.broadcasts.overlay.answer(cx!(self, now, out), &self.members, back, false);
             return self.send_name_holder(now, back, record, out);
         }
-        let change = self.overlay.on_neighbor(cx!(self, now, out), &self.members, node, back, urgent);
+        let change = self.broadcasts.overlay.on_neighbor(cx!(self, now, out), &self.members, node, back, urgent);
         self.apply_neighbour_change(now, by, change, record, out);
     }
 
@@ -292,7 +285,7 @@ impl Engine {
             self.send_name_holder(now, back, record, out);
         }
         let fits = unfit.is_none();
-        let change = self.overlay.on_reply(cx!(self, now, out), &self.members, node, accepted && fits);
+        let change = self.broadcasts.overlay.on_reply(cx!(self, now, out), &self.members, node, accepted && fits);
         self.apply_neighbour_change(now, by, change, record, out);
     }
 
@@ -334,8 +327,8 @@ impl Engine {
             Some(peer) => self.revive(now, peer, out),
             None => self.apply_record(now, &Sender { home: Some(home), ..*by }, record, out),
         }
-        self.neighbourhood.acquaintances.retain(|&(_, run)| run != record.run);
-        self.neighbourhood.keepalive.watch(now.mono, record.run, self.config.probe_interval);
+        self.broadcasts.neighbourhood.acquaintances.retain(|&(_, run)| run != record.run);
+        self.broadcasts.neighbourhood.keepalive.watch(now.mono, record.run, self.config.probe_interval);
     }
 
     /// A former neighbour stays listed for a while, so that packets under way are accepted and requests are answered.
@@ -343,24 +336,24 @@ impl Engine {
         if self.config.membership == Membership::Full {
             return;
         }
-        self.neighbourhood.keepalive.forget(run);
-        self.contacts.on_neighbour_lost(now.mono, &self.config);
+        self.broadcasts.neighbourhood.keepalive.forget(run);
+        self.joining.contacts.on_neighbour_lost(now.mono, &self.config);
         let Some(peer) = self.members.find(run) else { return };
         let Some(entry) = self.members.get(peer).filter(|e| e.is_live()) else { return };
         // It may have dropped this node as a neighbour, or it may be dead.
-        self.probe.start_probe(cx!(self, now, out), &self.members, peer, entry);
+        self.detection.probe.start_probe(cx!(self, now, out), &self.members, peer, entry);
         self.keep_acquaintance(now, run, out);
     }
 
     fn keep_acquaintance(&mut self, now: Now, run: RunId, out: &mut Outbox) {
-        let acquaintances = &mut self.neighbourhood.acquaintances;
+        let acquaintances = &mut self.broadcasts.neighbourhood.acquaintances;
         acquaintances.retain(|&(_, known)| known != run);
         acquaintances.push_back((now.mono + self.config.link_idle, run));
-        while let Some(&(until, run)) = self.neighbourhood.acquaintances.front() {
-            if until > now.mono && self.neighbourhood.acquaintances.len() <= ACQUAINTANCES_MAX {
+        while let Some(&(until, run)) = self.broadcasts.neighbourhood.acquaintances.front() {
+            if until > now.mono && self.broadcasts.neighbourhood.acquaintances.len() <= ACQUAINTANCES_MAX {
                 return;
             }
-            self.neighbourhood.acquaintances.pop_front();
+            self.broadcasts.neighbourhood.acquaintances.pop_front();
             self.drop_acquaintance(run, out);
         }
     }
@@ -368,7 +361,7 @@ impl Engine {
     /// Removes a live member from the list that is no neighbour any more.
     fn drop_acquaintance(&mut self, run: RunId, out: &mut Outbox) {
         let Some(peer) = self.members.find(run) else { return };
-        if self.members.get(peer).is_some_and(|e| e.is_live()) && !self.overlay.is_neighbour(run) {
+        if self.members.get(peer).is_some_and(|e| e.is_live()) && !self.broadcasts.overlay.is_neighbour(run) {
             self.on_run_gone(run, out);
             self.remove_member(peer, out);
         }
@@ -389,10 +382,10 @@ impl Engine {
     pub(super) fn offer_as_neighbour(&mut self, now: Now, run: RunId, by_us: bool, out: &mut Outbox) {
         match self.config.membership {
             Membership::Full => {
-                let change = self.overlay.on_member(cx!(self, now, out), &self.members, run, by_us);
+                let change = self.broadcasts.overlay.on_member(cx!(self, now, out), &self.members, run, by_us);
                 self.relink(now, change, None, out);
             }
-            Membership::Partial if !self.overlay.is_neighbour(run) => self.keep_acquaintance(now, run, out),
+            Membership::Partial if !self.broadcasts.overlay.is_neighbour(run) => self.keep_acquaintance(now, run, out),
             Membership::Partial => {}
         }
     }
@@ -419,18 +412,18 @@ impl Engine {
             return by.home.map_or((0, 0), |_| self.own_root(now));
         }
         if !short_ping::is_short(beat, word) {
-            self.probe.on_beat(now.mono, beat);
+            self.detection.probe.on_beat(now.mono, beat);
             if by.home.is_some() {
-                self.antientropy.note(now.mono, &self.members, by.run, word);
+                self.dissemination.anti_entropy.note(now.mono, &self.members, by.run, word);
             }
-        } else if self.probe.agrees_with(now.mono, &self.config, &self.members, beat) {
-            self.antientropy.note(now.mono, &self.members, by.run, self.members.fingerprint());
+        } else if self.detection.probe.agrees_with(now.mono, &self.config, &self.members, beat) {
+            self.dissemination.anti_entropy.note(now.mono, &self.members, by.run, self.members.fingerprint());
             return (0, 0);
         }
         // A stranger gets the shortest ACK: together with the question that follows it must not be larger than the
         // ping.
         match by.home {
-            Some(_) => (self.probe.beat(now.mono), self.members.fingerprint()),
+            Some(_) => (self.detection.probe.beat(now.mono), self.members.fingerprint()),
             None => (0, 0),
         }
     }
@@ -439,23 +432,26 @@ impl Engine {
     pub(super) fn on_ack_fields(&mut self, now: Now, by: &Sender, beat: u64, word: u64, out: &mut Outbox) {
         let Some(home) = by.home else { return };
         match self.config.membership {
-            Membership::Full => self.antientropy.on_fingerprint(cx!(self, now, out), &self.members, home, word),
+            Membership::Full => {
+                self.dissemination.anti_entropy.on_fingerprint(cx!(self, now, out), &self.members, home, word)
+            }
             Membership::Partial => self.on_root(now, by, beat, word),
         }
     }
 
     fn on_root(&mut self, now: Now, by: &Sender, beat: u64, root: u64) {
-        if self.overlay.is_neighbour(by.run) {
-            self.neighbourhood.keepalive.on_sign(now.mono, by.run, self.config.probe_interval);
+        if self.broadcasts.overlay.is_neighbour(by.run) {
+            self.broadcasts.neighbourhood.keepalive.on_sign(now.mono, by.run, self.config.probe_interval);
             if let Some(root) = RunId::new(root) {
-                self.neighbourhood.component_root.on_root(now.mono, root, beat);
+                self.broadcasts.neighbourhood.component_root.on_root(now.mono, root, beat);
             }
         }
     }
 
     fn own_root(&mut self, now: Now) -> (u64, u64) {
-        let (root, beat) = self.neighbourhood.component_root.root_and_beat(now.mono, self.config.probe_interval);
-        self.probe.set_ping_fields(beat, root.get());
+        let (root, beat) =
+            self.broadcasts.neighbourhood.component_root.root_and_beat(now.mono, self.config.probe_interval);
+        self.detection.probe.set_ping_fields(beat, root.get());
         (beat, root.get())
     }
 
@@ -468,7 +464,7 @@ impl Engine {
             None => self.counters.unknown_sender += 1,
             Some(peer) => self.revive(now, peer, out),
         }
-        if !self.overlay.is_neighbour(by.run) {
+        if !self.broadcasts.overlay.is_neighbour(by.run) {
             // It may consider this node its neighbour, or it pings for a member that does.
             out.send(by.back, &Frame::Disconnect { instead: None });
         }
@@ -489,7 +485,7 @@ impl Engine {
             Frame::Neighbor { urgent, record } => self.on_neighbor(now, by, urgent, record, out),
             Frame::NeighborReply { accepted, record } => self.on_neighbor_reply(now, by, accepted, record, out),
             Frame::ShuffleReply { contacts } => {
-                self.overlay.on_shuffle_reply(cx!(self, now, out), &self.members, contacts);
+                self.broadcasts.overlay.on_shuffle_reply(cx!(self, now, out), &self.members, contacts);
             }
             Frame::Disconnect { .. } => {}
             _ => {
@@ -504,15 +500,15 @@ impl Engine {
     /// A change of a member spreads.
     pub(super) fn spread(&mut self, now: Now, about: Peer, aspect: Aspect) {
         match self.config.membership {
-            Membership::Full => self.rumors.start(now.mono, &self.config, Rumor { about, aspect }),
-            Membership::Partial => self.neighbourhood.changed |= about == self.members.me(),
+            Membership::Full => self.dissemination.rumors.start(now.mono, &self.config, Rumor { about, aspect }),
+            Membership::Partial => self.broadcasts.neighbourhood.changed |= about == self.members.me(),
         }
     }
 
     /// If this node has changed, all listed members are told.
     pub(super) fn send_own_changes(&mut self, now: Now, out: &mut Outbox) {
         self.watch_links(now, out);
-        if !core::mem::take(&mut self.neighbourhood.changed) {
+        if !core::mem::take(&mut self.broadcasts.neighbourhood.changed) {
             return;
         }
         let Engine { members, entry_frames, config, .. } = self;
@@ -529,8 +525,8 @@ impl Engine {
     // --- time ---
 
     pub(super) fn membership_deadline(&self) -> Option<Instant> {
-        let acquaintance = self.neighbourhood.acquaintances.front().map(|&(until, _)| until);
-        let keepalive = self.neighbourhood.keepalive.deadline().filter(|_| !self.is_paused());
+        let acquaintance = self.broadcasts.neighbourhood.acquaintances.front().map(|&(until, _)| until);
+        let keepalive = self.broadcasts.neighbourhood.keepalive.deadline().filter(|_| !self.is_paused());
         keepalive.into_iter().chain(acquaintance).min()
     }
 
@@ -540,22 +536,34 @@ impl Engine {
         if self.config.membership == Membership::Full {
             return;
         }
-        if self.overlay.was_stuck(&self.config) {
-            self.contacts.hurry(now.mono, &self.config);
+        if self.broadcasts.overlay.was_stuck(&self.config) {
+            self.joining.contacts.hurry(now.mono, &self.config);
         }
         let interval = self.config.probe_interval;
-        let due = |engine: &mut Engine| engine.neighbourhood.keepalive.on_deadline(now.mono, interval);
+        let due = |engine: &mut Engine| engine.broadcasts.neighbourhood.keepalive.on_deadline(now.mono, interval);
         // A neighbour that gets no ping from a paused node sends one.
         while let Some(run) = if self.is_paused() { None } else { due(self) } {
             self.own_root(now);
             let Some(peer) = self.members.find(run) else { continue };
             if let Some(entry) = self.members.get(peer).filter(|e| e.is_live()) {
-                self.probe.start_probe(cx!(self, now, out), &self.members, peer, entry);
+                self.detection.probe.start_probe(cx!(self, now, out), &self.members, peer, entry);
             }
         }
-        while let Some(&(_, run)) = self.neighbourhood.acquaintances.front().filter(|&&(until, _)| until <= now.mono) {
-            self.neighbourhood.acquaintances.pop_front();
+        while let Some(&(_, run)) =
+            self.broadcasts.neighbourhood.acquaintances.front().filter(|&&(until, _)| until <= now.mono)
+        {
+            self.broadcasts.neighbourhood.acquaintances.pop_front();
             self.drop_acquaintance(run, out);
+        }
+    }
+}
+
+impl Broadcasts {
+    /// How many neighbours our JOIN asks for. `None` stands for `membership = full`.
+    pub(super) fn seeks(&self, config: &Config, now: Now) -> Option<u32> {
+        match config.membership {
+            Membership::Full => None,
+            Membership::Partial => Some(self.overlay.seeks(now.mono, config)),
         }
     }
 }

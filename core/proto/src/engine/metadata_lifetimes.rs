@@ -81,7 +81,7 @@ impl Engine {
         // To delete is always allowed, also if `meta_max` is lower than before.
         let changed = self.change(me, |entry| entry.metadata.set(now.mono, &changes, METADATA_MAX));
         if changed.expect("a node is always in its own table") == Ok(true) {
-            self.view_changed();
+            self.views.invalidate();
             self.spread(now, me, Aspect::Metadata);
         }
     }

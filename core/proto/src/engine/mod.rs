@@ -1,30 +1,26 @@
 //! The engine: the only place where protocols meet.
 //!
-//! Packets, timers and the state of links arrive through [`Engine::handle`], which cannot fail. The application calls
-//! methods, which can return an error. A protocol returns what it has concluded, and the engine passes that on to other
-//! protocols directly. There is no queue between them, and no inner event.
+//! Packets, timers and link changes arrive through [`Engine::handle`], which cannot fail. The application calls methods, which
+//! can. A protocol returns its conclusions, and the engine passes them directly to the others, without queues or internal events.
 //!
-//! | file | what it has |
+//! | files | subject |
 //! |---|---|
-//! | `frames` | what each frame does |
-//! | `tick` | what is done when time passes |
-//! | `gossip` | how news leaves, in packets of its own and in others |
-//! | `news`, `credibility` | what news does to the member table, and which of it is believed |
-//! | `identity` | what a member signs, and which identity may have which name |
-//! | `relay` | members that nobody can connect to |
-//! | `membership` | which members the table lists: all, or neighbours only |
-//! | `metadata_lifetimes` | keys of the own metadata that expire |
-//! | `application_calls`, `application_view` | what an application can call, and what it sees: members, views, events |
-//! | `about`, `overview` | what is known of the dealings with one member, and of the cluster as a whole |
-//! | `suspicion_history` | why members were suspected and considered dead, for people who ask |
-//! | `collections` | who has shared collections open, and how their messages travel |
-//! | `agreement`, `voters` | locks and agreed keys, and who decides about them |
-//! | `gossip_events` | what gossip does, for programs that ask for it |
-//! | `pause` | what a paused node does, and what it leaves to others |
-//! | `ping_and_sync` | a ping of the application, and comparing notes with a member now |
-//! | `direct`, `broadcast`, `query`, `stream` | messages and requests, broadcasts, queries, byte streams |
-//! | `admit`, `join_by_name`, `address`, `leave`, `forget` | a member's way into the cluster, and out of it |
-//! | `counters`, `loads` | what is counted, and how full every table is |
+//! | `frames`, `tick` | dispatch of incoming frames and timers |
+//! | `joining`, `admit`, `join_by_name`, `address` | joining and admission |
+//! | `detection`, `suspicion_history` | failure detection, and its diagnostics |
+//! | `gossip`, `gossip_events` | sending and piggybacking updates, and reporting them to the application |
+//! | `news`, `credibility` | applying updates to the member table, and deciding which to trust |
+//! | `leave`, `forget` | graceful leave, and removal of departed members |
+//! | `membership` | full or partial membership |
+//! | `identity` | signed records and name ownership |
+//! | `relay` | members that cannot accept connections |
+//! | `metadata_lifetimes` | TTLs of local metadata |
+//! | `messaging`, `direct`, `query`, `stream` | messages, requests, queries and byte streams |
+//! | `broadcast` | broadcasts |
+//! | `collections` | which members replicate a collection, and routing between them |
+//! | `agreement`, `voters` | locks, agreed keys and Raft membership |
+//! | `application_calls`, `application_view`, `ping_and_sync`, `pause` | the application's calls, views and events |
+//! | `about`, `overview`, `counters`, `loads` | statistics per member, for the cluster, and for every bounded table |
 
 mod about;
 mod address;
@@ -36,6 +32,7 @@ mod broadcast;
 mod collections;
 mod counters;
 mod credibility;
+mod detection;
 mod direct;
 mod forget;
 mod frames;
@@ -43,10 +40,12 @@ mod gossip;
 mod gossip_events;
 mod identity;
 mod join_by_name;
+mod joining;
 mod leave;
 mod loads;
 mod memberlist_mode;
 mod membership;
+mod messaging;
 mod metadata_lifetimes;
 mod mutants;
 mod news;
@@ -60,19 +59,22 @@ mod suspicion_history;
 mod tick;
 mod voters;
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
 pub use agreement::Claim;
-use application_view::Snapshots;
+use application_view::Views;
+use broadcast::Broadcasts;
 pub use broadcast::except;
 pub use counters::Counters;
+use detection::Detection;
 pub use direct::Sending;
+use forget::Departed;
+use gossip::Dissemination;
+use joining::Joining;
 pub use loads::Load;
-use membership::Neighbourhood;
+use messaging::Messaging;
 #[cfg(feature = "testing")]
 pub use mutants::Mutant;
 pub use ping_and_sync::{Exchanged, exchanged, round_trip};
@@ -80,42 +82,18 @@ pub use query::{AnswerContent, Question};
 pub use stream::FIRST_ROOM;
 pub use suspicion_history::RememberedSuspicion;
 
-use crate::broadcast::Plumtree;
 use crate::config::{Config, Detector};
 use crate::cx::Cx;
-use crate::id::{Epoch, Incarnation, NodeName, Peer, RunId, Version};
-use crate::membership::admission::Admission;
-use crate::membership::anti_entropy::AntiEntropy;
+use crate::id::{Epoch, Incarnation, NodeName, RunId, Version};
 use crate::membership::entry_frames::EntryFrames;
-use crate::membership::flap_damping::Damping;
-use crate::membership::forgotten::Forgotten;
-use crate::membership::gossip_partners::GossipPartners;
-use crate::membership::hyparview::Hyparview;
-use crate::membership::join::Contacts;
-use crate::membership::join::advertised_address::AdvertisedAddress;
 pub use crate::membership::join::{of_other_family, unanswered};
-use crate::membership::join_burst::Crowd;
-use crate::membership::name_conflict::NameConflicts;
-use crate::membership::phi::heartbeats::Heartbeats;
-use crate::membership::probe::Probe;
-use crate::membership::reprobe::Reprobes;
-use crate::membership::rumor::Rumors;
-use crate::membership::stall::Stalls;
-use crate::membership::suspicion::Suspicions;
-use crate::membership::suspicion_clock::{Pace, SuspicionClock};
+use crate::membership::suspicion_clock::Pace;
 use crate::membership::table::{self, Members};
-use crate::messaging::flow_control::Unread;
-use crate::messaging::lanes::{ArrivedMessage, Lanes};
-use crate::messaging::query::Queries;
-use crate::messaging::request::Requests;
-use crate::messaging::stream::Streams;
 use crate::outbox::{Outbox, ToolNews, Via};
 use crate::rng::Rng;
 use crate::time::{Instant, Now, earliest};
-use crate::view::overview::RoundTrips;
-use crate::view::{MemberState, View};
+use crate::view::MemberState;
 use crate::wire::PROTOCOL_MAX;
-use crate::wire::envelope::CookieJar;
 use crate::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY, Traits, UNPACKS};
 
 /// The identity of this node in this run.
@@ -156,84 +134,35 @@ pub struct Inbound<'a> {
     pub frames: &'a [u8],
 }
 
+/// One member's protocol state. Each group of fields is defined beside the code for its subject.
 pub struct Engine {
     config: Arc<Config>,
     rng: Rng,
-    cookies: CookieJar,
-    members: Members,
-    probe: Probe,
-    heartbeats: Heartbeats,
-    suspicions: Suspicions,
-    suspicion_history: suspicion_history::SuspicionHistory,
-    reprobes: Reprobes,
-    stalls: Stalls,
-    suspicion_clock: SuspicionClock,
-    rumors: Rumors,
-    antientropy: AntiEntropy,
-    gossip_partners: GossipPartners,
-    contacts: Contacts,
-    name_conflicts: NameConflicts,
-    advertised_address: AdvertisedAddress,
-    admission: Admission,
-    crowd: Crowd,
-    damping: Damping,
-    lanes: Lanes,
-    requests: Requests,
-    /// Pings and syncs of the application.
-    checks: Vec<ping_and_sync::Check>,
-    /// Since when this node starts nothing by itself.
-    paused: Option<Instant>,
-    /// The application wants to know what gossip does.
-    reports_gossip: bool,
-    queries: Queries,
-    streams: Streams,
-    overlay: Hyparview,
-    neighbourhood: Neighbourhood,
-    tree: Plumtree,
-    /// A broadcast of this node was refused, because too much was on its way.
-    broadcaster_waits: bool,
-    /// The same for a large broadcast, because parts of an earlier one have yet to be sent.
-    large_waits: bool,
-    /// The same for writes to collections.
-    collections_wait: bool,
-    open: collections::Open,
-    entry_frames: EntryFrames,
-    counters: Counters,
-    round_trips: RoundTrips,
     life: Life,
+    /// When the node was paused. A paused node initiates nothing.
+    paused: Option<Instant>,
+    counters: Counters,
+
+    members: Members,
+    entry_frames: EntryFrames,
     lifetimes: metadata_lifetimes::Lifetimes,
-    leave: leave::Leave,
-    settled: bool,
-    /// The last refusal that this node got, until a member accepts it.
-    refusal: Option<String>,
-    /// When a new member was last listed.
-    newcomer: Instant,
-    /// Members that died a short while ago, and when. They still receive news.
-    recent_deaths: VecDeque<(Instant, Peer)>,
-    /// When to look for entries to forget next.
-    forget: Option<Instant>,
-    /// Dead members that an application removed from the list.
-    forgotten: Forgotten,
-    /// When a warning of each sort was last given.
-    warned: [Option<Instant>; application_view::WARNINGS],
-    version: u64,
-    view: Option<Arc<View>>,
-    snapshots: Snapshots,
-    /// Pulls of metadata under way, and until when no other one is sent.
-    pulls: BTreeMap<Peer, Instant>,
-    /// Messages for which this application awaits a receipt, by member.
-    receipts: BTreeSet<(RunId, u64)>,
-    /// When collections want to be woken.
-    wake_at: Option<Instant>,
-    agreement: agreement::Agreement,
     identities: identity::Identities,
     relays: relay::Relays,
-    /// Members whose `send_queue` was full. A [`Completion::Writable`](crate::outbox::Completion) follows.
-    refused: BTreeSet<RunId>,
-    /// What the application has received, and has not finished with.
-    unread: Unread,
-    /// Memory for the messages that one item completes.
-    arrived: Vec<ArrivedMessage>,
+    views: Views,
+
+    joining: Joining,
+    detection: Detection,
+    dissemination: Dissemination,
+    leave: leave::Leave,
+    departed: Departed,
+
+    messaging: Messaging,
+    broadcasts: Broadcasts,
+    agreement: agreement::Agreement,
+    open: collections::Open,
+    /// When collections next need to be woken.
+    wake_at: Option<Instant>,
+
     rules: mutants::Rules,
     #[cfg(feature = "testing")]
     imitates_memberlist: bool,
@@ -244,7 +173,7 @@ pub struct Engine {
 enum Life {
     New,
     Member,
-    /// Members are told that this node leaves. `acknowledged`: those that know it, because they have answered a ping since.
+    /// The node is announcing its leave. `acknowledged` lists the members that have answered a ping since.
     Leaving {
         until: Instant,
         again: Instant,
@@ -290,62 +219,24 @@ impl Engine {
         let local = table::entry(&record, me.name.clone(), MemberState::Alive, now.mono);
         let members = Members::new(local, (rng.next_u64(), rng.next_u64()), membership::table_max(&config));
         let mut engine = Engine {
-            cookies: CookieJar::new(seed),
-            probe: Probe::new(rng.below(1 << 20)),
-            heartbeats: Heartbeats::new(&config, now.mono),
-            suspicions: Suspicions::default(),
-            suspicion_history: Default::default(),
-            reprobes: Reprobes::default(),
-            stalls: Stalls::default(),
-            suspicion_clock: SuspicionClock::new(now.mono),
-            rumors: Rumors::default(),
-            antientropy: AntiEntropy::new(now.mono, config.sync_interval, config.membership),
-            gossip_partners: GossipPartners::default(),
-            contacts: Contacts::new(now.mono, config.seeds.len(), config.heal_interval, config.seed_retry_min),
-            name_conflicts: NameConflicts::default(),
-            advertised_address: AdvertisedAddress::new(me.address.port()),
-            admission: Admission::default(),
-            crowd: Crowd::default(),
-            damping: Damping::default(),
-            lanes: Lanes::default(),
-            requests: Requests::default(),
-            checks: Vec::new(),
-            paused: None,
-            reports_gossip: false,
-            queries: Queries::default(),
-            streams: Streams::default(),
-            overlay: Hyparview::default(),
-            neighbourhood: Neighbourhood::new(now.mono, me.run),
-            tree: Plumtree::new(now.mono),
-            broadcaster_waits: false,
-            large_waits: false,
-            collections_wait: false,
-            open: collections::Open::default(),
-            entry_frames: EntryFrames::new(now.mono),
-            counters: Counters::default(),
-            round_trips: RoundTrips::default(),
             life: Life::New,
+            paused: None,
+            counters: Counters::default(),
+            entry_frames: EntryFrames::new(now.mono),
             lifetimes: Default::default(),
-            leave: leave::Leave::default(),
-            settled: false,
-            refusal: None,
-            newcomer: now.mono,
-            recent_deaths: VecDeque::new(),
-            forget: None,
-            forgotten: Forgotten::default(),
-            warned: Default::default(),
-            version: 1,
-            view: None,
-            snapshots: Snapshots::default(),
-            pulls: BTreeMap::new(),
-            receipts: BTreeSet::new(),
-            wake_at: None,
-            agreement: agreement::Agreement::new(&config, &me, now, &mut rng),
             identities: identity::Identities::default(),
             relays: relay::Relays::default(),
-            refused: BTreeSet::new(),
-            unread: Unread::default(),
-            arrived: Vec::new(),
+            views: Views::new(),
+            joining: Joining::new(&config, now.mono, me.address.port(), seed),
+            detection: Detection::new(&config, now.mono, &mut rng),
+            dissemination: Dissemination::new(&config, now.mono),
+            leave: leave::Leave::default(),
+            departed: Departed::default(),
+            messaging: Messaging::default(),
+            broadcasts: Broadcasts::new(now.mono, me.run),
+            agreement: agreement::Agreement::new(&config, &me, now, &mut rng),
+            open: collections::Open::default(),
+            wake_at: None,
             rules: Default::default(),
             #[cfg(feature = "testing")]
             imitates_memberlist: false,
@@ -357,7 +248,7 @@ impl Engine {
         engine
     }
 
-    /// Takes one input and does all that follows from it. `out` receives what is to be sent and reported.
+    /// Processes one input. `out` receives the packets to send and the events to report.
     pub fn handle(&mut self, now: Now, input: Input<'_>, out: &mut Outbox) {
         if matches!(self.life, Life::New | Life::Silent) {
             return;
@@ -368,9 +259,9 @@ impl Engine {
             Input::Packet(packet) => self.packet(now, packet, out),
             Input::Unreachable { addr, via } => {
                 if via == Via::Datagram {
-                    self.probe.on_unreachable(cx!(self, now, out), &self.members, addr);
+                    self.detection.probe.on_unreachable(cx!(self, now, out), &self.members, addr);
                 }
-                self.contacts.on_unreachable(cx!(self, now, out), addr, via);
+                self.joining.contacts.on_unreachable(cx!(self, now, out), addr, via);
                 if via == Via::Stream {
                     self.on_stream_unreachable(now, addr, out);
                     self.give_up_refusing(addr, out);
@@ -385,7 +276,7 @@ impl Engine {
                 self.on_link_severed(now, run, out);
             }
             Input::Resolved { seed, addrs } => {
-                self.contacts.on_resolved(cx!(self, now, out), &self.members, seed, addrs);
+                self.joining.contacts.on_resolved(cx!(self, now, out), &self.members, seed, addrs);
             }
             Input::Interfaces { addrs } => self.on_interfaces(now, addrs, out),
             Input::Tick => self.tick(now, out),
@@ -393,20 +284,20 @@ impl Engine {
         self.finish(now, out);
     }
 
-    /// The end of every turn: news that is due leaves, and packets with room carry further news.
+    /// Ends every turn: sends gossip that is due, and piggybacks updates on outgoing packets.
     fn finish(&mut self, now: Now, out: &mut Outbox) {
         self.look_for_voters(now, out);
         self.continue_closing(now, out);
         self.observe_exchanges(now, out);
-        if self.antientropy.has_changed(&self.members) {
-            self.antientropy.on_change(cx!(self, now, out), &self.members);
+        if self.dissemination.anti_entropy.has_changed(&self.members) {
+            self.dissemination.anti_entropy.on_change(cx!(self, now, out), &self.members);
         }
         self.lane_tick(now, out);
         self.send_parts(now, out);
         self.send_own_changes(now, out);
         let piggyback = out.ridden..out.len();
         let silent = matches!(self.life, Life::Silent);
-        if !silent && !self.is_paused() && self.rumors.is_due(now.mono, &self.config) {
+        if !silent && !self.is_paused() && self.dissemination.rumors.is_due(now.mono, &self.config) {
             self.gossip(now, out);
         }
         for i in piggyback {
@@ -431,23 +322,20 @@ impl Engine {
         }
         let runs = !self.is_paused();
         earliest([
-            self.probe.deadline(&self.config, &self.members, now),
-            self.heartbeats.deadline(&self.config, &self.members, now),
-            self.suspicions.deadline().filter(|_| runs).map(|at| self.suspicion_clock.when(at, self.pace())),
-            self.reprobes.deadline().filter(|_| runs),
-            self.rumors.deadline().filter(|_| runs && self.members.live_len() > 1),
-            self.antientropy.deadline(&self.members).filter(|_| runs),
-            self.contacts.deadline(&self.members),
-            self.crowd.deadline(),
-            self.lanes.deadline(),
-            self.requests.deadline(),
-            self.queries.deadline(),
-            self.streams.deadline(),
-            self.broadcast_deadline(),
+            self.detection.probe.deadline(&self.config, &self.members, now),
+            self.detection.heartbeats.deadline(&self.config, &self.members, now),
+            self.detection.suspicions.deadline().filter(|_| runs).map(|at| self.detection.clock.when(at, self.pace())),
+            self.detection.reprobes.deadline().filter(|_| runs),
+            self.dissemination.rumors.deadline().filter(|_| runs && self.members.live_len() > 1),
+            self.dissemination.anti_entropy.deadline(&self.members).filter(|_| runs),
+            self.joining.contacts.deadline(&self.members),
+            self.dissemination.crowd.deadline(),
+            self.messaging.deadline(),
+            self.broadcasts.deadline(&self.config),
             self.membership_deadline(),
-            self.settling(),
-            self.closing_deadline(),
-            self.forget,
+            self.joining.settles_at(&self.config),
+            self.leave.deadline(),
+            self.departed.next_sweep,
             self.wake_at,
             self.lifetimes.deadline(),
             self.agreement.deadline(&self.config),
@@ -458,25 +346,25 @@ impl Engine {
     /// nothing else due earlier.
     pub fn messages_deadline(&self) -> Option<Instant> {
         // The receipt of a message to this node itself may be due.
-        earliest([self.lanes.deadline(), self.requests.deadline(), self.queries.deadline()])
+        earliest([
+            self.messaging.lanes.deadline(),
+            self.messaging.requests.deadline(),
+            self.messaging.queries.deadline(),
+        ])
     }
 
-    /// The driver did not run for `lost`, and received no answers in that time. The other members are not to blame:
-    /// their deadlines move by `lost`, and this node's local health gets worse.
+    /// Reports that the driver did not run for `lost`. Peers' deadlines move by that much, and local health worsens.
     pub fn stalled(&mut self, lost: crate::time::Duration) {
         self.counters.stalls += 1;
-        self.stalls.on_own_stall(lost);
+        self.detection.stalls.on_own_stall(lost);
         self.give_back(lost);
-        self.probe.worsen_health(1, &self.config);
+        self.detection.probe.worsen_health(1, &self.config);
     }
 
-    /// The other members are not to blame for what this node has not received in that time.
+    /// Extends deadlines by `lost`, during which this node could not have received replies.
     fn give_back(&mut self, lost: crate::time::Duration) {
-        self.probe.give_back(lost);
-        self.heartbeats.give_back(lost);
-        self.reprobes.give_back(lost);
-        self.suspicion_clock.stand();
-        self.name_conflicts.give_back(lost);
+        self.detection.give_back(lost);
+        self.joining.name_conflicts.give_back(lost);
     }
 
     /// How fast time runs for suspected members.
@@ -489,34 +377,34 @@ impl Engine {
 
     pub fn counters(&self) -> Counters {
         let counters = Counters {
-            views: self.antientropy.views() as u64,
-            messages_waiting: self.lanes.all_waiting() as u64,
-            rumors_waiting: self.rumors.len() as u64,
+            views: self.dissemination.anti_entropy.views() as u64,
+            messages_waiting: self.messaging.lanes.all_waiting() as u64,
+            rumors_waiting: self.dissemination.rumors.len() as u64,
             state_declined: self.members.declined(),
-            streams: self.streams.len() as u64,
-            stream_bytes_waiting: self.lanes.streaming() as u64,
-            health: self.probe.health().into(),
+            streams: self.messaging.streams.len() as u64,
+            stream_bytes_waiting: self.messaging.lanes.streaming() as u64,
+            health: self.detection.probe.health().into(),
             quorum_term: self.agreement.group.as_ref().map_or(0, |group| group.raft().term().0),
             ..self.counters.clone()
         };
-        self.with_broadcasts(counters)
+        self.broadcasts.add_counters(counters)
     }
 
     /// How many messages, requests and broadcasts this node has received and sent.
     pub fn messages(&self) -> (u64, u64) {
         let Counters { messages_received, messages_sent, requests, broadcasts, .. } = self.counters;
-        (messages_received + self.tree.counts.delivered, messages_sent + requests + broadcasts)
+        (messages_received + self.broadcasts.tree.counts.delivered, messages_sent + requests + broadcasts)
     }
 
     /// Lifeguard's local health: 0 is healthy.
     pub fn health(&self) -> u32 {
-        self.probe.health()
+        self.detection.probe.health()
     }
 
     /// φ of a member's silence. `None` unless `detector = phi`, and the member is live.
     pub fn phi(&self, now: Now, name: &str) -> Option<f64> {
         let peer = self.members.find_name(name).filter(|_| self.watches())?;
-        self.heartbeats.phi(now.mono, peer)
+        self.detection.heartbeats.phi(now.mono, peer)
     }
 
     /// Whether heartbeats decide which members are silent. Otherwise probes do.
@@ -531,7 +419,7 @@ impl Engine {
 
     /// How many members are suspected.
     pub fn suspects(&self) -> usize {
-        self.suspicions.len()
+        self.detection.suspicions.len()
     }
 
     /// The fingerprint of the live members. Nodes that list the same have the same one.
@@ -539,18 +427,17 @@ impl Engine {
         self.members.fingerprint()
     }
 
-    /// Where the turn for a packet of `sender` reads first, outside the engine itself. Without a sender: the next tick. The simulator
-    /// loads these places into the processor's cache in advance.
+    /// The heap addresses that a packet from `sender`, or else the next tick, reads first. The simulator prefetches them.
     pub fn first_reads(&self, sender: Option<RunId>) -> [*const u8; 4] {
-        let (flights, next) = self.probe.first_reads(&self.members);
+        let (flights, next) = self.detection.probe.first_reads(&self.members);
         let local = self.members.slot(self.members.me().slot).map_or(flights, |local| (&raw const *local).cast());
         let place = sender.map_or(next, |run| self.members.cell_of(run));
         [flights, place, local, local.wrapping_add(size_of::<table::Entry>() - 1)]
     }
 
-    /// The slot of the table that this turn most likely reads then. Only the places of `first_reads` are read to find it.
+    /// The table slot that the turn most likely reads next. Finding it touches only the addresses from `first_reads`.
     pub fn entry_read(&self, sender: Option<RunId>) -> Option<&Option<table::Entry>> {
-        self.members.slot(sender.map_or_else(|| self.probe.next_slot(), |run| self.members.likely_slot(run))?)
+        self.members.slot(sender.map_or_else(|| self.detection.probe.next_slot(), |run| self.members.likely_slot(run))?)
     }
 
     /// Whether the member table has that run.

@@ -59,7 +59,7 @@ impl Engine {
         out: &mut Outbox,
     ) {
         if !record.traits.extension.is_empty() {
-            self.note_relays(&record);
+            self.relays.note(&record);
         }
         if record.run == self.members.local().run {
             let news =
@@ -75,7 +75,7 @@ impl Engine {
         }
         if let Some(peer) = peer {
             self.update_member(now, peer, by, record, out);
-        } else if self.is_forgotten(now, by, record.run, record.incarnation, out) {
+        } else if self.departed.is_forgotten(now, by, record.run, record.incarnation, out) {
             // An application removed it from the list, and it stays off.
         } else if let Some(peer) = self.members.find_name(record.name) {
             self.on_other_run(now, peer, by, record, out);
@@ -83,7 +83,7 @@ impl Engine {
             // The sender was out of touch for longer than a death takes. This node finds out by itself whether the
             // member is alive.
             self.counters.probed_first += 1;
-            self.contacts.call(cx!(self, now, out), record.addr, None);
+            self.joining.contacts.call(cx!(self, now, out), record.addr, None);
             self.contact_tick(now, out);
         } else {
             self.add_member(now, by, record, out);
@@ -100,11 +100,11 @@ impl Engine {
             entry.run = RunId::new(mix(entry.run.get())).expect("mixing keeps what is not zero so");
         }
         let Some(peer) = self.members.insert(entry) else { return };
-        self.forgotten.clear(record.run);
-        self.newcomer = now.mono;
+        self.departed.forgotten.clear(record.run);
+        self.joining.newcomer = now.mono;
         self.take_first_metadata(now, peer, by, &record, out);
         self.spread(now, peer, Aspect::Record);
-        self.rumors.on_new_member(now.mono, &self.config);
+        self.dissemination.rumors.on_new_member(now.mono, &self.config);
         self.report(EventKind::Join, peer, None, out);
         self.on_member_up(now, peer, false, out);
     }
@@ -114,7 +114,7 @@ impl Engine {
     fn update_member(&mut self, now: Now, peer: Peer, by: &Sender, record: Record<'_>, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer) else { return };
         // No signature covers the incarnation, so another member can give a new one to an old record.
-        let signed = self.order_of_statements(&record, entry);
+        let signed = self.identities.order_of_statements(&record, entry);
         let moved = signed.is_ge() && !entry.is_at(record.addr);
         let changed = moved || signed.is_ge() && !entry.metadata.traits().says(&record.traits);
         let older = entry.epoch < record.epoch;
@@ -122,7 +122,7 @@ impl Engine {
             Ruling::News => {
                 let refuted = record.incarnation.0.saturating_sub(entry.incarnation.0);
                 let before = self.snapshot(peer);
-                self.damping.on_others(now.mono, &self.config, refuted);
+                self.detection.damping.on_others(now.mono, &self.config, refuted);
                 self.change(peer, |e| {
                     if signed.is_ge() {
                         e.adopt(&record);
@@ -135,7 +135,7 @@ impl Engine {
                 self.take_metadata(now, by, &record, out);
                 if changed {
                     // That rumor would spread the new incarnation without what belongs to it.
-                    self.rumors.stop(Rumor { about: peer, aspect: Aspect::Status });
+                    self.dissemination.rumors.stop(Rumor { about: peer, aspect: Aspect::Status });
                 }
                 self.spread(now, peer, Aspect::Record);
                 let kind = match before.as_ref().map(|b| b.state) {
@@ -145,7 +145,7 @@ impl Engine {
                 };
                 match kind {
                     Some(kind) => self.report(kind, peer, before, out),
-                    None => self.view_changed(),
+                    None => self.views.invalidate(),
                 }
                 if kind == Some(EventKind::Alive) {
                     self.on_member_up(now, peer, false, out);
@@ -158,7 +158,7 @@ impl Engine {
                 if older {
                     // The member learned of an earlier run that was ahead of it (see `raise_epoch_above`).
                     self.change(peer, |e| e.epoch = record.epoch);
-                    self.view_changed();
+                    self.views.invalidate();
                     self.spread(now, peer, Aspect::Record);
                 }
                 if changed && (by.run == record.run || signed.is_gt()) {
@@ -169,7 +169,7 @@ impl Engine {
                     self.spread(now, peer, Aspect::Record);
                     match moved {
                         true => self.report(EventKind::Update, peer, before, out),
-                        false => self.view_changed(),
+                        false => self.views.invalidate(),
                     }
                 }
                 self.take_metadata(now, by, &record, out);
@@ -196,19 +196,19 @@ impl Engine {
             return;
         }
         let before = self.snapshot(peer);
-        self.reprobes.end(peer);
-        self.suspicions.clear(peer);
-        self.probe.forget(old);
+        self.detection.reprobes.end(peer);
+        self.detection.suspicions.clear(peer);
+        self.detection.probe.forget(old);
         self.on_run_gone(old, out);
-        self.lanes.forget(old);
-        self.queries.receipts.forget(old);
-        self.probe.reliability.forget(old);
-        self.pulls.remove(&peer);
+        self.messaging.lanes.forget(old);
+        self.messaging.queries.receipts.forget(old);
+        self.detection.probe.reliability.forget(old);
+        self.dissemination.pulls.remove(&peer);
         self.change(peer, |e| e.begin(&record, now.mono));
         self.take_first_metadata(now, peer, by, &record, out);
-        self.stalls.forget(peer);
+        self.detection.stalls.forget(peer);
         for aspect in Aspect::ALL {
-            self.rumors.stop(Rumor { about: peer, aspect });
+            self.dissemination.rumors.stop(Rumor { about: peer, aspect });
         }
         self.spread(now, peer, Aspect::Record);
         self.report(EventKind::Alive, peer, before, out);
@@ -231,7 +231,7 @@ impl Engine {
         let Some(peer) = self.members.find(news.run) else {
             // An unknown run that is dead or has left does not matter. If it is alive, this node asks for its record.
             let asks = news.status == MemberState::Alive && (by.home.is_some() || by.run == news.run);
-            if asks && !self.is_forgotten(now, by, news.run, news.incarnation, out) {
+            if asks && !self.departed.is_forgotten(now, by, news.run, news.incarnation, out) {
                 let runs = self.entry_frames.runs(iter::once(news.run));
                 out.send(by.back, &Frame::Want { runs });
             }
@@ -264,9 +264,9 @@ impl Engine {
         }
         self.remember_declaration(news.run, by.run);
         // The member that reports the death may not know that the subject stalls.
-        let patience = self.stalls.patience(now.mono, &self.config, self.members.live_len(), peer);
+        let patience = self.detection.stalls.patience(now.mono, &self.config, self.members.live_len(), peer);
         let (pace, grace) = (self.pace(), patience.max(self.config.probe_interval));
-        if self.suspicions.on_declared_dead(self.suspicion_clock.time(now.mono, pace), peer, grace) {
+        if self.detection.suspicions.on_declared_dead(self.detection.clock.time(now.mono, pace), peer, grace) {
             self.change_status(now, peer, news, iter::empty(), out);
         }
     }
@@ -282,7 +282,7 @@ impl Engine {
         let before = self.snapshot(peer);
         let known = self.members.get(peer).map_or(news.incarnation, |e| e.incarnation);
         let died = u64::from(news.status == MemberState::Dead);
-        self.damping.on_others(now.mono, &self.config, news.incarnation.0.saturating_sub(known.0) + died);
+        self.detection.damping.on_others(now.mono, &self.config, news.incarnation.0.saturating_sub(known.0) + died);
         self.change(peer, |e| {
             e.incarnation = e.incarnation.max(news.incarnation);
             if news.status == MemberState::Alive {
@@ -304,11 +304,11 @@ impl Engine {
             self.accuse(now, peer, news.incarnation, accusers);
             self.help_to_probe(now, peer, out);
         }
-        self.rumors.stop(Rumor { about: peer, aspect: Aspect::Record });
+        self.dissemination.rumors.stop(Rumor { about: peer, aspect: Aspect::Record });
         self.spread(now, peer, Aspect::Status);
         let kept = self.is(Mutant::Secretive) && kind == EventKind::Suspect;
         match kept || before.as_ref().is_some_and(|b| b.state == news.status) {
-            true => self.view_changed(),
+            true => self.views.invalidate(),
             false => self.report(kind, peer, before, out),
         }
         match news.status {
@@ -321,18 +321,18 @@ impl Engine {
     /// A probe got no answer, neither from the member nor through any relay. If few relays could be asked, the member
     /// is first pinged again.
     pub(super) fn reprobe(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
-        let (live, clock) = (self.members.live_len(), self.suspicion_clock.time(now.mono, self.pace()));
+        let (live, clock) = (self.members.live_len(), self.detection.clock.time(now.mono, self.pace()));
         let alive = self.members.get(peer).is_some_and(|e| e.status == MemberState::Alive);
         let shortest = suspicion::timeout(&self.config, live, usize::MAX);
         let span = reprobe::span(&self.config, live, shortest).filter(|_| alive && !self.imitates_memberlist());
-        if !span.is_some_and(|span| self.reprobes.begin(now.mono, clock, span, peer)) {
+        if !span.is_some_and(|span| self.detection.reprobes.begin(now.mono, clock, span, peer)) {
             self.suspect(now, peer, out);
         }
     }
 
     /// A member has been silent for too long.
     pub(super) fn suspect(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
-        if self.damping.is_held(now.mono, &self.config) {
+        if self.detection.damping.is_held(now.mono, &self.config) {
             return;
         }
         let me = self.members.local().run;
@@ -348,13 +348,14 @@ impl Engine {
 
     fn accuse(&mut self, now: Now, peer: Peer, incarnation: Incarnation, accusers: impl Iterator<Item = RunId>) {
         let (me, live) = (self.members.local().run, self.members.live_len());
-        let clock = self.suspicion_clock.time(now.mono, self.pace());
+        let clock = self.detection.clock.time(now.mono, self.pace());
         // If this node has doubted the member, it accuses it as well, and has done so since the doubt began.
-        let doubted = self.reprobes.end(peer);
+        let doubted = self.detection.reprobes.end(peer);
         let accusers = accusers.chain(doubted.map(|_| me));
         let since = doubted.map_or(clock, |since| since.min(clock));
-        let inputs = DurationInputs { live, patience: self.stalls.patience(now.mono, &self.config, live, peer) };
-        match self.suspicions.accuse(since, &self.config, inputs, peer, incarnation, accusers) {
+        let inputs =
+            DurationInputs { live, patience: self.detection.stalls.patience(now.mono, &self.config, live, peer) };
+        match self.detection.suspicions.accuse(since, &self.config, inputs, peer, incarnation, accusers) {
             // Lifeguard §IV-B: independent confirmations are gossiped on.
             AccuseResult::New | AccuseResult::Confirmed => {
                 self.remember_accusers(now, peer, incarnation);
@@ -367,7 +368,7 @@ impl Engine {
     /// Sends a ping. Only an answer to it has a consequence.
     pub(super) fn send_ping(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         if let Some(to) = self.members.get(peer).map(|e| e.to()) {
-            self.probe.send_ping(cx!(self, now, out), &self.members, to);
+            self.detection.probe.send_ping(cx!(self, now, out), &self.members, to);
         }
     }
 
@@ -375,7 +376,7 @@ impl Engine {
     pub(super) fn report_own_stall(&mut self, now: Now) {
         let me = self.members.me();
         let heeded = self.config.membership == Membership::Full && self.config.stall_patience.0 > 0;
-        if self.stalls.on_tick(now.mono, me) && heeded && matches!(self.life, Life::Member) {
+        if self.detection.stalls.on_tick(now.mono, me) && heeded && matches!(self.life, Life::Member) {
             self.counters.stalls_told += 1;
             self.spread(now, me, Aspect::Stall);
         }
@@ -385,7 +386,7 @@ impl Engine {
     pub(super) fn on_stall_news(&mut self, now: Now, run: RunId, left: Duration) {
         let Some(peer) = self.members.find(run).filter(|&peer| peer != self.members.me()) else { return };
         // Also if the member is considered dead, because it may be on its way back.
-        if self.stalls.on_report(now.mono, peer, left) {
+        if self.detection.stalls.on_report(now.mono, peer, left) {
             self.spread(now, peer, Aspect::Stall);
         }
     }
@@ -399,9 +400,9 @@ impl Engine {
         let share = (self.config.suspicion_probes as u128) << 64;
         if u128::from(lot) * (self.members.live_len() as u128) < share {
             match self.config.detector {
-                Detector::Swim => self.probe.start_probe(cx!(self, now, out), &self.members, peer, entry),
+                Detector::Swim => self.detection.probe.start_probe(cx!(self, now, out), &self.members, peer, entry),
                 // The answer is a sign of life. A missing answer means nothing.
-                Detector::Phi => self.probe.send_ping(cx!(self, now, out), &self.members, entry.to()),
+                Detector::Phi => self.detection.probe.send_ping(cx!(self, now, out), &self.members, entry.to()),
             }
         }
     }
@@ -411,16 +412,16 @@ impl Engine {
     pub(super) fn ping_suspect(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer).filter(|e| e.status == MemberState::Suspect) else { return };
         let to = entry.to();
-        self.probe.send_ping(cx!(self, now, out), &self.members, to);
+        self.detection.probe.send_ping(cx!(self, now, out), &self.members, to);
         if self.config.stream_ping {
-            self.probe.send_ping(cx!(self, now, out), &self.members, Destination { via: Via::Stream, ..to });
+            self.detection.probe.send_ping(cx!(self, now, out), &self.members, Destination { via: Via::Stream, ..to });
         }
     }
 
     /// This node receives packets again. What it sent during the silence may have reached nobody, and it has missed the
     /// answers.
     pub(super) fn ping_next_suspects(&mut self, now: Now, out: &mut Outbox) {
-        let suspects: Vec<Peer> = self.suspicions.soonest().take(REMINDED_MAX).collect();
+        let suspects: Vec<Peer> = self.detection.suspicions.soonest().take(REMINDED_MAX).collect();
         for peer in suspects {
             self.send_ping(now, peer, out);
         }
@@ -455,23 +456,23 @@ impl Engine {
         });
         if status != MemberState::Suspect {
             if let Some(run) = self.members.get(peer).map(|e| e.run) {
-                self.remember_end(now, run, status);
+                self.detection.end_suspicion(now, run, status);
             }
-            self.reprobes.end(peer);
-            self.suspicions.clear(peer);
+            self.detection.reprobes.end(peer);
+            self.detection.suspicions.clear(peer);
         }
         if status == MemberState::Alive {
-            self.heartbeats.on_life(now.mono, peer);
+            self.detection.heartbeats.on_life(now.mono, peer);
         }
         if status >= MemberState::Dead {
             if status == MemberState::Dead {
                 self.counters.deaths += 1;
-                self.remember_death(now, peer);
+                self.dissemination.remember_death(now, peer);
             }
             if let Some(run) = self.members.get(peer).map(|e| e.run) {
-                self.probe.forget(run);
+                self.detection.probe.forget(run);
             }
-            self.schedule_forgetting(now);
+            self.departed.schedule_sweep(now);
         }
     }
 
@@ -482,7 +483,7 @@ impl Engine {
         if accused && news.incarnation < ours && matches!(self.life, Life::Member) && !self.imitates_memberlist() {
             // This was refuted before, and the sender has not received that. No other member will tell it while it
             // considers this node dead.
-            if self.advertised_address.has_moved() {
+            if self.joining.advertised_address.has_moved() {
                 self.send_member(now, by.back, news.run, out);
             } else {
                 out.send(by.back, &Frame::Alive { run: news.run, incarnation: ours });
@@ -505,27 +506,27 @@ impl Engine {
         if news.status != MemberState::Alive {
             self.counters.refutations += 1;
             // Lifeguard §IV-A: a node that has to refute has a reason to doubt itself.
-            self.probe.worsen_health(1, &self.config);
+            self.detection.probe.worsen_health(1, &self.config);
         }
         let (me, believes) = (self.members.me(), self.is(Mutant::Gullible));
         self.change(me, |e| {
             e.incarnation = news.incarnation.max(ours).next();
             e.status = if believes { news.status } else { e.status };
         });
-        self.view_changed();
+        self.views.invalidate();
         // If the address has changed, it belongs to the new incarnation.
-        self.spread(now, me, if self.advertised_address.has_moved() { Aspect::Record } else { Aspect::Status });
+        self.spread(now, me, if self.joining.advertised_address.has_moved() { Aspect::Record } else { Aspect::Status });
     }
 
     /// Flap damping: this node's own link is so bad that it does not refute yet.
     fn delays_refutation(&mut self, now: Now, status: MemberState, out: &mut Outbox) -> bool {
         let accusation = if status == MemberState::Dead { Accusation::Dead } else { Accusation::Suspect };
-        let (failing, live) = (self.probe.is_failing(now.mono, &self.config), self.members.live_len());
-        match self.damping.on_accused(now.mono, &self.config, accusation, failing, live) {
+        let (failing, live) = (self.detection.probe.is_failing(now.mono, &self.config), self.members.live_len());
+        match self.detection.damping.on_accused(now.mono, &self.config, accusation, failing, live) {
             Response::Refute => return false,
             Response::Hold { first } if first => {
                 let text = || "this node was declared dead repeatedly; it will rejoin once its probes succeed".into();
-                self.warn(now, Warning::Held, text, out);
+                self.views.warn(now, Warning::Held, text, out);
             }
             Response::Hold { .. } => {}
         }
@@ -551,7 +552,8 @@ impl Engine {
         }
         let at = Destination { addr: record.addr, run: Some(record.run), via: Via::Datagram };
         // Other members list that run. If it were dead, they would find out within this time.
-        let patience = self.probe.longest(&self.config) + suspicion::timeout(&self.config, self.members.live_len(), 0);
+        let patience =
+            self.detection.probe.longest(&self.config) + suspicion::timeout(&self.config, self.members.live_len(), 0);
         match self.dispute_name(now, record.run, at, patience, out) {
             HolderStatus::Ping | HolderStatus::Waiting => {}
             HolderStatus::Silent => self.raise_epoch_above(now, record.epoch),
@@ -561,11 +563,11 @@ impl Engine {
 
     fn lose_name(&mut self, now: Now, record: Record<'_>, out: &mut Outbox) {
         self.end_farewell(out);
-        self.contacts.abandon(out);
+        self.joining.contacts.abandon(out);
         self.life = Life::Silent;
         let winner = table::entry(&record, Engine::name(&record), MemberState::Alive, now.mono);
-        self.refusal = Some(format!("name in use: {} runs at {}", winner.name, winner.addr()));
-        self.conflict(&winner, out);
+        self.joining.refusal = Some(format!("name in use: {} runs at {}", winner.name, winner.addr()));
+        self.views.conflict(&winner, out);
     }
 
     /// Takes the metadata in the record of a new run, so that the event JOIN or ALIVE that follows has it.
@@ -573,7 +575,7 @@ impl Engine {
         if record.state.0.is_empty() {
             return self.take_metadata(now, by, record, out);
         }
-        self.snapshots.forget(peer);
+        self.views.snapshots.forget(peer);
         let applied = self.apply_signed(peer, |s| s.apply(now.mono, Version(0), record.version, true, record.state));
         self.counters.state_refused += u64::from(applied == Some(ApplyResult::TooBig));
     }
@@ -609,8 +611,8 @@ impl Engine {
         let before = self.snapshot(peer);
         match self.apply_signed(peer, apply) {
             Some(ApplyResult::Changed) => {
-                self.snapshots.forget(peer);
-                self.pulls.remove(&peer);
+                self.views.snapshots.forget(peer);
+                self.dissemination.pulls.remove(&peer);
                 self.spread(now, peer, Aspect::Metadata);
                 // Which collections it has open is no news for the application.
                 let after = self.snapshot(peer);
@@ -645,8 +647,8 @@ impl Engine {
     /// How long the slowest death takes. A node is out of touch if no member has answered it for longer.
     pub(super) fn out_of_touch(&self, now: Now) -> Duration {
         let max = suspicion::timeout(&self.config, self.members.live_len().max(100), 0);
-        max + self.stalls.longest(now.mono, &self.config)
-            + self.heartbeats.patience(&self.config)
+        max + self.detection.stalls.longest(now.mono, &self.config)
+            + self.detection.heartbeats.patience(&self.config)
             + self.config.probe_interval * 10
     }
 }

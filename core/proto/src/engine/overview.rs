@@ -11,12 +11,12 @@ use crate::wire::agreement::Entry;
 impl Engine {
     /// For metrics and status pages. It takes time in proportion to the members that are dead or have left.
     pub fn overview(&self, now: Now) -> Overview {
-        let (live, suspects) = (self.members.live_len(), self.suspicions.len());
+        let (live, suspects) = (self.members.live_len(), self.detection.suspicions.len());
         let left = self.members.gone().filter(|(_, entry)| entry.status == MemberState::Left).count();
         let dead = self.members.listed().saturating_sub(live + left);
         Overview {
             members: [live.saturating_sub(suspects), suspects, dead, left],
-            round_trips: self.round_trips,
+            round_trips: self.detection.round_trips,
             voting: self.voting(now),
         }
     }

@@ -1,4 +1,4 @@
-//! A paused node starts nothing by itself, and answers everybody. So the others do not consider it dead.
+//! A paused node initiates nothing but still responds, so it is not declared dead.
 //!
 //! | rests | goes on |
 //! |---|---|
@@ -31,7 +31,7 @@ impl Engine {
         if let Some(since) = self.paused.take() {
             self.let_rest(false);
             self.give_back(now.mono.since(since));
-            self.antientropy.hurry(now.mono);
+            self.dissemination.anti_entropy.hurry(now.mono);
         }
         Ok(())
     }
@@ -41,8 +41,8 @@ impl Engine {
     }
 
     fn let_rest(&mut self, rests: bool) {
-        self.probe.let_rest(rests);
-        self.heartbeats.let_rest(rests);
-        self.contacts.let_rest(rests);
+        self.detection.probe.let_rest(rests);
+        self.detection.heartbeats.let_rest(rests);
+        self.joining.contacts.let_rest(rests);
     }
 }

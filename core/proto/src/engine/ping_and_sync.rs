@@ -101,26 +101,28 @@ impl Engine {
         out: &mut Outbox,
     ) -> Result<u64> {
         let Some(run) = to.run else { return Err(Error::new(Code::NotFound, "no such member")) };
-        if self.requests.len() >= self.config.max_requests {
-            let text =
-                format!("{} requests are already outstanding (max_requests); nothing was sent", self.requests.len());
+        if self.messaging.requests.len() >= self.config.max_requests {
+            let text = format!(
+                "{} requests are already outstanding (max_requests); nothing was sent",
+                self.messaging.requests.len()
+            );
             return Err(Error::new(Code::Limit, text));
         }
         // Calls that ended without an ACK.
-        self.checks.retain(|check| self.requests.is_open(check.id));
-        let id = self.requests.ask(run, timeout.map(|timeout| now.mono + timeout));
-        self.checks.push(Check { id, run, sent: now.mono, kind });
+        self.messaging.checks.retain(|check| self.messaging.requests.is_open(check.id));
+        let id = self.messaging.requests.ask(run, timeout.map(|timeout| now.mono + timeout));
+        self.messaging.checks.push(Check { id, run, sent: now.mono, kind });
         if run == self.members.local().run {
             self.on_check_ack(now, run, FIRST_NUMBER + id, out);
         } else {
             if matches!(kind, Kind::Sync { .. }) {
                 if self.config.membership == Membership::Full {
                     self.exchange(now, to, out);
-                    self.antientropy.partner = None;
+                    self.dissemination.anti_entropy.partner = None;
                 }
                 // In a cluster that broadcasts nothing the overlay sleeps, and a VECTOR would wake it.
-                if self.tree.load().0 > 0 || !self.overlay.neighbours().is_empty() {
-                    self.tree.tell(cx!(self, now, out), to, true, false);
+                if self.broadcasts.tree.load().0 > 0 || !self.broadcasts.overlay.neighbours().is_empty() {
+                    self.broadcasts.tree.tell(cx!(self, now, out), to, true, false);
                 }
             }
             self.send_check(id, to, out);
@@ -131,10 +133,10 @@ impl Engine {
 
     /// Notices when an exchange ends that this node has begun by itself.
     pub(super) fn follow_exchange(&mut self, now: Now, with: Destination, patience: Duration, out: &mut Outbox) {
-        let Some(run) = with.run.filter(|_| self.requests.len() < self.config.max_requests) else { return };
-        let id = self.requests.ask(run, Some(now.mono + patience));
+        let Some(run) = with.run.filter(|_| self.messaging.requests.len() < self.config.max_requests) else { return };
+        let id = self.messaging.requests.ask(run, Some(now.mono + patience));
         let kind = Kind::Sync { round: 1, before: self.exchanged_so_far(), is_asked: false };
-        self.checks.push(Check { id, run, sent: now.mono, kind });
+        self.messaging.checks.push(Check { id, run, sent: now.mono, kind });
         self.send_check(id, with, out);
     }
 
@@ -154,26 +156,26 @@ impl Engine {
 
     fn on_check_ack(&mut self, now: Now, by: RunId, seq: u64, out: &mut Outbox) {
         let id = seq - FIRST_NUMBER;
-        let Some(at) = self.checks.iter().position(|check| check.id == id && check.run == by) else {
+        let Some(at) = self.messaging.checks.iter().position(|check| check.id == id && check.run == by) else {
             self.counters.acks_late += 1;
             return;
         };
-        let check = self.checks[at];
+        let check = self.messaging.checks[at];
         if let Kind::Sync { round, before, is_asked } = check.kind
             && round < ROUNDS
             && let Some(to) = self.home(by, if is_asked { Via::Stream } else { Via::Datagram })
         {
             if is_asked {
                 // What is missing is requested now, and so arrives before the next ACK.
-                for lost in self.tree.repair_now(cx!(self, now, out), &self.members) {
+                for lost in self.broadcasts.tree.repair_now(cx!(self, now, out), &self.members) {
                     self.report_gap(lost, out);
                 }
             }
-            self.checks[at].kind = Kind::Sync { round: round + 1, before, is_asked };
+            self.messaging.checks[at].kind = Kind::Sync { round: round + 1, before, is_asked };
             return self.send_check(id, to, out);
         }
-        self.checks.swap_remove(at);
-        if !self.requests.end(id, Some(by)) {
+        self.messaging.checks.swap_remove(at);
+        if !self.messaging.requests.end(id, Some(by)) {
             return;
         }
         let took = nanos(now.mono.since(check.sent));
@@ -197,8 +199,8 @@ impl Engine {
     }
 
     fn exchanged_so_far(&self) -> Exchanged {
-        let broadcasts = self.tree.counts.repaired;
-        Exchanged { learned: self.version, told: self.antientropy.told, broadcasts }
+        let broadcasts = self.broadcasts.tree.counts.repaired;
+        Exchanged { learned: self.views.version, told: self.dissemination.anti_entropy.told, broadcasts }
     }
 }
 

@@ -6,6 +6,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
+use super::messaging::Messaging;
 use super::mutants::Mutant;
 use super::{Engine, cx};
 use crate::config::Membership;
@@ -58,13 +59,15 @@ impl Engine {
             let text = "queries require membership = full; nothing was sent";
             return Err(Error::new(Code::State, text));
         }
-        if self.queries.len() >= self.config.max_queries {
-            let text =
-                format!("{} queries are already outstanding (max_queries); nothing was sent", self.queries.len());
+        if self.messaging.queries.len() >= self.config.max_queries {
+            let text = format!(
+                "{} queries are already outstanding (max_queries); nothing was sent",
+                self.messaging.queries.len()
+            );
             return Err(Error::new(Code::Limit, text));
         }
         let timeout = question.timeout.unwrap_or_else(|| self.query_timeout());
-        let id = self.requests.number();
+        let id = self.messaging.requests.number();
         let body = put(question, id, timeout)?;
         let me = self.members.local().run;
         let terms = terms_of(&body);
@@ -81,13 +84,13 @@ impl Engine {
         }
         self.counters.queries += 1;
         let until = now.mono + timeout;
-        self.queries.ask(id, body.clone(), until, asked, Awaited::Answers);
+        self.messaging.queries.ask(id, body.clone(), until, asked, Awaited::Answers);
         if includes_us {
             let (from, epoch) = (self.members.local().name.clone(), self.members.local().epoch);
             let manner = Manner::Query(terms_of(&body).query(now.mono));
             self.on_query(now, Delivery::new(from, epoch, me, manner, body), out);
         }
-        self.end_if_complete(id, out);
+        self.messaging.end_if_complete(id, out);
         Ok(id)
     }
 
@@ -109,7 +112,7 @@ impl Engine {
     ) -> Result<()> {
         self.must_be_there()?;
         let given = self.give_answer(now, run, query, answer, out);
-        self.note_answer(run, query.id, answer.is_err(), &given);
+        self.leave.note_answer(run, query.id, answer.is_err(), &given);
         given?;
         self.finish(now, out);
         Ok(())
@@ -178,8 +181,8 @@ impl Engine {
 
     /// Sends a message for which no caller here waits. If there is no room for it, it is counted and not sent.
     pub(super) fn send_if_room(&mut self, now: Now, to: Destination, letter: LaneItem, out: &mut Outbox) -> bool {
-        let room = self.room();
-        let has_room = self.lanes.push(cx!(self, now, out), to, letter, room).is_ok();
+        let room = self.messaging.room(&self.config);
+        let has_room = self.messaging.lanes.push(cx!(self, now, out), to, letter, room).is_ok();
         self.counters.answers_unsent += u64::from(!has_room);
         has_room
     }
@@ -204,7 +207,7 @@ impl Engine {
             let _ = self.give_answer(now, delivery.run, query, Err((Code::Unreachable, "the member is leaving")), out);
             return;
         }
-        if self.unread.weight().queries >= self.config.inbox_bytes {
+        if self.messaging.unread.weight().queries >= self.config.inbox_bytes {
             // A flood of queries costs their senders the answers, and this node no memory.
             self.counters.queries_refused += 1;
             let no = Err((Code::Busy, "its application is behind (inbox_bytes)"));
@@ -215,8 +218,8 @@ impl Engine {
             self.acknowledge(now, delivery.run, query, out);
         }
         self.counters.queries_in += 1;
-        self.note_request(delivery.run, query.id, Some(query.until));
-        self.unread.add_other(delivery.weight());
+        self.leave.note_request(delivery.run, query.id, Some(query.until));
+        self.messaging.unread.add_other(delivery.weight());
         out.messages.push(delivery);
     }
 
@@ -243,12 +246,12 @@ impl Engine {
         }
         if status == (Code::Unreachable as i32).unsigned_abs() {
             // The member is leaving, or is being stopped.
-            if self.queries.give_up(id, by) {
-                self.end_if_complete(id, out);
+            if self.messaging.queries.give_up(id, by) {
+                self.messaging.end_if_complete(id, out);
             }
             return;
         }
-        match self.queries.on_answer(id, by) {
+        match self.messaging.queries.on_answer(id, by) {
             AnswerStatus::First => {}
             AnswerStatus::Copy if self.is(Mutant::Credulous) => {}
             AnswerStatus::Copy => {
@@ -259,9 +262,9 @@ impl Engine {
         }
         self.counters.answers_in += 1;
         let answer = Answer { from, epoch, run: by, said: super::direct::reply_content(status, body) };
-        self.unread.add_other(answer.weight());
+        self.messaging.unread.add_other(answer.weight());
         out.completions.push(Completion::Answered { id, answer });
-        self.end_if_complete(id, out);
+        self.messaging.end_if_complete(id, out);
     }
 
     /// A member has received a message, a broadcast or a query of this node. `status` is that of the receipt, and 0 for
@@ -270,14 +273,14 @@ impl Engine {
         if self.on_message_receipt(by, id, status, out) {
             return;
         }
-        if self.queries.awaits_receipts(id) {
+        if self.messaging.queries.awaits_receipts(id) {
             return self.on_broadcast_receipt(by, id, status, out);
         }
         let Some((from, _)) = self.is_asked(by, id) else {
             self.counters.answers_unasked += 1;
             return;
         };
-        match self.queries.on_received(id, by) {
+        match self.messaging.queries.on_received(id, by) {
             AnswerStatus::First => out.completions.push(Completion::Heard { id, by: from }),
             AnswerStatus::Copy | AnswerStatus::Unasked => self.counters.answer_copies += 1,
         }
@@ -316,22 +319,24 @@ impl Engine {
     fn is_asked(&self, by: RunId, id: u64) -> Option<(NodeName, crate::id::Epoch)> {
         let entry = self.members.find(by).and_then(|peer| self.members.get(peer))?;
         // A broadcast that wants receipts has no terms, and wants no answers.
-        let terms = Terms::read(self.queries.question(id)?.terms()).ok()?;
+        let terms = Terms::read(self.messaging.queries.question(id)?.terms()).ok()?;
         is_named(&terms, entry).then(|| (entry.name.clone(), entry.epoch))
     }
 
     // --- the end of a query ---
 
-    pub(super) fn end_if_complete(&mut self, id: u64, out: &mut Outbox) {
-        if let Some(gathered) = self.queries.end_if_complete(id) {
+    pub(super) fn query_tick(&mut self, now: Now, out: &mut Outbox) {
+        self.receipt_tick(now, out);
+        while let Some((id, gathered)) = self.messaging.queries.on_deadline(now.mono) {
+            self.counters.queries_timed_out += 1;
             out.completions.push(Completion::Gathered { id, gathered });
         }
     }
+}
 
-    pub(super) fn query_tick(&mut self, now: Now, out: &mut Outbox) {
-        self.receipt_tick(now, out);
-        while let Some((id, gathered)) = self.queries.on_deadline(now.mono) {
-            self.counters.queries_timed_out += 1;
+impl Messaging {
+    pub(super) fn end_if_complete(&mut self, id: u64, out: &mut Outbox) {
+        if let Some(gathered) = self.queries.end_if_complete(id) {
             out.completions.push(Completion::Gathered { id, gathered });
         }
     }
@@ -346,7 +351,7 @@ impl Engine {
         self.queries.ids().into_iter().for_each(|id| _ = self.cancel_query(id, out));
     }
 
-    /// That run is over, or considered so.
+    /// Stops waiting for answers from a run that is dead or has left.
     pub(super) fn stop_waiting_for(&mut self, run: RunId, out: &mut Outbox) {
         self.queries.fail(run).into_iter().for_each(|id| self.end_if_complete(id, out));
     }

@@ -66,8 +66,9 @@ impl Engine {
     #[cold]
     fn tend_relays(&mut self, now: Now, out: &mut Outbox) {
         // Tools have links too, and so may dead members. A seed is not listed before it has accepted this node.
-        let is_member =
-            |run: RunId| self.home(run, Via::Stream).is_some() || self.contacts.joining().any(|to| to.run == Some(run));
+        let is_member = |run: RunId| {
+            self.home(run, Via::Stream).is_some() || self.joining.contacts.joining().any(|to| to.run == Some(run))
+        };
         let members = self.relays.linked.iter().filter(|(run, _)| is_member(*run));
         let relays: Vec<_> = members.copied().take(RELAYS_MAX).collect();
         if !relays.is_empty() && relays != self.relays.own {
@@ -83,14 +84,14 @@ impl Engine {
         }
         (self.relays.tended, self.relays.has_lost_one) = (now.mono, false);
         for &(run, addr) in &relays {
-            self.probe.send_ping(
+            self.detection.probe.send_ping(
                 cx!(self, now, out),
                 &self.members,
                 Destination { addr, run: Some(run), via: Via::Stream },
             );
         }
         if relays.len() < RELAYS_MAX {
-            self.contacts.call_seeds(cx!(self, now, out));
+            self.joining.contacts.call_seeds(cx!(self, now, out));
         }
     }
 
@@ -109,14 +110,9 @@ impl Engine {
             e.incarnation = e.incarnation.next();
         });
         if matches!(self.life, Life::Member) {
-            self.rumors.stop(Rumor { about: me, aspect: Aspect::Status });
+            self.dissemination.rumors.stop(Rumor { about: me, aspect: Aspect::Status });
             self.announce(now);
         }
-    }
-
-    /// Notes whether a listed member has relays.
-    pub(super) fn note_relays(&mut self, record: &Record<'_>) {
-        self.relays.is_any |= relays_of(&record.traits).next().is_some();
     }
 
     /// Whether packets to some members take other ways than usual.
@@ -164,6 +160,13 @@ impl Engine {
             }
             None => self.counters.packets_unrelayed += 1,
         }
+    }
+}
+
+impl Relays {
+    /// Notes whether a listed member has relays.
+    pub(super) fn note(&mut self, record: &Record<'_>) {
+        self.is_any |= relays_of(&record.traits).next().is_some();
     }
 }
 

@@ -55,12 +55,12 @@ impl Engine {
             return Err(Error::new(Code::NotFound, "no such member; nothing was opened"));
         };
         let window = self.config.stream_window as u64;
-        let opened = self.streams.open(run, window, self.stream_limits());
+        let opened = self.messaging.streams.open(run, window, self.stream_limits());
         let id = opened.map_err(|full| {
             self.counters.streams_refused += 1;
             Error::new(Code::Limit, format!("{}; nothing was opened", self.why_full(full)))
         })?;
-        self.streams.watch(now.mono, self.config.sync_interval);
+        self.messaging.streams.watch(now.mono, self.config.sync_interval);
         self.counters.streams_opened += 1;
         let status = u32::from(is_packed) * PACKED;
         self.queue_item(now, id, StreamItem { kind: ItemKind::STREAM_OPEN, status, after: window, body }, out);
@@ -75,7 +75,7 @@ impl Engine {
     /// receiver must not take a part for the whole.
     pub fn write_stream(&mut self, now: Now, id: StreamId, chunks: &[Chunk], out: &mut Outbox) -> Result<()> {
         if let Err(error) = self.must_stay() {
-            if !self.streams.contains(id) {
+            if !self.messaging.streams.contains(id) {
                 return Err(error);
             }
             self.reset_stream(now, id, Code::Unreachable, "the member left before it had written all", out);
@@ -88,8 +88,8 @@ impl Engine {
         }
         let mut written = Ok(());
         for chunk in chunks {
-            let Some(at) = self.streams.send(id, chunk.weight()) else {
-                let code = if self.streams.contains(id) { Code::Busy } else { Code::State };
+            let Some(at) = self.messaging.streams.send(id, chunk.weight()) else {
+                let code = if self.messaging.streams.contains(id) { Code::Busy } else { Code::State };
                 written = Err(Error::new(code, "the stream has ended, or its window is full; nothing more was sent"));
                 break;
             };
@@ -104,8 +104,8 @@ impl Engine {
 
     /// This node has written everything.
     pub fn finish_stream(&mut self, now: Now, id: StreamId, out: &mut Outbox) {
-        if let Some(at) = self.streams.finish(id) {
-            self.counters.streams_done += u64::from(!self.streams.contains(id));
+        if let Some(at) = self.messaging.streams.finish(id) {
+            self.counters.streams_done += u64::from(!self.messaging.streams.contains(id));
             self.queue_item(now, id, StreamItem::bare(ItemKind::STREAM_FIN, at), out);
             self.flush_stream(now, id, out);
             self.finish(now, out);
@@ -114,7 +114,7 @@ impl Engine {
 
     /// The application has read this much of what arrived, by [`Chunk::weight`].
     pub fn consumed_of_stream(&mut self, now: Now, id: StreamId, weight: usize, out: &mut Outbox) {
-        if let Some(limit) = self.streams.read(id, weight) {
+        if let Some(limit) = self.messaging.streams.read(id, weight) {
             self.queue_item(now, id, StreamItem::bare(ItemKind::STREAM_WINDOW, limit), out);
             self.flush_stream(now, id, out);
             self.finish(now, out);
@@ -124,7 +124,7 @@ impl Engine {
     /// The application is done with the stream. The other side still reads what was written to the end. What it writes
     /// itself is dropped, and it is told so.
     pub fn close_stream(&mut self, now: Now, id: StreamId, out: &mut Outbox) {
-        let Some((fin, reset)) = self.streams.close(id) else { return };
+        let Some((fin, reset)) = self.messaging.streams.close(id) else { return };
         if let Some(at) = fin {
             self.queue_item(now, id, StreamItem::bare(ItemKind::STREAM_FIN, at), out);
         }
@@ -138,7 +138,7 @@ impl Engine {
 
     /// Ends the stream for both sides. The other side gets this error instead of what it has not read.
     pub fn reset_stream(&mut self, now: Now, id: StreamId, code: Code, text: &str, out: &mut Outbox) {
-        if self.streams.end(id) {
+        if self.messaging.streams.end(id) {
             self.queue_reset(now, id, code, text, out);
             self.flush_stream(now, id, out);
             self.finish(now, out);
@@ -152,7 +152,7 @@ impl Engine {
 
     /// Whether either side may still send something about the stream.
     pub fn has_stream(&self, id: StreamId) -> bool {
-        self.streams.contains(id)
+        self.messaging.streams.contains(id)
     }
 
     // --- items from the other side ---
@@ -164,11 +164,11 @@ impl Engine {
             return self.on_stream_open(now, id, status, after, body, out);
         }
         let result = match kind {
-            ItemKind::STREAM_DATA => self.streams.on_data(id, after, body.len() + WEIGHT),
-            ItemKind::STREAM_WINDOW => self.streams.on_window(id, after),
-            ItemKind::STREAM_FIN => self.streams.on_fin(id, after),
+            ItemKind::STREAM_DATA => self.messaging.streams.on_data(id, after, body.len() + WEIGHT),
+            ItemKind::STREAM_WINDOW => self.messaging.streams.on_window(id, after),
+            ItemKind::STREAM_FIN => self.messaging.streams.on_fin(id, after),
             ItemKind::STREAM_RESET => {
-                if self.streams.on_reset(id) {
+                if self.messaging.streams.on_reset(id) {
                     self.counters.streams_reset += 1;
                     // Those two codes are about a call that may be repeated. A reader that gets one at the end of a
                     // stream would try for ever.
@@ -220,7 +220,7 @@ impl Engine {
         } else if self.must_stay().is_err() {
             Some((Code::Unreachable, String::from("the member is leaving")))
         } else {
-            let full = self.streams.on_open(id, limit, window, self.stream_limits()).err();
+            let full = self.messaging.streams.on_open(id, limit, window, self.stream_limits()).err();
             full.map(|full| (Code::Limit, self.why_full(full)))
         };
         if let Some((code, text)) = refused {
@@ -228,7 +228,7 @@ impl Engine {
             self.queue_reset(now, id, code, &text, out);
             return self.flush_stream(now, id, out);
         }
-        self.streams.watch(now.mono, self.config.sync_interval);
+        self.messaging.streams.watch(now.mono, self.config.sync_interval);
         self.counters.streams_accepted += 1;
         let Some(from) = self.members.find(id.run).and_then(|peer| self.members.get(peer)) else { return };
         let from = from.name.clone();
@@ -243,7 +243,7 @@ impl Engine {
 
     /// If the other side has lost this node and the stream is silent, neither would notice. So a window is sent again.
     pub(super) fn stream_tick(&mut self, now: Now, out: &mut Outbox) {
-        for (id, limit) in self.streams.on_deadline(now.mono, self.config.sync_interval) {
+        for (id, limit) in self.messaging.streams.on_deadline(now.mono, self.config.sync_interval) {
             self.queue_item(now, id, StreamItem::bare(ItemKind::STREAM_WINDOW, limit), out);
             self.flush_stream(now, id, out);
         }
@@ -251,7 +251,7 @@ impl Engine {
 
     /// That run is over, or considered so.
     pub(super) fn end_streams(&mut self, run: RunId, out: &mut Outbox) {
-        for id in self.streams.fail(run) {
+        for id in self.messaging.streams.fail(run) {
             self.counters.streams_unreachable += 1;
             let error = Error::new(Code::Unreachable, "the member is dead or has left");
             out.streams.push(Streamed::Ended { id, error });
@@ -261,7 +261,7 @@ impl Engine {
     /// This node stops without a farewell. Its streams are reset, because the receivers must not take a part for the
     /// whole.
     pub(super) fn abort_streams(&mut self, now: Now, out: &mut Outbox) {
-        for id in self.streams.end_all() {
+        for id in self.messaging.streams.end_all() {
             self.queue_reset(now, id, Code::Unreachable, "the member was stopped before the stream had ended", out);
             self.flush_stream(now, id, out);
             let error = Error::new(Code::Canceled, "the node was stopped");
@@ -309,15 +309,15 @@ impl Engine {
             );
         }
         if self.members.find(id.run).is_some() {
-            self.lanes.push_of_stream(id.run, LaneItem { kind, id: number, status, body }, after);
+            self.messaging.lanes.push_of_stream(id.run, LaneItem { kind, id: number, status, body }, after);
         }
     }
 
     fn flush_stream(&mut self, now: Now, id: StreamId, out: &mut Outbox) {
         let to = self.members.find(id.run).and_then(|peer| self.members.get(peer)).filter(|e| e.is_live());
         if let Some(to) = to.map(|e| e.to()) {
-            let room = self.room();
-            self.lanes.flush(cx!(self, now, out), to, room);
+            let room = self.messaging.room(&self.config);
+            self.messaging.lanes.flush(cx!(self, now, out), to, room);
         }
     }
 }

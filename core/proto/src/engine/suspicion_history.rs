@@ -6,6 +6,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::Engine;
+use super::detection::Detection;
 use crate::id::{Incarnation, NodeName, Peer, RunId};
 use crate::membership::probe::Silence;
 use crate::time::{Now, Wall};
@@ -48,13 +49,16 @@ impl SuspicionHistory {
 impl Engine {
     /// The suspicions that this node remembers, the oldest first.
     pub fn remembered_suspicions(&self) -> Vec<RememberedSuspicion> {
-        self.suspicion_history.0.iter().cloned().collect()
+        self.detection.history.0.iter().cloned().collect()
     }
 
     /// The members that accuse a run now.
     pub fn accusers(&self, run: RunId) -> Vec<NodeName> {
         let peer = self.members.find(run);
-        peer.into_iter().flat_map(|peer| self.suspicions.accusers(peer)).filter_map(|run| self.name_of(run)).collect()
+        peer.into_iter()
+            .flat_map(|peer| self.detection.suspicions.accusers(peer))
+            .filter_map(|run| self.name_of(run))
+            .collect()
     }
 
     /// A suspicion has begun, or has another accuser.
@@ -62,8 +66,8 @@ impl Engine {
         let Some(entry) = self.members.get(peer) else { return };
         let (member, run) = (entry.name.clone(), entry.run);
         let (accusers, me) = (self.accusers(run), &self.members.local().name);
-        let finding = self.probe.last_silence().filter(|silence| silence.run == run && accusers.contains(me));
-        let history = &mut self.suspicion_history;
+        let finding = self.detection.probe.last_silence().filter(|silence| silence.run == run && accusers.contains(me));
+        let history = &mut self.detection.history;
         if history.open(run).is_none_or(|kept| kept.incarnation < incarnation) {
             if history.0.len() == REMEMBERED_MAX {
                 history.0.pop_front();
@@ -91,14 +95,16 @@ impl Engine {
     /// Another member reports that the suspected one is dead.
     pub(super) fn remember_declaration(&mut self, run: RunId, by: RunId) {
         let name = self.name_of(by);
-        if let Some(kept) = self.suspicion_history.open(run) {
+        if let Some(kept) = self.detection.history.open(run) {
             kept.declared_by = kept.declared_by.take().or(name);
         }
     }
+}
 
-    /// The status of a suspected run has changed.
-    pub(super) fn remember_end(&mut self, now: Now, run: RunId, status: MemberState) {
-        if let Some(kept) = self.suspicion_history.open(run) {
+impl Detection {
+    /// Records how the suspicion of `run` ended, if one was open.
+    pub(super) fn end_suspicion(&mut self, now: Now, run: RunId, status: MemberState) {
+        if let Some(kept) = self.history.open(run) {
             kept.end = Some((status, now.wall));
         }
     }

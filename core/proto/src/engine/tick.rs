@@ -1,4 +1,4 @@
-//! What is done when time passes.
+//! Timer handling.
 
 use super::application_view::Warning;
 use super::mutants::Mutant;
@@ -9,7 +9,7 @@ use crate::membership::join::CallFrame;
 use crate::membership::reprobe::Due as Reprobed;
 use crate::membership::suspicion::ExpiredSuspicion;
 use crate::outbox::{Destination, Outbox};
-use crate::time::{Instant, Now};
+use crate::time::Now;
 use crate::view::{Event, EventKind};
 use crate::wire::frame::Frame;
 use crate::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
@@ -17,20 +17,20 @@ use crate::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
 impl Engine {
     pub(super) fn tick(&mut self, now: Now, out: &mut Outbox) {
         let me = self.members.local().run;
-        self.tree.note_tick(cx!(self, now, out), me);
+        self.broadcasts.tree.note_tick(cx!(self, now, out), me);
         if matches!(self.life, Life::Leaving { .. }) {
             return self.farewell(now, out);
         }
         self.report_own_stall(now);
-        while let Some(peer) = self.probe.on_deadline(cx!(self, now, out), &self.members) {
+        while let Some(peer) = self.detection.probe.on_deadline(cx!(self, now, out), &self.members) {
             self.on_silence(now, peer, out);
         }
-        if self.probe.is_failing(now.mono, &self.config) {
-            self.damping.on_failing(now.mono, &self.config);
+        if self.detection.probe.is_failing(now.mono, &self.config) {
+            self.detection.damping.on_failing(now.mono, &self.config);
         }
-        while let Some(peer) = self.heartbeats.on_deadline(cx!(self, now, out), &self.members) {
+        while let Some(peer) = self.detection.heartbeats.on_deadline(cx!(self, now, out), &self.members) {
             self.counters.silent += 1;
-            self.members.get(peer).into_iter().for_each(|entry| self.probe.reliability.on_silence(entry.run));
+            self.members.get(peer).into_iter().for_each(|entry| self.detection.probe.reliability.on_silence(entry.run));
             self.suspect(now, peer, out);
             self.ping_suspect(now, peer, out);
         }
@@ -52,27 +52,27 @@ impl Engine {
         self.settle(now, out);
     }
 
-    /// Doubts, suspicions, and comparisons of member tables.
+    /// Runs the timers of reprobes, suspicions and anti-entropy.
     fn watch_over_others(&mut self, now: Now, out: &mut Outbox) {
-        while let Some(due) = self.reprobes.on_deadline(now.mono) {
+        while let Some(due) = self.detection.reprobes.on_deadline(now.mono) {
             match due {
                 Reprobed::Ping(peer) => self.send_ping(now, peer, out),
                 Reprobed::Suspect(peer) => {
                     self.suspect(now, peer, out);
-                    self.reprobes.end(peer);
+                    self.detection.reprobes.end(peer);
                 }
             }
         }
         let pace = self.pace();
-        let clock = self.suspicion_clock.tick(now.mono, pace);
-        while let Some(ExpiredSuspicion { peer, declared }) = self.suspicions.on_deadline(clock) {
-            match self.watches() && !declared && self.heartbeats.is_in_time(now.mono, peer) {
+        let clock = self.detection.clock.tick(now.mono, pace);
+        while let Some(ExpiredSuspicion { peer, declared }) = self.detection.suspicions.on_deadline(clock) {
+            match self.watches() && !declared && self.detection.heartbeats.is_in_time(now.mono, peer) {
                 // The member is alive, and does not know that it is suspected.
                 true => self.restart_suspicion(now, peer, out),
                 false => self.declare_dead(now, peer, out),
             }
         }
-        match self.antientropy.on_deadline(cx!(self, now, out), &self.members) {
+        match self.dissemination.anti_entropy.on_deadline(cx!(self, now, out), &self.members) {
             Some(Due::Compare) => self.compare(now, out),
             Some(Due::Exchange) => {
                 let mut with = None;
@@ -83,13 +83,13 @@ impl Engine {
         }
     }
 
-    /// News has died down. A ping to a random member shows whether its table agrees with ours.
+    /// Once gossip has died down, pings a random member to compare table fingerprints.
     fn compare(&mut self, now: Now, out: &mut Outbox) {
         if self.is(Mutant::Incurious) {
             return;
         }
         if let Some(to) = self.draw_one() {
-            self.probe.send_ping(cx!(self, now, out), &self.members, to);
+            self.detection.probe.send_ping(cx!(self, now, out), &self.members, to);
         }
     }
 
@@ -99,12 +99,12 @@ impl Engine {
         drawn
     }
 
-    /// Sends what is due in the calls to contacts.
+    /// Sends the join frames that are due.
     pub(super) fn contact_tick(&mut self, now: Now, out: &mut Outbox) {
         let doubts = self.is_out_of_touch(now);
-        self.contacts.set_doubts(now.mono, &self.config, doubts);
-        while let Some(frame) = self.contacts.on_deadline(cx!(self, now, out), &self.members) {
-            let seeks = self.seeks(now);
+        self.joining.contacts.set_doubts(now.mono, &self.config, doubts);
+        while let Some(frame) = self.joining.contacts.on_deadline(cx!(self, now, out), &self.members) {
+            let seeks = self.broadcasts.seeks(&self.config, now);
             let me = self.members.local();
             match frame {
                 CallFrame::Hello { addr, via } => {
@@ -122,21 +122,15 @@ impl Engine {
                 }
             }
         }
-        if let Some(text) = self.contacts.seed_warning(now.mono, &self.members, &self.config.seeds) {
-            self.warn(now, Warning::Alone, || text, out);
+        if let Some(text) = self.joining.contacts.seed_warning(now.mono, &self.members, &self.config.seeds) {
+            self.views.warn(now, Warning::Alone, || text, out);
         }
     }
 
-    /// When the event SETTLED is due, if nothing new happens.
-    pub(super) fn settling(&self) -> Option<Instant> {
-        let waits = !self.settled && self.contacts.is_first_round_over();
-        waits.then(|| self.newcomer + self.config.gossip_interval * 3)
-    }
-
     fn settle(&mut self, now: Now, out: &mut Outbox) {
-        if self.settling().is_some_and(|at| at <= now.mono) {
-            self.settled = true;
-            out.events.push(Event::new(EventKind::Settled, self.version));
+        if self.joining.settles_at(&self.config).is_some_and(|at| at <= now.mono) {
+            self.joining.settled = true;
+            out.events.push(Event::new(EventKind::Settled, self.views.version));
         }
     }
 }

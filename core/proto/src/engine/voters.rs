@@ -86,8 +86,8 @@ impl Engine {
             return Err(Error::new(Code::State, MAJORITY_LIVES));
         }
         // A node that has just started may not have heard of the voters yet.
-        let is_alone = self.members.live_len() == 1 && self.contacts.is_first_round_over();
-        let is_first = self.roster().seats.is_empty() && (self.settled || is_alone);
+        let is_alone = self.members.live_len() == 1 && self.joining.contacts.is_first_round_over();
+        let is_first = self.roster().seats.is_empty() && (self.joining.settled || is_alone);
         let asks = !is_first && !self.agreement.rules.lack(Mutant::ResetsUnasked);
         let next = now.mono + timing(&self.config).election * if asks { ASKING } else { 0 };
         self.agreement.reset = Reset::Asking { seats, since: now.mono, next };
@@ -138,7 +138,7 @@ impl Engine {
         if self.agreement.is_unused() && self.members.rosters_version() == 0 {
             return;
         }
-        let versions = (self.version, self.members.rosters_version());
+        let versions = (self.views.version, self.members.rosters_version());
         if self.agreement.versions != versions || self.agreement.needs_review(now) {
             self.agree(now, out, |_, _, _| ());
             if self.agreement.rules.lack(Mutant::Gullible) {
@@ -153,7 +153,7 @@ impl Engine {
 
     /// Looks up who votes, and which runs hold the seats, if that may have changed.
     pub(super) fn find_voters(&mut self, now: Now, events: &mut Vec<Agreed>, out: &mut Outbox) {
-        let versions = (self.version, self.members.rosters_version());
+        let versions = (self.views.version, self.members.rosters_version());
         if core::mem::replace(&mut self.agreement.versions, versions) != versions || self.agreement.needs_review(now) {
             self.review_groups(now, events, out);
         }

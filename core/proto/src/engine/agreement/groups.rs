@@ -95,7 +95,7 @@ impl Engine {
             (self.agreement.role(), verdict.is_any_working);
         self.counters.quorum_conflicts += verdict.new_rivals;
         if verdict.new_rivals > 0 {
-            self.warn(now, Warning::Rival, || rival_warning(verdict.abandoned.as_ref(), &roster), out);
+            self.views.warn(now, Warning::Rival, || rival_warning(verdict.abandoned.as_ref(), &roster), out);
         }
         if roster != before && is_unrelated {
             self.check_option(now, &roster, out);
@@ -134,13 +134,14 @@ impl Engine {
                      voters. Set quorum = {voters}, or change the voters with set_voters"
                 )
             };
-            self.warn(now, Warning::Quorum, text, out);
+            self.views.warn(now, Warning::Quorum, text, out);
         }
     }
 
     /// A member founds a group only after it has heard from its seeds, and only if it knows of no working one.
     pub(super) fn may_found(&self) -> bool {
-        let has_joined = (self.settled || self.contacts.is_first_round_over()) && !self.contacts.is_entering();
+        let has_joined = (self.joining.settled || self.joining.contacts.is_first_round_over())
+            && !self.joining.contacts.is_entering();
         has_joined && !self.agreement.groups.is_any_working || self.agreement.rules.lack(Mutant::FoundsBlindly)
     }
 

@@ -74,7 +74,7 @@ impl Engine {
         (self.settled().is_some() || self.is_closing()).then(|| {
             let changes = self.members.replicas_version() + self.counters.forgets + self.open.census.refusals_seen;
             let forget_dead = self.config.forget_dead.as_secs();
-            mix(changes ^ mix(self.contacts.seeds_fingerprint() ^ forget_dead)) >> 1
+            mix(changes ^ mix(self.joining.contacts.seeds_fingerprint() ^ forget_dead)) >> 1
         })
     }
 
@@ -86,7 +86,7 @@ impl Engine {
         let mut live: Vec<&Entry> = others().filter(|entry| entry.is_live()).collect();
         live.sort_unstable_by_key(|entry| (entry.epoch, entry.run));
         let (oldest, younger) = live.split_at(live.len().min(WITNESSES));
-        let seeds = younger.iter().filter(|entry| self.contacts.is_seed(entry.addr())).take(WITNESSES);
+        let seeds = younger.iter().filter(|entry| self.joining.contacts.is_seed(entry.addr())).take(WITNESSES);
         let witness = |entry: &&Entry| Witness {
             run: entry.run,
             can_answer: entry.metadata.traits().flags & LISTS_REPLICAS != 0,
@@ -94,7 +94,7 @@ impl Engine {
         Arc::new(Census {
             me: self.listed(me),
             members,
-            forgotten: self.forgotten.runs(now.mono).collect(),
+            forgotten: self.departed.forgotten.runs(now.mono).collect(),
             seeds: self.seeds_reached(),
             witnesses: oldest.iter().chain(seeds).map(witness).collect(),
             forget_dead: self.config.forget_dead,
@@ -109,19 +109,19 @@ impl Engine {
     }
 
     fn seeds_reached(&self) -> Seeds {
-        let seeds = self.contacts.count_seeds(&self.members);
+        let seeds = self.joining.contacts.count_seeds(&self.members);
         let own = usize::from(seeds.has_own);
         let has_majority = (seeds.reached + own) * 2 > seeds.others + own;
         let standing = if seeds.others == 0 || has_majority && seeds.reached + own > 1 {
             Standing::Rooted
         } else if has_majority {
             Standing::Anchored
-        } else if seeds.reached > 0 || self.contacts.has_table() {
+        } else if seeds.reached > 0 || self.joining.contacts.has_table() {
             Standing::Joined
         } else {
             Standing::Unjoined
         };
-        Seeds { standing, has_silent: seeds.has_silent, is_calling: self.contacts.is_calling() }
+        Seeds { standing, has_silent: seeds.has_silent, is_calling: self.joining.contacts.is_calling() }
     }
 
     /// Passes a message on to the replicas, unless it is a question for the member table.
@@ -164,7 +164,7 @@ impl Engine {
 
     /// Call it repeatedly while a hand-over waits for a replica, so that a long backoff does not outlast the hand-over.
     pub fn seek_replicas(&mut self, now: Now) {
-        self.contacts.call_again_by(now.mono + SEEK_EVERY);
+        self.joining.contacts.call_again_by(now.mono + SEEK_EVERY);
     }
 
     pub fn has_anything_open(&self) -> bool {
@@ -173,7 +173,7 @@ impl Engine {
 
     /// When a leave stops waiting for the replicas, or `now` if it has stopped. `None` unless their verdicts are outstanding.
     pub fn hand_over_deadline(&self, now: Instant) -> Option<Instant> {
-        self.is_handing_over().then(|| self.closing_deadline().unwrap_or(now))
+        self.is_handing_over().then(|| self.leave.deadline().unwrap_or(now))
     }
 
     /// Resumes the leave. `has_lost_writes`: it ends with `E_TIMEOUT`.

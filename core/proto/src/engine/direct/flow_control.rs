@@ -1,11 +1,12 @@
-//! Flow control by the application: messages that it has not read hold back the members that send more of the same, and
-//! no others.
+//! Application backpressure: unread messages throttle only the senders of the same topic.
 
 use alloc::format;
 
 use super::super::{Engine, cx};
 use super::Sender;
+use crate::config::Config;
 use crate::cx::Cx;
+use crate::engine::messaging::Messaging;
 use crate::error::{Code, Error, Result};
 use crate::id::RunId;
 use crate::message::{Account, Delivery, Read};
@@ -14,45 +15,27 @@ use crate::outbox::{Completion, Outbox, Via};
 use crate::time::Now;
 use crate::wire::frame::{Frame, Hold, Lane};
 
-/// Each member is given room independently of the others, so all together may fill more than `inbox_bytes`. Beyond this
-/// many times `inbox_bytes` everything is refused, whatever room was given.
+/// Senders get credit independently, so together they can exceed `inbox_bytes`. Beyond this multiple of it, everything is
+/// dropped regardless of credit.
 const OVERDRAFT: usize = 2;
 
 impl Engine {
-    /// How much may arrive in one lane.
-    pub(in crate::engine) fn room(&self) -> Room {
-        let (most, window) = (self.config.inbox_bytes, self.config.lane_window);
-        let messages = self.unread.room(most).min(window) as u64;
-        Room { messages, answers: self.unread.room_for_answers(most).min(window) as u64 }
-    }
-
-    /// Whether members have sent more than there is room for. A member that follows the protocol sends it again.
-    pub(super) fn is_overdrawn(&self, lane: Lane) -> bool {
-        let unread = self.unread.weight();
-        let bytes = match lane {
-            Lane::Small | Lane::Bulk => unread.messages,
-            Lane::Answer | Lane::LargeAnswer => unread.answers,
-            Lane::Stream => 0,
-        };
-        bytes > OVERDRAFT * self.config.inbox_bytes
-    }
-
-    /// The application has finished with something. Members may send more, and `out` has broadcasts that waited.
+    /// Returns credit for what the application has consumed. `out` receives the broadcasts that were waiting.
     pub fn consumed(&mut self, now: Now, read: &Read, out: &mut Outbox) {
         let most = self.config.inbox_bytes;
-        let free = self.unread.read(read, most);
-        self.tree.consumed(read.weight.broadcasts);
-        let room = self.room();
-        self.lanes.on_room(cx!(self, now, out), room);
+        let free = self.messaging.unread.read(read, most);
+        self.broadcasts.tree.consumed(read.weight.broadcasts);
+        let room = self.messaging.room(&self.config);
+        self.messaging.lanes.on_room(cx!(self, now, out), room);
         let me = self.members.local().run;
-        let mut is_roomy_here = self.unread.room(most) >= most / 2;
+        let mut is_roomy_here = self.messaging.unread.room(most) >= most / 2;
         for (topic, holders) in free {
             for run in holders {
                 is_roomy_here |= run == me;
                 self.send_hold(run, Hold::Free, &topic, out);
             }
         }
-        if is_roomy_here && self.refused.remove(&me) {
+        if is_roomy_here && self.messaging.refused.remove(&me) {
             self.report_writable(me, out);
         }
         self.finish(now, out);
@@ -60,21 +43,21 @@ impl Engine {
 
     /// How many bytes of messages the application has been given, and has not finished with.
     pub fn backlog(&self) -> usize {
-        self.unread.weight().messages
+        self.messaging.unread.weight().messages
     }
 
     /// The part of [`Engine::backlog`] under that topic. Exact only as long as topics are counted separately.
     pub fn backlog_of(&self, topic: &str) -> usize {
-        self.unread.bytes_of(topic)
+        self.messaging.unread.bytes_of(topic)
     }
 
     /// The application has been given a message. If it is behind with the topic, the sender is asked to pause it.
     pub(super) fn pause_if_behind(&mut self, now: Now, message: &Delivery, out: &mut Outbox) {
         let Delivery { run, account, .. } = *message;
-        if account == Account::NONE || !self.unread.is_behind(account, self.config.inbox_bytes) {
+        if account == Account::NONE || !self.messaging.unread.is_behind(account, self.config.inbox_bytes) {
             return;
         }
-        if self.unread.hold(account, run, now.mono, self.config.probe_interval) {
+        if self.messaging.unread.hold(account, run, now.mono, self.config.probe_interval) {
             self.counters.topics_held += 1;
             self.send_hold(run, Hold::Held, message.body.topic(), out);
         }
@@ -89,10 +72,11 @@ impl Engine {
 
     pub(in crate::engine) fn on_topic(&mut self, now: Now, by: &Sender, hold: Hold, topic: &str, out: &mut Outbox) {
         match hold {
-            Hold::Held => self.lanes.hold(cx!(self, now, out), by.run, topic),
+            Hold::Held => self.messaging.lanes.hold(cx!(self, now, out), by.run, topic),
             Hold::Free => {
                 let Some(home) = self.home(by.run, Via::Datagram) else { return };
-                if self.lanes.free(cx!(self, now, out), home, topic) && self.refused.remove(&by.run) {
+                if self.messaging.lanes.free(cx!(self, now, out), home, topic) && self.messaging.refused.remove(&by.run)
+                {
                     self.report_writable(by.run, out);
                 }
             }
@@ -102,10 +86,10 @@ impl Engine {
                 out.completions.extend(by.map(|by| Completion::Stuck { by, topic: topic.into(), is_answer }));
             }
             Hold::Ask => {
-                let account = self.unread.behind(topic, self.config.inbox_bytes);
+                let account = self.messaging.unread.behind(topic, self.config.inbox_bytes);
                 let hold = match account {
                     Some(account) => {
-                        self.unread.hold(account, by.run, now.mono, self.config.probe_interval);
+                        self.messaging.unread.hold(account, by.run, now.mono, self.config.probe_interval);
                         Hold::Held
                     }
                     None => Hold::Free,
@@ -126,14 +110,14 @@ impl Engine {
     /// are bounded here.
     pub(super) fn must_have_room_for_us(&mut self, now: Now, run: RunId, topic: &str) -> Result<()> {
         let most = self.config.inbox_bytes;
-        let behind = self.unread.behind(topic, most);
-        if behind.is_none() && self.unread.room(most) > 0 {
+        let behind = self.messaging.unread.behind(topic, most);
+        if behind.is_none() && self.messaging.unread.room(most) > 0 {
             return Ok(());
         }
         if let Some(account) = behind {
-            self.unread.hold(account, run, now.mono, self.config.probe_interval);
+            self.messaging.unread.hold(account, run, now.mono, self.config.probe_interval);
         }
-        self.refused.insert(run);
+        self.messaging.refused.insert(run);
         self.counters.messages_refused += 1;
         let text = match behind {
             Some(_) => {
@@ -147,5 +131,25 @@ impl Engine {
             }
         };
         Err(Error::new(Code::Busy, text))
+    }
+}
+
+impl Messaging {
+    /// The credit to grant per lane.
+    pub(in crate::engine) fn room(&self, config: &Config) -> Room {
+        let (most, window) = (config.inbox_bytes, config.lane_window);
+        let messages = self.unread.room(most).min(window) as u64;
+        Room { messages, answers: self.unread.room_for_answers(most).min(window) as u64 }
+    }
+
+    /// Whether senders have exceeded their credit. A correct sender retransmits what is then dropped.
+    pub(super) fn is_overdrawn(&self, config: &Config, lane: Lane) -> bool {
+        let unread = self.unread.weight();
+        let bytes = match lane {
+            Lane::Small | Lane::Bulk => unread.messages,
+            Lane::Answer | Lane::LargeAnswer => unread.answers,
+            Lane::Stream => 0,
+        };
+        bytes > OVERDRAFT * config.inbox_bytes
     }
 }

@@ -4,7 +4,6 @@
 use alloc::format;
 use core::net::SocketAddr;
 
-use super::super::frames::Sender;
 use super::super::{Engine, cx};
 use crate::cx::Cx;
 use crate::id::RunId;
@@ -17,14 +16,7 @@ use crate::wire::frame::Frame;
 impl Engine {
     /// How many links were found that no longer reach their member.
     pub fn dead_links(&self) -> u64 {
-        self.probe.dead_links.found
-    }
-
-    /// A member has sent something other than a ping.
-    pub(in crate::engine) fn on_sign_of_link(&mut self, by: &Sender) {
-        if by.back.via == Via::Stream {
-            self.probe.dead_links.on_frame(by.run);
-        }
+        self.detection.probe.dead_links.found
     }
 
     /// Watches the links on which this turn sends something. The first frame of each packet decides: if answers were
@@ -41,7 +33,7 @@ impl Engine {
                 .get(HEADER)
                 .is_some_and(|&kind| Frame::is_precious(kind) || (has_streams_only && Frame::is_ping(kind)));
             if let Some(run) = to.run.filter(|_| is_watched) {
-                self.probe.dead_links.on_sent(now.mono, run, || self.members.find(run).is_some());
+                self.detection.probe.dead_links.on_sent(now.mono, run, || self.members.find(run).is_some());
             }
         }
     }
@@ -50,10 +42,10 @@ impl Engine {
     pub(in crate::engine) fn on_connection_refused(&mut self, now: Now, addr: SocketAddr, out: &mut Outbox) {
         let run = self.members.live().find(|(_, entry)| entry.is_at(addr)).map(|(_, entry)| entry.run);
         let Some(run) = run else { return };
-        self.probe.dead_links.on_refused(run);
+        self.detection.probe.dead_links.on_refused(run);
         if self.is_by_stream_only(run) {
             // The report stands for the one that a datagram would have caused: no ping arrives there.
-            self.probe.on_unreachable(cx!(self, now, out), &self.members, addr);
+            self.detection.probe.on_unreachable(cx!(self, now, out), &self.members, addr);
         }
     }
 
@@ -75,7 +67,9 @@ impl Engine {
     /// Called once per tick, after everything else in the turn, because it closes links.
     pub(in crate::engine) fn judge_links(&mut self, now: Now, out: &mut Outbox) {
         let patience = self.config.link_timeout;
-        while let Some(verdict) = self.probe.dead_links.on_tick(now.mono, patience, |run| self.lanes.is_stuck(run)) {
+        while let Some(verdict) =
+            self.detection.probe.dead_links.on_tick(now.mono, patience, |run| self.messaging.lanes.is_stuck(run))
+        {
             match verdict {
                 Verdict::Ping(run) => self.ask_both_ways(now, run, out),
                 Verdict::Dead(run) => out.hang_up.push(run),
@@ -89,13 +83,19 @@ impl Engine {
     }
 
     fn ask_both_ways(&mut self, now: Now, run: RunId, out: &mut Outbox) {
-        let Some(to) = self.home(run, Via::Datagram) else { return self.probe.dead_links.forget(run) };
+        let Some(to) = self.home(run, Via::Datagram) else { return self.detection.probe.dead_links.forget(run) };
         let has_streams_only = self.is_by_stream_only(run);
-        let mut ask =
-            |via| self.probe.send_numbered_ping(cx!(self, now, out), &self.members, Destination { via, ..to });
+        let mut ask = |via| {
+            self.detection.probe.send_numbered_ping(cx!(self, now, out), &self.members, Destination { via, ..to })
+        };
         let by_stream = ask(Via::Stream);
         let by_datagram = (!has_streams_only).then(|| ask(Via::Datagram));
-        self.probe.dead_links.on_pinged(now.mono, run, Pings { by_stream, by_datagram }, self.config.link_timeout);
+        self.detection.probe.dead_links.on_pinged(
+            now.mono,
+            run,
+            Pings { by_stream, by_datagram },
+            self.config.link_timeout,
+        );
     }
 
     /// The counterpart of the warning that datagrams are blocked.
@@ -113,6 +113,6 @@ impl Engine {
                 "{name} answers by UDP and not by TCP: data sent to {addr} gets no response; check for a firewall or proxy"
             ),
         };
-        self.warn_of(now, run, text, out);
+        self.views.warn_of(now, run, text, out);
     }
 }

@@ -38,14 +38,14 @@ impl Engine {
             let text = "receipts from all members require membership = full; nothing was sent";
             return Err(Error::new(Code::State, text));
         }
-        if self.queries.len() >= self.config.max_queries {
+        if self.messaging.queries.len() >= self.config.max_queries {
             let text = format!(
                 "{} queries and broadcast receipts are already outstanding (max_queries); nothing was sent",
-                self.queries.len()
+                self.messaging.queries.len()
             );
             return Err(Error::new(Code::Limit, text));
         }
-        let id = self.requests.number();
+        let id = self.messaging.requests.number();
         let mut terms = body.terms().to_vec();
         let patience = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         Confirm { id, patience }.write(&mut terms);
@@ -58,8 +58,8 @@ impl Engine {
             .map(|(_, e)| e.run)
             .collect();
         self.broadcast(now, body.clone(), how, out)?;
-        self.queries.ask(id, body, now.mono + timeout, listed, Awaited::Receipts);
-        self.end_if_complete(id, out);
+        self.messaging.queries.ask(id, body, now.mono + timeout, listed, Awaited::Receipts);
+        self.messaging.end_if_complete(id, out);
         Ok(id)
     }
 
@@ -67,9 +67,9 @@ impl Engine {
     pub fn unheard(&mut self, message: &Delivery) {
         let no = (Code::NoHandler as i32).unsigned_abs();
         if message.receipt > 0 {
-            self.queries.receipts.refuse(message.run, message.receipt, no);
+            self.messaging.queries.receipts.refuse(message.run, message.receipt, no);
         } else if let Ok(Confirm { id, .. }) = Confirm::read(message.body.terms()) {
-            self.queries.receipts.refuse(message.run, id, no);
+            self.messaging.queries.receipts.refuse(message.run, id, no);
         }
     }
 
@@ -84,13 +84,13 @@ impl Engine {
         let status = why_not.map_or(0, |code| (code as i32).unsigned_abs());
         let (live, receipt) = (self.members.live_len(), Receipt { to: message.run, id, status, tries: 0 });
         let patience = Duration::from_millis(patience.into());
-        if !self.queries.receipts.plan(cx!(self, now, out), live, receipt, patience) {
+        if !self.messaging.queries.receipts.plan(cx!(self, now, out), live, receipt, patience) {
             self.counters.answers_unsent += 1;
         }
     }
 
     pub(in crate::engine) fn receipt_tick(&mut self, now: Now, out: &mut Outbox) {
-        while let Some(receipt) = self.queries.receipts.on_deadline(now.mono) {
+        while let Some(receipt) = self.messaging.queries.receipts.on_deadline(now.mono) {
             self.send_receipt(now, receipt, out);
         }
     }
@@ -102,7 +102,7 @@ impl Engine {
         }
         let sender = self.members.find(to).and_then(|peer| self.members.get(peer)).filter(|e| e.is_live());
         let Some(to): Option<Destination> = sender.map(|e| e.to()) else {
-            return self.queries.receipts.try_again(now.mono, self.config.probe_interval, receipt);
+            return self.messaging.queries.receipts.try_again(now.mono, self.config.probe_interval, receipt);
         };
         let letter = LaneItem { kind: ItemKind::HEARD, id, status, body: Body::read("", &[]) };
         self.send_if_room(now, to, letter, out);
@@ -112,8 +112,8 @@ impl Engine {
 
     /// A member has a broadcast of this node (`status` 0), or will not take it.
     pub(in crate::engine) fn on_broadcast_receipt(&mut self, by: RunId, id: u64, status: u32, out: &mut Outbox) {
-        match self.queries.on_receipt(id, by, status == 0) {
-            AnswerStatus::First => self.end_if_complete(id, out),
+        match self.messaging.queries.on_receipt(id, by, status == 0) {
+            AnswerStatus::First => self.messaging.end_if_complete(id, out),
             AnswerStatus::Copy | AnswerStatus::Unasked => self.counters.answer_copies += 1,
         }
     }
