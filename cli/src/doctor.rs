@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bruit_core::config::{self, Seed};
 use bruit_core::runtime::tools::Request;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::args::Args;
@@ -87,14 +87,14 @@ fn visit_all(settings: &Settings, members: &[&Value]) -> Vec<Finding> {
     let (next, findings) = (Mutex::new(members.iter()), Mutex::new(Vec::new()));
     let work = || {
         loop {
-            let member = next.lock().expect("no thread panics").next();
+            let member = next.lock().next();
             let Some(member) = member else { return };
             let finding = visit(settings, member);
-            findings.lock().expect("no thread panics").push(finding);
+            findings.lock().push(finding);
         }
     };
     std::thread::scope(|scope| (0..THREADS.min(members.len())).for_each(|_| _ = scope.spawn(work)));
-    let mut findings = findings.into_inner().expect("no thread panics");
+    let mut findings = findings.into_inner();
     findings.sort_by(|a, b| a.name.cmp(&b.name));
     findings
 }

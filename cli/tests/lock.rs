@@ -10,12 +10,13 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{FromRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{ChildStdout, Command, Stdio};
-use std::sync::{Arc, Mutex, OnceLock, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Instant;
 use std::{io, ptr, thread};
 
 use bruit_core::runtime::Wait;
 use libc::{SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, c_int, pid_t};
+use parking_lot::Mutex;
 use support::{Cluster, Folder, LIMIT, PATIENCE, Running, VOTER, bruit, eventually};
 
 /// A shell and its background job, which both ignore SIGTERM. It prints the job's process ID.
@@ -301,7 +302,7 @@ impl Terminal {
         thread::spawn(move || {
             let mut bytes = [0; 1024];
             while let Ok(n @ 1..) = from.read(&mut bytes) {
-                to.lock().unwrap().push_str(&String::from_utf8_lossy(&bytes[..n]));
+                to.lock().push_str(&String::from_utf8_lossy(&bytes[..n]));
             }
         });
         let mut terminal = Terminal { keyboard, screen, read: 0, _shell: Running(shell.spawn().unwrap()) };
@@ -321,7 +322,7 @@ impl Terminal {
     fn expect(&mut self, text: &str) -> String {
         let end = Instant::now() + LIMIT;
         loop {
-            let screen = self.screen.lock().unwrap().clone();
+            let screen = self.screen.lock().clone();
             if let Some((before, _)) = screen[self.read..].split_once(text) {
                 self.read += before.len() + text.len();
                 return before.into();

@@ -10,13 +10,14 @@ mod report;
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bruit_core::config::Config;
 use bruit_core::message::ToAll;
 use bruit_core::runtime::{Node, Runtime, Wait};
 use bruit_core::view::{Event, EventKind};
+use parking_lot::Mutex;
 use report::{Machine, Row, median, spread};
 
 const BENCHES: &[(&str, fn())] = &[
@@ -105,7 +106,7 @@ impl Cluster {
         let node = Node::new(&config(&format!("n{:04}", self.made), seed.as_deref()), Some(runtime)).unwrap();
         self.made += 1;
         let deaths = self.deaths.clone();
-        let note = move |_: &Event| deaths.lock().unwrap().push(Instant::now());
+        let note = move |_: &Event| deaths.lock().push(Instant::now());
         node.on_event(EventKind::Dead.bit(), Box::new(note)).unwrap();
         node.start().unwrap();
         self.nodes.push(node);
@@ -125,7 +126,7 @@ impl Cluster {
     fn deaths(&self, since: Instant) -> (f64, f64) {
         let end = Instant::now() + PATIENCE;
         loop {
-            let deaths = self.deaths.lock().unwrap();
+            let deaths = self.deaths.lock();
             if deaths.len() >= self.nodes.len() {
                 let seconds = |at: &Instant| at.duration_since(since).as_secs_f64();
                 return (seconds(&deaths[0]), seconds(&deaths[deaths.len() - 1]));
@@ -207,7 +208,7 @@ fn stop() {
     let (mut first, mut all) = (Vec::new(), Vec::new());
     for trial in 0..DEATHS {
         settle(trial);
-        cluster.deaths.lock().unwrap().clear();
+        cluster.deaths.lock().clear();
         let victim = cluster.nodes.pop().expect("there are fifty");
         let begin = Instant::now();
         victim.stop(Wait::For(PATIENCE)).unwrap();
@@ -235,7 +236,7 @@ fn freeze() {
         let mut frozen = this_program(&["child", &seed]).stdin(Stdio::piped()).spawn().unwrap();
         cluster.all_list(50);
         settle(trial);
-        cluster.deaths.lock().unwrap().clear();
+        cluster.deaths.lock().clear();
         let begin = Instant::now();
         signal(&frozen, libc::SIGSTOP);
         let (a, b) = cluster.deaths(begin);

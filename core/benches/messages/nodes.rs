@@ -1,6 +1,5 @@
 //! Nodes to measure with, and how many messages they have heard.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
@@ -8,6 +7,7 @@ use std::time::{Duration, Instant};
 use bruit_core::config::Config;
 use bruit_core::runtime::{Node, Wait};
 use bruit_core::view::EventKind;
+use parking_lot::Mutex;
 
 pub const LONG: Wait = Wait::For(Duration::from_secs(60));
 
@@ -60,7 +60,7 @@ impl Count {
 
     pub fn add(&self) {
         if self.now.fetch_add(1, SeqCst) + 1 == self.wanted.load(SeqCst)
-            && let Some(waiter) = &*self.waiter.lock().expect("nobody panics with it")
+            && let Some(waiter) = &*self.waiter.lock()
         {
             waiter.unpark();
         }
@@ -68,7 +68,7 @@ impl Count {
 
     /// Waits until it has got there, or stands still for so long. What it is then.
     pub fn reach(&self, wanted: u64, patience: Duration) -> u64 {
-        *self.waiter.lock().expect("nobody panics with it") = Some(thread::current());
+        *self.waiter.lock() = Some(thread::current());
         self.wanted.store(wanted, SeqCst);
         let (mut seen, mut since) = (self.now(), Instant::now());
         // A wake-up may belong to an earlier wait.

@@ -436,7 +436,7 @@ impl Config {
             );
             return Err(Error::new(Code::Invalid, text));
         };
-        self.add_key(&key)
+        self.add_key(&*key)
     }
 
     /// Sets or removes a metadata key. Fails with `E_INVALID` if [`check_meta_key`] rejects it. [`Config::validate`] checks

@@ -14,6 +14,8 @@ use core::fmt::{self, Write};
 use core::str::FromStr;
 
 use ecow::EcoString;
+use serde::de::{self, Deserializer, MapAccess, Visitor};
+use serde_json::error::Category;
 
 use crate::error::{Code, Error, Result};
 use crate::id::{COUNTER_MAX, NodeName};
@@ -181,10 +183,10 @@ impl FromStr for VectorClock {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<VectorClock> {
-        let mut json = Json(text);
-        let clock = json.clock();
-        clock.filter(|_| json.next_is("")).ok_or_else(|| {
-            let at = text.len() - json.0.len();
+        let mut json = serde_json::Deserializer::from_str(text);
+        let clock = json.deserialize_map(ClockVisitor).and_then(|clock| json.end().map(|()| clock));
+        clock.map_err(|e| {
+            let at = error_offset(text, &e);
             invalid(format!("vector clock: expected text such as {{\"a\":3,\"b\":1}}; wrong at byte {at}"))
         })
     }
@@ -194,108 +196,36 @@ fn invalid(text: impl Into<String>) -> Error {
     Error::new(Code::Invalid, text)
 }
 
-/// The JSON text that is left to read.
-struct Json<'a>(&'a str);
+/// Builds a clock from a JSON object. Deserializing into a map would silently accept duplicate names.
+struct ClockVisitor;
 
-impl Json<'_> {
-    fn clock(&mut self) -> Option<VectorClock> {
+impl<'de> Visitor<'de> for ClockVisitor {
+    type Value = VectorClock;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object of names and counts")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> core::result::Result<VectorClock, A::Error> {
         let mut clock = VectorClock::new();
-        if !self.take('{') {
-            return None;
-        }
-        if self.take('}') {
-            return Some(clock);
-        }
-        loop {
-            let name = self.string()?;
-            if !self.take(':') || clock.0.contains_key(&*name) {
-                return None;
+        while let Some((name, count)) = map.next_entry::<String, u64>()? {
+            if clock.get(&name) > 0 {
+                return Err(de::Error::custom("duplicate name"));
             }
-            let count = self.number()?;
-            clock.set(&name, count).ok()?;
-            if self.take('}') {
-                return Some(clock);
-            }
-            if !self.take(',') {
-                return None;
-            }
+            clock.set(&name, count).map_err(|e| de::Error::custom(e.text))?;
         }
+        Ok(clock)
     }
+}
 
-    fn skip_spaces(&mut self) {
-        self.0 = self.0.trim_start_matches([' ', '\t', '\n', '\r']);
-    }
-
-    /// Is only `rest` left, besides spaces?
-    fn next_is(&mut self, rest: &str) -> bool {
-        self.skip_spaces();
-        self.0 == rest
-    }
-
-    fn take(&mut self, c: char) -> bool {
-        self.skip_spaces();
-        let rest = self.0.strip_prefix(c);
-        self.0 = rest.unwrap_or(self.0);
-        rest.is_some()
-    }
-
-    fn number(&mut self) -> Option<u64> {
-        self.skip_spaces();
-        let end = self.0.find(|c: char| !c.is_ascii_digit()).unwrap_or(self.0.len());
-        let (digits, rest) = self.0.split_at(end);
-        // JSON has no numbers such as 007.
-        if digits.len() > 1 && digits.starts_with('0') {
-            return None;
-        }
-        let number = digits.parse().ok()?;
-        self.0 = rest;
-        Some(number)
-    }
-
-    fn string(&mut self) -> Option<String> {
-        if !self.take('"') {
-            return None;
-        }
-        let mut text = String::new();
-        loop {
-            let end = self.0.find(['"', '\\'])?;
-            text.push_str(&self.0[..end]);
-            let is_end = self.0[end..].starts_with('"');
-            self.0 = &self.0[end + 1..];
-            if is_end {
-                return Some(text);
-            }
-            text.push(self.escaped()?);
-        }
-    }
-
-    /// The character after a backslash. Those that stand for control characters are in no valid name.
-    fn escaped(&mut self) -> Option<char> {
-        let c = self.0.chars().next()?;
-        if matches!(c, '"' | '\\' | '/') {
-            self.0 = &self.0[1..];
-            return Some(c);
-        }
-        let unit = self.unit()?;
-        // Characters beyond 16 bits are written as two units.
-        let both = if (0xd800..0xdc00).contains(&unit) {
-            self.0 = self.0.strip_prefix('\\')?;
-            [unit, self.unit()?]
-        } else {
-            [unit, 0]
-        };
-        let used = if both[1] == 0 { &both[..1] } else { &both[..] };
-        char::decode_utf16(used.iter().copied()).next()?.ok()
-    }
-
-    /// The `u00e9` of `\u00e9`.
-    fn unit(&mut self) -> Option<u16> {
-        let digits = self.0.strip_prefix('u')?.get(..4)?;
-        if !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return None;
-        }
-        self.0 = &self.0[5..];
-        u16::from_str_radix(digits, 16).ok()
+/// Converts an error's line and column to a byte offset. An unacceptable number is reported at its start.
+fn error_offset(text: &str, error: &serde_json::Error) -> usize {
+    let line_start: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
+    let read = &text.as_bytes()[..text.len().min(line_start + error.column())];
+    match error.classify() {
+        Category::Eof => text.len(),
+        Category::Data => read.iter().rposition(|b| !b"0123456789+-.eE".contains(b)).map_or(0, |at| at + 1),
+        Category::Syntax | Category::Io => read.len().saturating_sub(1),
     }
 }
 
@@ -364,6 +294,16 @@ mod tests {
             null"#;
         for wrong in wrong.split_whitespace().chain([""]) {
             assert_eq!(wrong.parse::<VectorClock>().unwrap_err().code, Code::Invalid, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_error_gives_the_offset_of_the_fault() {
+        for (text, at) in
+            [("{a}", 1), (r#"{"a":-1}"#, 5), ("{\n\"é\": 1.5}", 8), (r#"{"a":1"#, 6), ("{} x", 3), ("", 0)]
+        {
+            let error = text.parse::<VectorClock>().unwrap_err();
+            assert!(error.text.ends_with(&format!("byte {at}")), "{text}: {error}");
         }
     }
 

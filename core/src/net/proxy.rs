@@ -14,6 +14,8 @@ use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bruit_proto::config::proxy::{Proxy, ProxyKind, place};
 
 /// The longest answer. A longer one is no answer to CONNECT.
@@ -181,8 +183,7 @@ impl Greeting {
         let Some(end) = self.answer.windows(4).position(|four| four == b"\r\n\r\n") else { return Ok(None) };
         let line = self.answer.split(|&b| b == b'\r').next().unwrap_or_default();
         let text: String = String::from_utf8_lossy(line).chars().filter(|c| !c.is_control()).take(QUOTED_MAX).collect();
-        let status = text.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0);
-        match status {
+        match status_code(&text).unwrap_or(0) {
             100..=199 => {}
             200..=299 => self.stage = Stage::Through,
             407 if self.proxy.login.is_some() => return Err(self.fault("it refuses this user name and password (407)")),
@@ -215,20 +216,18 @@ impl Greeting {
 
 fn http_connect(proxy: &Proxy, to: &str) -> Vec<u8> {
     let login = proxy.login.as_ref().map_or_else(String::new, |(user, password)| {
-        format!("Proxy-Authorization: Basic {}\r\n", base64(format!("{user}:{password}").as_bytes()))
+        format!("Proxy-Authorization: Basic {}\r\n", STANDARD.encode(format!("{user}:{password}")))
     });
     format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{login}\r\n").into_bytes()
 }
 
-/// RFC 4648 §4.
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let group = |three: &[u8]| {
-        let number = (0..3).fold(0, |all, i| all << 8 | u32::from(three.get(i).copied().unwrap_or(0)));
-        let digit = |i: usize| char::from(DIGITS[(number >> (18 - 6 * i)) as usize & 63]);
-        [0, 1, 2, 3].map(|i| if i <= three.len() { digit(i) } else { '=' })
-    };
-    bytes.chunks(3).flat_map(group).collect()
+/// The code of an HTTP status line. The version is not checked, and the headers are never parsed, so that an unusual proxy still works.
+fn status_code(line: &str) -> Option<u16> {
+    let (_version, rest) = line.split_once(' ')?;
+    let line = format!("HTTP/1.1 {rest}\r\n");
+    let mut response = httparse::Response::new(&mut []);
+    response.parse(line.as_bytes()).ok()?;
+    response.code
 }
 
 /// For `fuzz/`: any bytes as the answers of each kind of proxy, at once and in parts.
@@ -284,8 +283,16 @@ mod tests {
         assert_eq!(text, expected);
         assert!(!http.read(b"HTTP/1.1 100 Continue\r\n\r\nHT").unwrap());
         assert!(http.read(b"TP/1.0 200 OK\r\nVia: x\r\n\r\n").unwrap());
-        assert_eq!(base64(b""), "");
-        assert_eq!([base64(b"f"), base64(b"fo"), base64(b"foo")], ["Zg==", "Zm8=", "Zm9v"]);
+    }
+
+    #[test]
+    fn a_status_line_needs_only_a_code() {
+        for line in ["HTTP/1.1 200", "HTTP/1.0 200 Connexion établie", "HTTP/2 200 "] {
+            assert_eq!(status_code(line), Some(200), "{line}");
+        }
+        for line in ["HTTP/1.1", "HTTP/1.1 2000", "HTTP/1.1 200OK", "HTTP/1.1 OK"] {
+            assert_eq!(status_code(line), None, "{line}");
+        }
     }
 
     /// The kind and the text of the error after these answers.

@@ -68,7 +68,7 @@ impl ConfigBuilder {
     /// [`ConfigBuilder::key`] for a key in base64 (44 characters, as `openssl rand -base64 32` prints it) or hex (64 characters).
     pub fn key_text(mut self, text: &str) -> ConfigBuilder {
         match text::key_bytes(text.trim()) {
-            Some(key) => self.key(key),
+            Some(key) => self.key(*key),
             None => {
                 self.has_bad_key = true;
                 self

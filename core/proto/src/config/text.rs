@@ -5,6 +5,10 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use zeroize::Zeroizing;
+
 use super::{Milli, OptionKind, SEATS_MAX, address};
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
@@ -340,8 +344,8 @@ pub(super) fn name_server(text: &str) -> Option<SocketAddr> {
 
 /// Decodes a key from base64 (44 characters) or hex (64). It reports no reason, since a key must never reach an error
 /// message.
-pub(super) fn key_bytes(text: &str) -> Option<[u8; 32]> {
-    let mut key = [0; 32];
+pub(super) fn key_bytes(text: &str) -> Option<Zeroizing<[u8; 32]>> {
+    let mut key = Zeroizing::new([0; 32]);
     match text.len() {
         64 => {
             for (byte, pair) in key.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
@@ -349,37 +353,10 @@ pub(super) fn key_bytes(text: &str) -> Option<[u8; 32]> {
                 *byte = (digit(pair[0])? << 4 | digit(pair[1])?) as u8;
             }
         }
-        44 => {
-            let text = text.strip_suffix('=')?.as_bytes();
-            let (mut bits, mut count, mut at) = (0u32, 0, 0);
-            for &b in text {
-                bits = bits << 6 | u32::from(sextet(b)?);
-                count += 6;
-                if count >= 8 {
-                    count -= 8;
-                    key[at] = (bits >> count) as u8;
-                    at += 1;
-                    bits &= (1 << count) - 1;
-                }
-            }
-            if bits != 0 {
-                return None;
-            }
-        }
+        44 if STANDARD.decode_slice(text, &mut *key) == Ok(32) => {}
         _ => return None,
     }
     Some(key)
-}
-
-fn sextet(b: u8) -> Option<u8> {
-    Some(match b {
-        b'A'..=b'Z' => b - b'A',
-        b'a'..=b'z' => b - b'a' + 26,
-        b'0'..=b'9' => b - b'0' + 52,
-        b'+' => 62,
-        b'/' => 63,
-        _ => return None,
-    })
 }
 
 fn digits(text: &str) -> Option<u64> {

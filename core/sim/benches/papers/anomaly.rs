@@ -5,13 +5,14 @@
 //! outside wherever it is raised, FP− only where it is raised outside.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bruit_proto::config::Config;
 use bruit_proto::rng::{Rng, mix};
 use bruit_proto::time::Instant;
 use bruit_proto::view::EventKind;
 use bruit_sim::{Duration, Network, NodeIndex, World};
+use parking_lot::Mutex;
 
 /// Before the anomaly.
 pub const QUIET: Duration = Duration::from_secs(15);
@@ -136,19 +137,19 @@ impl Trial {
         world.watcher = Some(Box::new(move |at, by, event| {
             let about = event.member.as_ref().and_then(|m| m.name[1..].parse().ok());
             if let Some(about) = about {
-                told.lock().expect("one thread").note(at, by, event.kind, about);
+                told.lock().note(at, by, event.kind, about);
             }
         }));
         let start = world.now().mono;
         world.run_for(QUIET);
         let begun = world.now().mono;
-        tally.lock().expect("one thread").begun = begun;
+        tally.lock().begun = begun;
         match self.between {
             None => {
                 self.begin(&mut world, &inside);
                 world.run_for(self.lasts);
                 self.end(&mut world, &inside);
-                while world.now().mono.since(begun) < self.watch && !tally.lock().expect("one thread").ill.is_empty() {
+                while world.now().mono.since(begun) < self.watch && !tally.lock().ill.is_empty() {
                     world.run_for(Duration::from_millis(250));
                 }
             }
@@ -162,7 +163,7 @@ impl Trial {
             }
         }
         world.watcher = None;
-        let tally = Arc::into_inner(tally).and_then(|t| t.into_inner().ok()).expect("the world let go of it");
+        let tally = Arc::into_inner(tally).map(Mutex::into_inner).expect("the world let go of it");
         let mut outcome = tally.outcome;
         for (_, first, full) in &tally.found {
             outcome.first.extend(first.map(|at| at.since(tally.begun).as_secs_f64()));

@@ -1,13 +1,14 @@
 //! What the experiments share: clusters that have come to rest, seeds side by side, what things cost.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use bruit_proto::config::Config;
 use bruit_proto::id::Version;
 use bruit_proto::view::Member;
 use bruit_proto::wire::frame::{Entries, Record, Traits};
 use bruit_sim::{Duration, NodeIndex, World};
+use parking_lot::Mutex;
 
 use super::table::Cost;
 
@@ -54,12 +55,12 @@ pub fn each<T: Send>(n: usize, job: impl Fn(usize) -> T + Sync) -> Vec<T> {
                         return;
                     }
                     let result = job(i);
-                    done.lock().expect("no job has panicked").push((i, result));
+                    done.lock().push((i, result));
                 }
             });
         }
     });
-    let mut done = done.into_inner().expect("no job has panicked");
+    let mut done = done.into_inner();
     done.sort_by_key(|(i, _)| *i);
     done.into_iter().map(|(_, result)| result).collect()
 }

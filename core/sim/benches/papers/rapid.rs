@@ -1,12 +1,13 @@
 //! Rapid (Suresh et al., ATC 2018) §7: what a few members that hear or are heard badly do to all the others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bruit_proto::config::Config;
 use bruit_proto::time::Instant;
 use bruit_proto::view::{Event, EventKind};
 use bruit_sim::{Loss, NodeIndex, World};
+use parking_lot::Mutex;
 
 use super::lab::{Meter, Size, cluster, each, mean_cost, memberlist, quantile, secs, world};
 use super::table::{Baseline, Better, Cost, Paper, Row, Slack, Table};
@@ -139,10 +140,9 @@ fn run(seed: u64, n: usize, seconds: u64, fault: Fault, config: &Config) -> Outc
     let faulty: Vec<NodeIndex> = (0..FAULTY).map(|i| nodes[7 + i * (n - 7) / FAULTY]).collect();
     let healthy: Vec<NodeIndex> = nodes.iter().copied().filter(|i| !faulty.contains(i)).collect();
     let lists = Arc::new(Mutex::new(Lists::default()));
-    lists.lock().expect("one thread uses it").began = Some(world.now().mono);
+    lists.lock().began = Some(world.now().mono);
     let (ear, deaf) = (lists.clone(), faulty.clone());
-    world.watcher =
-        Some(Box::new(move |at, by, event| ear.lock().expect("one thread uses it").hear(at, by, event, &deaf)));
+    world.watcher = Some(Box::new(move |at, by, event| ear.lock().hear(at, by, event, &deaf)));
 
     let meter = Meter::start(&world);
     let (mut sizes, mut late_sizes, mut most_lists, mut divided) = (BTreeSet::new(), BTreeSet::new(), 0, 0);
@@ -157,13 +157,13 @@ fn run(seed: u64, n: usize, seconds: u64, fault: Fault, config: &Config) -> Outc
             late_sizes.extend(seen.clone())
         }
         sizes.extend(seen);
-        let lists = lists.lock().expect("one thread uses it");
+        let lists = lists.lock();
         let none = BTreeSet::new();
         let different: BTreeSet<_> = healthy.iter().map(|i| lists.gone.get(i).unwrap_or(&none)).collect();
         most_lists = most_lists.max(different.len());
         divided += usize::from(different.len() > 1);
     }
-    let lists = lists.lock().expect("one thread uses it");
+    let lists = lists.lock();
     let is_gone = |f: &NodeIndex| healthy.iter().all(|i| lists.gone.get(i).is_some_and(|gone| gone.contains(f)));
     let removed = faulty.iter().filter(|f| is_gone(f)).count();
     let exact = removed == FAULTY && healthy.iter().all(|i| lists.gone[i].len() == FAULTY);

@@ -1,12 +1,13 @@
 //! SWIM (Das, Gupta, Motivala, DSN 2002): what it costs, how soon a crash is met, and who stays where a tenth is lost.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bruit_proto::config::Config;
 use bruit_proto::rng::Rng;
 use bruit_proto::view::EventKind;
 use bruit_sim::world::KINDS;
 use bruit_sim::{Network, NodeIndex, World};
+use parking_lot::Mutex;
 
 use super::lab::{Meter, Size, cluster, configured, each, mean, mean_cost, ms, quantile, secs, world};
 use super::model::{self, Variant};
@@ -105,7 +106,7 @@ fn median_infection(seed: u64, n: usize) -> f64 {
     let ear = heard.clone();
     world.watcher = Some(Box::new(move |at, _, event| {
         if event.kind == EventKind::Update {
-            ear.lock().expect("one thread uses it").push(at);
+            ear.lock().push(at);
         }
     }));
     let began = world.now().mono;
@@ -113,7 +114,7 @@ fn median_infection(seed: u64, n: usize) -> f64 {
         .call(nodes[n / 2], |engine, now, out| engine.set_meta(now, &[("key", Some(b"value"))], out))
         .expect("small metadata");
     world.run_for(secs(10));
-    let heard = heard.lock().expect("one thread uses it");
+    let heard = heard.lock();
     assert_eq!(heard.len(), n - 1, "all hear of it, once");
     heard[n / 2 - 1].since(began).as_secs_f64()
 }
@@ -356,9 +357,7 @@ fn join(seed: u64, loss: f64) -> Joined {
     world.set_network(Network::lossy(loss)).expect("a probability");
     let deaths = Arc::new(Mutex::new(0));
     let ear = deaths.clone();
-    world.watcher = Some(Box::new(move |_, _, event| {
-        *ear.lock().expect("one thread uses it") += usize::from(event.kind == EventKind::Dead)
-    }));
+    world.watcher = Some(Box::new(move |_, _, event| *ear.lock() += usize::from(event.kind == EventKind::Dead)));
     let mut nodes: Vec<NodeIndex> = Vec::new();
     let meter = Meter::start(&world);
     for i in 0..JOINERS {
@@ -369,6 +368,6 @@ fn join(seed: u64, loss: f64) -> Joined {
     }
     world.run_for(secs(END - PACE * JOINERS as u64));
     let size = nodes.iter().map(|&i| world.engine(i).live()).min().expect("there are some");
-    let deaths = *deaths.lock().expect("one thread uses it");
+    let deaths = *deaths.lock();
     Joined { size, deaths, cost: meter.cost(&world, JOINERS) }
 }

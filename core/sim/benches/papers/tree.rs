@@ -2,7 +2,7 @@
 //! are worth after a mass failure.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bruit_proto::config::Config;
 use bruit_proto::engine::Counters;
@@ -10,6 +10,7 @@ use bruit_proto::id::RunId;
 use bruit_proto::message::Manner;
 use bruit_proto::rng::Rng;
 use bruit_sim::{Duration, NodeIndex, World};
+use parking_lot::Mutex;
 
 use super::lab::{Size, cluster, each, mean, ms, secs, world};
 use super::table::{Better, Paper, Row, Slack, Table};
@@ -40,7 +41,7 @@ impl Net {
         let count = tally.clone();
         world.listener = Some(Box::new(move |_, _, message| {
             if let Manner::Broadcast { seq } = message.manner {
-                *count.lock().expect("nobody panics here").entry((message.run, seq)).or_default() += 1;
+                *count.lock().entry((message.run, seq)).or_default() += 1;
             }
         }));
         Net { world, nodes, rng: Rng::new(seed), tally }
@@ -65,7 +66,7 @@ impl Net {
     }
 
     pub fn delivered(&self, message: (RunId, u64)) -> usize {
-        self.tally.lock().expect("nobody panics here").get(&message).copied().unwrap_or(0)
+        self.tally.lock().get(&message).copied().unwrap_or(0)
     }
 
     pub fn sum(&self, count: impl Fn(&Counters) -> u64) -> f64 {

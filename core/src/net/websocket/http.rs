@@ -5,6 +5,8 @@
 
 use std::fmt::Write;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use httparse::{EMPTY_HEADER, Header, Request, Response, Status};
 use ring::{digest, hmac};
 
@@ -143,7 +145,7 @@ pub(super) struct Asked {
 impl Asked {
     /// `random` is this request's own, so that no cache can answer it.
     pub(super) fn new(url: &WebSocketUrl<'_>, token: &str, random: [u8; 16]) -> Asked {
-        let key = base64(&random);
+        let key = STANDARD.encode(random);
         let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host.into() };
         let port = match (url.is_secure, url.port) {
             (true, 443) | (false, 80) => String::new(),
@@ -227,20 +229,7 @@ fn shown(text: &[u8]) -> String {
 
 fn accept_of(key: &str) -> String {
     let sum = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{GUID}").as_bytes());
-    base64(sum.as_ref())
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for part in bytes.chunks(3) {
-        let bits = part.iter().fold(0, |bits, &b| bits << 8 | u32::from(b)) << (8 * (3 - part.len()));
-        for digit in 0..4 {
-            let at = bits >> (18 - 6 * digit) & 63;
-            text.push(if digit <= part.len() { char::from(DIGITS[at as usize]) } else { '=' });
-        }
-    }
-    text
+    STANDARD.encode(sum)
 }
 
 /// For `fuzz/`: any bytes as a request, and as an answer.
@@ -276,7 +265,6 @@ mod tests {
 
     #[test]
     fn the_sample_of_rfc_6455_is_answered_as_there() {
-        assert_eq!(base64(b"the sample nonce"), "dGhlIHNhbXBsZSBub25jZQ==");
         assert_eq!(accept_of("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     }
 
