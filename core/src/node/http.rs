@@ -1,7 +1,7 @@
-//! What a node serves by HTTP (option `http`): metrics, members, its health, and a status page.
+//! The monitoring endpoints (option `http`): metrics, members, health and the status page.
 //!
-//! Everything is made on the server's thread. The engine is locked while numbers are copied, and for a few hundred members at a
-//! time, so a large cluster delays no ping. Nothing is made while nobody asks.
+//! Responses are built on demand, on the server's thread. The engine is locked only to copy values, a few hundred members at a
+//! time, so that a large cluster does not delay probes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -19,26 +19,26 @@ use bruit_proto::error::Result;
 use bruit_proto::view::about::About;
 use bruit_proto::view::{EventKind, Listed, MemberState, View};
 
-/// The status page. It is one file, and loads nothing from elsewhere.
+/// The status page. It is self-contained.
 const PAGE: &str = include_str!("../admin/http/page.html");
 
-/// Stands in the page for a word that is new in each answer. Only scripts with that word run.
+/// The placeholder for the CSP nonce, which is new in each response.
 const NONCE: &str = "{nonce}";
 
-/// What the page may do: it may run its own script, and ask this server.
+/// The Content Security Policy: the page may run its own script and fetch from this server.
 const POLICY: &str = "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The page shows at most this many members, and says how many it leaves out. Chosen: more than a person looks at.
+/// The maximum number of members on the page, which reports how many it omits. A heuristic.
 const SHOWN_MAX: usize = 5000;
 
-/// Of how many members the engine is asked at once.
+/// The number of members read per engine lock.
 const AT_ONCE: usize = 256;
 
-/// How many events may wait for a browser. Then the oldest are dropped.
+/// The event queue per browser. The oldest are dropped first.
 const EVENTS_MAX: usize = 256;
 
-/// How many locks and elections the page shows at most.
+/// The maximum number of locks and elections on the page.
 const HELD_MAX: usize = 100;
 
 /// What the page shows.
@@ -65,7 +65,7 @@ struct LeaderShown {
     elections: u64,
 }
 
-/// A lock or an election: the keys that members hold by the voters' decision.
+/// A held lock or election.
 #[derive(Serialize)]
 struct HeldShown {
     group: String,
@@ -103,7 +103,7 @@ const SHOWN: &[&str] = &[
 ];
 
 impl Shared {
-    /// Before the start, so that a port that is in use is an error of the start. Returns whether this call opened the server.
+    /// Binds before the node starts, so that a busy port fails the start. Returns whether this call opened the server.
     pub(super) fn open_http(self: &Arc<Self>) -> Result<bool> {
         self.check()?;
         let config = self.config.lock().clone();
@@ -193,7 +193,7 @@ impl Shared {
             age: voting.age.as_secs_f64(),
             elections: voting.elections,
         });
-        // Not below: the lock would last until the whole status is made, and `trouble` needs it.
+        // Read separately: a temporary guard in the struct below would deadlock `trouble`.
         let cluster = self.config.lock().cluster.clone();
         Ok(Status {
             name: self.name().to_string(),

@@ -359,7 +359,7 @@ group "Shared collections" {
 }
 
 group "Event logs" {
-    /// Retention by age; 0 means unlimited. The `keep_` options can also be set per log, and may differ between members. The tightest applies, but a log may keep much more: see docs/guides/event-log.md.
+    /// Retention by age; 0 means unlimited. Event log options can also be set per log, and members may have different limits. The tightest limit applies, but a log may keep much more: see docs/guides/event-log.md.
     keep_time: Duration as Time = "0", in "0" to "87840h", from "opt-in";
     /// Retention by size. 0 means 256 MiB in memory, or unlimited with `data_dir`.
     keep_bytes: usize as Size = "0", in "0" to "1024GiB", from "heuristic";
