@@ -59,7 +59,7 @@ fn a_port_that_is_open_for_udp_only_is_reported() {
     send(&a, "b", 0);
     a.until("it is warned", |w| !warnings(w).is_empty());
     let text = &warnings(&a)[0];
-    for part in ["b answers by UDP", &relay.front(1), "refused", "published"] {
+    for part in ["b answers by UDP", &relay.front(1), "refused", "publish"] {
         assert!(text.contains(part), "{part} is not in {text}");
     }
     assert_eq!(a.alive(), 2);

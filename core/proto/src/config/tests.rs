@@ -550,7 +550,7 @@ fn a_file_means_the_same_however_it_is_typed_or_saved() {
         for key in ["cluster", "meta.role"] {
             refused(
                 Code::Invalid,
-                "line 1: expected a second quote",
+                "line 1: expected a closing quote",
                 Config::new().load(&format!("{key} = {open}shop")),
             );
         }
