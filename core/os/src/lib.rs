@@ -24,6 +24,8 @@
 //! | `descriptors` | descriptors that the program may have closed, and room for new ones |
 
 #![deny(unsafe_code)]
+// These lints are for public APIs. Only the runtime uses this crate.
+#![allow(clippy::len_without_is_empty, clippy::new_without_default)]
 
 pub mod address;
 pub mod advertise;

@@ -524,7 +524,6 @@ impl Probe {
 
     /// For the simulator (`engine/memberlist_mode.rs`): ends one probe whose time is up, in whatever stage it is. The
     /// probe counts as unanswered.
-    #[cfg(feature = "testing")]
     pub fn give_up(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<Peer> {
         let (now, whole) = (cx.now.mono, cx.config.probe_interval * (self.health + 1));
         let begun = |f: &Flight| self.recent[f.seq as usize % RECENT].filter(|s| s.seq == f.seq).map(|s| s.at);
