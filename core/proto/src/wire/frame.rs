@@ -109,7 +109,7 @@ mod codec;
 mod display;
 mod kind;
 mod list;
-#[cfg(feature = "testing")]
+#[doc(hidden)]
 pub mod next_version;
 
 use core::net::SocketAddr;
