@@ -362,7 +362,8 @@ pub extern "C" fn bruit_data_wait(data: *mut bruit_data, ticket: u64, copies: c_
     })
 }
 
-/// Reads a key from the local replica. With BRUIT_DATA_AGREED, a locked key exists even if it has no value.
+/// Reads a key from the local replica. With BRUIT_DATA_AGREED, a locked key exists even if it has no value, and the
+/// replica may be stale or still empty unless you call bruit_data_wait() first.
 ///
 /// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
 /// \param out receives the entry. Release it with bruit_entry_unref(). May be NULL to test for existence.

@@ -24,7 +24,8 @@ use crate::node::{bruit_node, handle_of, node_of};
 pub const BRUIT_TOPIC_MAX: usize = 64;
 
 /// bruit_node_send(): deliver once and in order, retransmitting if a connection breaks. Without this flag the
-/// message is a single best-effort datagram.
+/// message is a single best-effort datagram. Even with it, the message is lost if the member is declared dead, which
+/// a partition of a few seconds can cause.
 pub const BRUIT_RELIABLE: u32 = 1;
 /// Like BRUIT_RELIABLE, and BRUIT_EVENT_RECEIPT confirms delivery.
 pub const BRUIT_RECEIPT: u32 = 2;

@@ -27,7 +27,7 @@
  *
  * `timeout_ms` is the longest a call blocks; -1 (BRUIT_FOREVER) means no limit. With 0 it does not block: a call that
  * starts an operation returns immediately and an event reports completion, and a call that waits for something polls
- * once. An operation may continue after BRUIT_E_TIMEOUT.
+ * once. Queries, requests and bruit_data_claim() treat 0 differently. An operation may continue after BRUIT_E_TIMEOUT.
  *
  * ## Memory and ownership
  *
@@ -1592,7 +1592,8 @@ int bruit_ring_moved(const bruit_ring *ring, const bruit_ring *before, const voi
 
 /**
  * bruit_node_send(): deliver once and in order, retransmitting if a connection breaks. Without this flag the
- * message is a single best-effort datagram.
+ * message is a single best-effort datagram. Even with it, the message is lost if the member is declared dead, which
+ * a partition of a few seconds can cause.
  */
 #define BRUIT_RELIABLE 1
 
@@ -2873,7 +2874,8 @@ int bruit_data_write(bruit_data *data, const bruit_write *writes, size_t count, 
 int bruit_data_wait(bruit_data *data, uint64_t ticket, int copies, int timeout_ms);
 
 /**
- * Reads a key from the local replica. With BRUIT_DATA_AGREED, a locked key exists even if it has no value.
+ * Reads a key from the local replica. With BRUIT_DATA_AGREED, a locked key exists even if it has no value, and the
+ * replica may be stale or still empty unless you call bruit_data_wait() first.
  *
  * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
  * \param out receives the entry. Release it with bruit_entry_unref(). May be NULL to test for existence.

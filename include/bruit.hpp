@@ -2701,8 +2701,8 @@ struct candidacy {
 };
 
 /// Consensus-backed keys, replicated with Raft among the voters of the "quorum" option. A write is committed when the
-/// call returns, and throws BRUIT_E_NO_QUORUM if no majority is reachable. Reads are local and may be stale; call
-/// refresh() first for a linearizable read. Voters keep the keys in memory, so they do not survive the loss of a
+/// call returns, and throws BRUIT_E_NO_QUORUM if no majority is reachable. Reads are local and may be stale, or empty
+/// at first; call refresh() first for a linearizable read. Voters keep the keys in memory, so they can be lost with a
 /// majority.
 ///
 ///     bruit::agreed settings(node, "settings");

@@ -13,7 +13,7 @@ Code blocks follow these rules:
 - ```text is output or a diagram.
 - `<!-- not run: reason -->` above a block skips it. Blocks in any other language need this comment.
 - The `make` targets in ```sh and ```console blocks must exist.
-- include/ replaces /usr/local/include, and build/debug provides libbruit.so.0.
+- include/ replaces /usr/include, and build/debug provides libbruit.so.0.
 
 A page in docs/tutorial runs as a whole: see manual/tutorial.py. Without arguments, the repository-wide checks run too.
 """
@@ -41,6 +41,8 @@ def checks(chosen: list[pathlib.Path], runner: examples.Runner) -> Iterator[tupl
         yield "pages named in the source", links.check_pages_named_in_source
     if not chosen or DOCS / "design" / "dependencies.md" in chosen:
         yield "the list of dependencies", links.check_dependencies
+    if not chosen or DOCS / "reference" / "errors.md" in chosen:
+        yield "the table of error codes", names.check_error_codes
     for page in pages:
         for what, check in PAGE_CHECKS.items():
             yield f"{page.relative_to(ROOT)} {what}", functools.partial(check, page)

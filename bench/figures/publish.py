@@ -87,11 +87,15 @@ def headline(measurements: Measurements, peers: Results) -> list[str]:
         return summary.median
 
     detection, rate = rounded(median("detect-50", "all_s"), 2), rounded(median("broadcast-10", "per_second"))
+    rounds = peers.rounds
     killed, silent = measurements["failover-kill"], measurements["failover-stop"]
     return [
-        f"- **Failure detection:** in a cluster of 50, every member detects a killed process within {detection} s (median).",
-        f"- **Broadcast:** one sender delivers {rate} encrypted 256-byte messages per second to a 10-node cluster.",
-        f"- **Lock failover:** {killed} when the holder is killed on a voter's host; {silent} (10 s lease) when it goes silent.",
+        f"- **Failure detection:** in a cluster of 50, every member detects a killed process within {detection} s "
+        f"(median of {rounds} rounds).",
+        f"- **Broadcast:** one sender delivers {rate} encrypted 256-byte messages per second to a 10-node cluster "
+        f"(median of {rounds} rounds).",
+        f"- **Lock failover:** {killed} when the holder is killed in a voter's PID namespace, plus an election if it led the "
+        f"voters; {silent} (10 s lease) when it goes silent.",
     ]
 
 

@@ -97,4 +97,5 @@ def limits(results: Results) -> list[str]:
 
 
 def servers() -> list[str]:
-    return ["## Servers", "", *(line for paragraph in SERVERS for line in (*filled(paragraph.format(idle=IDLE_LOAD)), ""))]
+    lines = [line for paragraph in SERVERS for line in (*filled(paragraph.format(idle=IDLE_LOAD)), "")]
+    return ["## Run the server comparison yourself", "", *lines]

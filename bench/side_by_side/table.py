@@ -14,12 +14,17 @@ OURS = "bruit"
 LISTS_ALL = "each lists all"
 
 
-def cell(summary: Optional[Summary]) -> str:
+def formatted(value: float, is_count: bool) -> str:
+    return number(round(value)).partition(".")[0] if is_count else number(value)
+
+
+def cell(summary: Optional[Summary], is_count: bool = False) -> str:
     if summary is None:
         return ""
+    median, least, most = (formatted(value, is_count) for value in (summary.median, summary.least, summary.most))
     if summary.rounds == 1 or summary.least == summary.most:
-        return number(summary.median)
-    return f"{number(summary.median)} ({number(summary.least)}–{number(summary.most)})"
+        return median
+    return f"{median} ({least}–{most})"
 
 
 def summary(results: Results, column: Column, name: str) -> Optional[Summary]:
@@ -33,7 +38,7 @@ def rows(results: Results, table: Table) -> list[tuple[str, list[str]]]:
     """The rows of the entrants that have any figure of the table."""
     found = []
     for name in results.entrants:
-        cells = [cell(summary(results, column, name)) for column in table.columns]
+        cells = [cell(summary(results, column, name), column.is_count) for column in table.columns]
         if any(cells):
             found.append((name, cells))
     return found
@@ -65,8 +70,9 @@ def loss_text(results: Results, column: Column) -> Optional[str]:
     if not better or ours is None:
         return None
     notes = [apart(ours, theirs) + lesser(results, column, name) for name, theirs in better]
-    named = ", ".join(f"{name} {number(theirs.median)}{note}" for (name, theirs), note in zip(better, notes))
-    return f"{column.what}: {OURS} {number(ours.median)}, {named}" + (f". Cause: {column.why}" if column.why else "")
+    named = ", ".join(f"{name} {formatted(theirs.median, column.is_count)}{note}" for (name, theirs), note in zip(better, notes))
+    cause = f". Cause: {column.why}" if column.why else ""
+    return f"{column.what}: {OURS} {formatted(ours.median, column.is_count)}, {named}{cause}"
 
 
 def apart(ours: Summary, theirs: Summary) -> str:

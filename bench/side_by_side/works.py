@@ -124,6 +124,8 @@ class Column:
     is_circumstance: bool = False
     # Most rounds have the value 0, so the mean is shown instead of the median.
     is_rare: bool = False
+    # The figure counts whole things, so it is shown without decimals.
+    is_count: bool = False
     # If bruit loses: the reason, according to a profile.
     why: str = ""
 
@@ -268,7 +270,7 @@ TABLES = (
         "Three nodes, 256-byte messages, at most 8 s. Growth is shown only for rounds that sent every message.",
         (
             Column("bulk", "grown_kb_a_node_after_all", "growth/node, kB", "memory growth"),
-            Column("bulk", "heard", "delivered", "broadcasts delivered in 8 s", more_is_better=True),
+            Column("bulk", "heard", "delivered", "broadcasts delivered in 8 s", more_is_better=True, is_count=True),
         ),
     ),
     Table(
@@ -277,7 +279,7 @@ TABLES = (
         "time is the CPU time of a clean build, without downloads.",
         (
             Column(FOOTPRINT, "megabytes", "size, MB", "size", why=WHOLE),
-            Column(FOOTPRINT, "packages", "packages", "packages"),
+            Column(FOOTPRINT, "packages", "packages", "packages", is_count=True),
             Column(FOOTPRINT, "build_cpu_s", "build, CPU s", "build time"),
         ),
     ),

@@ -121,7 +121,7 @@ class Runner:
 
     def save(self, name: str, text: str) -> str:
         path = self.directory / name
-        path.write_text(text.replace("/usr/local/include", str(ROOT / "include")), encoding="utf-8")
+        path.write_text(text.replace("/usr/include", str(ROOT / "include")), encoding="utf-8")
         return str(path)
 
     def run(self, command: list[str]) -> None:

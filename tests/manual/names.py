@@ -16,7 +16,7 @@ import re
 import bruit
 import bruit.aio
 
-from .pages import ROOT, fail_if_any, prose, read, source_files
+from .pages import DOCS, ROOT, fail_if_any, prose, read, source_files
 
 # The first segments of paths that belong to other projects.
 FOREIGN = {"std", "tokio", "tokio_util", "smol", "futures", "futures_io", "serde", "serde_json", "rustls", "libc"}
@@ -37,6 +37,16 @@ def check_names(page: pathlib.Path) -> None:
     unknown += [name for name in dotted if not is_dotted_name(name.split("."))]
     unknown += [name for name in prefixed if not is_prefixed_name(name)]
     fail_if_any("not in the public API", [name for name in unknown if not NOT_DECLARED.match(name)])
+
+
+def check_error_codes() -> None:
+    """The table in errors.md has every code of bruit.h, with its value and its Python exception."""
+    page = read(DOCS / "reference" / "errors.md")
+    codes = dict(re.findall(r"^#define BRUIT_(E_\w+) \((-\d+)\)", read(ROOT / "include" / "bruit.h"), re.MULTILINE))
+    rows = [f"`BRUIT_E_APPLICATION` ({codes.pop('E_APPLICATION')})"]
+    exceptions = bruit.BruitError.codes()
+    rows += [f"| {name} | {code} | `{exceptions.get(int(code), bruit.BruitError).__name__}` |" for name, code in codes.items()]
+    fail_if_any("not in docs/reference/errors.md", [row for row in rows if row not in page])
 
 
 def is_rust_path(path: list[str]) -> bool:

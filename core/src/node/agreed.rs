@@ -31,7 +31,10 @@ use bruit_proto::wire::announcement::Process;
 /// A namespace in the Raft-backed key-value store, with locks and elections. Members share it by name.
 ///
 /// A majority of the voters (option `quorum`) commits every change. Without a quorum nothing changes, and calls return
-/// `E_NO_QUORUM`. Reads are local and may be stale; call [`AgreedKeys::refresh`] first for a linearizable read.
+/// `E_NO_QUORUM`. To start, and after losing their majority, the voters must all be up.
+///
+/// Reads are local and may be stale. The first read starts the replication, so it may find nothing. Call
+/// [`AgreedKeys::refresh`] first for a linearizable read.
 #[derive(Clone)]
 pub struct AgreedKeys(Arc<Keys>);
 

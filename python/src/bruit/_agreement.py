@@ -1,7 +1,8 @@
 """Consensus-backed locks, leader election and agreed keys.
 
 Unlike a collection, which accepts writes on both sides of a partition, these change only with a quorum: a majority of the voters
-named by the `quorum` option. That gives mutual exclusion and compare-and-swap.
+named by the `quorum` option. That gives mutual exclusion and compare-and-swap. To start, and after losing their majority, the
+voters must all be up.
 
 The base classes here hold the non-blocking methods, which `bruit.aio` shares.
 """

@@ -1215,8 +1215,9 @@ class Node(NodeBase):
 
         data: bytes or any other buffer. It is copied.
         topic: up to 64 bytes. The default topic is "".
-        reliable: deliver the message exactly once and in order within its topic, as long as both nodes are running and list each
-            other. Otherwise a message that fits in a datagram is sent as one, and may be lost or reordered.
+        reliable: deliver the message exactly once and in order within its topic. It is lost if either node stops or is declared
+            dead, which a partition of a few seconds can cause. Without `reliable`, a message that fits in a datagram is sent as
+            one, and may be lost or reordered.
         receipt: like `reliable`, and also return an ID. A `Receipt` event with that `id` follows when the remote application has
             the message.
         timeout: how long to wait if the member's queue is full (see `send_queue`). None does not wait.
@@ -1537,11 +1538,11 @@ class Node(NodeBase):
             ``rules={"salary": ("hr-*,boss", "hr-*")}``. A trailing ``*`` matches names by prefix, and topics without a rule are
             open to all. Events that this member may not read arrive without their data, and readers skip them. `EventLog.append`
             raises `RefusedError` for a topic that this member may not write.
-        store: a custom `LogStore`, instead of memory or `data_dir`. Ignored if the log is already open.
+        store: a custom `LogStore`, instead of memory or `data_dir`.
 
-        The ``keep_*`` and `one_order` arguments apply only when the log is opened. If you pass none of them, the node's options
-        of the same names apply; if you pass any, none is inherited. See docs/guides/event-log.md for the limits of retention,
-        total order and access rules.
+        If the log is already open, all of these are silently ignored. If you pass neither a ``keep_*`` argument nor `one_order`,
+        the node's options of the same names apply; if you pass any, none is inherited. See docs/guides/event-log.md for the
+        limits of retention, total order and access rules.
 
         Raises the errors of `map`, and `IoError` if the store cannot be opened.
         """
