@@ -133,6 +133,8 @@ impl Acks {
             (true, false) => return,
             (true, true) if own == 0 || self.heirs(began).any(|peer| self.has(peer, own)) => Verdict::Partial,
             (true, true) => Verdict::TimedOut,
+            // It was opened a moment ago, and its driver has not listed the other replicas yet.
+            (false, false) if !self.replicas.has_peers() => return,
             (false, false) if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() => return,
             // What it has came from others or from its store. Their writers may have relied on this copy.
             (false, false) if own == 0 && self.replicas.peers().iter().any(fell_silent) => return,
@@ -151,5 +153,24 @@ impl Acks {
             (false, _) => Verdict::LastReplica,
         };
         self.hand_over.iter_mut().for_each(|hand_over| hand_over.verdict = Some(verdict));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::version_vector::{Dot, Writer};
+    use crate::time::{Duration, Wall};
+
+    #[test]
+    fn a_replica_that_leaves_right_after_opening_waits_to_learn_its_peers() {
+        let [earlier, own] = [1, 2].map(|number| Writer::new(number).unwrap());
+        let mut acks = Acks::new(super::super::CollectionId(1), own, Duration::from_millis(100));
+        let (now, mut known) = (Now { mono: Instant::ZERO, wall: Wall(0) }, VersionVector::default());
+        known.raise(Dot { writer: earlier, seq: 1 });
+        acks.hand_over(now, now.mono + Duration::from_secs(1), 0, &known);
+        assert_eq!(acks.verdict(), None);
+        acks.set_peers(now, Vec::new());
+        assert_eq!(acks.verdict(), Some(Verdict::Done));
     }
 }
