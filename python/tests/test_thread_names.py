@@ -62,7 +62,7 @@ def test_the_page_and_the_source_name_the_same_threads() -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_a_running_node_has_only_documented_threads(tmp_path: pathlib.Path) -> None:
-    expected = {"bruit-io", "bruit-http", "bruit-disk", "bruit-members", "bruit-log", "bruit-order"}
+    expected = {"bruit-io", "bruit-http", "bruit-disk", "bruit-members", "bruit-log"}
     before = running()
 
     def started() -> set[str]:

@@ -17,6 +17,7 @@ pub mod cx;
 pub mod endpoint;
 pub mod engine;
 pub mod error;
+pub mod executor;
 pub mod id;
 #[allow(unsafe_code)]
 pub mod key_memory;
@@ -29,6 +30,8 @@ pub mod mutation;
 pub mod outbox;
 pub mod replication;
 pub mod rng;
+pub mod session;
+pub mod storage;
 pub mod time;
 pub mod vector_clock;
 pub mod view;

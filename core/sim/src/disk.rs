@@ -1,7 +1,7 @@
 //! A disk that fails in all the ways that disks fail.
 //!
 //! ```
-//! use bruit_proto::log::files::Files;
+//! use bruit_proto::storage::files::Files;
 //! use bruit_sim::disk::Disk;
 //!
 //! let disk = Disk::new(7);
@@ -18,9 +18,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use bruit_proto::log::files::{File, Files};
 use bruit_proto::log::store::{StoreError, Stored};
 use bruit_proto::rng::Rng;
+use bruit_proto::storage::files::{File, Files};
 
 /// What a disk writes as a whole, or not at all.
 const SECTOR: usize = 512;
@@ -34,6 +34,8 @@ pub struct Disk(Arc<(Mutex<Content>, Condvar)>);
 
 struct Content {
     rng: Rng,
+    /// A stream of its own, so that salts do not shift the faults of a seed.
+    salts: Rng,
     names: BTreeMap<String, usize>,
     files: Vec<Bytes>,
     /// Rises when the power fails. What was opened before is useless then.
@@ -50,7 +52,7 @@ struct Content {
     waiting: usize,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Bytes {
     /// What a reader sees, and what survives.
     seen: Vec<u8>,
@@ -59,12 +61,15 @@ struct Bytes {
     unsynced: BTreeSet<usize>,
     /// Blocks that cannot be read.
     bad: BTreeSet<usize>,
+    /// Writes may extend it. Other files are preallocated.
+    grows: bool,
 }
 
 impl Disk {
     pub fn new(seed: u64) -> Disk {
         let content = Content {
             rng: Rng::new(seed),
+            salts: Rng::new(!seed),
             names: BTreeMap::new(),
             files: Vec::new(),
             life: 0,
@@ -80,8 +85,42 @@ impl Disk {
 
     /// The files on the disk, for a program that starts now. After a loss of power it needs a new one.
     pub fn directory(&self) -> Arc<dyn Files> {
-        let life = self.content().life;
-        Arc::new(Directory { disk: self.clone(), life })
+        self.subdirectory("")
+    }
+
+    /// The same for the files whose names begin with `prefix`, which ends in a slash.
+    pub fn subdirectory(&self, prefix: &str) -> Arc<dyn Files> {
+        Arc::new(Directory { disk: self.clone(), life: self.life(), prefix: prefix.into() })
+    }
+
+    /// Rises whenever the program that uses the disk dies.
+    pub fn life(&self) -> u64 {
+        self.content().life
+    }
+
+    /// The program dies, but the machine keeps what it has written. Faults that were scheduled for it are cancelled.
+    pub fn kill_program(&self) {
+        self.content().life += 1;
+        self.cancel_faults();
+    }
+
+    /// Cancels [`Disk::lose_power_after`] and [`Disk::fail_after`].
+    pub fn cancel_faults(&self) {
+        let mut content = self.content();
+        (content.power, content.error) = (None, None);
+    }
+
+    /// A new disk with a snapshot of all files.
+    pub fn back_up(&self, seed: u64) -> Disk {
+        let (backup, content) = (Disk::new(seed), self.content());
+        for (name, &id) in &content.names {
+            let Bytes { seen, grows, .. } = &content.files[id];
+            let mut copy = backup.content();
+            let id = copy.files.len();
+            copy.files.push(Bytes { seen: seen.clone(), safe: seen.clone(), grows: *grows, ..Bytes::default() });
+            copy.names.insert(name.clone(), id);
+        }
+        backup
     }
 
     /// Each sector that was not synced keeps its old bytes or has the new ones, by chance.
@@ -179,8 +218,12 @@ impl Content {
                 }
             }
             let Bytes { seen, safe, .. } = &mut self.files[id];
-            seen.copy_from_slice(safe);
+            seen.clone_from(safe);
         }
+    }
+
+    fn used(&self) -> u64 {
+        self.names.values().map(|&id| self.files[id].seen.len() as u64).sum()
     }
 
     /// One more change. Returns whether it happens at all: it may, in the moment when the power fails.
@@ -215,12 +258,14 @@ impl Content {
 
 impl Bytes {
     fn write(&mut self, at: usize, bytes: &[u8]) {
+        self.seen.resize(self.seen.len().max(at + bytes.len()), 0);
         self.seen[at..at + bytes.len()].copy_from_slice(bytes);
         self.unsynced.extend(at / SECTOR..(at + bytes.len()).div_ceil(SECTOR));
     }
 
     fn write_out(&mut self, sector: usize) {
         let part = sector * SECTOR..((sector + 1) * SECTOR).min(self.seen.len());
+        self.safe.resize(self.safe.len().max(part.end), 0);
         self.safe[part.clone()].copy_from_slice(&self.seen[part]);
     }
 
@@ -228,30 +273,61 @@ impl Bytes {
         for sector in std::mem::take(&mut self.unsynced) {
             self.write_out(sector);
         }
+        self.safe.resize(self.seen.len(), 0);
     }
 }
 
 struct Directory {
     disk: Disk,
     life: u64,
+    prefix: String,
 }
 
 impl Directory {
     fn file(&self, id: usize) -> Arc<dyn File> {
-        Arc::new(OpenFile { disk: self.disk.clone(), life: self.life, id })
+        Arc::new(OpenFile { disk: self.disk.clone(), life: self.life, id, prefix: self.prefix.clone() })
+    }
+
+    fn path(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
     }
 }
 
 impl Files for Directory {
+    fn location(&self) -> String {
+        format!("/disk/{}", self.prefix)
+    }
+
+    fn exists(&self) -> bool {
+        true
+    }
+
     fn names(&self) -> Stored<Vec<String>> {
-        Ok(self.disk.enter(self.life)?.names.keys().cloned().collect())
+        let content = self.disk.enter(self.life)?;
+        let entries = content.names.keys().filter_map(|name| name.strip_prefix(&self.prefix)?.split('/').next());
+        Ok(entries.collect::<BTreeSet<_>>().into_iter().map(String::from).collect())
     }
 
     fn open(&self, name: &str) -> Stored<Option<Arc<dyn File>>> {
-        Ok(self.disk.enter(self.life)?.names.get(name).map(|&id| self.file(id)))
+        Ok(self.disk.enter(self.life)?.names.get(&self.path(name)).map(|&id| self.file(id)))
+    }
+
+    fn create_empty(&self, name: &str) -> Stored<Arc<dyn File>> {
+        let mut content = self.disk.enter(self.life)?;
+        let id = content.files.len();
+        content.change_names(|content| {
+            content.files.push(Bytes { grows: true, ..Bytes::default() });
+            content.names.insert(self.path(name), id);
+        })?;
+        Ok(self.file(id))
+    }
+
+    fn salt(&self) -> Stored<u32> {
+        Ok(self.disk.enter(self.life)?.salts.next_u64() as u32)
     }
 
     fn create(&self, name: &str, len: u64) -> Stored<Arc<dyn File>> {
+        let name = &self.path(name);
         let mut content = self.disk.enter(self.life)?;
         let replaced = content.names.get(name).copied();
         let others = content.names.values().filter(|&&id| Some(id) != replaced);
@@ -270,6 +346,7 @@ impl Files for Directory {
     }
 
     fn rename(&self, from: &str, to: &str) -> Stored<()> {
+        let (from, to) = (&self.path(from), &self.path(to));
         let mut content = self.disk.enter(self.life)?;
         if !content.names.contains_key(from) {
             return Err(StoreError(format!("cannot rename {from}: no such file")));
@@ -281,7 +358,7 @@ impl Files for Directory {
     }
 
     fn remove(&self, name: &str) -> Stored<()> {
-        self.disk.enter(self.life)?.change_names(|content| _ = content.names.remove(name))
+        self.disk.enter(self.life)?.change_names(|content| _ = content.names.remove(&self.path(name)))
     }
 
     /// At once, so that equal seeds give equal runs.
@@ -294,6 +371,8 @@ struct OpenFile {
     disk: Disk,
     life: u64,
     id: usize,
+    /// Of its directory.
+    prefix: String,
 }
 
 impl File for OpenFile {
@@ -316,7 +395,8 @@ impl File for OpenFile {
     fn write_at(&self, at: u64, bytes: &[u8]) -> Stored<()> {
         let mut content = self.disk.enter(self.life)?;
         let end = at as usize + bytes.len();
-        if end > content.files[self.id].seen.len() {
+        let growth = end.saturating_sub(content.files[self.id].seen.len()) as u64;
+        if growth > 0 && (!content.files[self.id].grows || content.used() + growth > content.room) {
             return Err(StoreError("cannot write: no space left on device".into()));
         }
         let file = &mut content.files[self.id];
@@ -336,6 +416,19 @@ impl File for OpenFile {
             return Err(e);
         }
         if fails { Err(StoreError("cannot write: input/output error".into())) } else { Ok(()) }
+    }
+
+    fn truncate(&self, len: u64) -> Stored<()> {
+        let (file, len) = (&mut self.disk.enter(self.life)?.files[self.id], len as usize);
+        // The old end comes back if the power fails before the next sync.
+        file.seen.truncate(len);
+        file.unsynced.retain(|sector| sector * SECTOR < len);
+        file.bad.retain(|block| block * BLOCK < len);
+        Ok(())
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        self.disk.content().names.get(&format!("{}{name}", self.prefix)) == Some(&self.id)
     }
 
     fn sync(&self) -> Stored<()> {

@@ -13,10 +13,10 @@
 //! (`seen`).
 
 mod broadcasts;
-mod collections;
 mod machine;
 mod packets;
 mod prefetch;
+mod replicas;
 mod seen;
 mod turn;
 
@@ -33,6 +33,7 @@ use self::machine::{Machine, Node};
 use self::packets::Parcel;
 pub use self::packets::PendingPacket;
 use self::prefetch::Prefetcher;
+pub use self::replicas::{FlushHook, Told, small_sizes};
 pub use self::seen::{Fates, KINDS, Traffic};
 use crate::faulty_network::{Loss, Network, Paths};
 use crate::queue::Queue;

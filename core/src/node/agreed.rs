@@ -184,20 +184,26 @@ impl Shared {
         self.check()?;
         let (tell, news) = bounded(1);
         let state = Arc::<Standing>::default();
-        let (claim, valid_until, unmarked) = self.call(|live, out, now| {
+        let (claim, valid_until, is_marked) = self.call(|live, out, now| {
             let claim = live.engine.claim(now, &key, how, out)?;
             live.agreements.claims.insert(claim, Claimant { state: state.clone(), tell, queue });
-            let unmarked = live.sockets.marker.get().is_none().then(|| (live.sockets.clone(), live.engine.local().run));
-            Ok((claim, live.agreements.valid_until.clone(), unmarked))
+            Ok((claim, live.agreements.valid_until.clone(), live.sockets.marker.get().is_some()))
         })??;
-        // A node without the option `quorum` did not know at its start that it would hold locks.
-        if let Some((sockets, run)) = unmarked
+        if !is_marked {
+            self.mark_process();
+        }
+        Ok(Claimed { node: self.clone(), claim, state, news, valid_until })
+    }
+
+    /// Lets voters on this machine prove that this process has exited. A node without the option `quorum` does not know at its start
+    /// that it will hold locks.
+    pub(super) fn mark_process(self: &Arc<Self>) {
+        if let Some((sockets, run)) = self.peek(|live| (live.sockets.clone(), live.engine.local().run))
             && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))
         {
             let process = marker.process();
             self.peek(|live| live.engine.set_process(process));
         }
-        Ok(Claimed { node: self.clone(), claim, state, news, valid_until })
     }
 
     /// Lets the driver report the exit of that run's process, if it is on this machine.

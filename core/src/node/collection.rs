@@ -5,11 +5,11 @@ mod text;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::sync::{Arc, OnceLock};
 
-use crossbeam_channel::{RecvTimeoutError, bounded};
-
 use super::bell::Bell;
-use super::collections::{BEGINNING, HandleId, Opened, Position, Reading, Step, await_exchange};
-use super::{Node, Shared, receive};
+use super::replicas::{
+    BEGINNING, Caller, HandleId, OpenCollection, OpenHandle, Position, Reading, Step, check_running,
+};
+use super::{Node, Shared};
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::types::Wait;
 use bruit_os::clock;
@@ -19,11 +19,10 @@ use bruit_proto::crdt::batch::{Operation, Write};
 use bruit_proto::crdt::blob::Blob;
 use bruit_proto::crdt::entries::{Entry, Value};
 use bruit_proto::crdt::exchange::Exchange;
-use bruit_proto::crdt::replica::{Item, Kind, Outcome, Replica};
+use bruit_proto::crdt::replica::{Item, Kind, Replica};
 use bruit_proto::crdt::text::order::Edit;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
-use bruit_proto::replication::acks::Goal;
 use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::Copies;
 use bruit_proto::time::{Duration, Instant};
@@ -38,7 +37,7 @@ pub struct Collection(Arc<Handle>);
 
 struct Handle {
     node: Arc<Shared>,
-    opened: Arc<Opened>,
+    opened: Arc<OpenCollection>,
     is_closed: AtomicBool,
 }
 
@@ -50,45 +49,52 @@ impl Drop for Handle {
     }
 }
 
-impl Handle {
+impl OpenHandle for Handle {
     fn id(&self) -> HandleId {
         HandleId(&raw const *self as usize)
     }
 
-    /// Called before a write, a wait or a watch.
+    #[inline]
     fn check(&self) -> Result<()> {
-        self.node.check_collection(&self.opened)?;
-        if self.is_closed.load(SeqCst) { Err(Error::new(Code::State, "the collection is closed")) } else { Ok(()) }
-    }
-
-    /// Runs the write `f` and replicates it.
-    fn write<T>(&self, f: impl FnOnce(&Opened) -> Result<T>) -> Result<T> {
-        self.check()?;
-        let written = f(&self.opened);
-        match &written {
-            Ok(_) => self.node.send_writes_soon(&self.opened),
-            Err(e) if e.code == Code::Limit => _ = self.node.tally.collection_writes_refused.fetch_add(1, Relaxed),
-            Err(_) => {}
+        check_running(&self.node)?;
+        if self.is_closed.load(SeqCst) {
+            Err(Error::new(Code::State, "the collection is closed; nothing changed"))
+        } else {
+            Ok(())
         }
-        written
     }
 
-    fn close(&self) -> Result<()> {
-        if self.is_closed.swap(true, SeqCst) {
-            return Ok(());
-        }
-        self.opened.stop_waiting_through(self.id());
-        self.node.callbacks.remove_watches(self.id().0);
-        self.node.close_collection(&self.opened)
-    }
-
-    /// The error of a wait that was interrupted.
     fn interrupted(&self) -> Error {
         match self.check() {
             Err(e) if e.code != Code::State => e,
             _ if self.is_closed.load(SeqCst) => Error::new(Code::Canceled, "the collection was closed during the call"),
             _ => self.node.interrupted(),
         }
+    }
+}
+
+impl Handle {
+    fn caller(&self) -> Caller<'_> {
+        Caller::of_collection(&self.node, &self.opened, self)
+    }
+
+    /// Runs a local write, and counts it if a limit refuses it.
+    fn write<T>(&self, f: impl FnOnce(&OpenCollection, &Arc<Shared>) -> Result<T>) -> Result<T> {
+        self.check()?;
+        f(&self.opened, &self.node).inspect_err(|error| {
+            if error.code == Code::Limit {
+                self.node.tally.collection_writes_refused.fetch_add(1, Relaxed);
+            }
+        })
+    }
+
+    fn close(&self) -> Result<()> {
+        if self.is_closed.swap(true, SeqCst) {
+            return Ok(());
+        }
+        self.caller().stop_all();
+        self.node.callbacks.remove_watches(self.id().0);
+        self.node.replicas.collections.close(&self.node, &self.opened)
     }
 }
 
@@ -176,8 +182,7 @@ impl Node {
     ///   Setting it for another kind returns `E_INVALID`.
     pub fn collection_with(&self, kind: Kind, name: &str, options: Option<&Config>) -> Result<Collection> {
         let node = self.shared().clone();
-        node.check()?;
-        let opened = node.open_collection(kind, name, options)?;
+        let opened = node.replicas.collections.open(&node, kind, name, options)?;
         Ok(Collection(Arc::new(Handle { node, opened, is_closed: AtomicBool::new(false) })))
     }
 }
@@ -271,7 +276,7 @@ impl Collection {
         keys: impl IntoIterator<Item = &'a [u8]>,
         f: impl FnOnce(&mut Replica, &mut Vec<Blob>) -> Result<T>,
     ) -> Result<T> {
-        self.0.write(|opened| opened.write(keys, f))
+        self.0.write(|opened, node| opened.write(node, keys, f))
     }
 
     /// Waits until `copies` members have `write`, and every earlier write since the collection was opened. Pass 0 for
@@ -283,26 +288,7 @@ impl Collection {
     /// - `E_CANCELED`: the node or the collection was closed during the call.
     /// - `E_INVALID`: there is no such write.
     pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
-        let deadline = wait.deadline();
-        let (tell, told) = bounded(1);
-        let Some(id) = self.wait_start(write, copies, move || _ = tell.try_send(()))? else { return Ok(()) };
-        match receive(&told, deadline) {
-            Ok(()) => Ok(()),
-            Err(RecvTimeoutError::Disconnected) => Err(self.0.interrupted()),
-            Err(RecvTimeoutError::Timeout) => {
-                self.stop_waiting(id);
-                // The confirmation may have arrived just now.
-                told.try_recv().map_err(|_| {
-                    let Opened { kind, name, .. } = &*self.0.opened;
-                    let why = self
-                        .0
-                        .opened
-                        .read(|replica| replica.acks().shortfall(Goal::new(write, replica.last_write(), copies)));
-                    let text = "not enough members have confirmed the write yet; replication continues";
-                    Error::new(Code::Timeout, format!("{text}. {} {name:?}: {why}", kind.name()))
-                })
-            }
-        }
+        self.0.caller().wait(write, copies, wait)
     }
 
     /// Non-blocking form of [`Collection::wait`]: calls `f`, which must not block, once enough members have the write.
@@ -311,29 +297,12 @@ impl Collection {
     /// Returns an ID for [`Collection::stop_waiting`], or `None` without calling `f` if the members already have the
     /// write.
     pub fn wait_start(&self, write: u64, copies: Copies, f: impl FnOnce() + Send + 'static) -> Result<Option<u64>> {
-        let Handle { node, opened, .. } = &*self.0;
-        self.0.check()?;
-        let last = opened.read(Replica::last_write);
-        if write > last {
-            let text = format!("there is no write {write}: expected 0 or a write's sequence number, at most {last}");
-            return Err(Error::new(Code::Invalid, text));
-        }
-        node.send_writes(opened);
-        let goal = Goal::new(write, last, copies);
-        let begin = |replica: &mut Replica, out: &mut Outcome| {
-            replica.acks_mut().wait_for(clock::now(), goal, &mut out.outgoing)
-        };
-        let id = node.begin_wait(opened, begin, self.0.id(), Box::new(f));
-        if let Some(id) = id.filter(|_| self.0.check().is_err()) {
-            // A thread that closed the handle in the meantime may have looked for waits before this one was registered.
-            opened.stop_waiting(id);
-        }
-        Ok(id)
+        self.0.caller().wait_start(write, copies, Box::new(f))
     }
 
     /// Cancels a [`Collection::wait_start`], dropping its callback if it has not run yet.
     pub fn stop_waiting(&self, id: u64) {
-        self.0.opened.stop_waiting(id);
+        self.0.caller().stop_waiting(id);
     }
 
     /// Runs an anti-entropy exchange with a member now, after which each side has what the other had. With `None`, the
@@ -345,35 +314,24 @@ impl Collection {
     /// - `E_UNREACHABLE`: the member is gone.
     /// - `E_TIMEOUT`: the member does not respond, or `wait` expired. Missing data then arrives in the background.
     pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
-        let begin = |f| self.exchange_start(with, f);
-        await_exchange(wait, begin, |id| self.stop_exchange(id), || self.0.interrupted())
+        self.0.caller().exchange(with, wait)
     }
 
     /// Non-blocking form of [`Collection::exchange`]: passes the result to `f`, which must not block. If the node or
     /// the collection closes first, `f` is dropped uncalled. Returns an ID for [`Collection::stop_exchange`].
     pub fn exchange_start(&self, with: Option<&str>, f: Box<dyn FnOnce(Result<Exchange>) + Send>) -> Result<u64> {
-        let Handle { node, opened, .. } = &*self.0;
-        self.0.check()?;
-        let with = with.map(NodeName::new).transpose()?;
-        let id = node.begin_exchange(opened, with, self.0.id(), f)?;
-        if self.0.check().is_err() {
-            // A thread that closed the handle in the meantime may have looked for exchanges before this one was registered.
-            opened.stop_exchange(id);
-        }
-        Ok(id)
+        self.0.caller().exchange_start(with, f)
     }
 
     /// Cancels a [`Collection::exchange_start`], dropping its callback if it has not run yet.
     pub fn stop_exchange(&self, id: u64) {
-        self.0.opened.stop_exchange(id);
+        self.0.caller().stop_exchange(id);
     }
 
     /// Sets how this node selects peers for automatic exchanges, and for those that name no member. The default is
     /// [`Choice::Random`]. Other members are not affected.
     pub fn choose_by(&self, choice: Choice) -> Result<()> {
-        self.0.check()?;
-        self.0.opened.choose_by(choice, self.0.node.name());
-        Ok(())
+        self.0.caller().choose_by(choice)
     }
 
     // --- reading ---
@@ -494,7 +452,7 @@ type ChangeFn = Box<dyn FnMut(Change, Position) + Send>;
 
 /// One reader's end of a watch. It does not keep the collection open.
 struct WatchReader {
-    opened: Arc<Opened>,
+    opened: Arc<OpenCollection>,
     queue: Arc<WatchQueue>,
     /// Where the reader of a text is.
     reading: Mutex<Reading>,
@@ -507,7 +465,7 @@ impl Drop for WatchReader {
 }
 
 impl WatchReader {
-    fn new(opened: &Arc<Opened>, queue: Arc<WatchQueue>, from: Option<Position>) -> WatchReader {
+    fn new(opened: &Arc<OpenCollection>, queue: Arc<WatchQueue>, from: Option<Position>) -> WatchReader {
         let reading = Mutex::new(from.map_or(Reading::Whole, |from| Reading::After(from.0)));
         WatchReader { opened: opened.clone(), queue, reading }
     }

@@ -20,14 +20,14 @@ use bruit_os::file_lock::{FileLock, LockError};
 use bruit_os::lock::Mutex;
 use bruit_proto::config::Config;
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::replication::ack_messages::StoreKey;
+use bruit_proto::replication::store_names::{self, LOG_PREFIX};
 use bruit_proto::time::Duration;
 use bruit_store::segments::Segments;
 
 /// How long a node waits for a stopping node of the same process to finish its flush, and how often it checks. Not derived.
 const HANDOVER: Duration = Duration::from_secs(10);
 const HANDOVER_POLL: Duration = Duration::from_millis(1);
-
-pub(super) const LOG_PREFIX: &str = "log-";
 
 /// The number of nodes in this process that are stopping and still own their directory.
 static STOPPING: AtomicUsize = AtomicUsize::new(0);
@@ -111,13 +111,9 @@ impl Ownership {
         self.try_lock(data_dir).map_err(|cause| error(data_dir, cause))
     }
 
-    pub fn log_directory(&self, data_dir: &str, name: &str) -> Result<PathBuf> {
-        Ok(self.directory(data_dir)?.join(format!("{LOG_PREFIX}{}", file_stem(name))))
-    }
-
     /// Opens the store of a log. Errors as for [`Ownership::directory`].
     pub fn open_log(&self, data_dir: &str, name: &str) -> Result<Arc<Segments>> {
-        let directory = self.log_directory(data_dir, name)?;
+        let directory = self.directory(data_dir)?.join(store_names::log_directory(name));
         let store = Arc::new(Segments::open(directory).map_err(|e| Error::new(Code::Io, e.0))?);
         let mut stores = self.stores.lock();
         stores.retain(|_, store| store.strong_count() > 0);
@@ -162,12 +158,10 @@ impl Shared {
     }
 }
 
-/// Turns the name of a collection or a log into part of a file name. Characters that file systems may refuse are replaced, and a
-/// checksum keeps the results distinct.
-pub(super) fn file_stem(name: &str) -> String {
-    let plain: String =
-        name.chars().map(|c| if c.is_ascii_alphanumeric() || "-_".contains(c) { c } else { '_' }).take(64).collect();
-    format!("{plain}-{:08x}", crc32fast::hash(name.as_bytes()))
+/// The collections and logs in a `data_dir`. One that cannot be listed has none: the start reports that.
+pub(super) fn list_stores(data_dir: &str) -> impl Iterator<Item = StoreKey> + use<> {
+    let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
+    entries.filter_map(|entry| store_names::key_of_entry(entry.file_name().to_str()?))
 }
 
 /// A node that was dropped or released flushes in the background. Its successor in the same process waits for that.

@@ -1,58 +1,34 @@
 //! The public handle of an event log.
 //!
-//! `reader` drives readers, `order` provides total order, and `activity` notifies observers.
+//! `reader` drives readers, and `activity` reports to observers.
 
 mod activity;
-mod order;
 mod reader;
 
 pub use activity::ActivityReader;
 pub use reader::LogReader;
 
 use std::cmp::Ordering;
-use std::hash::Hasher;
 use std::sync::atomic::{AtomicBool, Ordering::*};
 use std::sync::{Arc, OnceLock};
 
-use crossbeam_channel::{RecvTimeoutError, bounded};
-use siphasher::sip::SipHasher13;
-
 use self::reader::Cursor;
-use super::collections::{HandleId, await_exchange};
-use super::logs::OpenLog;
-use super::stored_sets::Home;
-use super::{Node, Shared, receive};
-use crate::types::{NodeState, Wait};
-use bruit_os::clock;
-use bruit_os::random::random;
+use super::replicas::{Caller, HandleId, OpenHandle, OpenLog, check_running};
+use super::{Node, Shared};
+use crate::types::Wait;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::exchange::Exchange;
-use bruit_proto::crdt::messages::CollectionId;
-use bruit_proto::crdt::replica::Outgoing;
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::logs::{self, LogLock};
 use bruit_proto::id::NodeName;
 use bruit_proto::log::access::Access;
 use bruit_proto::log::causality::compare;
 pub use bruit_proto::log::reader::{LogEvent, LogNews};
-use bruit_proto::log::replica::{Log, Settings};
-use bruit_proto::log::retention::Keep;
+use bruit_proto::log::replica::Log;
 use bruit_proto::log::store::{Store, StoreError};
-use bruit_proto::replication::acks::Goal;
 use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::Copies;
-use bruit_proto::replication::version_vector::{Dot, Writer};
-use bruit_proto::time::Duration;
-use bruit_store::memory::Memory;
-
-/// The approximate payload size of a broadcast of events, and of a catch-up response.
-const MESSAGE: usize = 48 << 10;
-const PAGE: usize = 256 << 10;
-
-/// How many records the index of a log describes at once.
-const SPAN: u64 = 4096;
-
-/// The default retention of an in-memory log.
-const MEMORY_BYTES: u64 = 256 << 20;
+use bruit_proto::replication::version_vector::Dot;
 
 /// A replicated, append-only event log that members share by name. It closes when its last handle is closed or dropped.
 ///
@@ -76,17 +52,21 @@ impl Drop for Handle {
     }
 }
 
-impl Handle {
+impl OpenHandle for Handle {
     fn id(&self) -> HandleId {
         HandleId(&raw const *self as usize)
     }
 
+    #[inline]
     fn check(&self) -> Result<()> {
-        self.node.check_log(&self.log)?;
-        if self.is_closed.load(SeqCst) { Err(Error::new(Code::State, "the log is closed")) } else { Ok(()) }
+        check_running(&self.node)?;
+        if self.is_closed.load(SeqCst) {
+            Err(Error::new(Code::State, "the log is closed; nothing changed"))
+        } else {
+            Ok(())
+        }
     }
 
-    /// The error of a wait that was interrupted.
     fn interrupted(&self) -> Error {
         match self.check() {
             Err(e) if e.code != Code::State => e,
@@ -94,14 +74,20 @@ impl Handle {
             _ => self.node.interrupted(),
         }
     }
+}
+
+impl Handle {
+    fn caller(&self) -> Caller<'_> {
+        Caller::of_log(&self.node, &self.log, self)
+    }
 
     fn close(&self) -> Result<()> {
         if self.is_closed.swap(true, SeqCst) {
             return Ok(());
         }
-        self.log.stop_waiting_through(self.id());
+        self.caller().stop_all();
         self.node.callbacks.remove_watches(self.id().0);
-        self.node.close_log(&self.log)
+        self.node.replicas.logs.close(&self.node, &self.log)
     }
 }
 
@@ -167,127 +153,15 @@ impl Node {
         options: Option<&Config>,
         store: Option<Arc<dyn Store>>,
     ) -> Result<EventLog> {
-        self.shared().open_log(name, access, options, store).map(EventLog::new)
+        let node = self.shared().clone();
+        let log = node.replicas.logs.open(&node, name, access, options, store)?;
+        Ok(EventLog(Arc::new(Handle { node, log, is_closed: AtomicBool::new(false) })))
     }
-}
-
-fn keep(config: &Config, is_in_memory: bool) -> Keep {
-    let limit = |option: usize| if option == 0 { u64::MAX } else { option as u64 };
-    Keep {
-        events: limit(config.keep_events),
-        bytes: if is_in_memory && config.keep_bytes == 0 { MEMORY_BYTES } else { limit(config.keep_bytes) },
-        time: if config.keep_time.is_zero() { Duration::MAX } else { config.keep_time },
-        of_topic: limit(config.keep_of_topic),
-        of_member: limit(config.keep_of_member),
-    }
-}
-
-impl Shared {
-    fn open_log(
-        self: &Arc<Self>,
-        name: &str,
-        access: Access,
-        options: Option<&Config>,
-        store: Option<Arc<dyn Store>>,
-    ) -> Result<(Arc<Self>, Arc<OpenLog>)> {
-        self.check()?;
-        if !NodeName::is_valid(name) {
-            let text = format!("log name {name:?}: expected 1 to 255 bytes without control characters");
-            return Err(Error::new(Code::Invalid, text));
-        }
-        if self.state() != NodeState::Running {
-            return Err(self.why_not());
-        }
-        let _opening = self.logs.opening.lock();
-        self.make_way(id_of(name), self.open_logs().iter().map(Into::into));
-        if let Some(log) = self.open_logs().into_iter().find(|log| log.name == name) {
-            if !access.is_empty() && log.read(|log| log.access() != Some(&access)) {
-                let text = format!(
-                    "log {name:?} is already open with other rules for its topics: pass the same rules; nothing changed"
-                );
-                return Err(Error::new(Code::State, text));
-            }
-            log.handles.fetch_add(1, AcqRel);
-            return Ok((self.clone(), log));
-        }
-        let [writer, seed, at] = [random::<8>()?, random::<8>()?, random::<8>()?].map(u64::from_le_bytes);
-        let config = self.config.lock().clone();
-        let is_in_memory = store.is_none() && config.data_dir.is_empty();
-        // A page that finds no room in the queue to its member is lost, and asked for again only after a while.
-        let page = PAGE.min(config.send_queue / 4);
-        let settings = Settings {
-            id: id_of(name),
-            writer: Writer::new(writer.max(1)).expect("it is not zero"),
-            name: self.name(),
-            patience: config.gossip_interval * 2,
-            compare_soon: config.gossip_interval * 10,
-            compare_every: config.sync_interval,
-            page: MESSAGE,
-            pages: (config.send_queue / 2 / page) as u64,
-            span: SPAN,
-            keep: keep(options.unwrap_or(&config), is_in_memory),
-        };
-        if options.unwrap_or(&config).one_order {
-            self.can_order()?;
-        }
-        let ownership = self.data_dir.share()?;
-        let home = match store {
-            Some(_) => Home::Application,
-            None if is_in_memory => Home::Memory,
-            None => Home::Directory(ownership.log_directory(&config.data_dir, name)?),
-        };
-        let store: Arc<dyn Store> = match store {
-            Some(store) => store,
-            None if is_in_memory => Arc::new(Memory::default()),
-            None => ownership.open_log(&config.data_dir, name)?,
-        };
-        self.warn_of_ignored_data_dir(name, options);
-        let unopened = |error: StoreError| {
-            let Home::Directory(directory) = &home else { return io(&error) };
-            let remedy = "if it is damaged, move it out of data_dir, and the node fetches the log from other members";
-            Error::new(Code::Io, format!("log {name:?} in {}: {error}; {remedy}", directory.display()))
-        };
-        // Far above the numbers of a total order, and with room for the jumps of later openings.
-        let mut log = Log::open(settings, &*store, at >> 2 | 1 << 62, seed).map_err(unopened)?;
-        self.warn_of_recovery(name, &log);
-        self.resume_log_set(name, &mut log, &*store, &home).map_err(unopened)?;
-        log.limit_access(access);
-        let is_ordered = options.unwrap_or(&config).one_order;
-        let log = self.add_log(OpenLog::new(log, name, store, page, is_ordered, home))?;
-        if is_ordered {
-            self.order(&log)?;
-        }
-        Ok((self.clone(), log))
-    }
-
-    fn warn_of_recovery(self: &Arc<Self>, name: &str, log: &Log) {
-        match (log.failure(), log.counts().rolled_back) {
-            (Some(failure), _) => self.warn(format!("log {name:?}: {failure}; appends fail until you reopen it")),
-            (None, 0) => {}
-            (None, count) => {
-                self.tally.event_log_rolled_back.fetch_add(count, Relaxed);
-                self.warn(format!(
-                    "log {name:?}: discarded {count} records of a batch that a crash or an error had interrupted"
-                ));
-            }
-        }
-    }
-}
-
-/// Identifies a log in messages.
-pub(super) fn id_of(name: &str) -> CollectionId {
-    let mut hasher = SipHasher13::new_with_keys(0x6272_7569_7400_0001, 4);
-    hasher.write(name.as_bytes());
-    CollectionId(hasher.finish())
 }
 
 impl EventLog {
-    fn new((node, log): (Arc<Shared>, Arc<OpenLog>)) -> EventLog {
-        EventLog(Arc::new(Handle { node, log, is_closed: AtomicBool::new(false) }))
-    }
-
     pub fn name(&self) -> &str {
-        &self.0.log.name
+        self.0.log.name()
     }
 
     /// Closes this handle and its clones, and removes their handlers. Closing twice has no effect. Closing the last
@@ -322,32 +196,14 @@ impl EventLog {
     /// once they have all of it, within the limits given in `docs/guides/event-log.md`.
     pub fn append_all(&self, events: &[(&str, &[u8])]) -> Result<u64> {
         self.0.check()?;
-        self.0.node.append(&self.0.log, events)
+        self.0.log.append(&self.0.node, events)
     }
 
     /// Waits until `copies` members have stored `event` and all earlier events of this node. Pass 0 for all of its
     /// events, including those from before the log was reopened. Fails like
     /// [`Collection::wait`](super::Collection::wait).
     pub fn wait(&self, event: u64, copies: Copies, wait: Wait) -> Result<()> {
-        let deadline = wait.deadline();
-        let (tell, told) = bounded(1);
-        let Some(id) = self.wait_start(event, copies, move || _ = tell.try_send(()))? else { return Ok(()) };
-        match receive(&told, deadline) {
-            Ok(()) => Ok(()),
-            Err(RecvTimeoutError::Disconnected) => Err(self.0.interrupted()),
-            Err(RecvTimeoutError::Timeout) => {
-                self.stop_waiting(id);
-                // The confirmation may have arrived just now.
-                told.try_recv().map_err(|_| {
-                    let why = self
-                        .0
-                        .log
-                        .read(|log| log.peers.acks.shortfall(Goal::new(event, log.known().get(log.writer()), copies)));
-                    let text = "not enough members have confirmed the event yet; replication continues";
-                    Error::new(Code::Timeout, format!("{text}. log {:?}: {why}", self.name()))
-                })
-            }
-        }
+        self.0.caller().wait(event, copies, wait)
     }
 
     /// Non-blocking form of [`EventLog::wait`]: calls `f`, which must not block, once enough members have the event. If
@@ -356,28 +212,12 @@ impl EventLog {
     /// Returns an ID for [`EventLog::stop_waiting`], or `None` without calling `f` if the members already have the
     /// event.
     pub fn wait_start(&self, event: u64, copies: Copies, f: impl FnOnce() + Send + 'static) -> Result<Option<u64>> {
-        let Handle { node, log, .. } = &*self.0;
-        self.0.check()?;
-        let last = log.read(|log| log.known().get(log.writer()));
-        if event > last {
-            let text = format!(
-                "there is no event {event} of this node: expected 0 or an event's sequence number, and the last is {last}"
-            );
-            return Err(Error::new(Code::Invalid, text));
-        }
-        let goal = Goal::new(event, last, copies);
-        let begin = |log: &mut Log, outgoing: &mut Vec<Outgoing>| log.peers.acks.wait_for(clock::now(), goal, outgoing);
-        let id = node.begin_log_wait(log, begin, self.0.id(), Box::new(f));
-        if let Some(id) = id.filter(|_| self.0.check().is_err()) {
-            // A thread that closed the log in the meantime may have looked for waits before this one was registered.
-            log.stop_waiting(id);
-        }
-        Ok(id)
+        self.0.caller().wait_start(event, copies, Box::new(f))
     }
 
     /// Cancels an [`EventLog::wait_start`], dropping its callback if it has not run yet.
     pub fn stop_waiting(&self, id: u64) {
-        self.0.log.stop_waiting(id);
+        self.0.caller().stop_waiting(id);
     }
 
     /// Runs an anti-entropy exchange with a member now, after which each side has what the other had. With `None`, the
@@ -389,35 +229,24 @@ impl EventLog {
     /// - `E_UNREACHABLE`: the member is gone.
     /// - `E_TIMEOUT`: the member does not respond, or `wait` expired. Missing events then arrive in the background.
     pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
-        let begin = |f| self.exchange_start(with, f);
-        await_exchange(wait, begin, |id| self.stop_exchange(id), || self.0.interrupted())
+        self.0.caller().exchange(with, wait)
     }
 
     /// Non-blocking form of [`EventLog::exchange`]: passes the result to `f`, which must not block. If the node or the
     /// log closes first, `f` is dropped uncalled. Returns an ID for [`EventLog::stop_exchange`].
     pub fn exchange_start(&self, with: Option<&str>, f: Box<dyn FnOnce(Result<Exchange>) + Send>) -> Result<u64> {
-        let Handle { node, log, .. } = &*self.0;
-        self.0.check()?;
-        let with = with.map(NodeName::new).transpose()?;
-        let id = node.begin_log_exchange(log, with, self.0.id(), f)?;
-        if self.0.check().is_err() {
-            // A thread that closed the log in the meantime may have looked for exchanges before this one was registered.
-            log.stop_exchange(id);
-        }
-        Ok(id)
+        self.0.caller().exchange_start(with, f)
     }
 
     /// Cancels an [`EventLog::exchange_start`], dropping its callback if it has not run yet.
     pub fn stop_exchange(&self, id: u64) {
-        self.0.log.stop_exchange(id);
+        self.0.caller().stop_exchange(id);
     }
 
     /// Sets how this node selects peers for automatic exchanges, and for those that name no member. The default is
     /// [`Choice::Random`]. Other members are not affected.
     pub fn choose_by(&self, choice: Choice) -> Result<()> {
-        self.0.check()?;
-        self.0.log.choose_by(choice, self.0.node.name());
-        Ok(())
+        self.0.caller().choose_by(choice)
     }
 
     /// Compares two events by the happened-before relation: `Less` if the writer of `b` had `a` when it wrote, and
@@ -426,7 +255,7 @@ impl EventLog {
         self.0.node.check()?;
         let log = &self.0.log;
         let place = |dot| log.read(|log| log.place_of(dot));
-        compare(&*log.store, &place, (a, b)).map_err(|e| io(&e))?.map_err(|missing| {
+        compare(&*log.storage.store, &place, (a, b)).map_err(|e| io(&e))?.map_err(|missing| {
             Error::new(Code::NotFound, format!("the log has no event {missing:?}, or no longer retains it"))
         })
     }
@@ -462,9 +291,7 @@ impl EventLog {
     pub fn place(&self, reader: &str) -> Result<Option<Place>> {
         self.0.check()?;
         check_reader(reader)?;
-        let place = self.0.log.place(reader).map_err(|e| io(&e))?;
-        // 0 is the place in a log that was still empty.
-        Ok(place.filter(|&place| place > 0).map(Place))
+        Ok(logs::place(&*self.0.log, reader).map_err(|e| io(&e))?.map(Place))
     }
 
     /// Commits a named reader's offset: the place after the last event that it has processed.
@@ -473,9 +300,9 @@ impl EventLog {
     /// events again.
     pub fn done(&self, reader: &str, place: Place) -> Result<()> {
         // The handle may be closing, and wait for the handler that calls this.
-        self.0.node.check_log(&self.0.log)?;
+        check_running(&self.0.node)?;
         check_reader(reader)?;
-        self.0.log.set_place(reader, place.0)
+        self.0.log.lock(|log| log.set_place(reader, place.0))
     }
 
     /// Like [`EventLog::read`], but calls a handler with each event and the offset after it. [`Node::unsubscribe`] and
@@ -507,7 +334,7 @@ impl EventLog {
                 // A failed store gives the same error at every wake-up.
                 Err(e) if last_error.replace(e.text.clone()).is_some_and(|last| last == e.text) => {}
                 Err(e) => {
-                    weak.upgrade().into_iter().for_each(|node| node.warn(format!("log {:?}: {e}", cursor.log.name)))
+                    weak.upgrade().into_iter().for_each(|node| node.warn(format!("log {:?}: {e}", cursor.log.name())))
                 }
             }
         };

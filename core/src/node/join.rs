@@ -143,8 +143,7 @@ impl Shared {
             Wait::Forever => EVER,
         };
         // Half of the time is left for members to acknowledge them.
-        let until = std::time::Instant::now() + if wait == Wait::Now { ROOM_TIME } else { timeout / 2 };
-        let is_all = self.send_all_writes(until) & self.send_all_events(until);
+        let is_all = self.replicas.drain(self, if wait == Wait::Now { ROOM_TIME } else { timeout / 2 });
         self.work_while_callbacks_run();
         let (tell, told) = bounded(1);
         let begun = self.call(|live, out, now| match self.state() {
@@ -160,7 +159,7 @@ impl Shared {
                     live.engine.forgo_requests();
                     live.engine.abandon_claims(now, out);
                 }
-                self.hold_leave(live);
+                self.replicas.hold_leave(&mut live.engine);
                 live.engine.leave(now, timeout, out)?;
                 self.set_state(NodeState::Leaving);
                 live.leavers.push(tell);
@@ -168,7 +167,7 @@ impl Shared {
             }
         })?;
         let begun = begun?;
-        self.begin_hand_overs();
+        self.replicas.begin_hand_overs(self);
         self.refuse_unread_requests();
         if !begun || wait == Wait::Now {
             return Ok(());
@@ -176,7 +175,7 @@ impl Shared {
         // The engine measures the timeout, so that the node is LEFT already when the caller gets E_TIMEOUT.
         let left = receive(&told, deadline.and_then(|at| at.checked_add(GRACE)));
         if matches!(left, Ok(false) | Err(RecvTimeoutError::Timeout)) {
-            self.end_hand_overs();
+            self.replicas.end_hand_overs(self);
         }
         match left {
             Ok(true) if is_all => Ok(()),
@@ -210,7 +209,7 @@ impl Shared {
     }
 
     fn why_left_in_vain(self: &Arc<Self>) -> String {
-        if let Some(text) = self.lost_writes() {
+        if let Some(text) = self.replicas.lost_writes(self) {
             return text;
         }
         match self.peek(|live| live.engine.counters().leave_messages_lost) {

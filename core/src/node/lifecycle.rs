@@ -204,9 +204,8 @@ impl Shared {
         self.callbacks.close();
         // The threads that flush collections and logs keep the directory locked until they are done.
         self.data_dir.release();
-        self.close_collections();
+        self.replicas.stop(self);
         self.meta_watches.close();
-        self.close_logs();
         self.tools.close();
         self.inbox.close();
         self.close_queues();
@@ -241,10 +240,9 @@ impl Shared {
     }
 
     fn finish_stop(&self, deadline: Option<Clock>) -> bool {
-        let is_written = || self.collections_are_saved(deadline) && self.logs_are_written(deadline);
         if !self.tools_are_done(deadline)
             || !self.callbacks.clear(deadline)
-            || !is_written()
+            || !self.replicas.join(deadline)
             || !self.remembered.join(deadline)
         {
             return false;

@@ -40,7 +40,7 @@ impl Shared {
                 _ => self.why_not().text,
             });
         }
-        if let Some(name) = self.unsaved_collections().first() {
+        if let Some(name) = self.replicas.collections.first_unsaved() {
             return Some(format!("collection {name:?} cannot be written to data_dir; free space or repair the disk"));
         }
         let worst = self.config.lock().local_health_max as u32;

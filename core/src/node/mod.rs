@@ -37,11 +37,11 @@
 //! | `deliver` | events and messages on their way to handlers and queues |
 //! | `history` | listeners that first get the broadcasts that are still kept |
 //! | `validate` | the application accepts or rejects broadcasts |
-//! | `collection`, `collections` | maps, sets, counters and texts that members share: the handle, and the work behind it |
+//! | `collection` | the handle of a map, set, counter or text that members share |
+//! | `replicas` | the locks, threads and waits around the sessions of collections and logs |
 //! | `data_dir` | the node's exclusive ownership of its directory |
-//! | `saving` | collections on disk |
 //! | `remember` | addresses of members in a file, for the next start |
-//! | `event_log`, `logs` | event logs: the handle and its readers, and the thread that works for them |
+//! | `event_log` | the handle of an event log, and its readers |
 //! | `agreed`, `election` | locks and keys that a majority decides about; handlers of their changes, and who leads |
 //! | `voters` | who decides about these, and how that changes |
 //! | `query` | one question to many, and its answers; `query/reach`: how far a broadcast came |
@@ -63,9 +63,7 @@ mod agreed;
 mod bell;
 mod candidates;
 mod carried;
-mod closing;
 mod collection;
-mod collections;
 mod configure;
 mod data_dir;
 mod deadlock;
@@ -83,7 +81,6 @@ mod identity;
 mod join;
 mod keys;
 mod lifecycle;
-mod logs;
 mod messages;
 mod metadata_watch;
 mod metrics;
@@ -94,11 +91,9 @@ mod query;
 mod queue;
 mod queues;
 mod remember;
-mod replica_sets;
+mod replicas;
 mod runtime;
-mod saving;
 mod settle;
-mod stored_sets;
 mod stream;
 pub mod testing;
 mod throughput;
@@ -147,8 +142,6 @@ use bruit_proto::time::{Duration, Instant};
 use bruit_proto::view::{Event, View};
 use bruit_proto::wire::envelope::PAIR_MORE;
 pub use collection::{Change, Collection, DataEntry, EntryView, SharedText, Watch};
-use collections::Collections;
-pub use collections::Position;
 use data_dir::DataDir;
 use dial::Dials;
 pub use dial::check_connection;
@@ -163,7 +156,6 @@ pub use identity::{certify, identity};
 use join::Sources;
 pub use keys::{KeyId, KeyReport, KeyScope, MemberKeys};
 use lifecycle::automatic_name;
-use logs::Logs;
 use messages::Asker;
 pub use messages::{Each, Parcel, Sent, To};
 use metadata_watch::MetaWatches;
@@ -174,6 +166,8 @@ use queue::Queue;
 pub use queue::{EventQueue, Heard, MessageQueue, MixedQueue, Reader};
 use queues::Queues;
 use remember::Remembered;
+pub use replicas::Position;
+use replicas::Replicas;
 pub use runtime::Runtime;
 use runtime::{Inner, Threads};
 use throughput::Throughput;
@@ -495,12 +489,9 @@ pub(crate) struct Shared {
     queues: Mutex<Queues>,
     late_listeners: LateListeners,
     data_dir: DataDir,
-    collections: Collections,
+    replicas: Replicas,
     meta_watches: MetaWatches,
     gossip_watches: GossipWatches,
-    logs: Logs,
-    hand_overs: replica_sets::HandOvers,
-    closer: closing::Closer,
     #[cfg(feature = "http")]
     http: crate::admin::http::Server,
     callbacks: Callbacks,
@@ -617,12 +608,9 @@ impl Shared {
             queues: Mutex::default(),
             late_listeners: LateListeners::default(),
             data_dir: DataDir::default(),
-            collections: Collections::default(),
+            replicas: Replicas::default(),
             meta_watches: MetaWatches::default(),
             gossip_watches: GossipWatches::default(),
-            logs: Logs::default(),
-            hand_overs: replica_sets::HandOvers::default(),
-            closer: closing::Closer::default(),
             #[cfg(feature = "http")]
             http: crate::admin::http::Server::default(),
             log: LogRing::new(log.as_ref().map(|sink| sink.max_level)),
@@ -690,7 +678,7 @@ impl Shared {
     fn set_state(&self, new: NodeState) {
         let stays = |old| (old != NodeState::Stopped as i32).then_some(new as i32);
         let _ = self.state.fetch_update(AcqRel, Acquire, stays);
-        self.closer.progress.advance();
+        self.replicas.on_state_change();
         #[cfg(feature = "http")]
         if new == NodeState::Stopped {
             self.http.end();
@@ -718,8 +706,7 @@ impl Shared {
         let engine = engine.unwrap_or_else(|| self.last.lock().counters.as_deref().cloned().unwrap_or_default());
         let queues = self.queues.lock();
         let mut runtime = self.tally.read();
-        self.count_collections(&mut runtime);
-        self.count_logs(&mut runtime);
+        self.replicas.count(self, &mut runtime);
         for inbox in queues.iter().map(|queue| &queue.inbox).chain([&self.inbox]) {
             let (dropped, coalesced) = inbox.losses();
             runtime.events_dropped += dropped;

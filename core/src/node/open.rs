@@ -140,7 +140,7 @@ pub(crate) fn open(
     };
     let mut engine = Box::new(Engine::new(config.clone(), me, now, random()?));
     engine.offer_replica_lists();
-    super::stored_sets::list_stores(&config.data_dir).for_each(|key| engine.set_stored(key, true));
+    super::data_dir::list_stores(&config.data_dir).for_each(|key| engine.set_stored(key, true));
     if !config.quorum.is_empty()
         && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))
     {

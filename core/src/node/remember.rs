@@ -9,7 +9,7 @@
 //! cannot be read is kept aside under another name. No fault of the file keeps the node from working.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::*;
@@ -20,9 +20,9 @@ use super::Shared;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::{clock, durable, spawn};
 use bruit_proto::config::{Config, REMEMBERED};
+use bruit_proto::storage::record_file::{self, Damage};
 use bruit_proto::time::Duration;
 use bruit_proto::view::{MemberState, View};
-use bruit_store::record_file::{self, Damage, RecordFile};
 
 /// The version of the format. docs/reference/abi.md names the commit that introduced each one.
 const FORMAT: u8 = 1;
@@ -204,7 +204,8 @@ impl Place {
             Some(_) if found.len() == ADDRESSES_MAX => {}
             Some(_) => found.extend(std::str::from_utf8(record).ok().and_then(|text| text.parse::<SocketAddr>().ok())),
         };
-        let damage = match RecordFile::open(&self.path, each) {
+        let file = File::options().read(true).write(true).open(&self.path);
+        let damage = match file.and_then(|mut file| record_file::scan(|_, buf| file.read(buf), each)) {
             Ok((_, damage)) => damage,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return (Vec::new(), None),
             Err(e) => return (Vec::new(), Some(format!("remember = {}: cannot read: {e}", self.path.display()))),

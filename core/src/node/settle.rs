@@ -48,7 +48,7 @@ impl Node {
     pub fn forget(&self, member: &str) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
-        let is_replica = || NodeName::new(member).is_ok_and(|name| shared.forget_replica(&name));
+        let is_replica = || NodeName::new(member).is_ok_and(|name| shared.replicas.forget(shared, &name));
         match shared.call(|live, out, now| live.engine.forget(now, member, out))? {
             Err(e) if e.code == Code::NotFound && is_replica() => Ok(()),
             // A replica that has not learned its set may be waiting for this member too.

@@ -191,8 +191,7 @@ impl Shared {
             // Most calls of the application only send, and produce no news.
             let tell = out.has_news() && self.sort_news(live, now, out, &mut wakes);
             self.wake_settlers(live, &mut wakes);
-            self.note_events(live, out);
-            let has_data = self.note_data(live, out);
+            let has_data = self.replicas.note_turn(self, live, out);
             let frames = self.lines_of_sent(live, out);
             let has_outgoing = self.queue_output(live, out) && who != Who::Driver;
             let version = live.engine.view_version();
@@ -361,7 +360,7 @@ impl Shared {
             self.poke_driver();
         }
         if has_data {
-            self.work_on_collections();
+            self.replicas.collections.work(self);
         }
         if out.resolve.is_empty() && !out.interfaces {
             return deadline;
@@ -422,7 +421,7 @@ impl Shared {
     // --- for the driver thread ---
 
     pub(super) fn peek_deadline(self: &Arc<Self>) -> Option<Instant> {
-        self.go_on_with_collections();
+        self.replicas.collections.resume(self);
         let now = clock::mono();
         self.peek(|live| {
             live.armed = live.engine.deadline(now);

@@ -1,20 +1,20 @@
-//! A directory on a real disk, for one store at a time.
+//! The [`Files`] of a real directory.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use bruit_os::file_lock::{FileLock, LockError};
 use bruit_os::{durable, spawn};
-use bruit_proto::log::files::{File, Files};
 use bruit_proto::log::store::{StoreError, Stored};
+use bruit_proto::storage::files::{File, Files};
 
 /// How many zeros are written at once.
 const ZEROS: usize = 1 << 20;
 
-pub(crate) struct Directory {
+pub struct Directory {
     path: PathBuf,
     lock: Lock,
 }
@@ -27,7 +27,10 @@ struct OpenFile {
 
 /// Keeps other stores out. Every change of the directory or its files holds it, so none happens once it is released.
 #[derive(Clone)]
-struct Lock(Arc<RwLock<Option<FileLock>>>);
+struct Lock(Arc<RwLock<Option<Holder>>>);
+
+/// Has no lock of its own if the directory's owner holds one.
+type Holder = Option<FileLock>;
 
 impl Lock {
     fn change<T>(&self, what: &str, path: &Path, change: impl FnOnce() -> io::Result<T>) -> Stored<T> {
@@ -52,7 +55,12 @@ impl Directory {
         })?;
         // A process that was killed may have left new names that are not on disk yet.
         durable::sync_parent(&path.join("lock")).map_err(|e| failed("sync", &path, &e))?;
-        Ok(Directory { path, lock: Lock(Arc::new(RwLock::new(Some(lock)))) })
+        Ok(Directory { path, lock: Lock(Arc::new(RwLock::new(Some(Some(lock))))) })
+    }
+
+    /// An existing directory that the caller has locked, and keeps locked while it changes files.
+    pub fn of_owner(path: PathBuf) -> Directory {
+        Directory { path, lock: Lock(Arc::new(RwLock::new(Some(None)))) }
     }
 
     fn file(&self, file: fs::File, path: PathBuf) -> Arc<dyn File> {
@@ -61,6 +69,14 @@ impl Directory {
 }
 
 impl Files for Directory {
+    fn location(&self) -> String {
+        self.path.display().to_string()
+    }
+
+    fn exists(&self) -> bool {
+        !matches!(self.path.try_exists(), Ok(false))
+    }
+
     fn names(&self) -> Stored<Vec<String>> {
         let all = fs::read_dir(&self.path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let all = all.map_err(|e| failed("list", &self.path, &e))?;
@@ -96,6 +112,12 @@ impl Files for Directory {
         Ok(self.file(file, path))
     }
 
+    fn create_empty(&self, name: &str) -> Stored<Arc<dyn File>> {
+        let path = self.path.join(name);
+        let make = || OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path);
+        Ok(self.file(self.lock.change("make", &path, make)?, path))
+    }
+
     fn rename(&self, from: &str, to: &str) -> Stored<()> {
         let path = self.path.join(from);
         self.lock.change("rename", &path, || durable::rename(&path, &self.path.join(to)))
@@ -116,6 +138,10 @@ impl Files for Directory {
     fn aside(&self, work: Box<dyn FnOnce() + Send>) {
         // Without a thread the work is dropped, and done when its result is needed.
         let _ = spawn::spawn("bruit-store", work);
+    }
+
+    fn salt(&self) -> Stored<u32> {
+        getrandom::u32().map_err(|e| StoreError(format!("the system has no random numbers: {e}")))
     }
 }
 
@@ -141,8 +167,20 @@ impl File for OpenFile {
         self.lock.change("write", &self.path, || self.file.write_all_at(bytes, at))
     }
 
+    fn truncate(&self, len: u64) -> Stored<()> {
+        self.lock.change("truncate", &self.path, || self.file.set_len(len))
+    }
+
     fn sync(&self) -> Stored<()> {
         self.file.sync_data().map_err(|e| failed("sync", &self.path, &e))
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        let identity = |of: fs::Metadata| (of.dev(), of.ino());
+        match fs::metadata(self.path.with_file_name(name)) {
+            Ok(there) => self.file.metadata().map_or(true, |own| identity(own) == identity(there)),
+            Err(e) => e.kind() != ErrorKind::NotFound,
+        }
     }
 }
 

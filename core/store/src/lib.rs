@@ -4,17 +4,15 @@
 //! |---|---|
 //! | [`memory`] | a log's records in memory |
 //! | [`segments`] | a log's records on disk |
-//! | [`record_file`] | an append-only file of checksummed records |
 //! | `directory` | the files of a real disk |
 //! | [`check()`] | checks a store against the `Store` contract |
 
 #![forbid(unsafe_code)]
 
 mod check;
-mod directory;
-pub mod memory;
 #[doc(hidden)]
-pub mod record_file;
+pub mod directory;
+pub mod memory;
 pub mod segments;
 
 pub use check::check;

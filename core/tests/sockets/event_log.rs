@@ -170,7 +170,8 @@ fn events_on_disk_survive_a_restart_and_a_new_member_gets_them() {
     for (day, n) in (0..3).flat_map(|day| (0..200).map(move |n| (day, n))) {
         assert_eq!(*event(&reader).data, [day, n]);
     }
-    drop((a, b));
+    // The log and the reader would keep the nodes running, and writing.
+    a.free().and(b.free()).unwrap();
     std::fs::remove_dir_all(&dir).unwrap();
 }
 

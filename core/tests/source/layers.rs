@@ -23,14 +23,17 @@ const PROTO: Layers = &[
     "outbox",
     "link",
     "cx",
+    "storage",
     "replication",
     "crdt",
     "log",
+    "session",
     "membership",
     "messaging",
     "broadcast",
     "consensus",
     "engine",
+    "executor",
     "endpoint",
 ];
 

@@ -15,11 +15,13 @@
 //!
 //! | file | |
 //! |---|---|
+//! | `file` | flushes, compaction and disk errors |
 //! | `record` | the bytes of a record |
 //! | `load` | rebuilds a replica, also from a damaged journal |
 //! | `format1` | reads the files of format 1 |
 //! | `mutants` | mutants, which show that the tests notice a broken journal |
 
+mod file;
 mod format1;
 mod load;
 mod mutants;
@@ -28,9 +30,9 @@ mod record;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+pub use file::{Failure, JournalFile, Source};
 pub use load::{Loaded, Loader};
-pub use mutants::Mutant;
-use mutants::Rules;
+pub use mutants::{Mutant, Rules};
 pub use record::FORMAT;
 use record::{Bytes, Item, RecordWriter};
 

@@ -23,6 +23,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::clock::Stamp;
+use crate::replication::messages::{ASK, AckMessage, HAVE, LIST, LISTED};
+pub use crate::replication::messages::{CollectionId, ask, have, list_replicas, listed};
+pub(crate) use crate::replication::messages::{start, write_dot, write_writer};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::time::Duration;
 use crate::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
@@ -40,14 +43,6 @@ const DELTA: u8 = 1;
 const COMPARE: u8 = 2;
 const PULL: u8 = 3;
 const PAGE: u8 = 4;
-const ASK: u8 = 5;
-const HAVE: u8 = 6;
-const LIST: u8 = 32;
-const LISTED: u8 = 33;
-
-/// Names a collection in messages: a hash of its kind and name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct CollectionId(pub u64);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {
@@ -205,17 +200,8 @@ pub(crate) fn read_writer(r: &mut Reader<'_>) -> Read<Writer> {
     Writer::new(fixed(r)?).ok_or(Malformed)
 }
 
-pub(crate) fn write_writer(w: &mut Bytes<'_>, writer: Writer) {
-    w.0.extend_from_slice(&writer.get().to_le_bytes());
-}
-
 pub(crate) fn read_dot(r: &mut Reader<'_>) -> Read<Dot> {
     Ok(Dot { writer: read_writer(r)?, seq: r.counter()? })
-}
-
-pub(crate) fn write_dot(w: &mut Bytes<'_>, dot: Dot) {
-    write_writer(w, dot.writer);
-    w.varint(dot.seq);
 }
 
 /// A count, and that many of them. The count alone takes no memory.
@@ -412,13 +398,6 @@ impl PageWriter {
     }
 }
 
-pub(crate) fn start(id: CollectionId, kind: u8) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(64);
-    bytes.extend_from_slice(&id.0.to_le_bytes());
-    bytes.push(kind);
-    bytes
-}
-
 pub fn compare(id: CollectionId, compare: &Compare) -> Vec<u8> {
     let mut bytes = start(id, COMPARE);
     let mut w = Bytes(&mut bytes);
@@ -442,18 +421,6 @@ pub fn pull(id: CollectionId, pull: &Pull<'_>) -> Vec<u8> {
     bytes
 }
 
-pub fn ask(id: CollectionId, dot: Dot) -> Vec<u8> {
-    let mut bytes = start(id, ASK);
-    write_dot(&mut Bytes(&mut bytes), dot);
-    bytes
-}
-
-pub fn have(id: CollectionId, dot: Dot) -> Vec<u8> {
-    let mut bytes = start(id, HAVE);
-    write_dot(&mut Bytes(&mut bytes), dot);
-    bytes
-}
-
 /// Whether it is a delta.
 pub fn is_delta(bytes: &[u8]) -> bool {
     bytes.get(8) == Some(&DELTA)
@@ -462,14 +429,6 @@ pub fn is_delta(bytes: &[u8]) -> bool {
 /// Whether replicas compare what they have with it. They can compare only what they have sent.
 pub fn is_comparison(bytes: &[u8]) -> bool {
     matches!(bytes.get(8), Some(&(COMPARE | PULL | PAGE)))
-}
-
-pub fn list_replicas(id: CollectionId) -> Vec<u8> {
-    start(id, LIST)
-}
-
-pub fn listed(id: CollectionId) -> Vec<u8> {
-    start(id, LISTED)
 }
 
 /// The collection that a LIST asks about, and the part that follows; `None` for other messages.
@@ -483,6 +442,16 @@ pub fn collection(bytes: &[u8]) -> Option<CollectionId> {
 }
 
 impl<'a> Message<'a> {
+    /// The message, if it is about acknowledgements.
+    pub fn for_acks(&self) -> Option<AckMessage<'a>> {
+        match *self {
+            Message::Ask(dot, rest) => Some(AckMessage::Ask(dot, rest)),
+            Message::Have(dot, rest) => Some(AckMessage::Have(dot, rest)),
+            Message::Listed(rest) => Some(AckMessage::Listed(rest)),
+            _ => None,
+        }
+    }
+
     /// Reads all of it, or nothing. `None`: a later version's.
     pub fn read(bytes: &'a [u8]) -> Read<Option<Message<'a>>> {
         let r = &mut Reader::new(bytes);

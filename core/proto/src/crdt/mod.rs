@@ -18,7 +18,6 @@ pub mod batch;
 pub mod blob;
 pub mod clock;
 pub mod entries;
-pub mod exchange;
 pub mod journal;
 pub mod knowledge;
 pub mod messages;
@@ -30,3 +29,5 @@ pub mod text;
 pub mod ttl;
 pub mod window;
 pub mod write;
+
+pub use crate::replication::exchange;

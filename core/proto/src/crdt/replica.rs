@@ -35,6 +35,7 @@ use super::write::Unsent;
 use crate::id::{NodeName, RunId};
 use crate::replication::acks::Acks;
 use crate::replication::peers::{Copies, Peers};
+pub use crate::replication::peers::{Outgoing, ReplicaPeer};
 use crate::replication::version_vector::{Dot, Writer};
 use crate::rng::Rng;
 use crate::time::{Duration, Instant, Now};
@@ -72,24 +73,6 @@ pub struct Settings {
     pub page: usize,
     /// How many entries replicas compare at once, at least.
     pub range: usize,
-}
-
-/// Another member that has the collection open, or that was considered dead with it open.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaPeer {
-    pub name: NodeName,
-    pub run: RunId,
-    pub writer: Writer,
-    pub is_live: bool,
-}
-
-/// A message to another replica.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outgoing {
-    pub to: RunId,
-    pub bytes: Vec<u8>,
-    /// It is repeated anyway, so a datagram will do.
-    pub may_be_lost: bool,
 }
 
 /// What a call concluded.
@@ -158,7 +141,7 @@ pub struct Replica {
     /// When values expire, or are looked at again because their writer should have deleted them.
     pub(super) lifetimes: Lifetimes,
     pub(super) names: BTreeMap<Writer, NodeName>,
-    pub(super) peers: Peers,
+    pub(crate) peers: Peers,
     pub(super) repair: Repair,
     pub(super) counts: Counts,
     pub(super) attachment: Vec<u8>,
@@ -288,7 +271,7 @@ impl Replica {
             Ok(Some(Message::Pull(pull))) => self.on_pull(now, run, &pull, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, run, &page, out),
             Ok(Some(message @ (Message::Ask(..) | Message::Have(..) | Message::Listed(_)))) => {
-                match self.peers.acks.receive(now, run, &message, self.known.common(), &mut out.outgoing) {
+                match self.peers.acks.receive(now, run, message.for_acks(), self.known.common(), &mut out.outgoing) {
                     Ok(heard) => self.follow_acks(now, Some(run), heard, out),
                     Err(_) => self.counts.malformed += 1,
                 }

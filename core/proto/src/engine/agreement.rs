@@ -8,10 +8,12 @@
 //! |---|---|
 //! | `groups` | which group this member follows |
 //! | `exits` | proof that a holder's process has exited |
+//! | `ordering` | the locks and cuts of logs in total order |
 //! | `../voters` | who holds the seats, and how the application changes them |
 
 mod exits;
 mod groups;
+mod ordering;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -20,6 +22,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use self::groups::Groups;
+use self::ordering::Sequencers;
 use super::application_view::Warning;
 use super::frames::Sender;
 use super::voters::Reset;
@@ -56,6 +59,7 @@ pub(super) struct Agreement {
     /// Only if this node has a seat, had one, or is about to get one.
     pub group: Option<Box<Group>>,
     pub client: Client,
+    sequencers: Sequencers,
     /// The runs that hold the seats, and their addresses. They stay when the member table forgets them.
     pub holders: Vec<(Voter, SocketAddr)>,
     /// The versions of the member table, and of what members say of the seats, when the holders were looked up.
@@ -106,6 +110,7 @@ impl Agreement {
             reset: Reset::default(),
             group: None,
             client: Client::new(me.run, me.name.clone(), Rules::default()),
+            sequencers: Sequencers::default(),
             holders: Vec::new(),
             versions: (0, 0),
             sought: Vec::new(),
@@ -460,6 +465,7 @@ impl Engine {
             );
         }
         self.count_agreed(now, &events);
+        events.iter().for_each(|event| out.wake |= self.agreement.sequencers.observe(event));
         to_others.iter().for_each(|(to, say)| self.tell_voter(*to, say, out));
         out.completions.extend(events.into_iter().map(Completion::Agreed));
         result

@@ -51,7 +51,12 @@ impl Engine {
         let all = [&self.open.collections, open].concat();
         self.say_open(now, &all, out)?;
         self.open.logs = open.into();
+        self.resign_closed_logs(now, out);
         Ok(())
+    }
+
+    pub(super) fn is_log_open(&self, opening: Writer) -> bool {
+        self.open.logs.iter().any(|&(_, writer)| writer == opening)
     }
 
     fn say_open(&mut self, now: Now, open: &[(CollectionId, Writer)], out: &mut Outbox) -> Result<()> {

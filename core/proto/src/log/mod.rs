@@ -12,6 +12,7 @@
 //! | [`scrub`] | fetching damaged records again |
 //! | [`causality`] | which of two events came first |
 //! | [`total_order`] | one order of all events, the same at all members |
+//! | [`sequencer`] | agreeing on that order |
 //! | [`access`] | which members may read and write which topics |
 //! | [`retention`] | which events are kept |
 //! | [`pages`] | work that reads the store, which is done without the log's lock |
@@ -19,7 +20,6 @@
 //! | [`record`] | what stands at each position of a log |
 //! | [`index`] | where which events are |
 //! | [`store`] | what a store of records promises |
-//! | [`files`] | what a store on disk needs from a disk |
 //! | [`mutants`] | faults that tests plant, to show that they notice them |
 
 pub mod access;
@@ -27,7 +27,6 @@ pub mod batch;
 pub mod causality;
 pub mod census;
 pub mod fetch;
-pub mod files;
 pub mod index;
 pub mod messages;
 pub mod mutants;
@@ -39,5 +38,10 @@ pub mod recovery;
 pub mod replica;
 pub mod retention;
 pub mod scrub;
+pub mod sequencer;
 pub mod store;
 pub mod total_order;
+
+/// The path that programs for 0.1 use.
+#[doc(hidden)]
+pub use crate::storage::files;

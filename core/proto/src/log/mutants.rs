@@ -25,4 +25,6 @@ mutants! {
     SkipsNumbers,
     /// A member that may not read an event counts as a copy of it.
     CountsPlaceholders,
+    /// A new sequencer starts the total order from its beginning.
+    ForgetsLastCut,
 }

@@ -628,7 +628,7 @@ impl Log {
             Ok(Some(Message::Found(number, records))) => self.on_found((from, number), records, out),
             Ok(Some(Message::Common(Common::Compare(compare)))) => self.on_compare(now, from, &compare, out),
             Ok(Some(Message::Common(message @ (Common::Ask(..) | Common::Have(..) | Common::Listed(_))))) => {
-                match self.peers.acks.receive(now, from, &message, &self.stored, &mut out.outgoing) {
+                match self.peers.acks.receive(now, from, message.for_acks(), &self.stored, &mut out.outgoing) {
                     Ok(heard) => self.follow_acks(now, Some(from), heard, out),
                     Err(_) => self.counts.malformed += 1,
                 }

@@ -1,65 +1,54 @@
-//! Where a log keeps its records.
+//! The contract between a log and its storage.
 //!
-//! A store does not know what is in a record. It keeps records in the order of their positions, and a few small values by
-//! name. An application can bring a store of its own; `runtime/store` has one in memory, one for `data_dir`, and a function that
-//! tries whether a store keeps the promises below.
+//! A store keeps opaque records in the order of their positions, and a few small values by name. `bruit-store` has one in memory,
+//! one for `data_dir`, and a function that checks your own store against this contract.
 //!
-//! One thread at a time changes a store. Others read meanwhile.
+//! One thread at a time changes a store, while others read it.
 
-use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use core::ops::Range;
 
-/// Why a store could not do its work, in words for the user: what was tried, and what the system said.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoreError(pub String);
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-pub type Stored<T> = Result<T, StoreError>;
+pub use crate::storage::{StoreError, Stored};
 
 /// What [`Store::read`] finds at a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found<'a> {
     Record(&'a [u8]),
-    /// There was a record here, and it cannot be read. [`Store::mend`] writes it again.
+    /// The record at this position is unreadable. [`Store::mend`] rewrites it.
     Damaged,
 }
 
+/// Durable storage for one event log.
 pub trait Store: Send + Sync {
-    /// From the first record's position to the one after the last record's. Empty if there are no records; `end` is then the
-    /// position after the last record that there was, or 0.
+    /// The positions from the first record to just after the last. If there are no records, the range is empty, and its `end` follows
+    /// the last record that the store ever had, or is 0.
     fn range(&self) -> Range<u64>;
 
-    /// Adds records. The first gets the position `at`, which is not below the end of [`Store::range`], and may be above it.
-    /// The others follow it. All of them are on disk when this returns. After an error none of them may be read, and the log
-    /// adds nothing more until it is opened again. Then, as after a crash, all of them may be there, or some of the first:
-    /// the log then removes the unfinished batch, so a store needs no transactions.
+    /// Appends records at consecutive positions from `at`, which is at or above the end of [`Store::range`]. They must be durable
+    /// when the call returns.
+    ///
+    /// After an error none of them may be readable, and the log appends nothing until it is reopened. The reopened store may have any
+    /// prefix of them, as after a crash. The log removes the unfinished batch, so a store needs no transactions.
     fn append(&self, at: u64, records: &[&[u8]]) -> Stored<()>;
 
-    /// Calls `f` with the records from a position on, in order, until it returns false or there are no more.
+    /// Calls `f` with each record from position `from`, in order, until `f` returns false or the records end.
     fn read(&self, from: u64, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<()>;
 
-    /// Writes a damaged record again, with bytes that other members have. The log may offer the record of another position:
-    /// then nothing changes, and it returns false. After a crash the record may be damaged again. A store that never finds damage
-    /// needs no such function.
+    /// Rewrites a damaged record with a copy from another member. If the copy belongs to another position, it changes nothing and
+    /// returns false. The repair need not survive a crash. A store that never reports damage can keep this default.
     fn mend(&self, _position: u64, _record: &[u8]) -> Stored<bool> {
         Ok(false)
     }
 
-    /// Forgets all records before a position. A store may keep some of the last ones.
+    /// Drops the records before a position. A store may keep some of the most recent of them.
     fn cut(&self, before: u64) -> Stored<()>;
 
-    /// Forgets single records. They are not read any more; their room is free when the store sees fit.
+    /// Drops single records. They become unreadable at once; the store may reclaim their space later.
     fn remove(&self, positions: &[u64]) -> Stored<()>;
 
-    /// Keeps a value under a name, instead of the one before. It is on disk when this returns. Empty: forgets the name.
+    /// Replaces the value of a name. It must be durable when the call returns. An empty value deletes the name.
     fn set(&self, name: &str, value: &[u8]) -> Stored<()>;
 
+    /// Returns the value of a name, or `None` if it has none.
     fn get(&self, name: &str) -> Stored<Option<Vec<u8>>>;
 }

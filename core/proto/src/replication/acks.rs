@@ -19,11 +19,11 @@ use super::audience::Audience;
 use super::census::Standing;
 use super::enrollment::{Enrollment, Errand};
 use super::hand_over::{HandOver, Verdict};
+use super::messages::{self, AckMessage, CollectionId};
 use super::peers::Copies;
 use super::version_vector::{Dot, VersionVector, Writer};
-use crate::crdt::messages::{self, CollectionId, Message};
-use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::id::{NodeName, RunId};
+use crate::replication::peers::{Outgoing, ReplicaPeer};
 use crate::time::{Duration, Instant, Now, earliest};
 use crate::wire::cursor::Read;
 
@@ -403,27 +403,27 @@ impl Acks {
 
     // --- messages ---
 
-    /// Takes ASK, HAVE and LISTED, and ignores other messages. `known`: the writes that this replica has.
+    /// Takes ASK, HAVE or LISTED. `known`: the writes that this replica has.
     pub fn receive(
         &mut self,
         now: Now,
         from: RunId,
-        message: &Message<'_>,
+        message: Option<AckMessage<'_>>,
         known: &VersionVector,
         outgoing: &mut Vec<Outgoing>,
     ) -> Read<Heard> {
         let mut should_fetch = false;
-        match *message {
-            Message::Ask(dot, rest) => {
+        match message {
+            Some(AckMessage::Ask(dot, rest)) => {
                 should_fetch = self.on_ask(now, from, dot, ack_messages::read(rest)?, known, outgoing);
             }
-            Message::Have(dot, rest) => self.on_have(now, from, dot, ack_messages::read(rest)?, outgoing),
-            Message::Listed(rest) => {
+            Some(AckMessage::Have(dot, rest)) => self.on_have(now, from, dot, ack_messages::read(rest)?, outgoing),
+            Some(AckMessage::Listed(rest)) => {
                 if let Some(testimony) = ack_messages::read(rest)? {
                     self.on_testimony(now.mono, from, testimony);
                 }
             }
-            _ => {}
+            None => {}
         }
         self.judge(now.mono);
         Ok(Heard { confirmed: self.over(), should_fetch, to_compare: Vec::new() })

@@ -17,9 +17,9 @@ use super::census::{Census, Standing};
 use super::founding::Founding;
 use super::replica_set::{Record, ReplicaSet};
 use super::version_vector::Writer;
-use crate::crdt::replica::ReplicaPeer;
 use crate::id::{NodeName, RunId};
 use crate::mutation::mutants;
+use crate::replication::peers::ReplicaPeer;
 use crate::time::{Duration, Instant, earliest};
 use crate::wire::cursor::{Malformed, Read};
 

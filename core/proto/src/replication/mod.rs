@@ -2,24 +2,29 @@
 //!
 //! | module | |
 //! |---|---|
+//! | [`exchange`] | syncing with one peer on request |
 //! | [`version_vector`] | dots and version vectors |
 //! | [`peers`] | the other members that have the data open |
 //! | [`partners`], [`newcomers`] | which peer is asked next |
-//! | [`acks`], [`ack_messages`] | waiting until peers have a write |
+//! | [`acks`], [`messages`], [`ack_messages`] | waiting until peers have a write |
 //! | [`audience`] | the members that may have a restricted write |
 //! | [`replica_set`] | the members over which a majority is counted |
 //! | [`enrollment`], [`founding`], [`census`] | how a replica learns that set, when it may found one, and what the member table says |
 //! | [`hand_over`] | waiting for another copy before a replica leaves |
+//! | [`store_names`] | the names of collections and logs in a `data_dir` |
 
 pub mod ack_messages;
 pub mod acks;
 pub mod audience;
 pub mod census;
 pub mod enrollment;
+pub mod exchange;
 pub mod founding;
 pub mod hand_over;
+pub mod messages;
 pub mod newcomers;
 pub mod partners;
 pub mod peers;
 pub mod replica_set;
+pub mod store_names;
 pub mod version_vector;

@@ -3,8 +3,8 @@
 use alloc::collections::BTreeMap;
 use core::cmp::Reverse;
 
-use crate::crdt::replica::ReplicaPeer;
 use crate::id::{NodeName, RunId};
+use crate::replication::peers::ReplicaPeer;
 use crate::rng::Rng;
 
 /// With [`Choice::Reliable`] every eighth member is the one that was not asked for the longest time. So none is left out.

@@ -3,14 +3,31 @@
 use alloc::vec::Vec;
 
 use super::acks::Acks;
+use super::messages::CollectionId;
 use super::partners::{Choice, Partners};
 use super::version_vector::{VersionVector, Writer};
-use crate::crdt::exchange::{Broken, Ended, Exchanges};
-use crate::crdt::messages::CollectionId;
-use crate::crdt::replica::ReplicaPeer;
 use crate::id::{NodeName, RunId};
+use crate::replication::exchange::{Broken, Ended, Exchanges};
 use crate::rng::Rng;
 use crate::time::{Duration, Instant, Now};
+
+/// Another member that has the collection or the log open, or had it open when it was declared dead.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaPeer {
+    pub name: NodeName,
+    pub run: RunId,
+    pub writer: Writer,
+    pub is_live: bool,
+}
+
+/// A message to another replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outgoing {
+    pub to: RunId,
+    pub bytes: Vec<u8>,
+    /// The sender retries, so a datagram is enough.
+    pub may_be_lost: bool,
+}
 
 /// How many other members must have a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

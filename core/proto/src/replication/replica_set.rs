@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use super::census::{Census, Listed};
 use super::version_vector::Writer;
-use crate::crdt::replica::ReplicaPeer;
 use crate::id::{NodeName, RunId};
+use crate::replication::peers::ReplicaPeer;
 use crate::rng::mix;
 use crate::time::Instant;
 use crate::view::MemberState;
@@ -79,6 +79,10 @@ impl Record {
     pub fn new(listed: &Listed, writer: Writer) -> Record {
         let (name, run, writer) = (listed.name.as_str().into(), listed.run.get(), writer.get());
         Record { name, run, writer, epoch: listed.epoch.0, version: listed.version.0, turn: 0, tenure: 0 }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     fn is_taken(&self) -> bool {

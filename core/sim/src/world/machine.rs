@@ -9,8 +9,8 @@ use core::net::SocketAddr;
 
 use ring::digest::{SHA256, digest};
 
-use super::collections::Collections;
 use super::packets::Unsent;
+use super::replicas::Replicas;
 use super::{BIRTH, NodeIndex, World, address};
 use crate::faulty_network::chance;
 use bruit_proto::config::Config;
@@ -87,7 +87,7 @@ pub(super) struct Node {
     pub messages: Vec<(Instant, Delivery)>,
     /// Messages under topics that the application has stopped reading.
     pub unread: BTreeMap<String, VecDeque<Delivery>>,
-    pub collections: Collections,
+    pub replicas: Replicas,
     pub completions: Vec<Completion>,
     pub streams: Vec<Streamed>,
     pub config: Arc<Config>,
@@ -297,7 +297,7 @@ impl World {
             events: Vec::new(),
             messages: Vec::new(),
             unread: BTreeMap::new(),
-            collections: Collections::default(),
+            replicas: Replicas::default(),
             completions: Vec::new(),
             streams: Vec::new(),
             config,

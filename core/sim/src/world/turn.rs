@@ -57,14 +57,18 @@ impl World {
 
     /// Makes one call into an engine, and handles its output.
     pub(super) fn turn(&mut self, i: NodeIndex, call: impl FnOnce(&mut Engine, Now, &mut Outbox)) {
+        self.turn_of_node(i, |node, now, out| call(&mut node.engine, now, out));
+    }
+
+    pub(super) fn turn_of_node(&mut self, i: NodeIndex, call: impl FnOnce(&mut Node, Now, &mut Outbox)) {
         let now = self.nodes[i].clock.now(self.now);
         let mut out = self.out.take().unwrap_or_else(|| Box::new(Outbox::new(0)));
         out.clear();
         out.set_datagram_max(self.nodes[i].config.max_datagram);
         self.prefetcher.go_on();
-        call(&mut self.nodes[i].engine, now, &mut out);
+        call(&mut self.nodes[i], now, &mut out);
         self.prefetcher.go_on();
-        if out.has_more_than_packets() || !out.hang_up.is_empty() || self.nodes[i].collections.is_any_open() {
+        if out.has_more_than_packets() || !out.hang_up.is_empty() || self.nodes[i].replicas.is_any_open() {
             self.hand_over(i, now, &mut out);
         }
         for p in 0..out.len() {
@@ -76,6 +80,9 @@ impl World {
         self.prefetcher.go_on();
         self.set_deadline(i);
         self.prefetcher.go_on();
+        if self.nodes[i].replicas.has_lost_power() && self.nodes[i].up {
+            self.power_off(i);
+        }
     }
 
     /// Does what a driver and an application do with the output of a turn, except for sending the packets.
@@ -92,7 +99,12 @@ impl World {
             let here = [self.nodes[i].addr.ip()];
             self.nodes[i].engine.handle(now, Input::Interfaces { addrs: &here }, out);
         }
-        self.serve_collections(i, now, out);
+        let Node { engine, replicas, .. } = &mut self.nodes[i];
+        if replicas.is_any_open() {
+            replicas.serve(engine, now, out);
+        } else {
+            out.data.clear();
+        }
         for event in out.events.drain(..) {
             self.trace = mix(self.trace ^ event.kind as u64 ^ event.view.rotate_left(17) ^ self.now.as_nanos());
             if let Some(watcher) = &mut self.watcher {

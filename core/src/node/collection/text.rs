@@ -80,7 +80,7 @@ impl SharedText {
 
     fn edit(&self, f: impl FnOnce(&mut Replica) -> Result<u64>, edit: impl FnOnce() -> Edit) -> Result<u64> {
         let Collection(handle) = &self.0;
-        handle.write(|opened| opened.edit(f, edit))
+        handle.write(|opened, node| opened.edit(node, f, edit))
     }
 
     /// See [`Collection::wait`].

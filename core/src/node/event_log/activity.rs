@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use super::super::bell::Bell;
 use super::{EventLog, Handle};
 use crate::delivery::log_activity::{Activity, ActivityFilter, Observer};
-use crate::node::logs::OpenLog;
+use crate::node::replicas::{OpenHandle, OpenLog};
 use crate::types::Wait;
 use bruit_proto::error::Result;
 

@@ -4,15 +4,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use super::super::bell::Bell;
-use super::super::logs::OpenLog;
+use super::super::replicas::{Member, OpenLog};
 use super::{Handle, LogNews, Place, Shared, io};
 use crate::delivery::watch::{ReadyFn, WatchQueue};
 use crate::types::Wait;
 use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::logs;
 use bruit_proto::log::reader::Reader;
-use bruit_proto::log::replica::Log;
 use bruit_proto::time::{Duration, Instant};
 
 /// A reader that keeps falling behind causes at most one warning in this time.
@@ -52,15 +52,8 @@ impl Cursor {
     }
 
     fn fill(&mut self) -> Result<()> {
-        let extent = self.log.read(Log::extent);
-        while let Some(position) = self.reader.fill(&extent, &*self.log.store).map_err(|e| io(&e))? {
-            if !self.node.upgrade().is_some_and(|node| node.is_lost(&self.log, position)) {
-                // The log wakes its readers when the repair has ended.
-                break;
-            }
-            self.reader.pass_lost(&extent);
-        }
-        Ok(())
+        let Some(node) = self.node.upgrade() else { return Ok(()) };
+        logs::fill(&Member(&node), &*self.log, &mut self.reader).map_err(|e| io(&e))
     }
 
     fn report_gap(&mut self) {
@@ -72,7 +65,7 @@ impl Cursor {
             node.warn(format!(
                 "log {:?}: a reader missed {missed} events, because retention removed them or no member has an intact copy; \
                  keep events longer, or read sooner",
-                self.log.name
+                self.log.name()
             ));
         }
     }
@@ -127,7 +120,7 @@ impl LogReader {
     pub fn next(&self, wait: Wait) -> Result<Option<LogNews>> {
         let next = self.bell.wait(&self.handle.node, &self.queue, wait, || self.try_next())?;
         if next.is_none() && !matches!(wait, Wait::Now) && self.is_stalled() {
-            let name = &self.handle.log.name;
+            let name = self.handle.log.name();
             let text =
                 format!("log {name:?}: the next record is damaged, and its repair has not finished; wait longer");
             return Err(Error::new(Code::Timeout, text));

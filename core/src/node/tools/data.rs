@@ -6,17 +6,15 @@
 use serde_json::{Value, json};
 
 use super::super::agreed::Delegation;
-use super::super::collections::id_of;
-use super::super::event_log::id_of as id_of_log;
 use super::super::{Change, Collection, DataEntry, LogNews, Node};
 use super::job::Job;
 use super::request::Request;
 use crate::types::Wait;
 use bruit_os::clock;
-use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::Kind;
 use bruit_proto::engine::Claim;
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::opening::{collection_id, log_id};
 use bruit_proto::time::Duration;
 
 /// How long the voters may take before this node's copy of agreed keys is read as it is.
@@ -32,14 +30,14 @@ pub(super) fn answer(node: &Node, job: &mut Job, request: Request, data: &[u8]) 
     let (what, name, id) = match &request {
         Request::Agreed { name } => return agreed(node, job, name),
         Request::Lock { name, wait_ms } => return lock(node, job, name, *wait_ms),
-        Request::LogRead { log, .. } | Request::LogAppend { log, .. } => ("log", log, id_of_log(log)),
+        Request::LogRead { log, .. } | Request::LogAppend { log, .. } => ("log", log, log_id(log)),
         Request::MapGet { map, .. }
         | Request::MapList { map, .. }
         | Request::MapPut { map, .. }
-        | Request::MapDelete { map, .. } => ("map", map, id_of(Kind::Map, map)),
+        | Request::MapDelete { map, .. } => ("map", map, collection_id(Kind::Map, map, Duration::ZERO)),
         _ => return Err(Error::new(Code::Unsupported, "unsupported request")),
     };
-    if !is_open(node, id) {
+    if !node.shared().replicas.is_open(id) {
         let shared = node.shared();
         let others = shared.peek(|live| live.engine.replicas(id)).ok_or_else(|| shared.why_not())?;
         let Some(other) = others.into_iter().find(|other| other.is_live) else {
@@ -69,11 +67,6 @@ pub(super) fn answer(node: &Node, job: &mut Job, request: Request, data: &[u8]) 
         }
         _ => unreachable!("the others have returned"),
     }
-}
-
-fn is_open(node: &Node, id: CollectionId) -> bool {
-    let shared = node.shared();
-    shared.has_collection(id) || shared.open_logs().iter().any(|log| log.id == id)
 }
 
 fn put(job: &mut Job, entry: &DataEntry) -> Result<()> {

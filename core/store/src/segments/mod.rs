@@ -38,8 +38,8 @@ use self::segment::{Extent, Segment, Went};
 use self::values::Values;
 use crate::directory::Directory;
 use bruit_os::lock::{Mutex, MutexGuard};
-use bruit_proto::log::files::{File, Files};
 use bruit_proto::log::store::{Found, Store, StoreError, Stored};
+use bruit_proto::storage::files::{File, Files};
 
 /// The length of segments, unless the caller gives another one. Each is twice as long as the one before.
 const SIZES: RangeInclusive<u64> = 1 << 20..=16 << 20;
@@ -118,6 +118,12 @@ impl Segments {
         };
         store.find_first()?;
         Ok(store)
+    }
+
+    /// The store's directory.
+    #[doc(hidden)]
+    pub fn files(&self) -> Arc<dyn Files> {
+        self.files.clone()
     }
 
     /// Unlocks the directory, after a write in progress has finished. Afterwards the store can be read, but not changed.

@@ -8,8 +8,8 @@ use super::format::{self, FILE_HEAD, FileHead, Link, Opened};
 use super::segment::{self, Segment};
 use super::values::{self, Values};
 use super::walk;
-use bruit_proto::log::files::Files;
 use bruit_proto::log::store::{StoreError, Stored};
+use bruit_proto::storage::files::Files;
 
 pub(super) struct Found {
     pub salt: u32,
@@ -98,9 +98,7 @@ fn find_salt(files: &dyn Files, listed: &[Listed]) -> Stored<u32> {
             return Err(StoreError("the heads of all files are damaged; nothing was changed".into()));
         }
     }
-    let mut bytes = [0; 4];
-    getrandom::fill(&mut bytes).map_err(|e| StoreError(format!("the system has no random numbers: {e}")))?;
-    Ok(u32::from_le_bytes(bytes))
+    files.salt()
 }
 
 fn read_head(files: &dyn Files, name: &str) -> Stored<Option<FileHead>> {

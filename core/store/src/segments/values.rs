@@ -11,8 +11,8 @@ use super::appender::Tail;
 use super::format::{self, FILE_HEAD, FileHead, Link};
 use super::walk::{Item, Walk};
 use bruit_os::lock::Mutex;
-use bruit_proto::log::files::Files;
 use bruit_proto::log::store::{StoreError, Stored};
+use bruit_proto::storage::files::Files;
 
 pub(super) const NAME: &str = "values";
 const HALF_MADE: &str = "values.new";

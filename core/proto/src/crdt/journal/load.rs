@@ -50,7 +50,11 @@ pub struct Loaded {
 impl Loader {
     /// For a file of this format, from 1 to [`FORMAT`](super::FORMAT).
     pub fn new(format: u8) -> Loader {
-        Loader { format1: (format == 1).then(Format1::default), ..Loader::default() }
+        Loader::under(format, Rules::default())
+    }
+
+    pub(super) fn under(format: u8, rules: Rules) -> Loader {
+        Loader { format1: (format == 1).then(Format1::default), rules, ..Loader::default() }
     }
 
     pub fn read(&mut self, replica: &mut Replica, now: Now, bytes: &[u8]) {

@@ -10,8 +10,8 @@ use super::super::enrollment::{Errand, Mutant};
 use super::super::hand_over::{HandOver, Verdict};
 use super::super::version_vector::VersionVector;
 use super::Acks;
-use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::id::{NodeName, RunId};
+use crate::replication::peers::{Outgoing, ReplicaPeer};
 use crate::time::{Instant, Now};
 
 /// How many replicas one round of a hand-over asks. Chosen.

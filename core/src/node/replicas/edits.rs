@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{BEGINNING, CHANGES_MAX, Inner, Opened, Position};
+use super::open_collection::{CHANGES_MAX, Inner};
+use super::{BEGINNING, OpenCollection, Position, Shared};
 use crate::delivery::watch::{Note, WatchQueue};
 use bruit_proto::crdt::blob::Blob;
 use bruit_proto::crdt::replica::Replica;
@@ -67,22 +68,22 @@ impl Inner {
     }
 }
 
-impl Opened {
+impl OpenCollection {
     /// Applies an edit of the application.
-    pub fn edit(&self, f: impl FnOnce(&mut Replica) -> Result<u64>, edit: impl FnOnce() -> Edit) -> Result<u64> {
-        let mut ready = Vec::new();
-        let written = {
-            let mut inner = self.inner.lock();
-            self.check_open()?;
-            let written = f(&mut inner.replica)?;
-            if inner.edits.is_read {
-                let changes = |edit: &Edit| edit.deleted > 0 || !edit.inserted.is_empty();
-                inner.note_edits(Some(edit()).filter(changes), &mut ready);
-            }
-            written
-        };
-        self.flush_soon();
-        ready.iter().for_each(|watch| watch.announce());
+    pub fn edit(
+        &self,
+        node: &Arc<Shared>,
+        f: impl FnOnce(&mut Replica) -> Result<u64>,
+        edit: impl FnOnce() -> Edit,
+    ) -> Result<u64> {
+        let (mut ready, mut inner) = (Vec::new(), self.inner.lock());
+        inner.session.check_open()?;
+        let written = f(&mut inner.session.replica)?;
+        if inner.edits.is_read {
+            let changes = |edit: &Edit| edit.deleted > 0 || !edit.inserted.is_empty();
+            inner.note_edits(Some(edit()).filter(changes), &mut ready);
+        }
+        self.end_write(node, inner, &ready);
         Ok(written)
     }
 
@@ -96,7 +97,7 @@ impl Opened {
         let mut inner = self.inner.lock();
         inner.edits.is_read = true;
         let mut is_ready = queue.prefix().is_empty() && queue.push(BEGINNING, Note::Key(Blob::new(&[])));
-        if inner.replica.is_complete() {
+        if inner.session.replica.is_complete() {
             is_ready |= queue.push(BEGINNING, Note::Ready);
         }
         inner.watches.push(queue.clone());
@@ -122,10 +123,11 @@ impl Opened {
             }
             Reading::Whole => {
                 *reading = Reading::After(next);
-                let text = inner.replica.text().map(|text| text.read(0..text.len())).unwrap_or_default();
+                let text = inner.session.replica.text().map(|text| text.read(0..text.len())).unwrap_or_default();
                 Edit::new(0, 0, text)
             }
         };
-        Some((Step::Edit(step), Position(next))).filter(|_| inner.replica.text().is_ok_and(|text| !text.is_empty()))
+        Some((Step::Edit(step), Position(next)))
+            .filter(|_| inner.session.replica.text().is_ok_and(|text| !text.is_empty()))
     }
 }

@@ -10,7 +10,7 @@ use bruit_proto::time::Duration;
 const LONG: Wait = Wait::For(Duration::from_secs(20));
 
 #[test]
-fn a_collection_that_is_opened_while_the_others_are_told_about_members_is_told_too() {
+fn a_collection_that_is_opened_while_the_worker_runs_learns_the_members() {
     let mut config = Config::new();
     for (key, value) in [("name", "a"), ("bind", "127.0.0.1:0"), ("profile", "local")] {
         config.set(key, value).unwrap();
@@ -20,16 +20,14 @@ fn a_collection_that_is_opened_while_the_others_are_told_about_members_is_told_t
     node.settled(LONG).unwrap();
     let _first = node.collection(Kind::Map, "first").unwrap();
 
-    // This thread plays the worker, which lists the open collections just before another one is opened.
-    let shared = node.shared();
-    while shared.collections.working.swap(true, SeqCst) {
+    // This thread plays the worker, which has listed the open collections just before another one is opened.
+    let collections = &node.shared().replicas.collections;
+    while collections.is_working.swap(true, SeqCst) {
         std::thread::yield_now();
     }
-    let listed = shared.opened();
     let second = node.collection(Kind::Map, "second").unwrap();
-    shared.tell_members(&listed);
-    shared.collections.working.store(false, SeqCst);
-    shared.work_on_collections();
+    collections.is_working.store(false, SeqCst);
+    collections.work(node.shared());
 
     let write = second.put(b"key", b"value", None).unwrap();
     second.wait(write, Copies::All, LONG).expect("the replica knows that it is the only one");

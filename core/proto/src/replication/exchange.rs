@@ -9,7 +9,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::replica::ReplicaPeer;
+use super::peers::ReplicaPeer;
 use crate::error::{Code, Error, Result};
 use crate::id::{NodeName, RunId};
 use crate::replication::version_vector::VersionVector;

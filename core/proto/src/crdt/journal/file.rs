@@ -1,0 +1,304 @@
+//! The file of a collection: a header, then the records of its [`Journal`].
+//!
+//! A flush appends one transaction and syncs it. Once the file has outgrown its snapshot, the flush writes a new file while the
+//! collection stays in use, and renames it over the old one. After a disk error the collection continues in memory, and later
+//! flushes retry with a new file.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::{FORMAT, Journal, Loaded, Loader, Progress, Rules};
+use crate::crdt::replica::Replica;
+use crate::error::{Code, Error, Result};
+use crate::replication::store_names::{JOURNAL_SUFFIX, journal_stem};
+use crate::storage::files::Files;
+use crate::storage::record_file::{Damage, RecordFile};
+use crate::storage::{StoreError, Stored};
+use crate::time::{Duration, Instant, Now};
+
+/// The first byte of the header. The format, the kind of the collection and its name follow.
+const HEAD: u8 = 1;
+
+/// The backoff after a disk error. It doubles with each further error, up to the maximum.
+const RETRY: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// A file is compacted when it has grown to this multiple of its first size, and by at least `growth_min` bytes.
+const GROWTH: u64 = 3;
+
+/// How much of a damaged file is copied at once.
+const COPY_CHUNK: usize = 64 << 10;
+
+pub struct JournalFile {
+    files: Arc<dyn Files>,
+    stem: String,
+    head: Vec<u8>,
+    growth_min: u64,
+    journal: Journal,
+    /// `None` if nothing can be appended, so a new file must replace it.
+    file: Option<RecordFile>,
+    /// The size of the file when it was created or opened.
+    first_len: u64,
+    /// The replica has handed out changes that are not synced yet.
+    has_unsynced: bool,
+    /// Something was written since the collection was opened.
+    has_written: bool,
+    /// After an error: when to create a file again, and the length of that backoff.
+    retry: Option<(Instant, Duration)>,
+}
+
+/// A replica that others keep using during a flush.
+pub struct Source<'a> {
+    /// Runs its argument under the session's lock. No I/O happens there.
+    pub lock: &'a Lock<'a>,
+    pub clock: &'a dyn Fn() -> Now,
+}
+
+pub type Lock<'a> = dyn Fn(&mut dyn FnMut(&mut Replica)) + 'a;
+
+/// A failed flush.
+#[derive(Debug)]
+pub struct Failure {
+    pub error: Error,
+    /// The previous attempt has failed too, and was reported.
+    pub is_repeated: bool,
+    /// It was the last attempt, and the file lacks changes of the replica.
+    pub has_lost_changes: bool,
+}
+
+impl JournalFile {
+    /// Loads the file of collection `name` into a new replica. The text describes damage.
+    ///
+    /// Errors, which leave the file unchanged: `E_UNSUPPORTED` for a file of a later version of bruit, `E_CORRUPT` if the file does not
+    /// belong to this collection, `E_IO`.
+    pub fn open(
+        files: Arc<dyn Files>,
+        name: &str,
+        replica: &mut Replica,
+        now: Now,
+        (growth_min, rules): (u64, Rules),
+    ) -> Result<(JournalFile, Option<String>)> {
+        let kind = replica.settings.kind;
+        let mut opened = JournalFile {
+            files,
+            stem: journal_stem(kind.name(), name),
+            head: [&[HEAD, FORMAT, kind as u8], name.as_bytes()].concat(),
+            growth_min,
+            journal: Journal { rules, ..Journal::default() },
+            file: None,
+            first_len: 0,
+            has_unsynced: false,
+            has_written: false,
+            retry: None,
+        };
+        let problem = opened.load(replica, now)?.map(|problem| format!("{}: {problem}", opened.path()));
+        opened.first_len = opened.file.as_ref().map_or(0, RecordFile::size);
+        Ok((opened, problem))
+    }
+
+    /// Whether the replica's changes cannot be appended at present.
+    pub fn is_failing(&self) -> bool {
+        self.file.is_none()
+    }
+
+    /// Writes and syncs the replica's changes. Drop the file after the call with `is_last`.
+    pub fn flush(&mut self, source: &Source<'_>, is_last: bool) -> Option<Failure> {
+        let was_failing = self.retry.is_some() && self.is_failing();
+        let failure = self.try_flush(source, is_last).err().map(|cause| {
+            let pause = self.retry.map_or(RETRY, |(_, pause)| (pause * 2).min(RETRY_MAX));
+            let is_retry = self.retry.replace(((source.clock)().mono + pause, pause)).is_some();
+            // After failed compactions, a failed append is news.
+            let is_repeated = is_retry && was_failing == self.is_failing();
+            let has_lost_changes = is_last && self.has_unsynced;
+            let consequence = match (has_lost_changes, self.file.is_some() || is_last) {
+                (true, _) => "the collection's latest changes are not on disk; other members may still have them",
+                (false, true) => "the file keeps all changes, but cannot be compacted",
+                (false, false) => "the collection continues in memory, and is saved when the disk works again",
+            };
+            let error = io_error(&format!("cannot write {}", self.path()), &cause);
+            let text = format!("{}; {consequence}; free space or repair the disk", error.text);
+            Failure { error: Error { text, ..error }, is_repeated, has_lost_changes }
+        });
+        // Without a final empty transaction, damage to the last real one would look like a crash, and the loader would drop all of it.
+        if let JournalFile { journal, file: Some(file), has_written: true, .. } = self
+            && is_last
+        {
+            let _ = write_transaction(file, source, &mut |replica, now, records| journal.write(replica, now, records));
+        }
+        failure
+    }
+
+    fn try_flush(&mut self, source: &Source<'_>, is_last: bool) -> Stored<()> {
+        let before = self.file.as_ref().map(RecordFile::size);
+        if let Err(error) = self.append(source) {
+            // The end of the file is unknown now, so the next attempt writes a new one.
+            self.file = None;
+            if !is_last {
+                return Err(error);
+            }
+        }
+        // A program may remove its whole directory before it stops. That loses nothing that it still wanted.
+        let matters = |file: &RecordFile| Some(file.size()) != before || is_last && self.files.exists();
+        if self.file.as_ref().is_some_and(|file| matters(file) && !file.has_name(&self.name())) {
+            (self.file, self.has_unsynced) = (None, true);
+        }
+        let limit = (self.first_len * GROWTH).max(self.first_len + self.growth_min);
+        let is_backing_off = !is_last && self.retry.is_some_and(|(at, _)| (source.clock)().mono < at);
+        if is_backing_off || self.file.as_ref().is_some_and(|file| file.size() < limit) {
+            return Ok(());
+        }
+        let new_name = format!("{}.new", self.stem);
+        self.rewrite(source, &new_name).inspect_err(|_| _ = self.files.remove(&new_name))
+    }
+
+    /// Appends one transaction, if there is a file and the replica has changed.
+    fn append(&mut self, source: &Source<'_>) -> Stored<()> {
+        let JournalFile { journal, file: Some(file), has_unsynced, .. } = self else { return Ok(()) };
+        (source.lock)(&mut |replica| *has_unsynced = journal.is_behind(replica));
+        if !*has_unsynced {
+            return Ok(());
+        }
+        match write_transaction(file, source, &mut |replica, now, records| journal.write(replica, now, records))? {
+            Progress::Overflow => self.file = None,
+            _ => {
+                file.sync()?;
+                (self.has_unsynced, self.has_written) = (false, true);
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the file. After an error the old file stays in use, unless it has missed changes meanwhile.
+    fn rewrite(&mut self, source: &Source<'_>, new_name: &str) -> Stored<()> {
+        let mut journal = Journal::default();
+        (source.lock)(&mut |replica| {
+            journal = if self.file.is_some() {
+                Journal::rewrite(replica)
+            } else {
+                self.has_unsynced |= self.journal.is_behind(replica);
+                Journal::start(replica)
+            };
+        });
+        journal.rules = self.journal.rules;
+        let mut file = RecordFile::create(&*self.files, new_name)?;
+        file.append(core::slice::from_ref(&self.head))?;
+        let progress = write_transaction(&mut file, source, &mut |replica, now, records| {
+            if journal.takes_changes() && self.journal.is_behind(replica) {
+                (self.has_unsynced, self.file) = (true, None);
+            }
+            journal.write(replica, now, records)
+        })?;
+        if progress == Progress::Overflow {
+            (self.has_unsynced, self.file) = (true, None);
+            return Err(StoreError("the disk is too slow for the rate of changes".into()));
+        }
+        file.sync()?;
+        self.file = None;
+        self.files.rename(new_name, &self.name())?;
+        (self.journal, self.first_len, self.file) = (journal, file.size(), Some(file));
+        (self.has_unsynced, self.has_written, self.retry) = (false, true, None);
+        Ok(())
+    }
+
+    /// Returns what could not be read.
+    fn load(&mut self, replica: &mut Replica, now: Now) -> Result<Option<String>> {
+        let (path, rules) = (self.path(), self.journal.rules);
+        let new_loader = |format| Loader::under(format, rules);
+        let mut loader = None;
+        let opened = RecordFile::open(&*self.files, &self.name(), |record| match &mut loader {
+            None => loader = Some(format_of(record, &self.head).map(new_loader)),
+            Some(Ok(loader)) => loader.read(replica, now, record),
+            Some(Err(_)) => {}
+        });
+        let Some((mut file, Damage { cut, skipped })) = opened.map_err(|error| io_error(&path, &error))? else {
+            self.journal = new_loader(FORMAT).finish(replica).journal;
+            return Ok(None);
+        };
+        // A file gets its name only after its first commit.
+        let is_empty = loader.is_none();
+        let loader = loader.unwrap_or_else(|| if cut == 0 { Ok(new_loader(FORMAT)) } else { Err(not_ours()) });
+        let loader = loader.map_err(|error| Error::new(error.code, format!("{path}: {}", error.text)))?;
+        let Loaded { journal, can_append, is_damaged } = loader.finish(replica);
+        self.journal = journal;
+        if is_damaged || skipped > 0 {
+            let copy = match self.keep_copy(&file) {
+                Ok(name) => format!("A copy is in {}/{name}", self.files.location()),
+                Err(error) => format!("No copy could be kept: {error}"),
+            };
+            let bytes = skipped + cut;
+            return Ok(Some(format!(
+                "records are damaged ({bytes} bytes); their changes are fetched from other members, if they have them. {copy}"
+            )));
+        }
+        if can_append {
+            file.cut().map_err(|error| io_error(&path, &error))?;
+            self.file = Some(file);
+        }
+        Ok(match cut {
+            0 if is_empty => Some("the file is empty; its data is fetched from other members, if they have it".into()),
+            0 => None,
+            _ => Some(format!(
+                "the last {cut} bytes are torn or damaged; their changes are fetched from other members, if they have them"
+            )),
+        })
+    }
+
+    /// Copies a damaged file for inspection, because a new file will replace it. Returns the name of the copy.
+    fn keep_copy(&self, damaged: &RecordFile) -> Stored<String> {
+        let (name, damaged) = (format!("{}.damaged", self.stem), damaged.file());
+        let copy = self.files.create(&name, damaged.size()?)?;
+        let (mut chunk, mut at) = (vec![0; COPY_CHUNK], 0);
+        while let read @ 1.. = damaged.read_at(at, &mut chunk)? {
+            copy.write_at(at, &chunk[..read])?;
+            at += read as u64;
+        }
+        copy.sync().map(|()| name)
+    }
+
+    fn name(&self) -> String {
+        format!("{}{JOURNAL_SUFFIX}", self.stem)
+    }
+
+    fn path(&self) -> String {
+        format!("{}/{}", self.files.location(), self.name())
+    }
+}
+
+type NextRecords<'a> = dyn FnMut(&mut Replica, Now, &mut Vec<Vec<u8>>) -> Progress + 'a;
+
+/// Builds records under the session's lock and writes them outside it, until the transaction has ended.
+fn write_transaction(file: &mut RecordFile, source: &Source<'_>, next: &mut NextRecords<'_>) -> Stored<Progress> {
+    let mut progress = Progress::Partial;
+    while progress == Progress::Partial {
+        let mut records = Vec::new();
+        (source.lock)(&mut |replica| progress = next(replica, (source.clock)(), &mut records));
+        file.append(&records)?;
+    }
+    Ok(progress)
+}
+
+/// Checks the header of a file against that of a new one, and returns its format.
+fn format_of(record: &[u8], expected: &[u8]) -> Result<u8> {
+    match *record {
+        [HEAD, format @ 1..=FORMAT, ref rest @ ..] if *rest == expected[2..] => Ok(format),
+        [HEAD, format, ..] if format > FORMAT => {
+            let text = format!("written by a later version of bruit, in format {format}; this one reads {FORMAT}");
+            Err(Error::new(Code::Unsupported, text))
+        }
+        _ => Err(not_ours()),
+    }
+}
+
+fn not_ours() -> Error {
+    Error::new(Code::Corrupt, "not the file of this collection; nothing was read or changed")
+}
+
+/// `E_IO` with the system's cause. A [`StoreError`] is only text, which ends with that cause as `std::io::Error` prints it.
+fn io_error(what: &str, StoreError(text): &StoreError) -> Error {
+    let cause = text.rsplit_once(": ").map_or(text.as_str(), |(_, cause)| cause);
+    let errno = cause.strip_suffix(')').and_then(|cause| cause.rsplit_once("(os error ")?.1.parse().ok());
+    Error { code: Code::Io, text: format!("{what}: {cause}"), errno: errno.unwrap_or(0) }
+}

@@ -1,0 +1,240 @@
+//! Hand-overs: before a replica goes away, another one must have its data.
+//!
+//! `close` runs on event loops, in callbacks and in destructors, so it does not wait for other members. It flushes the replica and
+//! closes it for the application. The session then *lingers*: it stays listed and serves its data until its hand-over has a verdict,
+//! and a reaper removes it. `leave` hands over all sessions, lingering ones included, and holds the farewell until each has a verdict.
+//!
+//! The caller serializes [`close`], [`make_way`] and [`reap`] with the openings of the same kind.
+
+use alloc::vec::Vec;
+use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use super::collections::{self, CollectionLock};
+use super::logs::{self, LogLock};
+use super::{Host, Open, OpenAt, SessionLock, Wake, all, opening, send_writes};
+use crate::crdt::messages::CollectionId;
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::membership::metadata::COLLECTIONS_MAX;
+use crate::session::{Home, Input, Phase, Sent};
+use crate::time::{Duration, Instant};
+
+/// How long a closed session's own writes may wait for credit, and then for a replica.
+const OWN_WRITES: Duration = Duration::from_secs(5);
+
+/// How long a session lingers if it has written nothing. Chosen.
+const OTHERS_WRITES: Duration = Duration::from_secs(1);
+
+/// How long a caller waits for a verdict if the session cannot linger, and no write is at stake. Chosen: many round trips.
+const BRIEFLY: Duration = Duration::from_millis(200);
+
+/// Sessions give up at most this much earlier than a leaving engine, so that their verdicts reach it in time. Chosen.
+const MARGIN_MAX: Duration = Duration::from_millis(100);
+
+/// The state of a member's leave.
+#[derive(Debug, Default)]
+pub struct HandOvers {
+    /// The engine waits for the verdicts.
+    is_awaited: AtomicBool,
+    /// `leave` fails. The loss may stem from an earlier `close`.
+    has_lost_writes: AtomicBool,
+}
+
+impl HandOvers {
+    /// Call it in the same turn as [`Engine::leave`], just before it. If that succeeds, call [`HandOvers::begin`].
+    pub fn hold_leave(&self, engine: &mut Engine) {
+        if engine.has_anything_open() || self.has_lost_writes.load(SeqCst) {
+            engine.await_hand_over();
+        }
+    }
+
+    pub fn begin(&self, host: &impl Host) {
+        let Some(end) = host.peek(|engine| engine.hand_over_deadline(host.now().mono)).flatten() else { return };
+        let until = end - (end.since(host.now().mono) / 10).min(MARGIN_MAX);
+        for open in all(host) {
+            // A closed session without writes of its own keeps its short deadline.
+            if open.session(|session| session.phase() != Phase::Lingering || session.has_written()) {
+                hand_over(host, &open, until);
+            }
+        }
+        self.is_awaited.store(true, SeqCst);
+        self.poll(host);
+    }
+
+    /// Runs after sessions have worked: wakes the callers that close them, and resumes a leave once all have a verdict.
+    pub(super) fn poll(&self, host: &impl Host) {
+        host.wake(Wake::Waiters);
+        if !self.is_awaited.load(SeqCst) {
+            return;
+        }
+        let all = all(host);
+        if all.iter().any(is_pending) {
+            return seek_replicas(host, &all);
+        }
+        if self.is_awaited.swap(false, SeqCst) {
+            all.iter().for_each(|open| report(host, open));
+            // An error says that the node has stopped.
+            let _ = host.call(|engine, now, out| engine.end_hand_over(now, self.has_lost_writes.load(SeqCst), out));
+        }
+    }
+
+    /// Call it when a leave has timed out. Reports the hand-overs whose verdicts came too late for it.
+    pub fn end(&self, host: &impl Host) {
+        if self.is_awaited.swap(false, SeqCst) {
+            for open in all(host) {
+                hand_over(host, &open, host.now().mono);
+                report(host, &open);
+            }
+        }
+    }
+}
+
+/// Broadcasts the unsent writes of all sessions before a leave. Returns whether they have left within the timeout.
+pub fn drain_all(host: &impl Host, timeout: Duration) -> bool {
+    let until = host.now().mono + timeout;
+    all(host).iter().filter(|&open| !drain(host, open, until)).count() == 0
+}
+
+fn drain(host: &impl Host, open: &impl SessionLock, until: Instant) -> bool {
+    host.wait(until.since(host.now().mono), || {
+        loop {
+            match send_writes(host, open) {
+                Sent::All | Sent::Refused => return true,
+                Sent::Yielded if host.now().mono < until => {}
+                Sent::Yielded | Sent::ByOther | Sent::NoCredit => return false,
+            }
+        }
+    })
+}
+
+/// Closes a session for the application. It is closed even after an error, which is that of its last flush.
+pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
+    if let Open::Log(log) = open {
+        logs::write_queued(host, &**log);
+    }
+    drain(host, open, host.now().mono + OWN_WRITES);
+    // A leave may have begun the hand-over, with a deadline of its own.
+    if host.is_in_cluster() && !is_pending(open) {
+        let time = if has_written(open) { OWN_WRITES } else { OTHERS_WRITES };
+        hand_over(host, open, host.now().mono + time);
+    }
+    // The session is still listed, so a concurrent stop waits for this flush.
+    let flushed = match open {
+        Open::Collection(collection) => {
+            collection.lock(|session| session.close());
+            collections::flush(host, &**collection, true)
+        }
+        Open::Log(log) => {
+            logs::store_replica_set(host, &**log);
+            let flushed = logs::finalize(host, &**log);
+            log.lock(|log| log.session.close());
+            flushed
+        }
+    };
+    linger(host, open);
+    flushed
+}
+
+fn linger<H: Host>(host: &H, closed: &OpenAt<H>) {
+    let home = closed.session(|session| session.home());
+    let has_seen_members = || closed.session(|session| session.acks().replicas.has_peers());
+    // A node that is alone by intent has no replica to wait for, even before its first view is complete. Its data is on disk.
+    let is_alone = host.peek(|engine| engine.live() == 1 && engine.seeds().is_empty()) == Some(true);
+    if is_alone && home != Home::Memory && is_pending(closed) && !has_seen_members() {
+        return remove(host, closed);
+    }
+    // A session that was opened just now may be about to learn that it is the only replica. Then it need not linger.
+    if host.peek(|engine| engine.replicas_version()).flatten().is_some() {
+        host.wait(BRIEFLY, || !is_pending(closed) || has_seen_members());
+    }
+    if home == Home::Application {
+        finish(host, closed, BRIEFLY);
+    } else if !is_pending(closed) || !host.is_in_cluster() || !host.start_reaper() {
+        finish(host, closed, OWN_WRITES);
+    }
+}
+
+/// Call it before `id` is opened. Removes its lingering predecessor, or another lingering session if the member is at its limit.
+/// `listed`: the sessions of the same kind.
+pub fn make_way<H: Host>(host: &H, id: CollectionId, listed: &[OpenAt<H>]) {
+    match listed.iter().find(|open| open.id() == id) {
+        Some(same) if !is_lingering(same) => {}
+        // The new opening loads the same data.
+        Some(same) if same.session(|session| session.home() != Home::Memory) && is_pending(same) => remove(host, same),
+        Some(same) => finish(host, same, if has_written(same) { OWN_WRITES } else { BRIEFLY }),
+        None if all(host).len() < COLLECTIONS_MAX => {}
+        None => {
+            listed.iter().filter(|&open| is_lingering(open)).take(1).for_each(|open| finish(host, open, OWN_WRITES))
+        }
+    }
+}
+
+/// The lingering sessions that have a verdict, for [`reap`]. `None` if no session lingers.
+pub fn finished<H: Host>(host: &H) -> Option<Vec<OpenAt<H>>> {
+    let mut lingering = all(host);
+    lingering.retain(is_lingering);
+    seek_replicas(host, &lingering);
+    (!lingering.is_empty()).then(|| lingering.into_iter().filter(|open| !is_pending(open)).collect())
+}
+
+/// Removes a session from [`finished`], unless that has happened meanwhile.
+pub fn reap<H: Host>(host: &H, closed: &OpenAt<H>) {
+    if is_lingering(closed) {
+        finish(host, closed, Duration::ZERO);
+    }
+}
+
+/// Waits at most that long for the verdict, reports it, and removes the session.
+fn finish<H: Host>(host: &H, closed: &OpenAt<H>, patience: Duration) {
+    if !host.wait(patience, || !host.is_in_cluster() || !is_pending(closed)) {
+        hand_over(host, closed, host.now().mono);
+    }
+    report(host, closed);
+    remove(host, closed);
+    host.hand_overs().poll(host);
+}
+
+fn remove<H: Host>(host: &H, closed: &OpenAt<H>) {
+    let (key, is_witness) = closed.session(|session| (session.acks().store_key, session.stores_unlisted_replicas()));
+    host.peek(|engine| engine.set_stored(key, is_witness));
+    closed.session(|session| session.end());
+    host.unlist(closed);
+    // A node that has stopped need not tell other members; then this fails.
+    let _ = match closed {
+        Open::Collection(_) => opening::announce_collections(host, None),
+        Open::Log(_) => opening::announce_logs(host, None),
+    };
+    host.wake(Wake::Waiters);
+}
+
+fn hand_over<H: Host>(host: &H, open: &OpenAt<H>, until: Instant) {
+    open.step(host, |session, now, actions| session.handle(now, Input::HandOver { until }, actions));
+}
+
+fn report(host: &impl Host, open: &impl SessionLock) {
+    if let Some(report) = open.session(|session| session.take_report()) {
+        let is_loss = report.is_loss;
+        host.report(report);
+        host.hand_overs().has_lost_writes.fetch_or(is_loss, SeqCst);
+    }
+}
+
+/// Keeps calling seeds and lost members while a hand-over has no live replica.
+fn seek_replicas(host: &impl Host, all: &[impl SessionLock]) {
+    if all.iter().any(|open| open.session(|session| session.acks().is_stranded())) {
+        // An error says that the node has stopped.
+        let _ = host.call(|engine, now, _| engine.seek_replicas(now));
+    }
+}
+
+fn is_pending(open: &impl SessionLock) -> bool {
+    open.session(|session| session.acks().is_handing_over())
+}
+
+fn is_lingering(open: &impl SessionLock) -> bool {
+    open.session(|session| session.phase() == Phase::Lingering)
+}
+
+fn has_written(open: &impl SessionLock) -> bool {
+    open.session(|session| session.has_written())
+}

@@ -1,0 +1,132 @@
+//! The worker for collections, and their flushes.
+//!
+//! The worker never touches the disk, so it can run on the network thread. Flushes run on a thread of their own.
+
+use alloc::vec::Vec;
+
+use super::{Counter, Host, SessionLock, Wake, member_updates, send, send_writes};
+use crate::crdt::journal::{JournalFile, Source};
+use crate::crdt::messages;
+use crate::crdt::replica::{Outgoing, Replica};
+use crate::error::Result;
+use crate::message::Delivery;
+use crate::session::batching::Dispatch;
+use crate::session::{Actions, Input, Session};
+use crate::time::Instant;
+
+/// The session of a collection behind its lock, and its journal.
+pub trait CollectionLock: SessionLock {
+    /// As [`SessionLock::session`].
+    fn lock<T>(&self, step: impl FnOnce(&mut Session<Replica>) -> T) -> T;
+    /// Runs `flush` with exclusive use of the journal, which is `None` after the last flush. Does nothing without a usable `data_dir`.
+    fn journal<T>(&self, flush: impl FnOnce(&mut Option<JournalFile>) -> T) -> Option<T>;
+}
+
+/// Acts on the result of [`Session::on_write`], after the lock.
+#[inline]
+pub fn dispatch(host: &impl Host, collection: &(impl CollectionLock + ?Sized), dispatch: Dispatch) {
+    match dispatch {
+        Dispatch::Now => _ = send_writes(host, collection),
+        Dispatch::Scheduled => host.wake(Wake::CollectionTimer),
+        Dispatch::Joined => {}
+    }
+}
+
+/// Passes member changes, messages and the time to all collections. Only one caller may run it at a time.
+pub fn work(host: &impl Host, arrived: &[Delivery]) {
+    let open = host.collections();
+    let mut outgoing = Vec::new();
+    for (collection, members) in member_updates(host, &open) {
+        handle(host, &**collection, members, &mut outgoing);
+    }
+    send(host, &core::mem::take(&mut outgoing));
+    for delivery in arrived {
+        let id = messages::collection(delivery.body.data());
+        let Some(collection) = open.iter().find(|collection| Some(collection.id()) == id) else { continue };
+        // A replica with unsent writes answers no comparison.
+        if messages::is_comparison(delivery.body.data()) {
+            send_writes(host, &**collection);
+        }
+        handle(host, &**collection, Input::Message(delivery), &mut outgoing);
+    }
+    for collection in open.iter().map(|collection| &**collection) {
+        let now = host.now().mono;
+        let (is_tick_due, has_due_writes) =
+            collection.lock(|session| (session.is_tick_due(now), session.has_due_writes(now)));
+        if is_tick_due || has_due_writes {
+            send_writes(host, collection);
+        }
+        if is_tick_due {
+            handle(host, collection, Input::Tick, &mut outgoing);
+            // Expiry writes deletions.
+            send_writes(host, collection);
+        }
+    }
+    send(host, &outgoing);
+    host.wake(Wake::CollectionTimer);
+    host.hand_overs().poll(host);
+}
+
+/// When [`work`] must run next.
+pub fn deadline(host: &impl Host) -> Option<Instant> {
+    host.collections().iter().filter_map(|collection| collection.lock(|session| session.deadline())).min()
+}
+
+/// Collects the replies in `outgoing`, so that they share a turn of the engine.
+fn handle(
+    host: &impl Host,
+    collection: &(impl CollectionLock + ?Sized),
+    input: Input<'_>,
+    outgoing: &mut Vec<Outgoing>,
+) {
+    let mut actions = Actions::default();
+    collection.lock(|session| {
+        session.handle(host.now(), input, &mut actions);
+        session.complete(core::mem::take(&mut actions.confirmed));
+    });
+    outgoing.append(&mut actions.outgoing);
+}
+
+pub(super) fn execute(host: &impl Host, collection: &(impl CollectionLock + ?Sized), actions: Actions) {
+    if !actions.confirmed.is_empty() {
+        collection.lock(|session| session.complete(actions.confirmed));
+    }
+    send(host, &actions.outgoing);
+}
+
+/// Writes a collection's changes to its journal. After the call with `is_last`, further ones do nothing. It fails only if changes are
+/// lost, which is not known before that call.
+pub fn flush(host: &impl Host, collection: &(impl CollectionLock + ?Sized), is_last: bool) -> Result<()> {
+    let flushed = collection.journal(|slot| {
+        let journal = slot.as_mut()?;
+        let growth = collection.lock(|session| session.begin_flush());
+        let source =
+            Source { lock: &|step| collection.lock(|session| step(&mut session.replica)), clock: &|| host.now() };
+        let failure = journal.flush(&source, is_last);
+        collection.lock(|session| session.end_flush(host.now().mono, journal.is_failing()));
+        slot.take_if(|_| is_last);
+        Some((growth, failure))
+    });
+    let Some((growth, failure)) = flushed.flatten() else { return Ok(()) };
+    // Also after a failure: the collection then works in memory, with a warning.
+    if let Some(growth) = growth.filter(|_| !is_last) {
+        let mut actions = Actions::default();
+        collection.lock(|session| session.on_set_stored(host.now(), growth, &mut actions));
+        execute(host, collection, actions);
+        host.wake(Wake::CollectionTimer);
+    }
+    let Some(failure) = failure else { return Ok(()) };
+    host.count(Counter::JournalErrors, 1);
+    if failure.has_lost_changes || !failure.is_repeated {
+        host.warn(failure.error.text.clone());
+    }
+    if failure.has_lost_changes { Err(failure.error) } else { Ok(()) }
+}
+
+/// The node stops: sends what the engine takes at once, and refuses further changes. The last [`flush`] of each collection follows.
+pub fn stop(host: &impl Host) {
+    for collection in host.collections() {
+        send_writes(host, &*collection);
+        collection.lock(|session| session.stop());
+    }
+}

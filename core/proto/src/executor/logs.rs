@@ -1,0 +1,307 @@
+//! The worker for logs, and their appends, readers and checkpoints.
+//!
+//! The worker stores what other members send, answers them, and runs the sequencers. It may wait for the disk. An appender writes its
+//! own batch if no other is being written. Otherwise the next writer takes all queued events, so one fsync serves many appends.
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::{Host, SessionLock, Wake, member_updates, send, send_writes};
+use crate::crdt::messages;
+use crate::error::{Code, Error, Result};
+use crate::log::batch::Batch;
+use crate::log::reader::Reader;
+use crate::log::sequencer::Step;
+use crate::log::store::{Store, StoreError, Stored};
+use crate::message::Delivery;
+use crate::session::batching::Dispatch;
+use crate::session::log::LogSession;
+use crate::session::{Actions, Input, Phase};
+use crate::storage::files::Files;
+use crate::time::Instant;
+
+/// The name under which a store keeps the replica set. A file of the same name in the log's directory has a second copy, because
+/// this is the only value that cannot be rebuilt.
+pub(super) const REPLICA_SET: &str = "replicas";
+
+/// How many transitions a sequencer makes before the worker serves the other logs: about two cuts.
+const SEQUENCER_STEPS: usize = 12;
+
+/// The session of a log behind its lock, and its store.
+pub trait LogLock: SessionLock {
+    /// As [`SessionLock::session`].
+    fn lock<T>(&self, step: impl FnOnce(&mut LogSession) -> T) -> T;
+    fn storage(&self) -> &Storage;
+    /// Runs `write` while no other caller is in that section, so that an older value never replaces a newer one.
+    fn serialize<T>(&self, section: Section, write: impl FnOnce() -> T) -> T;
+}
+
+/// A caller in `Checkpoint` may enter `ReplicaSet`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Section {
+    Checkpoint,
+    ReplicaSet,
+}
+
+/// What is used without the session's lock.
+pub struct Storage {
+    pub name: String,
+    pub store: Arc<dyn Store>,
+    /// The store's directory, if it is in `data_dir`.
+    pub files: Option<Arc<dyn Files>>,
+    /// The size of a page for a member that catches up.
+    pub(super) page: usize,
+}
+
+/// Passes member changes, messages and the time to all logs. Only one caller may run it at a time. Returns when to run it next.
+pub fn work(host: &impl Host, arrived: Vec<Delivery>) -> Option<Instant> {
+    let open = host.logs();
+    for (log, members) in member_updates(host, &open) {
+        handle(host, &**log, members);
+    }
+    let log_of = |delivery: &Delivery| {
+        let id = messages::collection(delivery.body.data());
+        open.iter().find(|log| Some(log.id()) == id).map(|log| &**log)
+    };
+    let (now, mut ahead) = (host.now(), Actions::default());
+    for delivery in &arrived {
+        log_of(delivery).into_iter().for_each(|log| log.lock(|log| log.ask_ahead(now, delivery, &mut ahead)));
+    }
+    send(host, &ahead.outgoing);
+    for delivery in arrived {
+        if let Some(log) = log_of(&delivery).filter(|&log| handle(host, log, Input::Message(&delivery))) {
+            write_queued(host, log);
+        }
+    }
+    let next = open.iter().filter_map(|log| work_on(host, &**log)).min();
+    host.hand_overs().poll(host);
+    next
+}
+
+fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
+    write_queued(host, log);
+    let now = host.now().mono;
+    let (is_tick_due, is_ordered) = log.lock(|log| (log.session.is_tick_due(now), log.is_ordered()));
+    if is_tick_due {
+        handle(host, log, Input::Tick);
+    }
+    store_replica_set(host, log);
+    send_writes(host, log);
+    let is_sequencer_busy = is_ordered && (0..SEQUENCER_STEPS).all(|_| step_sequencer(host, log));
+    if log.lock(|log| log.take_tidy_turn(now)) {
+        tidy(host, log);
+    }
+    if is_sequencer_busy { Some(now) } else { log.lock(|log| log.deadline()) }
+}
+
+/// Returns whether so much is queued that it should be written before the next input.
+fn handle(host: &impl Host, log: &(impl LogLock + ?Sized), input: Input<'_>) -> bool {
+    step(host, log, |log, actions| {
+        log.session.handle(host.now(), input, actions);
+        log.log().has_much()
+    })
+}
+
+fn step<T>(
+    host: &impl Host,
+    log: &(impl LogLock + ?Sized),
+    step: impl FnOnce(&mut LogSession, &mut Actions) -> T,
+) -> T {
+    let mut actions = Actions::default();
+    let value = log.lock(|log| step(log, &mut actions));
+    execute(host, log, actions);
+    value
+}
+
+pub(super) fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actions: Actions) {
+    if !actions.confirmed.is_empty() || !actions.outgoing.is_empty() {
+        // A restart must remember the replicas that this one has acknowledged, or counted as copies.
+        store_replica_set(host, log);
+    }
+    if !actions.confirmed.is_empty() {
+        log.lock(|log| log.complete(core::mem::take(&mut actions.confirmed)));
+    }
+    let Storage { name, store, page, .. } = log.storage();
+    let mut jobs = VecDeque::from(core::mem::take(&mut actions.jobs));
+    while let Some(job) = jobs.pop_front() {
+        match job.run(log.id(), *page, &**store) {
+            Ok(done) => log.lock(|log| log.on_job_done(host.now(), done, &mut actions)),
+            // The store of a closed log refuses changes.
+            Err(_) if !is_open(log) => {}
+            Err(error) => host.warn(format!("log {name:?}: {error}")),
+        }
+        if !actions.jobs.is_empty() {
+            // This page travels while the next one is read.
+            send(host, &core::mem::take(&mut actions.outgoing));
+            jobs.extend(actions.jobs.drain(..));
+        }
+    }
+    send(host, &actions.outgoing);
+}
+
+fn is_open(log: &(impl LogLock + ?Sized)) -> bool {
+    log.lock(|log| log.session.phase() == Phase::Open)
+}
+
+/// Returns whether the sequencer can take another step.
+fn step_sequencer(host: &impl Host, log: &(impl LogLock + ?Sized)) -> bool {
+    let (name, opening) = (&log.storage().name, log.lock(|log| log.log().writer()));
+    let status = host.peek(|engine| engine.sequencer_status(host.now(), opening, name)).unwrap_or_default();
+    match step(host, log, |log, actions| log.step_sequencer(host.now(), &status, actions)) {
+        Step::Waiting => return false,
+        Step::Advanced => {}
+        Step::Request(request) => {
+            _ = host.call(|engine, now, out| engine.sequencer_request(now, opening, name, request, out))
+        }
+    }
+    write_queued(host, log);
+    send_writes(host, log);
+    true
+}
+
+// --- appending ---
+
+/// Writes a batch from [`LogSession::begin_write`]. [`LogSession::appended`] has the result for its appenders.
+pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> Stored<()> {
+    let result = match log.storage() {
+        // The open files would still take writes, and lose them all when they are closed.
+        Storage { files: Some(files), .. } if !files.exists() => {
+            Err(StoreError(format!("the directory {} was removed", files.location())))
+        }
+        Storage { store, .. } => batch.write(&**store),
+    };
+    step(host, log, |log, actions| log.end_write(host.now(), batch, &result, actions));
+    result
+}
+
+pub(super) fn write_queued(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    while let Some(batch) = log.lock(LogSession::begin_write) {
+        if let Err(error) = write(host, log, batch)
+            && is_open(log)
+        {
+            host.warn(format!("log {:?}: {error}; appends fail until you reopen it", log.storage().name));
+        }
+    }
+}
+
+/// Sends the events of an append that the store has accepted, or leaves them to the worker.
+pub fn dispatch(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    let (wrote, is_leading) =
+        log.lock(|log| (log.session.on_write(host.now().mono, false), log.sequencer_awaits_events()));
+    if wrote.dispatch == Dispatch::Now {
+        send_writes(host, log);
+    }
+    if wrote.dispatch != Dispatch::Now || is_leading {
+        host.wake(Wake::Logs);
+    }
+}
+
+// --- reading ---
+
+/// Fills a reader from the store, and starts the repair of damaged records. The session's news says when to try again.
+pub fn fill(host: &impl Host, log: &(impl LogLock + ?Sized), reader: &mut Reader) -> Stored<()> {
+    let extent = log.lock(|log| log.log().extent());
+    while let Some(position) = reader.fill(&extent, &*log.storage().store)? {
+        if !step(host, log, |log, actions| log.is_lost(host.now(), position, actions)) {
+            break;
+        }
+        reader.pass_lost(&extent);
+    }
+    Ok(())
+}
+
+/// Where a named reader resumes. `None` if it has not committed a position.
+pub fn place(log: &(impl LogLock + ?Sized), reader: &str) -> Stored<Option<u64>> {
+    let place = match log.lock(|log| log.place(reader)) {
+        None => log
+            .storage()
+            .store
+            .get(&place_name(reader))?
+            .and_then(|bytes| bytes.try_into().ok())
+            .map(u64::from_le_bytes),
+        place => place,
+    };
+    // 0 is the position in a log that was still empty.
+    Ok(place.filter(|&place| place > 0))
+}
+
+fn place_name(reader: &str) -> String {
+    format!("reader/{reader}")
+}
+
+// --- checkpoints ---
+
+/// Stores the positions of readers and a checkpoint, and applies retention.
+fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    log.serialize(Section::Checkpoint, || {
+        if log.lock(|log| log.is_final()) {
+            return;
+        }
+        let error = store_places(log).err();
+        if !log.lock(|log| core::mem::replace(&mut log.are_places_failing, error.is_some())) {
+            error.into_iter().for_each(|error| host.warn(error.text));
+        }
+        step(host, log, |log, actions| log.tidy(host.now(), actions));
+    });
+}
+
+/// Stores the last checkpoint and the positions of readers. Only these can be lost: `E_IO`. A second call does nothing.
+pub fn finalize(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
+    log.serialize(Section::Checkpoint, || {
+        if step(host, log, |log, actions| log.finalize(host.now(), actions)) { store_places(log) } else { Ok(()) }
+    })
+}
+
+/// The next call retries a position that fails.
+fn store_places(log: &(impl LogLock + ?Sized)) -> Result<()> {
+    let (Storage { name, store, .. }, mut result) = (log.storage(), Ok(()));
+    for (reader, position) in log.lock(|log| log.unstored_places()) {
+        match store.set(&place_name(&reader), &position.to_le_bytes()) {
+            Ok(()) => log.lock(|log| log.on_place_stored(&reader, position)),
+            Err(error) => {
+                let text = format!(
+                    "log {name:?}: the position of reader {reader:?} is not saved ({error}); after a restart it gets events again"
+                );
+                result = result.and(Err(Error::new(Code::Io, text)));
+            }
+        }
+    }
+    result
+}
+
+pub(super) fn store_replica_set(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    let Storage { name, store, files, .. } = log.storage();
+    let first_error = log.serialize(Section::ReplicaSet, || {
+        let record = log.lock(|log| log.session.replica.peers.acks.replicas.take_unsaved())?;
+        let stored = store
+            .set(REPLICA_SET, &record)
+            .and_then(|()| files.iter().try_for_each(|files| back_up(&**files, &record)));
+        log.lock(|log| {
+            let was_failing = core::mem::replace(&mut log.is_set_failing, stored.is_err());
+            stored.err().inspect(|_| log.session.replica.peers.acks.replicas.save_failed()).filter(|_| !was_failing)
+        })
+    });
+    if let Some(error) = first_error {
+        host.warn(format!("log {name:?}: cannot store the replica set: {error}; the node tries again"));
+    }
+}
+
+fn back_up(files: &dyn Files, record: &[u8]) -> Stored<()> {
+    let next = format!("{REPLICA_SET}.next");
+    let file = files.create_empty(&next)?;
+    file.write_at(0, record)?;
+    file.sync()?;
+    files.rename(&next, REPLICA_SET)
+}
+
+/// The node stops, after the last [`work`]. Returns the errors of [`finalize`].
+pub fn stop(host: &impl Host) -> Vec<Error> {
+    let stop = |log: &_| {
+        LogLock::lock(log, |log| log.session.stop());
+        finalize(host, log).err().inspect(|error| host.warn(error.text.clone()))
+    };
+    host.logs().iter().filter_map(|log| stop(&**log)).collect()
+}

@@ -1,0 +1,243 @@
+//! Executes the [sessions](crate::session) of a member's collections and logs.
+//!
+//! This is the only driver of shared data: the runtime and the simulator both call it. It takes a session's lock for one step,
+//! releases it, and then carries out that step's actions on the engine or the store. So a read never waits for the engine, the
+//! engine never waits for a session, and storage runs outside both locks.
+//!
+//! The caller supplies the clock, the locks and the wake-ups through [`Host`], [`CollectionLock`] and [`LogLock`].
+//!
+//! | module | |
+//! |---|---|
+//! | [`opening`] | builds a session from the configuration and the disk |
+//! | [`collections`] | the worker for collections, and their flushes |
+//! | [`logs`] | the worker for logs, their appends, readers and checkpoints |
+//! | [`closing`] | hand-overs at `close` and `leave` |
+
+pub mod closing;
+pub mod collections;
+pub mod logs;
+pub mod opening;
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Deref;
+
+use self::closing::HandOvers;
+use self::collections::CollectionLock;
+use self::logs::LogLock;
+use crate::crdt::messages::CollectionId;
+use crate::crdt::replica::Outgoing;
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::id::NodeName;
+use crate::outbox::Outbox;
+use crate::replication::peers::Copies;
+use crate::session::{Actions, Input, Replicated, Report, Sent, Session};
+use crate::time::{Duration, Now};
+
+/// How many deltas a caller sends before it leaves the rest to the worker.
+const DELTAS_AT_ONCE: u32 = 8;
+
+/// The member on which the sessions run. The executor calls it without any session's lock, except for [`Host::now`].
+pub trait Host {
+    type Collection: Clone + Deref<Target: CollectionLock>;
+    type Log: Clone + Deref<Target: LogLock>;
+
+    /// The listed sessions, lingering ones included, in the order of their ids.
+    fn collections(&self) -> Vec<Self::Collection>;
+    fn logs(&self) -> Vec<Self::Log>;
+    fn unlist(&self, open: &OpenAt<Self>);
+    fn hand_overs(&self) -> &HandOvers;
+
+    fn now(&self) -> Now;
+    /// Whether the node is running or leaving.
+    fn is_in_cluster(&self) -> bool;
+    /// One turn of the engine. It fails once the node has stopped.
+    fn call<T>(&self, turn: impl FnOnce(&mut Engine, Now, &mut Outbox) -> T) -> Result<T>;
+    /// Uses the engine without sending anything.
+    fn peek<T>(&self, look: impl FnOnce(&mut Engine) -> T) -> Option<T>;
+
+    fn wake(&self, wake: Wake);
+    /// Blocks until `is_done` or the timeout, and returns its last result. It runs again after each [`Wake::Waiters`].
+    fn wait(&self, timeout: Duration, is_done: impl FnMut() -> bool) -> bool;
+    /// Arranges for [`closing::finished`] to be polled while sessions linger. Returns whether that has succeeded.
+    fn start_reaper(&self) -> bool;
+
+    fn warn(&self, text: String);
+    fn report(&self, report: Report);
+    fn count(&self, counter: Counter, by: u64);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wake {
+    /// [`collections::deadline`] may have moved.
+    CollectionTimer,
+    /// Run [`collections::work`] soon, on another thread.
+    Collections,
+    /// Run it after the next packets, which may bring credit.
+    CollectionsAfterInput,
+    /// Run [`logs::work`].
+    Logs,
+    /// Something has happened that a caller of [`Host::wait`] or the reaper may be waiting for.
+    Waiters,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counter {
+    DamagedJournals,
+    JournalErrors,
+    RolledBackRecords,
+}
+
+/// A session behind its lock.
+pub trait SessionLock {
+    fn id(&self) -> CollectionId;
+    /// Runs `step` under the lock, and then delivers the session's [news](Session::take_news).
+    fn session<T>(&self, step: impl FnOnce(&mut Session<dyn Replicated>) -> T) -> T;
+}
+
+/// An open collection or log.
+#[derive(Clone, Debug)]
+pub enum Open<C, L> {
+    Collection(C),
+    Log(L),
+}
+
+pub type OpenAt<H> = Open<<H as Host>::Collection, <H as Host>::Log>;
+
+/// All listed sessions.
+pub fn all<H: Host>(host: &H) -> Vec<OpenAt<H>> {
+    host.collections().into_iter().map(Open::Collection).chain(host.logs().into_iter().map(Open::Log)).collect()
+}
+
+/// Removes a member that the member table does not list from all replica sets. Returns whether any had it.
+pub fn forget(host: &impl Host, name: &NodeName) -> bool {
+    let forget = |open: &Open<_, _>| open.step(host, |session, now, actions| session.forget(now, name, actions));
+    let was_in_set = all(host).iter().filter(|open| forget(open)).count() > 0;
+    host.hand_overs().poll(host);
+    was_in_set
+}
+
+impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> SessionLock for Open<C, L> {
+    fn id(&self) -> CollectionId {
+        match self {
+            Open::Collection(collection) => collection.id(),
+            Open::Log(log) => log.id(),
+        }
+    }
+
+    fn session<T>(&self, step: impl FnOnce(&mut Session<dyn Replicated>) -> T) -> T {
+        match self {
+            Open::Collection(collection) => collection.session(step),
+            Open::Log(log) => log.session(step),
+        }
+    }
+}
+
+impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
+    /// See [`Session::wait`]. `register` gets the wait's number under the session's lock, so before its confirmation.
+    pub fn begin_wait(
+        &self,
+        host: &impl Host,
+        write: u64,
+        copies: Copies,
+        register: impl FnOnce(u64),
+    ) -> Result<Option<u64>> {
+        self.send_deltas(host);
+        self.step(host, |session, now, actions| {
+            Ok(session.wait(now, write, copies, actions)?.inspect(|&id| register(id)))
+        })
+    }
+
+    /// The same for [`Session::exchange`].
+    pub fn begin_exchange(&self, host: &impl Host, with: Option<NodeName>, register: impl FnOnce(u64)) -> Result<u64> {
+        self.send_deltas(host);
+        self.step(host, |session, now, actions| session.exchange(now, with, actions).inspect(|&id| register(id)))
+    }
+
+    /// A question about a write must not overtake it.
+    fn send_deltas(&self, host: &impl Host) {
+        if let Open::Collection(collection) = self {
+            send_writes(host, &**collection);
+        }
+    }
+
+    /// Runs one step from any thread, and carries out its actions.
+    fn step<T>(&self, host: &impl Host, step: impl FnOnce(&mut Session<dyn Replicated>, Now, &mut Actions) -> T) -> T {
+        let mut actions = Actions::default();
+        let (value, has_moved) = self.session(|session| {
+            let before = session.deadline();
+            (step(session, host.now(), &mut actions), session.deadline() != before)
+        });
+        let has_work = has_moved || !actions.is_empty();
+        match self {
+            Open::Collection(collection) => collections::execute(host, &**collection, actions),
+            Open::Log(log) => logs::execute(host, &**log, actions),
+        }
+        if has_work {
+            host.wake(if let Open::Log(_) = self { Wake::Logs } else { Wake::CollectionTimer });
+        }
+        value
+    }
+}
+
+/// Broadcasts a session's unsent writes, and arranges for the worker to send those that are left.
+fn send_writes(host: &impl Host, open: &(impl SessionLock + ?Sized)) -> Sent {
+    let (mut count, mut is_log) = (0, false);
+    loop {
+        let begun = open.session(|session| {
+            is_log = session.is_log();
+            session.begin_broadcast(host.now())
+        });
+        let broadcast = match begun {
+            Ok(broadcast) => broadcast,
+            Err(sent) => return sent,
+        };
+        let result = host.call(|engine, now, out| {
+            if broadcast.is_for_all {
+                engine.broadcast_writes(now, &broadcast.bytes, out)?;
+            }
+            engine.send_data(now, &broadcast.outgoing, out);
+            Ok(())
+        });
+        count += u32::from(!is_log);
+        let (result, is_last) = (result.and_then(|result| result), count == DELTAS_AT_ONCE);
+        let end = open.session(|session| session.end_broadcast(host.now().mono, broadcast, &result, is_last));
+        if end.was_contended {
+            host.wake(Wake::Waiters);
+        }
+        let Some(sent) = end.stop else { continue };
+        match sent {
+            Sent::Yielded => host.wake(Wake::Collections),
+            Sent::NoCredit | Sent::Refused if !is_log => host.wake(Wake::CollectionsAfterInput),
+            Sent::NoCredit | Sent::Refused if end.is_first_refusal => host.wake(Wake::Logs),
+            _ => {}
+        }
+        return sent;
+    }
+}
+
+/// What cannot be sent now is dropped: replicas repeat their messages.
+fn send(host: &impl Host, outgoing: &[Outgoing]) {
+    if !outgoing.is_empty() {
+        let _ = host.call(|engine, now, out| engine.send_data(now, outgoing, out));
+    }
+}
+
+/// The sessions that have not seen the current member table, each with that table. Before the first view is complete there are none,
+/// because a replica could not tell whether it is alone.
+fn member_updates<'a, S: Deref<Target: SessionLock>>(host: &impl Host, open: &'a [S]) -> Vec<(&'a S, Input<'static>)> {
+    let Some(version) = host.peek(|engine| engine.replicas_version()).flatten() else { return Vec::new() };
+    let stale: Vec<&S> =
+        open.iter().filter(|one| one.session(|session| session.members_version() != Some(version))).collect();
+    if stale.is_empty() {
+        return Vec::new();
+    }
+    let updates = host.peek(|engine| {
+        let (version, census) = (engine.replicas_version()?, engine.census(host.now()));
+        let update =
+            |one: &'a S| (one, Input::Members { version, census: census.clone(), peers: engine.replicas(one.id()) });
+        Some(stale.into_iter().map(update).collect())
+    });
+    updates.flatten().unwrap_or_default()
+}

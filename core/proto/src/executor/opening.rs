@@ -1,0 +1,336 @@
+//! Builds the session of a collection or a log from the configuration and from what is stored.
+//!
+//! After a successful call the engine has announced the opening, and the caller lists the session and runs its worker.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::hash::Hasher;
+
+use siphasher::sip::SipHasher13;
+
+use super::collections::CollectionLock;
+use super::logs::{LogLock, REPLICA_SET, Storage};
+use super::{Counter, Host, SessionLock};
+use crate::config::Config;
+use crate::crdt::journal::{self, JournalFile};
+use crate::crdt::messages::CollectionId;
+use crate::crdt::replica::{self, Kind, Replica};
+use crate::error::{Code, Error, Result};
+use crate::id::NodeName;
+use crate::log::access::Access;
+use crate::log::record::Record;
+use crate::log::replica::Log;
+use crate::log::retention::Keep;
+use crate::log::store::{Found, Store, StoreError, Stored};
+use crate::replication::enrollment::{self, Enrollment};
+use crate::replication::store_names;
+use crate::replication::version_vector::Writer;
+use crate::session::batching::Policy;
+use crate::session::log::LogSession;
+use crate::session::{Home, Session};
+use crate::storage::files::Files;
+use crate::time::{Duration, nanos};
+
+/// How much a log in memory keeps by default.
+const MEMORY_BYTES: u64 = 256 << 20;
+
+/// How much of each end of a log is searched for the names of writers. Chosen, to keep opening fast.
+const SAMPLE_RECORDS: u64 = 1024;
+const SAMPLE_BYTES: usize = 1 << 20;
+
+/// Hashes the names of logs apart from those of all [`Kind`]s.
+const LOG_KIND: u64 = 4;
+
+pub struct Opening<'a> {
+    pub name: &'a str,
+    pub member: NodeName,
+    pub config: &'a Config,
+    /// The source of limits, retention, `window` and `one_order`.
+    pub options: &'a Config,
+    /// The writer's id, the replica's seed, and the first position of a log.
+    pub random: [u64; 3],
+    pub tuning: Tuning,
+}
+
+/// Sizes that no option controls. The simulator shrinks them, so that little data has many pages, spans and compactions.
+#[derive(Clone, Copy, Debug)]
+pub struct Tuning {
+    /// The size of a collection's page and of a log's broadcast, in bytes.
+    pub message: usize,
+    /// The fewest entries that replicas compare at once.
+    pub range: usize,
+    /// The least growth in bytes after which a journal is compacted.
+    pub journal_growth: u64,
+    /// The size of a log's page, in bytes.
+    pub log_page: usize,
+    /// How many records a span of a log's index describes.
+    pub span: u64,
+    pub enrollment_rules: enrollment::Rules,
+    pub journal_rules: journal::Rules,
+    pub log_rules: crate::log::mutants::Rules,
+}
+
+impl Default for Tuning {
+    fn default() -> Tuning {
+        Tuning {
+            message: 48 << 10,
+            range: 64,
+            journal_growth: 4 << 20,
+            log_page: 256 << 10,
+            span: 4096,
+            enrollment_rules: Default::default(),
+            journal_rules: Default::default(),
+            log_rules: Default::default(),
+        }
+    }
+}
+
+impl Opening<'_> {
+    fn writer(&self) -> Writer {
+        Writer::new(self.random[0].max(1)).expect("it is not zero")
+    }
+
+    /// The store has data by these writers, and no replica set.
+    fn infer_set(&self, host: &impl Host, label: &str, replicas: &mut Enrollment, writers: BTreeSet<NodeName>) {
+        // An automatic name changes with each run, so the node cannot tell its own writes from those of others.
+        let other = writers.iter().find(|&name| *name != self.member).filter(|_| !self.config.name.is_empty());
+        let Some(other) = other.cloned() else { return };
+        let consequence = if replicas.infer_from_writers(writers, &self.member) {
+            "no write is confirmed for a majority until another replica answers, or the other writers are forgotten"
+        } else {
+            "unless another replica answers, this node counts as a majority by itself; start the others first"
+        };
+        host.warn(format!("{label}: the stored data has writes of {other}, but no replica set: {consequence}"));
+    }
+}
+
+fn warn_of_unreadable_set(host: &impl Host, label: &str) {
+    host.warn(format!("{label}: the stored replica set is unreadable; this node learns it anew"));
+}
+
+fn id(kind: u64, name: &str) -> CollectionId {
+    let mut hasher = SipHasher13::new_with_keys(0x6272_7569_7400_0001, kind);
+    hasher.write(name.as_bytes());
+    CollectionId(hasher.finish())
+}
+
+// --- collections ---
+
+/// Identifies a collection in messages.
+pub fn collection_id(kind: Kind, name: &str, window: Duration) -> CollectionId {
+    id(kind as u64, &full_name(name, window))
+}
+
+/// Counters with different windows are distinct, even under one name. No name has a line break.
+fn full_name(name: &str, window: Duration) -> String {
+    if window.is_zero() { name.into() } else { format!("{name}\n{} ns", nanos(window)) }
+}
+
+/// An empty collection in memory. The engine does not know of it yet.
+pub fn new_collection(
+    id: CollectionId,
+    kind: Kind,
+    window: Duration,
+    opening: &Opening<'_>,
+    home: Home,
+) -> Session<Replica> {
+    let Opening { name, config, options, tuning, .. } = *opening;
+    let settings = replica::Settings {
+        id,
+        kind,
+        writer: opening.writer(),
+        name: opening.member.clone(),
+        window,
+        bytes_max: options.collection_bytes,
+        own_bytes_max: options.collection_own_bytes,
+        patience: config.gossip_interval * 2,
+        compare_soon: config.gossip_interval * 10,
+        compare_every: config.sync_interval,
+        page: tuning.message,
+        range: tuning.range,
+    };
+    let mut replica = Replica::new(settings, opening.random[1]);
+    replica.acks_mut().replicas.rules = tuning.enrollment_rules;
+    let policy = if window.is_zero() { Policy::Bursts } else { Policy::Rate(window) };
+    Session::new(format!("{} {name:?}", kind.name()), home, policy, replica)
+}
+
+/// `data_dir`: where its journal is, if it has one. The errors are those of [`JournalFile::open`] and of the engine.
+pub fn open_collection(
+    host: &impl Host,
+    (kind, window): (Kind, Duration),
+    opening: &Opening<'_>,
+    data_dir: Option<Arc<dyn Files>>,
+) -> Result<(Session<Replica>, Option<JournalFile>)> {
+    let (id, name) = (collection_id(kind, opening.name, window), full_name(opening.name, window));
+    let mut session =
+        new_collection(id, kind, window, opening, if data_dir.is_some() { Home::Journal } else { Home::Memory });
+    let (label, replica) = (String::from(session.label()), &mut session.replica);
+    let tuning = (opening.tuning.journal_growth, opening.tuning.journal_rules);
+    let loaded = data_dir.map(|files| JournalFile::open(files, &name, replica, host.now(), tuning)).transpose()?;
+    let (journal, damage) = loaded.unzip();
+    if let Some(damage) = damage.flatten() {
+        host.count(Counter::DamagedJournals, 1);
+        host.warn(damage);
+    }
+    replica.acks_mut().store_key = store_names::key(&store_names::journal_stem(kind.name(), &name));
+    if !replica.resume_replica_set() {
+        warn_of_unreadable_set(host, &label);
+    }
+    if replica.acks().replicas.lacks_stored_set() {
+        let writers = replica.writer_names().cloned().collect();
+        opening.infer_set(host, &label, &mut replica.acks_mut().replicas, writers);
+    }
+    if journal.is_some() {
+        replica.acks_mut().replicas.store_in_background();
+    }
+    announce_collections(host, Some((id, opening.writer())))?;
+    // The first flush creates or migrates the file.
+    session.request_flush(host.now().mono);
+    Ok((session, journal))
+}
+
+/// Tells the other members which collections are listed, and of a `new` one.
+pub fn announce_collections(host: &impl Host, new: Option<(CollectionId, Writer)>) -> Result<()> {
+    let listed = host.collections();
+    let listed = listed.iter().map(|collection| (collection.id(), collection.lock(|session| session.replica.writer())));
+    let open: Vec<_> = listed.chain(new).collect();
+    host.call(|engine, now, out| engine.open_collections(now, &open, out))?
+}
+
+// --- logs ---
+
+/// Identifies a log in messages.
+pub fn log_id(name: &str) -> CollectionId {
+    id(LOG_KIND, name)
+}
+
+/// Where a log keeps its events.
+pub enum LogHome {
+    Memory(Arc<dyn Store>),
+    /// The store, and its directory.
+    Directory(Arc<dyn Store>, Arc<dyn Files>),
+    Application(Arc<dyn Store>),
+}
+
+/// Call it before the store is created. `E_STATE` if the options ask for total order and no members vote.
+pub fn check_order(host: &impl Host, options: &Config) -> Result<()> {
+    if !options.one_order || host.peek(|engine| !engine.roster().seats.is_empty()) == Some(true) {
+        return Ok(());
+    }
+    Err(Error::new(Code::State, "one_order needs voters: set the option quorum; nothing was opened"))
+}
+
+/// `E_IO` if the store cannot be read, and the errors of the engine.
+pub fn open_log(
+    host: &impl Host,
+    opening: &Opening<'_>,
+    access: Access,
+    home: LogHome,
+) -> Result<(LogSession, Storage)> {
+    let Opening { name, config, options, tuning, random: [_, seed, at], .. } = *opening;
+    let (home, store, files) = match home {
+        LogHome::Memory(store) => (Home::Memory, store, None),
+        LogHome::Directory(store, files) => (Home::Directory, store, Some(files)),
+        LogHome::Application(store) => (Home::Application, store, None),
+    };
+    // A page that does not fit into the queue to its member is lost, and is requested again only after a while.
+    let storage = Storage { name: name.into(), store, files, page: tuning.log_page.min(config.send_queue / 4) };
+    let settings = crate::log::replica::Settings {
+        id: log_id(name),
+        writer: opening.writer(),
+        name: opening.member.clone(),
+        patience: config.gossip_interval * 2,
+        compare_soon: config.gossip_interval * 10,
+        compare_every: config.sync_interval,
+        page: tuning.message,
+        pages: (config.send_queue / 2 / storage.page) as u64,
+        span: tuning.span,
+        keep: keep(options, home),
+    };
+    let unreadable = |StoreError(error)| match &storage.files {
+        None => Error::new(Code::Io, error),
+        Some(files) => {
+            let remedy = "if it is damaged, move it out of data_dir, and the node fetches the log from other members";
+            Error::new(Code::Io, format!("log {name:?} in {}: {error}; {remedy}", files.location()))
+        }
+    };
+    // Far above the numbers of a total order, and with room for the jumps of later openings.
+    let first = at >> 2 | 1 << 62;
+    let mut log = Log::open_under(tuning.log_rules, settings, &*storage.store, first, seed).map_err(unreadable)?;
+    let label = format!("log {name:?}");
+    warn_of_recovery(host, &label, &log);
+    log.peers.acks.replicas.rules = tuning.enrollment_rules;
+    log.peers.acks.store_key = store_names::key(&store_names::log_directory(name));
+    let stored = storage.store.get(REPLICA_SET).map_err(unreadable)?.or_else(|| read_backup(storage.files.as_deref()?));
+    if !log.resume_replica_set(&stored.unwrap_or_default()) {
+        warn_of_unreadable_set(host, &label);
+    }
+    if log.peers.acks.replicas.lacks_stored_set() {
+        let writers = sample_writers(&*storage.store).map_err(unreadable)?;
+        opening.infer_set(host, &label, &mut log.peers.acks.replicas, writers);
+    }
+    log.limit_access(access);
+    announce_logs(host, Some((log.id(), log.writer())))?;
+    Ok((LogSession::new(Session::new(label, home, Policy::Events, log), options.one_order), storage))
+}
+
+/// Tells the other members which logs are listed, and of a `new` one.
+pub fn announce_logs(host: &impl Host, new: Option<(CollectionId, Writer)>) -> Result<()> {
+    let open: Vec<_> =
+        host.logs().iter().map(|log| (log.id(), log.lock(|log| log.log().writer()))).chain(new).collect();
+    host.call(|engine, now, out| engine.open_logs(now, &open, out))?
+}
+
+fn keep(options: &Config, home: Home) -> Keep {
+    let limit = |option: usize| if option == 0 { u64::MAX } else { option as u64 };
+    Keep {
+        events: limit(options.keep_events),
+        bytes: if home == Home::Memory && options.keep_bytes == 0 { MEMORY_BYTES } else { limit(options.keep_bytes) },
+        time: if options.keep_time.is_zero() { Duration::MAX } else { options.keep_time },
+        of_topic: limit(options.keep_of_topic),
+        of_member: limit(options.keep_of_member),
+    }
+}
+
+fn warn_of_recovery(host: &impl Host, label: &str, log: &Log) {
+    match (log.failure(), log.counts().rolled_back) {
+        (Some(failure), _) => host.warn(format!("{label}: {failure}; appends fail until you reopen it")),
+        (None, 0) => {}
+        (None, count) => {
+            host.count(Counter::RolledBackRecords, count);
+            host.warn(format!(
+                "{label}: discarded {count} records of a batch that a crash or an error had interrupted"
+            ));
+        }
+    }
+}
+
+fn read_backup(files: &dyn Files) -> Option<Vec<u8>> {
+    let file = files.open(REPLICA_SET).ok()??;
+    let mut record = vec![0; usize::try_from(file.size().ok()?).ok()?];
+    file.read_at(0, &mut record).ok().map(|_| record)
+}
+
+/// The writers of a log's first and last events.
+fn sample_writers(store: &dyn Store) -> Stored<BTreeSet<NodeName>> {
+    let (range, mut writers) = (store.range(), BTreeSet::new());
+    for from in [range.start, range.end.saturating_sub(SAMPLE_RECORDS).max(range.start)] {
+        let (mut records, mut size) = (0, 0);
+        store.read(from, &mut |_, found| {
+            if let Found::Record(bytes) = found {
+                size += bytes.len();
+                if let Ok(Record::Event(event)) = Record::read(bytes) {
+                    writers.extend(NodeName::new(event.author).ok());
+                }
+            }
+            records += 1;
+            records < SAMPLE_RECORDS && size < SAMPLE_BYTES
+        })?;
+    }
+    Ok(writers)
+}

@@ -1,0 +1,283 @@
+//! The [`Session`] of a log, with what only logs have: group commit, the positions of named readers, retention and total order.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::crdt::replica::ReplicaPeer;
+use crate::error::{Code, Error, Result};
+use crate::id::NodeName;
+use crate::log::batch::Batch;
+use crate::log::pages::Done;
+use crate::log::replica::{Log, Outcome};
+use crate::log::sequencer::{Sequencer, Status, Step};
+use crate::log::store::Stored;
+use crate::message::Delivery;
+use crate::replication::peers::Peers;
+use crate::session::{Actions, Broadcast, Output, Phase, Replicated, Session, append};
+use crate::time::{Duration, Instant, Now, earliest};
+
+/// Appends block while local events of this size wait to be sent.
+const OUTGOING_MAX: usize = 4 << 20;
+
+/// How often readers' positions and a checkpoint are stored, and retention runs.
+const TIDY_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub struct LogSession {
+    pub session: Session<Log>,
+    /// A batch is being written. Appends queue behind it, and share the next fsync.
+    is_writing: bool,
+    places: BTreeMap<String, Place>,
+    tidy_at: Instant,
+    /// The last checkpoint has begun.
+    is_final: bool,
+    /// The store has refused the last positions or the last replica set, and a warning has said so.
+    pub(crate) are_places_failing: bool,
+    pub(crate) is_set_failing: bool,
+    sequencer: Option<Sequencer>,
+}
+
+/// Where a named reader resumes.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    position: u64,
+    is_stored: bool,
+}
+
+impl LogSession {
+    pub fn new(session: Session<Log>, is_ordered: bool) -> LogSession {
+        LogSession {
+            session,
+            is_writing: false,
+            places: BTreeMap::new(),
+            tidy_at: Instant::ZERO,
+            is_final: false,
+            are_places_failing: false,
+            is_set_failing: false,
+            sequencer: is_ordered.then(Sequencer::default),
+        }
+    }
+
+    pub fn log(&self) -> &Log {
+        &self.session.replica
+    }
+
+    pub fn is_ordered(&self) -> bool {
+        self.sequencer.is_some()
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        let sequencer = self.sequencer.as_ref().and_then(Sequencer::deadline);
+        earliest([self.session.deadline(), Some(self.tidy_at), sequencer])
+    }
+
+    fn apply<T>(&mut self, now: Now, actions: &mut Actions, step: impl FnOnce(&mut Log, &mut Outcome) -> T) -> T {
+        self.session.apply(now, actions, |log, out| collect(out, |out| step(log, out)))
+    }
+
+    // --- appending ---
+
+    /// Backpressure: false while too many local events wait to be sent.
+    pub fn has_credit(&self) -> bool {
+        self.log().outgoing_bytes() <= OUTGOING_MAX
+    }
+
+    /// Queues an atomic batch, and returns the number of its last event. The errors are those of [`Log::check`], and `E_STATE`.
+    pub fn append(&mut self, now: Now, events: &[(&str, &[u8])]) -> Result<u64> {
+        self.session.check_open()?;
+        self.log().check(events)?;
+        Ok(self.session.replica.append_all(now.wall, events))
+    }
+
+    /// The result of the append that ends with this event. `None` until the store has answered.
+    pub fn appended(&self, last: u64) -> Option<Result<()>> {
+        if Replicated::last_write(self.log()) >= last {
+            return Some(Ok(()));
+        }
+        let text = format!("{}; no reader and no other member gets the events", self.log().failure()?);
+        Some(Err(Error::new(Code::Io, text)))
+    }
+
+    /// The next batch for the store, unless one is being written. [`LogSession::end_write`] must follow.
+    pub fn begin_write(&mut self) -> Option<Batch> {
+        let batch = (!self.is_writing).then(|| self.session.replica.next_batch())??;
+        self.is_writing = true;
+        Some(batch)
+    }
+
+    pub fn end_write(&mut self, now: Now, batch: Batch, result: &Stored<()>, actions: &mut Actions) {
+        self.is_writing = false;
+        self.session.apply(now, actions, |log, out| {
+            (out.news.is_readable, out.news.has_progressed) = (true, true);
+            match result {
+                Ok(()) => collect(out, |out| log.batch_stored(now, batch, out)),
+                Err(error) => log.fail(error),
+            }
+        });
+    }
+
+    // --- results of actions ---
+
+    pub fn on_job_done(&mut self, now: Now, done: Done, actions: &mut Actions) {
+        self.apply(now, actions, |log, out| log.done(now, done, out));
+    }
+
+    pub fn complete(&mut self, confirmed: Vec<u64>) {
+        self.sequencer.iter_mut().for_each(|sequencer| sequencer.on_confirmed(&confirmed));
+        self.session.complete(confirmed);
+    }
+
+    /// See [`Log::ask_ahead`].
+    pub fn ask_ahead(&mut self, now: Now, delivery: &Delivery, actions: &mut Actions) {
+        self.apply(now, actions, |log, out| log.ask_ahead(delivery.run, delivery.body.data(), out));
+    }
+
+    /// A reader has found a damaged record. True: no member has it, so the reader continues behind it.
+    pub fn is_lost(&mut self, now: Now, position: u64, actions: &mut Actions) -> bool {
+        self.apply(now, actions, |log, out| log.is_lost(position, out))
+    }
+
+    // --- total order ---
+
+    pub fn step_sequencer(&mut self, now: Now, status: &Status, actions: &mut Actions) -> Step {
+        let acks = self.session.acks();
+        let is_wanted = self.session.phase() == Phase::Open && !acks.is_handing_over() && acks.verdict().is_none();
+        let Some(sequencer) = &mut self.sequencer else { return Step::Waiting };
+        sequencer.step(now, status, is_wanted, &mut self.session.replica, &mut actions.outgoing)
+    }
+
+    pub fn sequencer_awaits_events(&self) -> bool {
+        self.sequencer.as_ref().is_some_and(Sequencer::awaits_events)
+    }
+
+    // --- named readers, checkpoints and retention ---
+
+    /// The position that a reader has committed in this opening.
+    pub fn place(&self, reader: &str) -> Option<u64> {
+        self.places.get(reader).map(|place| place.position)
+    }
+
+    pub fn set_place(&mut self, reader: &str, position: u64) -> Result<()> {
+        if self.is_final {
+            return Err(Error::new(Code::State, "the log is closed; nothing changed"));
+        }
+        self.places.insert(reader.into(), Place { position, is_stored: false });
+        Ok(())
+    }
+
+    pub fn unstored_places(&self) -> Vec<(String, u64)> {
+        let unstored = self.places.iter().filter(|(_, place)| !place.is_stored);
+        unstored.map(|(reader, place)| (reader.clone(), place.position)).collect()
+    }
+
+    pub fn on_place_stored(&mut self, reader: &str, position: u64) {
+        self.places.get_mut(reader).into_iter().for_each(|place| place.is_stored = place.position == position);
+    }
+
+    /// Whether to store the positions and call [`LogSession::tidy`] now.
+    pub fn take_tidy_turn(&mut self, now: Instant) -> bool {
+        let is_due = self.tidy_at <= now || self.session.replica.has_too_many();
+        if is_due {
+            self.tidy_at = now + TIDY_EVERY;
+        }
+        is_due
+    }
+
+    pub fn is_final(&self) -> bool {
+        self.is_final
+    }
+
+    pub fn tidy(&mut self, now: Now, actions: &mut Actions) {
+        self.apply(now, actions, |log, out| log.tidy(now, out));
+    }
+
+    /// Takes the last checkpoint. Returns false if an earlier call has.
+    pub fn finalize(&mut self, now: Now, actions: &mut Actions) -> bool {
+        let is_first = !core::mem::replace(&mut self.is_final, true);
+        if is_first {
+            self.apply(now, actions, |log, out| log.checkpoint(out));
+        }
+        is_first
+    }
+}
+
+fn collect<T>(Output { actions, news }: Output<'_>, step: impl FnOnce(&mut Outcome) -> T) -> T {
+    let mut outcome = Outcome::default();
+    let value = step(&mut outcome);
+    append(&mut actions.outgoing, outcome.outgoing);
+    append(&mut actions.confirmed, outcome.confirmed);
+    append(&mut actions.jobs, outcome.jobs);
+    append(&mut news.exchanged, outcome.exchanged);
+    news.is_readable |= outcome.has_news;
+    news.written = outcome.written.or(news.written.take());
+    value
+}
+
+impl Replicated for Log {
+    fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    fn peers_mut(&mut self) -> &mut Peers {
+        &mut self.peers
+    }
+
+    fn last_write(&self) -> u64 {
+        self.known().get(self.writer())
+    }
+
+    fn is_complete(&self) -> bool {
+        Log::is_complete(self)
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        Log::deadline(self)
+    }
+
+    fn receive(&mut self, now: Now, delivery: &Delivery, out: Output<'_>) {
+        collect(out, |out| Log::receive(self, now, (delivery.run, &delivery.from), delivery.body.data(), out));
+    }
+
+    fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: Output<'_>) {
+        collect(out, |out| Log::set_peers(self, now, peers, out));
+    }
+
+    fn tick(&mut self, now: Now, out: Output<'_>) {
+        collect(out, |out| Log::tick(self, now, out));
+    }
+
+    fn forget(&mut self, now: Now, name: &NodeName, out: Output<'_>) -> bool {
+        collect(out, |out| Log::forget(self, now, name, out))
+    }
+
+    fn exchange(&mut self, now: Now, with: Option<NodeName>, out: Output<'_>) -> Option<u64> {
+        collect(out, |out| Log::exchange(self, now, with, out))
+    }
+
+    fn hand_over(&mut self, now: Now, until: Instant) {
+        Log::hand_over(self, now, until);
+    }
+
+    fn next_broadcast(&mut self, _: Now) -> Option<Broadcast> {
+        let bytes = self.next_message()?;
+        let addressed = self.addressed(&bytes);
+        Some(Broadcast {
+            bytes,
+            is_for_all: addressed.is_none(),
+            outgoing: addressed.unwrap_or_default(),
+            last: 0,
+            has_all: false,
+        })
+    }
+
+    fn end_broadcast(&mut self, broadcast: Broadcast, is_sent: bool) -> u64 {
+        if is_sent {
+            self.sent(&broadcast.bytes);
+        } else {
+            self.not_sent(broadcast.bytes);
+        }
+        0
+    }
+}

@@ -1,0 +1,477 @@
+//! One opening of a collection or a log: everything about it except its lock.
+//!
+//! A [`Session`] wraps the replica with write batching, acknowledgement waits, exchanges, the hand-over and the deadline of the next
+//! flush. Each call adds what must be sent or stored to [`Actions`], and what the application must learn to the session's [`News`].
+//! The [`executor`](crate::executor) carries out the actions, for the runtime and the simulator alike.
+//!
+//! ```text
+//! Open ──close──▶ Lingering ──its hand-over has a verdict──▶ Ended
+//!   └───────────────────────the node stops───────────────────▲
+//! ```
+
+pub mod batching;
+mod collection;
+pub mod log;
+mod report;
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use self::batching::{Batching, Dispatch, Policy};
+pub use self::report::{Report, Severity};
+use crate::crdt::blob::Blob;
+use crate::crdt::replica::{Outgoing, ReplicaPeer};
+use crate::crdt::text::order::Edit;
+use crate::error::{Code, Error, Result};
+use crate::id::NodeName;
+use crate::log::batch::Batch;
+use crate::log::pages::Job;
+use crate::message::Delivery;
+use crate::replication::acks::{Acks, Goal};
+use crate::replication::census::Census;
+use crate::replication::exchange::{EXCHANGES_MAX, Ended};
+use crate::replication::peers::{Copies, Peers};
+use crate::time::{Duration, Instant, Now, earliest};
+
+/// How long a change of a collection waits for more, so that they share one fsync.
+const FLUSH_DELAY: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+pub struct Session<R: ?Sized> {
+    /// Names the object in messages: `map "prices"`.
+    label: String,
+    home: Home,
+    phase: Phase,
+    batching: Batching,
+    /// The version of the member table that the replica has seen.
+    members_version: Option<u64>,
+    is_complete: bool,
+    /// When the journal is flushed next. `None` if nothing has changed since the last flush began.
+    flush_at: Option<Instant>,
+    /// The last flush has failed, so the collection lives in memory.
+    is_unsaved: bool,
+    news: News,
+    pub replica: R,
+}
+
+/// What a session needs from a collection's or a log's replica.
+pub trait Replicated {
+    fn peers(&self) -> &Peers;
+    fn peers_mut(&mut self) -> &mut Peers;
+    /// The number of this opening's last write that other members can get.
+    fn last_write(&self) -> u64;
+    fn is_complete(&self) -> bool;
+    fn deadline(&self) -> Option<Instant>;
+    fn receive(&mut self, now: Now, delivery: &Delivery, out: Output<'_>);
+    fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: Output<'_>);
+    fn tick(&mut self, now: Now, out: Output<'_>);
+    fn forget(&mut self, now: Now, name: &NodeName, out: Output<'_>) -> bool;
+    fn exchange(&mut self, now: Now, with: Option<NodeName>, out: Output<'_>) -> Option<u64>;
+    fn hand_over(&mut self, now: Now, until: Instant);
+    fn next_broadcast(&mut self, now: Now) -> Option<Broadcast>;
+    /// Returns how many writes count towards a burst.
+    fn end_broadcast(&mut self, broadcast: Broadcast, is_sent: bool) -> u64;
+}
+
+/// Where the data is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Home {
+    Memory,
+    /// A collection's journal in `data_dir`, which is flushed in the background.
+    Journal,
+    /// A log's directory in `data_dir`.
+    Directory,
+    /// The application's own log store, which must not be used after `close` has returned.
+    Application,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    Open,
+    /// Closed for the application, but still serving other replicas until its hand-over ends.
+    Lingering,
+    /// It ignores all input.
+    Ended,
+}
+
+#[derive(Debug)]
+pub enum Input<'a> {
+    Message(&'a Delivery),
+    Members {
+        version: u64,
+        census: Arc<Census>,
+        peers: Vec<ReplicaPeer>,
+    },
+    Tick,
+    /// Begins the hand-over, or moves its deadline.
+    HandOver {
+        until: Instant,
+    },
+}
+
+/// Work that needs the engine or the store, and so runs outside the session's lock.
+#[derive(Debug, Default)]
+pub struct Actions {
+    pub outgoing: Vec<Outgoing>,
+    pub jobs: Vec<Job>,
+    /// Waits that have enough copies. A log stores its replica set before it [completes](Session::complete) them.
+    pub confirmed: Vec<u64>,
+}
+
+/// What the application and the driver's threads must learn. The driver takes it before it releases the session's lock.
+#[derive(Debug, Default)]
+pub struct News {
+    /// Keys that other members have changed.
+    pub changed: Vec<Blob>,
+    pub edits: Vec<Edit>,
+    /// Events that are now in the store, if the log is observed.
+    pub written: Option<Batch>,
+    pub confirmed: Vec<u64>,
+    pub exchanged: Vec<Ended>,
+    /// The journal must be flushed by this time.
+    pub flush_at: Option<Instant>,
+    /// The replica has just caught up for the first time.
+    pub is_complete: bool,
+    /// A log's readers may find something new.
+    pub is_readable: bool,
+    /// A write to the store or a broadcast has ended, which blocked appends wait for.
+    pub has_progressed: bool,
+    /// Watches, readers and waits end.
+    pub is_closed: bool,
+}
+
+/// Where a replica puts the results of one call.
+pub struct Output<'a> {
+    pub actions: &'a mut Actions,
+    pub news: &'a mut News,
+}
+
+/// Local writes on their way to the engine.
+#[derive(Debug)]
+pub struct Broadcast {
+    pub bytes: Vec<u8>,
+    /// False if access rules restrict the writes, so that only `outgoing` carries them.
+    pub is_for_all: bool,
+    /// Sent if the engine accepts the broadcast.
+    pub outgoing: Vec<Outgoing>,
+    /// The number of a delta's last write.
+    pub last: u64,
+    /// No write was left over when it was built.
+    pub has_all: bool,
+}
+
+/// Why a sender has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sent {
+    All,
+    /// Another sender is at work, and takes the rest.
+    ByOther,
+    /// It has sent its share. Writers can be faster than one sender.
+    Yielded,
+    /// The queues to the neighbours are full.
+    NoCredit,
+    /// The node has left or stopped.
+    Refused,
+}
+
+/// What follows from a local write.
+#[derive(Clone, Copy, Debug)]
+pub struct Wrote {
+    pub dispatch: Dispatch,
+    /// As [`News::flush_at`].
+    pub flush_at: Option<Instant>,
+}
+
+impl<R> Session<R> {
+    pub fn new(label: String, home: Home, policy: Policy, replica: R) -> Session<R> {
+        Session {
+            label,
+            home,
+            phase: Phase::Open,
+            batching: Batching::new(policy),
+            members_version: None,
+            is_complete: false,
+            flush_at: None,
+            is_unsaved: false,
+            news: News::default(),
+            replica,
+        }
+    }
+}
+
+impl<R: Replicated + ?Sized> Session<R> {
+    pub fn label(&self) -> &str {
+        &self.label
+    }
+
+    pub fn home(&self) -> Home {
+        self.home
+    }
+
+    pub fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    pub fn acks(&self) -> &Acks {
+        &self.replica.peers().acks
+    }
+
+    pub fn members_version(&self) -> Option<u64> {
+        self.members_version
+    }
+
+    pub fn has_written(&self) -> bool {
+        self.replica.last_write() > 0
+    }
+
+    pub fn is_log(&self) -> bool {
+        self.batching.policy() == Policy::Events
+    }
+
+    /// Call it under the lock before each local write, so that none follows the last flush.
+    #[inline]
+    pub fn check_open(&self) -> Result<()> {
+        if self.phase == Phase::Open {
+            return Ok(());
+        }
+        let what = if self.is_log() { "log" } else { "collection" };
+        Err(Error::new(Code::State, format!("the {what} is closed; nothing changed")))
+    }
+
+    pub fn take_news(&mut self) -> Option<News> {
+        (!self.news.is_empty()).then(|| core::mem::take(&mut self.news))
+    }
+
+    // --- input and time ---
+
+    pub fn handle(&mut self, now: Now, input: Input<'_>, actions: &mut Actions) {
+        if self.phase == Phase::Ended {
+            return;
+        }
+        if let Input::Members { version, .. } = input {
+            self.members_version = Some(version);
+        }
+        self.apply(now, actions, |replica, out| match input {
+            Input::Message(delivery) => replica.receive(now, delivery, out),
+            Input::Members { census, peers, .. } => {
+                replica.peers_mut().acks.replicas.set_census(census);
+                replica.set_peers(now, peers, out);
+            }
+            Input::Tick => replica.tick(now, out),
+            Input::HandOver { until } => replica.hand_over(now, until),
+        });
+    }
+
+    /// Runs any step of the replica, and notes what follows from it.
+    pub fn apply<T>(&mut self, now: Now, actions: &mut Actions, step: impl FnOnce(&mut R, Output<'_>) -> T) -> T {
+        let value = step(&mut self.replica, Output { actions, news: &mut self.news });
+        if !self.is_complete && self.replica.is_complete() {
+            (self.is_complete, self.news.is_complete) = (true, true);
+        }
+        self.request_flush(now.mono);
+        value
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        earliest([self.replica.deadline(), self.batching.deadline()]).filter(|_| self.phase != Phase::Ended)
+    }
+
+    pub fn is_tick_due(&self, now: Instant) -> bool {
+        self.phase != Phase::Ended && self.replica.deadline().is_some_and(|at| at <= now)
+    }
+
+    /// Removes a member that the member table does not list from the replica set. Returns whether it was in the set.
+    pub fn forget(&mut self, now: Now, name: &NodeName, actions: &mut Actions) -> bool {
+        self.apply(now, actions, |replica, out| replica.forget(now, name, out))
+    }
+
+    // --- broadcasting local writes ---
+
+    /// Call it after each local write; for a log, once the write is stored. See [`Batching::on_write`].
+    #[inline]
+    pub fn on_write(&mut self, now: Instant, follows: bool) -> Wrote {
+        Wrote { dispatch: self.batching.on_write(now, follows), flush_at: self.flush_by(now + FLUSH_DELAY) }
+    }
+
+    pub fn has_due_writes(&self, now: Instant) -> bool {
+        self.batching.is_due(now)
+    }
+
+    /// The next broadcast. [`Session::end_broadcast`] must follow.
+    pub fn begin_broadcast(&mut self, now: Now) -> core::result::Result<Broadcast, Sent> {
+        if !self.batching.try_begin() {
+            return Err(Sent::ByOther);
+        }
+        let broadcast = self.replica.next_broadcast(now).ok_or(Sent::All)?;
+        self.batching.begin();
+        Ok(broadcast)
+    }
+
+    /// Takes the engine's answer. `is_last`: the sender has sent its share.
+    pub fn end_broadcast(
+        &mut self,
+        now: Instant,
+        broadcast: Broadcast,
+        result: &Result<()>,
+        is_last: bool,
+    ) -> BroadcastEnd {
+        let has_all = broadcast.has_all;
+        let writes = self.replica.end_broadcast(broadcast, result.is_ok());
+        self.news.has_progressed |= self.is_log();
+        let was_contended = self.batching.take_contended();
+        if let Err(error) = result {
+            let stop = Some(if error.code == Code::Busy { Sent::NoCredit } else { Sent::Refused });
+            return BroadcastEnd { stop, was_contended, is_first_refusal: self.batching.on_refused(now) };
+        }
+        self.batching.on_sent(now, writes);
+        let stop = if is_last {
+            self.batching.leave_rest();
+            Some(Sent::Yielded)
+        } else {
+            (has_all && self.batching.is_holding_back()).then_some(Sent::All)
+        };
+        BroadcastEnd { stop, was_contended, is_first_refusal: false }
+    }
+
+    // --- waits and exchanges ---
+
+    /// Waits until other members have a write, where 0 stands for all of this node's. Returns the number under which
+    /// [`News::confirmed`] reports that, or `None` if they have it already.
+    pub fn wait(&mut self, now: Now, write: u64, copies: Copies, actions: &mut Actions) -> Result<Option<u64>> {
+        let last = self.replica.last_write();
+        if write > last {
+            let noun = self.noun();
+            let text = format!("there is no {noun} {write} of this node: expected 0 to {last}");
+            return Err(Error::new(Code::Invalid, text));
+        }
+        Ok(self.replica.peers_mut().acks.wait_for(now, Goal::new(write, last, copies), &mut actions.outgoing))
+    }
+
+    pub fn complete(&mut self, confirmed: Vec<u64>) {
+        append(&mut self.news.confirmed, confirmed);
+    }
+
+    pub fn stop_waiting(&mut self, id: u64) {
+        self.replica.peers_mut().acks.stop_waiting(id);
+    }
+
+    /// The error of a wait that has timed out.
+    pub fn unconfirmed(&self, write: u64, copies: Copies) -> Error {
+        let why = self.acks().shortfall(Goal::new(write, self.replica.last_write(), copies));
+        let (noun, label) = (self.noun(), &self.label);
+        let text = format!("not enough members have confirmed the {noun} yet; replication continues. {label}: {why}");
+        Error::new(Code::Timeout, text)
+    }
+
+    fn noun(&self) -> &'static str {
+        if self.is_log() { "event" } else { "write" }
+    }
+
+    /// Syncs with one member. Returns the number under which [`News::exchanged`] reports the result.
+    pub fn exchange(&mut self, now: Now, with: Option<NodeName>, actions: &mut Actions) -> Result<u64> {
+        self.apply(now, actions, |replica, out| replica.exchange(now, with, out)).ok_or_else(|| {
+            Error::new(Code::Busy, format!("{EXCHANGES_MAX} exchanges are under way; retry when one has ended"))
+        })
+    }
+
+    // --- the journal ---
+
+    /// Schedules a flush: at once if acknowledgements wait for the replica set to reach the disk.
+    pub fn request_flush(&mut self, now: Instant) {
+        let is_urgent = self.acks().replicas.unstored_growth().is_some();
+        let at = self.flush_by(if is_urgent { now } else { now + FLUSH_DELAY });
+        self.news.flush_at = at.or(self.news.flush_at);
+    }
+
+    /// Returns the deadline if it has moved.
+    #[inline]
+    fn flush_by(&mut self, at: Instant) -> Option<Instant> {
+        if self.home != Home::Journal || self.flush_at.is_some_and(|planned| planned <= at) {
+            return None;
+        }
+        self.flush_at = Some(at);
+        self.flush_at
+    }
+
+    /// Returns the growth of the replica set that this flush stores, if acknowledgements wait for it.
+    pub fn begin_flush(&mut self) -> Option<u64> {
+        self.flush_at = None;
+        self.acks().replicas.unstored_growth()
+    }
+
+    /// `is_unsaved`: there is no file to append to, so the journal must retry.
+    pub fn end_flush(&mut self, now: Instant, is_unsaved: bool) {
+        self.is_unsaved = is_unsaved;
+        if is_unsaved {
+            self.news.flush_at = self.flush_by(now + FLUSH_DELAY);
+        }
+    }
+
+    pub fn is_unsaved(&self) -> bool {
+        self.is_unsaved
+    }
+
+    // --- closing ---
+
+    /// The application has closed its last handle.
+    pub fn close(&mut self) {
+        (self.phase, self.news.is_closed) = (Phase::Lingering, true);
+    }
+
+    /// The node stops. A lingering session is past its last flush, and stays as it is.
+    pub fn stop(&mut self) {
+        if self.phase == Phase::Open {
+            (self.phase, self.news.is_closed) = (Phase::Ended, true);
+        }
+    }
+
+    pub fn end(&mut self) {
+        self.phase = Phase::Ended;
+    }
+
+    /// Whether the stored replica set may have members that the member table does not list.
+    pub fn stores_unlisted_replicas(&self) -> bool {
+        let replicas = &self.acks().replicas;
+        self.home != Home::Memory
+            && (replicas.is_resumed() && replicas.others().is_none() || !replicas.missing().is_empty())
+    }
+}
+
+/// The result of [`Session::end_broadcast`].
+#[derive(Clone, Copy, Debug)]
+pub struct BroadcastEnd {
+    /// `None`: the sender continues.
+    pub stop: Option<Sent>,
+    /// Another sender may be waiting for this broadcast to end.
+    pub was_contended: bool,
+    /// The session has just got a retry deadline.
+    pub is_first_refusal: bool,
+}
+
+impl Actions {
+    pub fn is_empty(&self) -> bool {
+        self.outgoing.is_empty() && self.jobs.is_empty() && self.confirmed.is_empty()
+    }
+}
+
+impl News {
+    fn is_empty(&self) -> bool {
+        let has_lists = !(self.changed.is_empty()
+            && self.edits.is_empty()
+            && self.confirmed.is_empty()
+            && self.exchanged.is_empty());
+        let has_flags = self.is_complete || self.is_readable || self.has_progressed || self.is_closed;
+        !has_lists && !has_flags && self.written.is_none() && self.flush_at.is_none()
+    }
+}
+
+/// Appends without a copy if `to` is empty, as it usually is.
+fn append<T>(to: &mut Vec<T>, mut from: Vec<T>) {
+    if to.is_empty() {
+        *to = from;
+    } else {
+        to.append(&mut from);
+    }
+}

@@ -1,0 +1,62 @@
+//! What the application hears of a hand-over that has failed.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::{Home, Phase, Replicated, Session};
+use crate::replication::hand_over::Verdict;
+
+/// A hand-over that has not placed this node's data.
+#[derive(Clone, Debug)]
+pub struct Report {
+    pub text: String,
+    pub severity: Severity,
+    /// `leave` fails with it.
+    pub is_loss: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Severity {
+    /// A node that has never met another member. Without seeds this is how every such program ends.
+    Alone,
+    Warning,
+    Error,
+}
+
+impl<R: Replicated + ?Sized> Session<R> {
+    /// The verdict of the hand-over, once, if the application must hear of it.
+    pub fn take_report(&mut self) -> Option<Report> {
+        let verdict = self.replica.peers_mut().acks.take_verdict()?;
+        let (label, is_stored, is_closed) = (&self.label, self.home != Home::Memory, self.phase == Phase::Lingering);
+        let (cause, is_loss) = match verdict {
+            Verdict::Done => return None,
+            Verdict::LastReplica if is_stored => return None,
+            Verdict::LastReplica => ("no member that stays has it open; keep it open on one, or set data_dir", false),
+            Verdict::OthersDown => ("the other replicas or the seeds are down; start one first", false),
+            Verdict::SeedsSilent => ("no seed has answered; check the option seeds and the network", !is_stored),
+            Verdict::TimedOut if is_closed && self.home == Home::Application => {
+                ("no replica answered before it was closed; wait for the events first", false)
+            }
+            Verdict::TimedOut if is_closed => {
+                ("no replica answered in time after it was closed; wait for the writes first", true)
+            }
+            Verdict::TimedOut => ("no replica answered in time; allow a longer timeout", true),
+            Verdict::Partial => {
+                let text = format!(
+                    "{label}: no replica has confirmed that it has everything in this node's copy; keep this node's data until \
+                     another replica is back"
+                );
+                return Some(Report { text, severity: Severity::Warning, is_loss: false });
+            }
+        };
+        let is_alone = self.acks().replicas.census().is_some_and(|census| census.witnesses.is_empty());
+        let severity = match verdict {
+            Verdict::LastReplica if is_alone => Severity::Alone,
+            _ if is_stored || verdict == Verdict::LastReplica => Severity::Warning,
+            _ => Severity::Error,
+        };
+        let fate = if is_stored { "they remain in this node's store" } else { "they may be lost" };
+        let text = format!("{label}: no other member has confirmed this node's last writes, and {fate}: {cause}");
+        Some(Report { text, severity, is_loss })
+    }
+}

@@ -1,0 +1,207 @@
+//! A file of records that only grows at its end.
+//!
+//! A record is `magic · length · checksum · data`: three numbers of four bytes, little-endian, then the data. The checksum
+//! (CRC-32) covers the length and the data. A crash may leave half a record at the end, which is cut off at the next
+//! opening. A damaged record elsewhere is skipped, and those after it are found by their magic number.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use crate::storage::Stored;
+use crate::storage::files::{File, Files};
+
+const MAGIC: [u8; 4] = [0xb5, b'r', b'u', b'\n'];
+const HEAD: usize = 12;
+
+/// The longest record, in bytes.
+pub const RECORD_MAX: usize = 16 << 20;
+
+/// How much is read at once: at first, and from a file that is longer than that.
+const FIRST_CHUNK: usize = 16 << 10;
+const CHUNK: usize = 1 << 20;
+
+pub struct RecordFile {
+    file: Arc<dyn File>,
+    /// The end of the last intact record.
+    len: u64,
+}
+
+/// The parts of a file that could not be read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Damage {
+    /// Bytes at the end, of a record that was not finished.
+    pub cut: u64,
+    /// Bytes in front of intact records.
+    pub skipped: u64,
+}
+
+/// Appends a record to a buffer that is to be written.
+pub fn push(buf: &mut Vec<u8>, parts: &[&[u8]]) {
+    let len = parts.iter().map(|part| part.len()).sum::<usize>();
+    debug_assert!(len <= RECORD_MAX, "records are bounded");
+    let len = (len as u32).to_le_bytes();
+    let mut sum = crc32fast::Hasher::new();
+    sum.update(&len);
+    parts.iter().for_each(|part| sum.update(part));
+    buf.extend_from_slice(&MAGIC);
+    buf.extend_from_slice(&len);
+    buf.extend_from_slice(&sum.finalize().to_le_bytes());
+    parts.iter().for_each(|part| buf.extend_from_slice(part));
+}
+
+impl RecordFile {
+    /// Creates an empty file, replacing any existing one.
+    pub fn create(files: &dyn Files, name: &str) -> Stored<RecordFile> {
+        Ok(RecordFile { file: files.create_empty(name)?, len: 0 })
+    }
+
+    /// Reads all records without changing the file. Returns `None` if it does not exist.
+    pub fn open(files: &dyn Files, name: &str, each: impl FnMut(&[u8])) -> Stored<Option<(RecordFile, Damage)>> {
+        let Some(file) = files.open(name)? else { return Ok(None) };
+        let (len, damage) = scan(|at, buf| file.read_at(at, buf), each)?;
+        Ok(Some((RecordFile { file, len }, damage)))
+    }
+
+    /// Removes everything after the last intact record. Call it before you append to an existing file.
+    pub fn cut(&mut self) -> Stored<()> {
+        self.file.truncate(self.len)
+    }
+
+    pub fn append(&mut self, records: &[Vec<u8>]) -> Stored<()> {
+        let mut buf = Vec::new();
+        records.iter().for_each(|record| push(&mut buf, &[record]));
+        self.file.write_at(self.len, &buf)?;
+        self.len += buf.len() as u64;
+        Ok(())
+    }
+
+    pub fn sync(&self) -> Stored<()> {
+        self.file.sync()
+    }
+
+    /// False if the file was removed or replaced.
+    pub fn has_name(&self, name: &str) -> bool {
+        self.file.has_name(name)
+    }
+
+    pub fn size(&self) -> u64 {
+        self.len
+    }
+
+    pub fn file(&self) -> &dyn File {
+        &*self.file
+    }
+}
+
+/// Calls `each` with every intact record, in bounded memory. Returns where the last one ends. `read` fills a buffer from consecutive
+/// offsets, and returns 0 at the end of the file.
+pub fn scan<E>(
+    mut read: impl FnMut(u64, &mut [u8]) -> Result<usize, E>,
+    mut each: impl FnMut(&[u8]),
+) -> Result<(u64, Damage), E> {
+    // `buf` begins at `start` in the file, and its first `at` bytes are processed. The last intact record ends at `end`.
+    let (mut buf, mut start, mut at, mut end) = (Vec::new(), 0u64, 0, 0u64);
+    let (mut skipped, mut is_over, mut chunk) = (0, false, FIRST_CHUNK);
+    loop {
+        match record(&buf[at..]) {
+            Found::Record(data) => {
+                each(data);
+                skipped += start + at as u64 - end;
+                at += HEAD + data.len();
+                end = start + at as u64;
+            }
+            Found::Part if !is_over => {
+                buf.drain(..at);
+                (start, at) = (start + at as u64, 0);
+                let before = buf.len();
+                buf.resize(before + chunk, 0);
+                let count = read(start + before as u64, &mut buf[before..])?;
+                buf.truncate(before + count);
+                (is_over, chunk) = (count == 0, if count == chunk { CHUNK } else { chunk });
+            }
+            _ if at < buf.len() => {
+                // Skips to the next place where a record may begin.
+                let next = buf[at + 1..].windows(MAGIC.len()).position(|bytes| bytes == MAGIC);
+                at = next.map_or((at + 1).max((buf.len() + 1).saturating_sub(MAGIC.len())), |next| at + 1 + next);
+            }
+            _ => return Ok((end, Damage { cut: start + buf.len() as u64 - end, skipped })),
+        }
+    }
+}
+
+enum Found<'a> {
+    Record(&'a [u8]),
+    /// The record may continue after the end of the buffer.
+    Part,
+    Damage,
+}
+
+fn record(bytes: &[u8]) -> Found<'_> {
+    let begins = bytes.iter().zip(MAGIC).all(|(&byte, magic)| byte == magic);
+    if !begins {
+        return Found::Damage;
+    }
+    let Some(head) = bytes.get(..HEAD) else { return Found::Part };
+    let number = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
+    let len = number(4) as usize;
+    if len > RECORD_MAX {
+        return Found::Damage;
+    }
+    let Some(data) = bytes[HEAD..].get(..len) else { return Found::Part };
+    let mut sum = crc32fast::Hasher::new();
+    sum.update(&head[4..8]);
+    sum.update(data);
+    if sum.finalize() == number(8) { Found::Record(data) } else { Found::Damage }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The intact records, where they end, and the damage.
+    fn read(bytes: &[u8]) -> (Vec<Vec<u8>>, usize, Damage) {
+        let mut all = Vec::new();
+        let read = |at: u64, buf: &mut [u8]| std::io::Read::read(&mut &bytes[at as usize..], buf);
+        let (end, damage) = scan(read, |record| all.push(record.to_vec())).unwrap();
+        (all, end as usize, damage)
+    }
+
+    fn records(all: &[&[u8]]) -> Vec<u8> {
+        let mut buf = Vec::new();
+        all.iter().for_each(|record| push(&mut buf, &[record]));
+        buf
+    }
+
+    #[test]
+    fn what_was_appended_is_read_again() {
+        let long = vec![7; 3 * CHUNK];
+        let bytes = records(&[b"one", b"", &long, b"more"]);
+        let (all, end, damage) = read(&bytes);
+        assert!(all == [&b"one"[..], b"", &long, b"more"]);
+        assert_eq!((end, damage), (bytes.len(), Damage::default()));
+    }
+
+    #[test]
+    fn half_a_record_at_the_end_is_cut_off_wherever_the_write_stopped() {
+        let (whole, last) = (records(&[b"one", b"two"]), records(&[b"three"]));
+        for at in 1..last.len() {
+            let (all, end, damage) = read(&[&whole[..], &last[..at]].concat());
+            assert_eq!((all.len(), end, damage), (2, whole.len(), Damage { cut: at as u64, skipped: 0 }));
+        }
+    }
+
+    #[test]
+    fn a_damaged_record_in_the_middle_costs_no_other() {
+        let good = records(&[b"one", b"a record in the middle", b"three"]);
+        let (begin, end) = (records(&[b"one"]).len(), good.len() - records(&[b"three"]).len());
+        for at in begin..end {
+            for bit in [0, 7] {
+                let mut bytes = good.clone();
+                bytes[at] ^= 1 << bit;
+                let (all, _, damage) = read(&bytes);
+                assert_eq!(all, [&b"one"[..], b"three"], "byte {at}");
+                assert_eq!(damage, Damage { cut: 0, skipped: (end - begin) as u64 });
+            }
+        }
+    }
+}

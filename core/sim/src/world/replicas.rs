@@ -1,0 +1,284 @@
+//! The collections and logs of simulated nodes. They run on the same [`executor`] as those of real nodes.
+
+mod host;
+
+use alloc::format;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+
+pub(super) use self::host::Replicas;
+use self::host::{Collection, Member};
+pub use self::host::{FlushHook, Told};
+use super::{NodeIndex, World};
+use crate::disk::Disk;
+use bruit_proto::config::Config;
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::crdt::replica::{Kind, Replica};
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::collections::{self, CollectionLock};
+use bruit_proto::executor::logs::{self, LogLock};
+use bruit_proto::executor::opening::{self, LogHome, Opening, Tuning};
+use bruit_proto::executor::{self, Host, SessionLock, closing};
+use bruit_proto::id::NodeName;
+use bruit_proto::log::access::Access;
+use bruit_proto::log::reader::Reader;
+use bruit_proto::log::replica::Log;
+use bruit_proto::log::store::Store;
+use bruit_proto::replication::peers::Copies;
+use bruit_proto::replication::store_names;
+use bruit_proto::rng::mix;
+use bruit_proto::session::log::LogSession;
+use bruit_proto::session::{Home, Replicated, Session};
+use bruit_proto::storage::StoreError;
+use bruit_proto::time::{Duration, Now};
+use bruit_store::memory::Memory;
+use bruit_store::segments::Segments;
+
+/// Small, so that a short log has several segments.
+const SEGMENT_SIZES: RangeInclusive<u64> = 4096..=16384;
+
+/// Sizes with which little data has many pages, spans and compactions.
+pub fn small_sizes() -> Tuning {
+    Tuning { message: 1_000, range: 4, journal_growth: 2_000, log_page: 2_000, span: 16, ..Tuning::default() }
+}
+
+fn not_open() -> Error {
+    Error::new(Code::State, "the node has not opened it")
+}
+
+impl World {
+    /// Gives the current run of node `i` a `data_dir`. Call it before the node has had any input.
+    pub fn attach_disk(&mut self, i: NodeIndex, disk: &Disk) {
+        let node = &mut self.nodes[i];
+        let names = disk.directory().names().unwrap_or_default();
+        names
+            .iter()
+            .filter_map(|name| store_names::key_of_entry(name))
+            .for_each(|key| node.engine.set_stored(key, true));
+        node.replicas.disk = Some((disk.clone(), disk.life()));
+    }
+
+    pub fn set_flush_hook(&mut self, i: NodeIndex, hook: FlushHook) {
+        self.nodes[i].replicas.flush_hook = Some(hook);
+    }
+
+    // --- collections ---
+
+    /// Opens a collection in memory at node `i`. All nodes that open the same number share it.
+    pub fn open_collection(&mut self, i: NodeIndex, id: CollectionId, kind: Kind) -> Result<()> {
+        self.open_collection_with(i, id, kind, |_| {})
+    }
+
+    /// The same for a replica that `load` prepares.
+    pub fn open_collection_with(
+        &mut self,
+        i: NodeIndex,
+        id: CollectionId,
+        kind: Kind,
+        load: impl FnOnce(&mut Replica),
+    ) -> Result<()> {
+        let (name, config) = (format!("{}", id.0), self.nodes[i].config.clone());
+        let opening = self.opening(i, &name, (&config, &config), small_sizes());
+        let mut session = opening::new_collection(id, kind, Duration::ZERO, &opening, Home::Memory);
+        self.with_host(i, |host| opening::announce_collections(host, Some((id, session.replica.writer()))))?;
+        load(&mut session.replica);
+        self.list_collection(i, id, Collection { session, journal: None, flush_at: None });
+        Ok(())
+    }
+
+    /// Opens a collection as an application does: on the node's disk, if it has one. `inspect` sees what was loaded.
+    pub fn open_named_collection(
+        &mut self,
+        i: NodeIndex,
+        (kind, name): (Kind, &str),
+        tuning: Tuning,
+        inspect: impl FnOnce(&Replica),
+    ) -> Result<CollectionId> {
+        let (id, config) = (opening::collection_id(kind, name, Duration::ZERO), self.nodes[i].config.clone());
+        let opening = self.opening(i, name, (&config, &config), tuning);
+        let files = self.nodes[i].replicas.disk.as_ref().map(|(disk, _)| disk.directory());
+        let (session, journal) = self.with_host(i, |host| {
+            closing::make_way(host, id, &executor::all(host));
+            opening::open_collection(host, (kind, Duration::ZERO), &opening, files)
+        })?;
+        inspect(&session.replica);
+        self.list_collection(i, id, Collection { session, journal, flush_at: None });
+        Ok(id)
+    }
+
+    fn list_collection(&mut self, i: NodeIndex, id: CollectionId, collection: Collection) {
+        self.nodes[i].replicas.collections.insert(id, collection);
+        self.turn(i, |_, _, _| {});
+    }
+
+    pub fn replica(&self, i: NodeIndex, id: CollectionId) -> Option<&Replica> {
+        self.nodes[i].replicas.collections.get(&id).map(|open| &open.session.replica)
+    }
+
+    /// A write, or another call of the application. `None`: the node has not opened the collection.
+    pub fn use_replica<T>(
+        &mut self,
+        i: NodeIndex,
+        id: CollectionId,
+        call: impl FnOnce(&mut Replica, Now) -> T,
+    ) -> Option<T> {
+        self.replica(i, id)?;
+        self.with_host(i, |host| {
+            let collection = host.collection(id)?;
+            let (value, dispatch) = collection.lock(|session| collection.write(session, call));
+            collections::dispatch(host, collection, dispatch);
+            Some(value)
+        })
+    }
+
+    // --- logs ---
+
+    /// Opens a log: on the node's disk, if it has one. `inspect` sees what was recovered.
+    pub fn open_log(
+        &mut self,
+        i: NodeIndex,
+        (name, options, access): (&str, &Config, Access),
+        tuning: Tuning,
+        inspect: impl FnOnce(&Log, &dyn Store),
+    ) -> Result<CollectionId> {
+        let (id, config) = (opening::log_id(name), self.nodes[i].config.clone());
+        let opening = self.opening(i, name, (&config, options), tuning);
+        let directory = format!("{}/", store_names::log_directory(name));
+        let files = self.nodes[i].replicas.disk.as_ref().map(|(disk, _)| disk.subdirectory(&directory));
+        let (session, storage) = self.with_host(i, |host| {
+            closing::make_way(host, id, &executor::all(host));
+            opening::check_order(host, options)?;
+            let home = match files {
+                None => LogHome::Memory(Arc::new(Memory::default())),
+                Some(files) => {
+                    LogHome::Directory(Arc::new(Segments::open_on(files.clone(), SEGMENT_SIZES).map_err(io)?), files)
+                }
+            };
+            opening::open_log(host, &opening, access, home)
+        })?;
+        inspect(session.log(), &*storage.store);
+        self.nodes[i].replicas.logs.insert(id, (session, storage));
+        self.turn(i, |_, _, _| {});
+        Ok(id)
+    }
+
+    pub fn event_log(&self, i: NodeIndex, id: CollectionId) -> Option<&Log> {
+        self.nodes[i].replicas.logs.get(&id).map(|(session, _)| session.log())
+    }
+
+    /// Appends atomic batches, as that many threads would at the same moment. Returns the number of each one's last event.
+    pub fn append(&mut self, i: NodeIndex, id: CollectionId, batches: &[&[(&str, &[u8])]]) -> Vec<Result<u64>> {
+        self.with_host(i, |host| {
+            let Some(log) = host.log(id) else { return batches.iter().map(|_| Err(not_open())).collect() };
+            let queued: Vec<_> = batches.iter().map(|events| log.lock(|log| log.append(host.now(), events))).collect();
+            let finish = |last: u64| loop {
+                if let Some(result) = log.lock(|log| log.appended(last)) {
+                    return result.map(|()| logs::dispatch(host, log)).map(|()| last);
+                }
+                // The session has the result.
+                let _ = logs::write(host, log, log.lock(LogSession::begin_write).expect("its events are queued"));
+            };
+            queued.into_iter().map(|last| last.and_then(finish)).collect()
+        })
+    }
+
+    /// Gives a reader its next events, if there are any.
+    pub fn fill(&mut self, i: NodeIndex, id: CollectionId, reader: &mut Reader) -> Result<()> {
+        self.with_host(i, |host| logs::fill(host, host.log(id).ok_or_else(not_open)?, reader).map_err(io))
+    }
+
+    /// Where a named reader resumes.
+    pub fn place(&mut self, i: NodeIndex, id: CollectionId, reader: &str) -> Result<Option<u64>> {
+        self.with_host(i, |host| logs::place(host.log(id).ok_or_else(not_open)?, reader).map_err(io))
+    }
+
+    pub fn commit_place(&mut self, i: NodeIndex, id: CollectionId, reader: &str, position: u64) -> Result<()> {
+        self.with_host(i, |host| host.log(id).ok_or_else(not_open)?.lock(|log| log.set_place(reader, position)))
+    }
+
+    // --- both ---
+
+    pub fn session(&self, i: NodeIndex, id: CollectionId) -> Option<&Session<dyn Replicated>> {
+        let Replicas { collections, logs, .. } = &self.nodes[i].replicas;
+        match collections.get(&id) {
+            Some(collection) => Some(&collection.session),
+            None => Some(&logs.get(&id)?.0.session),
+        }
+    }
+
+    /// See [`Session::wait`]. [`Told::confirmed`] reports the end of the wait.
+    pub fn begin_wait(&mut self, i: NodeIndex, id: CollectionId, write: u64, copies: Copies) -> Result<Option<u64>> {
+        self.with_host(i, |host| host.open(id).ok_or_else(not_open)?.begin_wait(host, write, copies, |_| {}))
+    }
+
+    pub fn stop_waiting(&mut self, i: NodeIndex, id: CollectionId, wait: u64) {
+        self.with_host(i, |host| host.open(id).map(|open| open.session(|session| session.stop_waiting(wait))));
+    }
+
+    /// What node `i` has told its application since the last call.
+    pub fn take_told(&mut self, i: NodeIndex) -> Told {
+        core::mem::take(&mut self.nodes[i].replicas.told)
+    }
+
+    /// The numbers of the waits that have ended at node `i` since the last call.
+    pub fn take_confirmed(&mut self, i: NodeIndex) -> Vec<u64> {
+        self.nodes[i].replicas.told.confirmed.drain(..).map(|(_, wait)| wait).collect()
+    }
+
+    pub fn close(&mut self, i: NodeIndex, id: CollectionId) -> Result<()> {
+        self.with_host(i, |host| closing::close(host, &host.open(id).ok_or_else(not_open)?))
+    }
+
+    /// Begins a leave that waits for the hand-overs of the node's collections and logs.
+    pub fn leave_with_data(&mut self, i: NodeIndex, timeout: Duration) -> Result<()> {
+        self.with_host(i, |host| {
+            closing::drain_all(host, timeout);
+            host.call(|engine, now, out| {
+                host.hand_overs().hold_leave(engine);
+                engine.leave(now, timeout, out)
+            })?
+        })
+    }
+
+    /// Flushes everything, as `stop` does, and ends the process. An error says that changes are lost.
+    pub fn stop(&mut self, i: NodeIndex) -> Result<()> {
+        let flushed = self.with_host(i, |host| {
+            collections::stop(host);
+            let mut errors: Vec<_> =
+                host.collections().iter().filter_map(|open| host.flush(open, true).err()).collect();
+            logs::work(host, Vec::new());
+            errors.extend(logs::stop(host));
+            errors.pop().map_or(Ok(()), Err)
+        });
+        self.kill(i);
+        flushed
+    }
+
+    /// Removes a member that is gone for good from the replica sets of node `i`.
+    pub fn forget_replica(&mut self, i: NodeIndex, name: &NodeName) -> bool {
+        self.with_host(i, |host| executor::forget(host, name))
+    }
+
+    fn opening<'a>(
+        &mut self,
+        i: NodeIndex,
+        name: &'a str,
+        (config, options): (&'a Config, &'a Config),
+        tuning: Tuning,
+    ) -> Opening<'a> {
+        let [writer, seed] = [self.rng.next_u64(), self.rng.next_u64()];
+        Opening { name, member: self.nodes[i].name.clone(), config, options, random: [writer, seed, mix(seed)], tuning }
+    }
+
+    /// A call of the application, in a turn of its own.
+    fn with_host<T>(&mut self, i: NodeIndex, call: impl FnOnce(&Member<'_>) -> T) -> T {
+        let mut result = None;
+        self.turn_of_node(i, |node, now, out| result = Some(node.replicas.run(&mut node.engine, now, out, call)));
+        result.expect("the turn ran it")
+    }
+}
+
+fn io(StoreError(text): StoreError) -> Error {
+    Error::new(Code::Io, text)
+}

@@ -1,0 +1,308 @@
+//! The runtime's side of collections and logs: the locks, threads and wake-ups around the [`executor`], which makes all decisions.
+//!
+//! | file | |
+//! |---|---|
+//! | `collections`, `open_collection`, `edits` | the list of collections and their worker; one collection's lock and watches |
+//! | `flusher` | the thread that writes their journals |
+//! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
+//! | `waiters` | the callers that wait for acknowledgements and exchanges |
+//!
+//! Order of locks: the engine's lock and a session's lock are never held together, and storage runs without either.
+
+mod collections;
+mod edits;
+mod flusher;
+mod logs;
+mod open_collection;
+mod open_log;
+mod waiters;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::*};
+use std::time::Instant as Clock;
+
+use self::collections::Collections;
+pub(super) use self::edits::{Reading, Step};
+use self::logs::Logs;
+pub use self::open_collection::Position;
+pub(super) use self::open_collection::{BEGINNING, OpenCollection};
+pub(super) use self::open_log::OpenLog;
+pub(super) use self::waiters::{Caller, Handle as OpenHandle, HandleId};
+use super::{Live, Node, Shared};
+use crate::delivery::logging::level;
+use crate::stats::RuntimeCounters;
+use crate::types::NodeState;
+use bruit_os::event_count::EventCount;
+use bruit_os::lock::Mutex;
+use bruit_os::{clock, spawn};
+use bruit_proto::Config;
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::engine::Engine;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::closing::{self, HandOvers};
+use bruit_proto::executor::opening::{Opening, Tuning};
+use bruit_proto::executor::{self, Counter, Host, Open, SessionLock, Wake};
+use bruit_proto::id::NodeName;
+use bruit_proto::outbox::Outbox;
+use bruit_proto::session::{Home, Phase, Report, Severity};
+use bruit_proto::time::{Duration, Now};
+use bruit_proto::view::{Event, EventKind};
+
+/// An open collection or log.
+type Replicated = Open<Arc<OpenCollection>, Arc<OpenLog>>;
+
+#[derive(Default)]
+pub(super) struct Replicas {
+    pub collections: Collections,
+    pub logs: Logs,
+    hand_overs: HandOvers,
+    /// The first loss that makes `leave` fail.
+    loss: Mutex<Option<String>>,
+    /// Advances when sessions have worked, when one is removed, and when the node's state changes.
+    progress: EventCount,
+    has_reaper: AtomicBool,
+}
+
+/// A node as the executor sees it.
+#[derive(Clone, Copy)]
+pub(super) struct Member<'a>(pub &'a Arc<Shared>);
+
+impl Node {
+    /// Whether this node has written to a collection or a log that it keeps only in memory. [`Node::leave`] hands such writes
+    /// over, and [`Node::stop`] may lose them.
+    pub fn has_volatile_writes(&self) -> bool {
+        let is_volatile =
+            |open: &Replicated| open.session(|session| session.home() == Home::Memory && session.has_written());
+        self.shared().check().is_ok() && executor::all(&Member(self.shared())).iter().any(is_volatile)
+    }
+}
+
+impl Replicas {
+    /// Runs under the engine's lock in each turn, and takes the messages for collections and logs. Returns whether the caller must
+    /// run [`Collections::work`] after the lock.
+    #[inline]
+    pub fn note_turn(&self, node: &Shared, live: &Live, out: &mut Outbox) -> bool {
+        self.logs.note_turn(node, &live.engine, out);
+        self.collections.note_turn(&live.engine, out)
+    }
+
+    pub fn on_state_change(&self) {
+        self.progress.advance();
+    }
+
+    pub fn is_open(&self, id: CollectionId) -> bool {
+        self.collections.is_open(id) || self.logs.all().iter().any(|log| log.id() == id)
+    }
+
+    /// See [`executor::forget`].
+    pub fn forget(&self, node: &Arc<Shared>, name: &NodeName) -> bool {
+        executor::forget(&Member(node), name)
+    }
+
+    pub fn count(&self, node: &Arc<Shared>, runtime: &mut RuntimeCounters) {
+        self.collections.count(runtime);
+        self.logs.count(runtime);
+        for open in executor::all(&Member(node)) {
+            open.session(|session| {
+                let replicas = &session.acks().replicas;
+                if session.phase() != Phase::Lingering {
+                    runtime.replica_sets_unknown += u64::from(replicas.others().is_none());
+                    runtime.replicas_missing += replicas.missing().len() as u64;
+                }
+            });
+        }
+    }
+
+    // --- leaving and stopping ---
+
+    /// See [`closing::drain_all`].
+    pub fn drain(&self, node: &Arc<Shared>, timeout: Duration) -> bool {
+        closing::drain_all(&Member(node), timeout)
+    }
+
+    /// See [`HandOvers::hold_leave`].
+    pub fn hold_leave(&self, engine: &mut Engine) {
+        self.hand_overs.hold_leave(engine);
+    }
+
+    pub fn begin_hand_overs(&self, node: &Arc<Shared>) {
+        self.hand_overs.begin(&Member(node));
+    }
+
+    pub fn end_hand_overs(&self, node: &Arc<Shared>) {
+        self.hand_overs.end(&Member(node));
+    }
+
+    /// Why a leave has failed, if writes are the reason.
+    pub fn lost_writes(&self, node: &Arc<Shared>) -> Option<String> {
+        node.peek(|live| live.engine.has_lost_writes()).filter(|&has| has)?;
+        let loss = self.loss.lock().clone();
+        let loss = loss.as_deref().unwrap_or("no replica confirmed its last writes in time; allow a longer timeout");
+        Some(format!("the node has left, but {loss}"))
+    }
+
+    /// Ends all watches and waits. The last flushes run in the background.
+    pub fn stop(&self, node: &Arc<Shared>) {
+        self.collections.stop(node);
+        self.logs.stop();
+    }
+
+    /// Waits for the last flushes. Returns whether they have ended by the deadline.
+    pub fn join(&self, deadline: Option<Clock>) -> bool {
+        self.collections.join(deadline) && self.logs.join(deadline)
+    }
+
+    /// The thread that removes lingering sessions. It ends when none is left, or when the node leaves or stops.
+    fn run_reaper(&self, node: &Arc<Shared>) {
+        let host = Member(node);
+        self.progress.wait(None, || {
+            if node.state() != NodeState::Running {
+                return true;
+            }
+            let Some(finished) = closing::finished(&host) else {
+                self.has_reaper.store(false, SeqCst);
+                // A close may have counted on this thread just now.
+                return closing::finished(&host).is_none() || self.has_reaper.swap(true, SeqCst);
+            };
+            for closed in &finished {
+                let _opening = match closed {
+                    Open::Collection(_) => self.collections.opening.lock(),
+                    Open::Log(_) => self.logs.opening.lock(),
+                };
+                if node.state() == NodeState::Running {
+                    closing::reap(&host, closed);
+                }
+            }
+            false
+        });
+    }
+}
+
+impl Host for Member<'_> {
+    type Collection = Arc<OpenCollection>;
+    type Log = Arc<OpenLog>;
+
+    fn collections(&self) -> Vec<Arc<OpenCollection>> {
+        self.0.replicas.collections.all()
+    }
+
+    fn logs(&self) -> Vec<Arc<OpenLog>> {
+        self.0.replicas.logs.all()
+    }
+
+    fn unlist(&self, open: &Replicated) {
+        match open {
+            Open::Collection(collection) => self.0.replicas.collections.unlist(self.0, collection),
+            Open::Log(log) => self.0.replicas.logs.unlist(self.0, log),
+        }
+    }
+
+    fn hand_overs(&self) -> &HandOvers {
+        &self.0.replicas.hand_overs
+    }
+
+    fn now(&self) -> Now {
+        clock::now()
+    }
+
+    fn is_in_cluster(&self) -> bool {
+        matches!(self.0.state(), NodeState::Running | NodeState::Leaving)
+    }
+
+    fn call<T>(&self, turn: impl FnOnce(&mut Engine, Now, &mut Outbox) -> T) -> Result<T> {
+        self.0.call(|live, out, now| turn(&mut live.engine, now, out))
+    }
+
+    fn peek<T>(&self, look: impl FnOnce(&mut Engine) -> T) -> Option<T> {
+        self.0.peek(|live| look(&mut live.engine))
+    }
+
+    fn wake(&self, wake: Wake) {
+        let Replicas { collections, logs, progress, .. } = &self.0.replicas;
+        match wake {
+            Wake::CollectionTimer => collections.rearm(self.0),
+            Wake::Collections => {
+                collections.defer();
+                self.0.poke_driver();
+            }
+            Wake::CollectionsAfterInput => collections.defer(),
+            Wake::Logs => logs.wake(),
+            Wake::Waiters => progress.advance(),
+        }
+    }
+
+    fn wait(&self, timeout: Duration, is_done: impl FnMut() -> bool) -> bool {
+        self.0.replicas.progress.wait(Some(timeout), is_done)
+    }
+
+    fn start_reaper(&self) -> bool {
+        let Replicas { has_reaper, progress, .. } = &self.0.replicas;
+        if has_reaper.swap(true, SeqCst) {
+            progress.advance();
+            return true;
+        }
+        let node = self.0.clone();
+        let is_started = spawn::spawn("bruit-close", move || node.replicas.run_reaper(&node)).is_ok();
+        if !is_started {
+            has_reaper.store(false, SeqCst);
+        }
+        is_started
+    }
+
+    fn warn(&self, text: String) {
+        self.0.warn(text);
+    }
+
+    fn report(&self, Report { text, severity, is_loss }: Report) {
+        let node = self.0;
+        node.tally.hand_overs_failed.fetch_add(1, Relaxed);
+        if is_loss {
+            node.replicas.loss.lock().get_or_insert_with(|| text.clone());
+        }
+        let level = match severity {
+            // Every program that runs a single node ends this way, and its standard error should stay empty.
+            Severity::Alone if node.config.lock().seeds.is_empty() => level::INFO,
+            Severity::Alone | Severity::Warning => level::WARNING,
+            // Python shows only errors by default, and the end of `with` raises nothing.
+            Severity::Error => level::ERROR,
+        };
+        node.tell(&Event::new(EventKind::Warning, node.version.load(Acquire)).text(text.as_str()));
+        node.log(level, "bruit::node", || text);
+    }
+
+    fn count(&self, counter: Counter, by: u64) {
+        let tally = &self.0.tally;
+        let counter = match counter {
+            Counter::DamagedJournals => &tally.collection_files_damaged,
+            Counter::JournalErrors => &tally.collection_disk_errors,
+            Counter::RolledBackRecords => &tally.event_log_rolled_back,
+        };
+        counter.fetch_add(by, Relaxed);
+    }
+}
+
+/// Fails unless the node is running.
+#[inline]
+pub(super) fn check_running(node: &Shared) -> Result<()> {
+    node.check()?;
+    if node.state() == NodeState::Running { Ok(()) } else { Err(node.why_not()) }
+}
+
+/// `what`: "collection" or "log".
+fn check_opening(node: &Shared, what: &str, name: &str) -> Result<()> {
+    node.check()?;
+    if !NodeName::is_valid(name) {
+        let text = format!("{what} name {name:?}: expected 1 to 255 bytes without control characters");
+        return Err(Error::new(Code::Invalid, text));
+    }
+    check_running(node)
+}
+
+fn opening<'a>(node: &Shared, name: &'a str, config: &'a Config, options: Option<&'a Config>) -> Result<Opening<'a>> {
+    let random = || bruit_os::random::random().map(u64::from_le_bytes);
+    let (options, random) = (options.unwrap_or(config), [random()?, random()?, random()?]);
+    Ok(Opening { name, member: node.name(), config, options, random, tuning: Tuning::default() })
+}
+
+#[cfg(test)]
+mod tests;

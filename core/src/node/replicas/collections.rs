@@ -1,0 +1,233 @@
+//! The list of open collections, and the scheduling of their worker.
+//!
+//! Messages for collections are queued under the engine's lock. One thread at a time then runs the worker: usually the I/O driver,
+//! after the turn in which they arrived. The engine's timer wakes it for the sessions' deadlines.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
+use std::time::Instant as Clock;
+
+use super::flusher::Flusher;
+use super::{Member, OpenCollection, Shared, check_opening, opening};
+use crate::stats::RuntimeCounters;
+use bruit_os::lock::Mutex;
+use bruit_proto::config::Config;
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::crdt::replica::{Kind, Replica};
+use bruit_proto::engine::Engine;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::collections::{self, CollectionLock};
+use bruit_proto::executor::opening::{collection_id, open_collection};
+use bruit_proto::executor::{Open, SessionLock, closing};
+use bruit_proto::message::Delivery;
+use bruit_proto::outbox::Outbox;
+use bruit_proto::session::Phase;
+use bruit_proto::time::{Duration, Instant};
+
+#[derive(Default)]
+pub(in crate::node) struct Collections {
+    open: Mutex<BTreeMap<CollectionId, Arc<OpenCollection>>>,
+    /// Held while a collection is opened or closed, because the engine is called in between.
+    pub(super) opening: Mutex<()>,
+    is_any: AtomicBool,
+    arrived: Mutex<Vec<Delivery>>,
+    is_wanted: AtomicBool,
+    pub(super) is_working: AtomicBool,
+    /// The I/O driver runs the worker after it has served its sockets.
+    is_deferred: AtomicBool,
+    /// The last [`Engine::replicas_version`] for which the worker was scheduled.
+    version: AtomicU64,
+    /// The time to which the engine's timer is set.
+    armed: Mutex<Option<Instant>>,
+    /// Starts with the first collection, if there is a `data_dir`.
+    flusher: Mutex<Option<Arc<Flusher>>>,
+}
+
+impl Collections {
+    pub(super) fn all(&self) -> Vec<Arc<OpenCollection>> {
+        self.open.lock().values().cloned().collect()
+    }
+
+    pub(super) fn is_open(&self, id: CollectionId) -> bool {
+        let listed = self.open.lock().get(&id).cloned();
+        listed.is_some_and(|collection| !collection.is_lingering())
+    }
+
+    /// `options`: the source of the limits, if not the node's configuration.
+    pub fn open(
+        &self,
+        node: &Arc<Shared>,
+        kind: Kind,
+        name: &str,
+        options: Option<&Config>,
+    ) -> Result<Arc<OpenCollection>> {
+        check_opening(node, "collection", name)?;
+        let window = options.map_or(Duration::ZERO, |options| options.window);
+        if !window.is_zero() && kind != Kind::Counter {
+            let text = format!("window = {window:?}: expected 0, because a {} has no window", kind.name());
+            return Err(Error::new(Code::Invalid, text));
+        }
+        let (host, id) = (Member(node), collection_id(kind, name, window));
+        let _opening = self.opening.lock();
+        closing::make_way(&host, id, &self.all().into_iter().map(Open::Collection).collect::<Vec<_>>());
+        let open = self.all();
+        if let Some(collection) = open.iter().find(|collection| collection.id() == id) {
+            collection.handles.fetch_add(1, AcqRel);
+            return Ok(collection.clone());
+        }
+        if let Some(other) =
+            open.iter().find(|other| other.name == name && other.window == window && !other.is_lingering())
+        {
+            let text = format!("{name:?} is open here as a {}, not as a {}", other.kind.name(), kind.name());
+            return Err(Error::new(Code::State, text));
+        }
+        let config = node.config.lock().clone();
+        let opening = opening(node, name, &config, options)?;
+        node.warn_of_ignored_data_dir(name, options);
+        let flusher = self.flusher(node, &config.data_dir)?;
+        let ownership =
+            flusher.as_ref().map(|flusher| flusher.ownership().ok_or_else(|| node.why_not())).transpose()?;
+        let (session, journal) =
+            open_collection(&host, (kind, window), &opening, flusher.as_ref().map(|one| one.files()))?;
+        drop(ownership);
+        let collection = Arc::new(OpenCollection::new(name, session, journal.zip(flusher), opening.random[2]));
+        self.open.lock().insert(id, collection.clone());
+        // Delivers the request for the first flush, now that the flusher finds the collection.
+        collection.lock(|_| ());
+        self.is_any.store(true, Release);
+        self.is_wanted.store(true, SeqCst);
+        self.work(node);
+        Ok(collection)
+    }
+
+    fn flusher(&self, node: &Arc<Shared>, data_dir: &str) -> Result<Option<Arc<Flusher>>> {
+        let mut flusher = self.flusher.lock();
+        if flusher.is_none() && !data_dir.is_empty() {
+            *flusher = Some(Flusher::start(node, data_dir)?);
+        }
+        Ok(flusher.clone())
+    }
+
+    /// Closes one handle. The last one closes the collection: `E_IO` if its last flush fails.
+    pub fn close(&self, node: &Arc<Shared>, collection: &Arc<OpenCollection>) -> Result<()> {
+        let _opening = self.opening.lock();
+        if collection.handles.fetch_sub(1, AcqRel) > 1 {
+            return Ok(());
+        }
+        closing::close(&Member(node), &Open::Collection(collection.clone()))
+    }
+
+    pub(super) fn unlist(&self, node: &Shared, collection: &OpenCollection) {
+        self.open.lock().remove(&collection.id());
+        let (tally, counts) = (&node.tally, collection.read(Replica::counts));
+        tally.collection_deltas.fetch_add(counts.deltas_in, Relaxed);
+        tally.collection_deltas_dropped.fetch_add(counts.deltas_dropped, Relaxed);
+        tally.collection_messages_bad.fetch_add(counts.malformed, Relaxed);
+        tally.collection_pages.fetch_add(counts.pages, Relaxed);
+    }
+
+    pub(super) fn stop(&self, node: &Arc<Shared>) {
+        collections::stop(&Member(node));
+        self.flusher.lock().iter().for_each(|flusher| flusher.stop(node.clone()));
+    }
+
+    pub(super) fn join(&self, deadline: Option<Clock>) -> bool {
+        let flusher = self.flusher.lock().clone();
+        flusher.is_none_or(|flusher| flusher.join(deadline))
+    }
+
+    /// The name of a collection that cannot be written to disk at present.
+    pub fn first_unsaved(&self) -> Option<String> {
+        let is_unsaved = |collection: &Arc<OpenCollection>| {
+            collection.lock(|session| session.is_unsaved() && session.phase() != Phase::Lingering)
+        };
+        self.all().into_iter().find(is_unsaved).map(|collection| collection.name.clone())
+    }
+
+    /// Adds the counters of the listed collections.
+    pub(super) fn count(&self, runtime: &mut RuntimeCounters) {
+        (runtime.collections, runtime.collections_unsaved) = (0, 0);
+        for collection in self.all() {
+            collection.lock(|session| {
+                let (replica, counts) = (&session.replica, session.replica.counts());
+                if session.phase() != Phase::Lingering {
+                    runtime.collections += 1;
+                    runtime.collections_unsaved += u64::from(session.is_unsaved());
+                    runtime.collections_behind += replica.behind();
+                    runtime.collection_keys += replica.len() as u64;
+                    runtime.collection_bytes += replica.bytes() as u64;
+                }
+                runtime.collection_deltas += counts.deltas_in;
+                runtime.collection_deltas_dropped += counts.deltas_dropped;
+                runtime.collection_messages_bad += counts.malformed;
+                runtime.collection_pages += counts.pages;
+            });
+        }
+    }
+
+    // --- the worker ---
+
+    /// Runs under the engine's lock. Returns whether there is work for [`Collections::work`].
+    #[inline]
+    pub(super) fn note_turn(&self, engine: &Engine, out: &mut Outbox) -> bool {
+        if !self.is_any.load(Acquire) {
+            out.data.clear();
+            return false;
+        }
+        let has_work = has_new_members(engine, &self.version) || !out.data.is_empty() || out.wake;
+        if out.wake {
+            *self.armed.lock() = None;
+        }
+        if has_work {
+            self.arrived.lock().append(&mut out.data);
+            self.is_wanted.store(true, Release);
+        }
+        has_work
+    }
+
+    pub(super) fn defer(&self) {
+        self.is_deferred.store(true, Release);
+    }
+
+    /// For the I/O driver: also does the work that was left to it.
+    pub fn resume(&self, node: &Arc<Shared>) {
+        if self.is_deferred.swap(false, AcqRel) {
+            self.is_wanted.store(true, SeqCst);
+        }
+        self.work(node);
+    }
+
+    /// Runs the worker, without the engine's lock. If another thread is running it, that thread runs it once more.
+    pub fn work(&self, node: &Arc<Shared>) {
+        while self.is_wanted.load(SeqCst) && !self.is_working.swap(true, SeqCst) {
+            while self.is_wanted.swap(false, SeqCst) {
+                let arrived = std::mem::take(&mut *self.arrived.lock());
+                collections::work(&Member(node), &arrived);
+            }
+            self.is_working.store(false, SeqCst);
+        }
+    }
+
+    /// Sets the engine's timer to the earliest deadline of a session.
+    ///
+    /// Several threads may do this at once. One that read the deadlines earlier must not have the last word, so each reads them
+    /// again after a change, and the engine takes the value that is wanted when it is called.
+    pub(super) fn rearm(&self, node: &Arc<Shared>) {
+        loop {
+            let next = collections::deadline(&Member(node));
+            if std::mem::replace(&mut *self.armed.lock(), next) == next {
+                return;
+            }
+            if node.call(|live, _, _| live.engine.wake_at(*self.armed.lock())).is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Whether the member table has changed since the last call. `seen` changes only under the engine's lock.
+pub(super) fn has_new_members(engine: &Engine, seen: &AtomicU64) -> bool {
+    let new = engine.replicas_version().filter(|&version| version != seen.load(Relaxed));
+    new.inspect(|&version| seen.store(version, Relaxed)).is_some()
+}

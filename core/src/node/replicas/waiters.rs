@@ -1,0 +1,171 @@
+//! The callers that wait for an acknowledgement or an exchange, alike for collections and logs.
+//!
+//! Their callbacks must not block, and run without any lock. A callback is dropped without a call if its handle, its session or the
+//! node is closed first.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crossbeam_channel::{RecvTimeoutError, bounded};
+
+use super::{Member, OpenCollection, OpenLog, Replicated, Shared};
+use crate::node::receive;
+use crate::types::Wait;
+use bruit_os::lock::Mutex;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::{Open, SessionLock};
+use bruit_proto::id::NodeName;
+use bruit_proto::replication::exchange::{Ended, Exchange};
+use bruit_proto::replication::partners::Choice;
+use bruit_proto::replication::peers::Copies;
+
+type ConfirmedFn = Box<dyn FnOnce() + Send>;
+type ExchangedFn = Box<dyn FnOnce(Result<Exchange>) + Send>;
+
+/// Distinguishes the handles of one collection or log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::node) struct HandleId(pub usize);
+
+/// By the session's numbers. Locked after the session's lock.
+#[derive(Default)]
+pub(super) struct Waiters {
+    waits: Mutex<BTreeMap<u64, (HandleId, ConfirmedFn)>>,
+    exchanges: Mutex<BTreeMap<u64, (HandleId, ExchangedFn)>>,
+}
+
+impl Waiters {
+    pub fn complete(&self, confirmed: &[u64], exchanged: &[Ended]) {
+        for id in confirmed {
+            let waiting = self.waits.lock().remove(id);
+            waiting.into_iter().for_each(|(_, f)| f());
+        }
+        for ended in exchanged {
+            let waiting = ended.id.and_then(|id| self.exchanges.lock().remove(&id));
+            waiting.into_iter().for_each(|(_, f)| f(ended.clone().result()));
+        }
+    }
+
+    pub fn clear(&self) {
+        let waits = std::mem::take(&mut *self.waits.lock());
+        let exchanges = std::mem::take(&mut *self.exchanges.lock());
+        drop((waits, exchanges));
+    }
+}
+
+/// The calls that handles of collections and logs have in common.
+pub(in crate::node) struct Caller<'a> {
+    node: &'a Arc<Shared>,
+    open: Replicated,
+    handle: &'a dyn Handle,
+}
+
+pub(in crate::node) trait Handle {
+    fn id(&self) -> HandleId;
+    /// Fails if the handle or the node is closed.
+    fn check(&self) -> Result<()>;
+    /// The error of a wait whose callback was dropped.
+    fn interrupted(&self) -> Error;
+}
+
+impl<'a> Caller<'a> {
+    pub fn of_collection(
+        node: &'a Arc<Shared>,
+        collection: &Arc<OpenCollection>,
+        handle: &'a dyn Handle,
+    ) -> Caller<'a> {
+        Caller { node, open: Open::Collection(collection.clone()), handle }
+    }
+
+    pub fn of_log(node: &'a Arc<Shared>, log: &Arc<OpenLog>, handle: &'a dyn Handle) -> Caller<'a> {
+        Caller { node, open: Open::Log(log.clone()), handle }
+    }
+
+    fn waiters(&self) -> &Waiters {
+        match &self.open {
+            Open::Collection(collection) => &collection.waiters,
+            Open::Log(log) => &log.waiters,
+        }
+    }
+
+    pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
+        let deadline = wait.deadline();
+        let (tell, told) = bounded(1);
+        let Some(id) = self.wait_start(write, copies, Box::new(move || _ = tell.try_send(())))? else { return Ok(()) };
+        match receive(&told, deadline) {
+            Ok(()) => Ok(()),
+            Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
+            Err(RecvTimeoutError::Timeout) => {
+                self.stop_waiting(id);
+                // The confirmation may have arrived just now.
+                told.try_recv().map_err(|_| self.open.session(|session| session.unconfirmed(write, copies)))
+            }
+        }
+    }
+
+    pub fn wait_start(&self, write: u64, copies: Copies, f: ConfirmedFn) -> Result<Option<u64>> {
+        self.handle.check()?;
+        // An unused callback is dropped here, outside the session's lock.
+        let mut waiter = Some((self.handle.id(), f));
+        let register = |id| self.waiters().waits.lock().extend(waiter.take().map(|waiter| (id, waiter)));
+        let id = self.open.begin_wait(&Member(self.node), write, copies, register)?;
+        // A thread that has closed the handle meanwhile may have missed this wait.
+        id.filter(|_| self.handle.check().is_err()).into_iter().for_each(|id| self.stop_waiting(id));
+        Ok(id)
+    }
+
+    pub fn stop_waiting(&self, id: u64) {
+        self.open.session(|session| session.stop_waiting(id));
+        let waiting = self.waiters().waits.lock().remove(&id);
+        drop(waiting);
+    }
+
+    pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
+        let deadline = wait.deadline();
+        let (tell, told) = bounded(1);
+        let id = self.exchange_start(with, Box::new(move |result| _ = tell.try_send(result)))?;
+        match receive(&told, deadline) {
+            Ok(result) => result,
+            Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
+            Err(RecvTimeoutError::Timeout) => {
+                self.stop_exchange(id);
+                // The result may have arrived just now.
+                told.try_recv().unwrap_or_else(|_| {
+                    Err(Error::new(Code::Timeout, "the exchange has begun, and continues in the background"))
+                })
+            }
+        }
+    }
+
+    pub fn exchange_start(&self, with: Option<&str>, f: ExchangedFn) -> Result<u64> {
+        self.handle.check()?;
+        let with = with.map(NodeName::new).transpose()?;
+        let mut waiter = Some((self.handle.id(), f));
+        let register = |id| self.waiters().exchanges.lock().extend(waiter.take().map(|waiter| (id, waiter)));
+        let id = self.open.begin_exchange(&Member(self.node), with, register)?;
+        if self.handle.check().is_err() {
+            self.stop_exchange(id);
+        }
+        Ok(id)
+    }
+
+    pub fn stop_exchange(&self, id: u64) {
+        self.open.session(|session| session.replica.peers_mut().stop_exchange(id));
+        let waiting = self.waiters().exchanges.lock().remove(&id);
+        drop(waiting);
+    }
+
+    pub fn choose_by(&self, choice: Choice) -> Result<()> {
+        self.handle.check()?;
+        self.open.session(|session| session.replica.peers_mut().choose_by(choice, self.node.name()));
+        Ok(())
+    }
+
+    /// Ends the waits and exchanges that began through this handle.
+    pub fn stop_all(&self) {
+        fn through<F>(waiting: &Mutex<BTreeMap<u64, (HandleId, F)>>, handle: HandleId) -> Vec<u64> {
+            waiting.lock().iter().filter(|(_, (through, _))| *through == handle).map(|(&id, _)| id).collect()
+        }
+        through(&self.waiters().waits, self.handle.id()).into_iter().for_each(|id| self.stop_waiting(id));
+        through(&self.waiters().exchanges, self.handle.id()).into_iter().for_each(|id| self.stop_exchange(id));
+    }
+}
