@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::message::Body;
-use bruit_core::runtime::{self, Activity, ActivityFilter, Choice, Exchange};
+use bruit_core::runtime::{Activity, ActivityReader, Choice, Exchange};
 use pyo3::prelude::*;
 
 use crate::arrivals::{Arrivals, Come};
 use crate::errors::{OrRaise, error, exception};
-use crate::log_event::{Bell, RawEvent, raw_event};
-use crate::owner::Owner;
+use crate::log_event::{RawEvent, raw_event};
+use crate::subscription::{Next, ReadyFn, Source, converted};
 use crate::wait::{SLICE, seconds};
 
 /// (received, sent, seconds, peer)
@@ -98,110 +98,35 @@ pub fn tell(arrivals: &Bound<'_, Arrivals>, token: u64) -> ExchangedFn {
     Box::new(move |result| caller.end(result))
 }
 
-/// A log's activity feed, for a single reader: a thread or an event loop.
-#[pyclass(frozen, module = "bruit._native")]
-pub struct LogActivity {
-    /// None only while it is being dropped.
-    reader: Option<runtime::ActivityReader>,
-    bell: Arc<Bell>,
-    owner: Arc<Owner>,
-}
-
-impl LogActivity {
-    pub fn new(
-        py: Python<'_>,
-        log: &runtime::EventLog,
-        (created, received, exchanged): (bool, bool, bool),
-        topic: String,
-        member: String,
-        owner: Arc<Owner>,
-    ) -> PyResult<LogActivity> {
-        let mut filter = ActivityFilter::default();
-        (filter.created, filter.received, filter.exchanged) = (created, received, exchanged);
-        (filter.topic, filter.member) = (topic, member);
-        let reader = py.detach(|| log.activity(filter)).or_raise()?;
-        let bell: Arc<Bell> = Arc::default();
-        let own = bell.clone();
-        reader.on_ready(move || own.ring());
-        Ok(LogActivity { reader: Some(reader), bell, owner })
+impl Source for ActivityReader {
+    fn pop<'py>(&self, py: Python<'py>) -> Next<'py> {
+        converted(py, self.try_next().and_then(|activity| raw_activity(py, activity)))
     }
 
-    fn reader(&self) -> &runtime::ActivityReader {
-        self.reader.as_ref().expect("there until dropped")
+    fn on_ready(&self, f: ReadyFn) {
+        ActivityReader::on_ready(self, f);
     }
 
-    fn pop<'py>(&self, py: Python<'py>) -> Option<RawActivity<'py>> {
-        Some(match self.reader().try_next()? {
-            Activity::Created(event) => (Some(raw_event(py, &event, 0, 0)), None, None, 0),
-            Activity::Received { event, from, at } => {
-                (Some(raw_event(py, &event, 0, 0)), Some((from.to_string(), at as f64 / 1e3)), None, 0)
-            }
-            Activity::Exchanged(done, error) => {
-                let error = error.map(|error| exception(&error).into_value(py).into_any());
-                (None, None, Some((raw_exchange(&done), error)), 0)
-            }
-            Activity::Missed(count) => (None, None, None, count),
-            _ => return None,
-        })
+    fn close(&self) {
+        ActivityReader::close(self);
+    }
+
+    fn is_closed(&self) -> bool {
+        ActivityReader::is_closed(self)
     }
 }
 
-impl Drop for LogActivity {
-    fn drop(&mut self) {
-        let reader = self.reader.take();
-        if self.owner.is_forked() {
-            std::mem::forget(reader);
+fn raw_activity(py: Python<'_>, activity: Activity) -> Option<RawActivity<'_>> {
+    Some(match activity {
+        Activity::Created(event) => (Some(raw_event(py, &event, 0, 0)), None, None, 0),
+        Activity::Received { event, from, at } => {
+            (Some(raw_event(py, &event, 0, 0)), Some((from.to_string(), at as f64 / 1e3)), None, 0)
         }
-    }
-}
-
-#[pymethods]
-impl LogActivity {
-    /// Returns the next item, or None if there is none yet.
-    fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<RawActivity<'py>>> {
-        self.owner.check()?;
-        Ok(self.pop(py).or_else(|| {
-            self.bell.event_loop.rearm();
-            self.pop(py)
-        }))
-    }
-
-    /// Signals `token` on `arrivals` when an item arrives after `try_next` found none, or when the feed ends.
-    fn ring(&self, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
-        self.owner.check()?;
-        self.bell.event_loop.set(arrivals.get(), token);
-        // An item may already be queued.
-        self.bell.ring();
-        Ok(())
-    }
-
-    /// Returns the next item, or None after `timeout` seconds (None waits forever) or at the end of the feed.
-    fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<RawActivity<'py>>> {
-        let until = seconds(timeout)?.map(|time| Instant::now() + time);
-        loop {
-            // Check before popping, so that an item that arrived just before the end is not missed.
-            let has_ended = self.ended()?;
-            let next = self.pop(py);
-            let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
-            if next.is_some() || has_ended || left.is_zero() {
-                return Ok(next);
-            }
-            py.detach(|| self.bell.wait(left.min(SLICE)));
-            py.check_signals()?;
+        Activity::Exchanged(done, error) => {
+            let error = error.map(|error| exception(&error).into_value(py).into_any());
+            (None, None, Some((raw_exchange(&done), error)), 0)
         }
-    }
-
-    /// Closes the reader and wakes its waiters.
-    fn close(&self, py: Python<'_>) {
-        if !self.owner.is_forked() {
-            py.detach(|| self.reader().close());
-        }
-    }
-
-    /// True if the reader or the log is closed, or the node has stopped.
-    #[getter]
-    fn ended(&self) -> PyResult<bool> {
-        self.owner.check()?;
-        Ok(self.reader().is_closed())
-    }
+        Activity::Missed(count) => (None, None, None, count),
+        _ => return None,
+    })
 }

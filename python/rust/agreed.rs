@@ -2,7 +2,9 @@
 //! bytes.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bruit_core::engine;
@@ -11,10 +13,11 @@ use bruit_core::runtime::{self, AgreedEntry, AgreedKeys, AgreedWrite, Claimed, W
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::arrivals::{Arrivals, Ringer};
+use crate::arrivals::Arrivals;
 use crate::errors::OrRaise;
 use crate::owner::Owner;
 use crate::pending::Pending;
+use crate::subscription::{Next, ReadyFn, Source, Subscription, converted};
 use crate::wait::{SLICE, seconds, wait};
 
 /// The agreed keys under one name.
@@ -100,16 +103,14 @@ impl Agreed {
         Ok(entries.iter().map(|entry| raw(py, entry)).collect())
     }
 
-    fn watch(&self, py: Python<'_>) -> PyResult<AgreedWatch> {
+    fn watch(&self, py: Python<'_>) -> PyResult<Subscription> {
         let keys = self.keys()?;
         let begin = || {
             let watch = keys.watch()?;
             // A key that changes meanwhile is reported twice, its newer state last.
-            let next = keys.list(b"")?.into_iter().map(|entry| (entry.key.clone(), Some(entry))).collect();
-            let state = Mutex::new(State { next, has_thread: false, is_closed: false });
-            Ok(Reading { watch, state, changed: Condvar::new(), ringer: Ringer::default() })
+            Ok(AgreedWatch { watch, existing: Mutex::new(keys.list(b"")?.into()) })
         };
-        Ok(AgreedWatch { reading: Arc::new(py.detach(begin).or_raise()?), owner: self.owner.clone() })
+        Ok(Subscription::new(py.detach(begin).or_raise()?, &self.owner))
     }
 }
 
@@ -173,17 +174,16 @@ impl Claim {
         }
     }
 
-    /// The event loop version of `wait`. Its thread exits soon after `release`.
-    fn wait_start(&self, timeout: Option<f64>) -> PyResult<Pending> {
+    /// The event loop version of `wait`. Returns None while the claim is pending, and signals `token` on `arrivals` once when
+    /// that may have changed.
+    fn poll(&self, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<Option<u64>> {
         self.owner.check()?;
-        let (until, claimed) = (seconds(timeout)?.map(|time| Instant::now() + time), self.claimed.clone());
-        Pending::spawn(move || {
-            loop {
-                if let Some(done) = slice(&*of(&claimed)?, until) {
-                    return done;
-                }
-            }
-        })
+        let (claimed, waker) = (of(&self.claimed).or_raise()?, arrivals.get().waker(token));
+        let polled = pin!(claimed.wait_async()).poll(&mut Context::from_waker(&waker));
+        match polled {
+            Poll::Ready(granted) => granted.map(Some).or_raise(),
+            Poll::Pending => Ok(None),
+        }
     }
 
     /// Transfers the key to another member that is waiting for it.
@@ -235,171 +235,36 @@ impl Work {
     }
 }
 
-/// A key and its entry, or None if it is gone.
-type Change = (Vec<u8>, Option<AgreedEntry>);
-
-/// Yields the existing agreed keys and then their changes, for a single reader: a thread or an event loop.
-#[pyclass(frozen, module = "bruit._native")]
-pub struct AgreedWatch {
-    reading: Arc<Reading>,
-    owner: Arc<Owner>,
-}
-
-struct Reading {
+/// Yields the existing agreed keys, and then their changes.
+struct AgreedWatch {
     watch: runtime::AgreedWatch,
-    state: Mutex<State>,
-    /// Notified whenever `state` changes.
-    changed: Condvar,
-    ringer: Ringer,
+    existing: Mutex<VecDeque<AgreedEntry>>,
 }
 
-struct State {
-    /// Pending changes. The helper thread adds one, then waits until it is taken.
-    next: VecDeque<Change>,
-    /// True if an event loop reads the watch, so a helper thread waits on its behalf.
-    has_thread: bool,
-    is_closed: bool,
-}
-
-impl Reading {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no thread panics under this lock")
+impl Source for AgreedWatch {
+    fn pop<'py>(&self, py: Python<'py>) -> Next<'py> {
+        let existing = self.existing.lock().expect("no thread panics under this lock").pop_front();
+        if let Some(entry) = existing {
+            return converted(py, Some(raw(py, &entry)));
+        }
+        // An error means that the node has stopped.
+        let change = py.detach(|| self.watch.try_next().inspect_err(|_| self.watch.close())).unwrap_or(None);
+        let shown = |(key, entry): (Vec<u8>, Option<AgreedEntry>)| match entry {
+            Some(entry) => raw(py, &entry),
+            None => (PyBytes::new(py, &key), None, 0, None, Vec::new(), false),
+        };
+        converted(py, change.map(shown))
     }
 
-    fn take(&self) -> Option<Change> {
-        let next = self.state().next.pop_front();
-        self.changed.notify_all();
-        next
+    fn on_ready(&self, f: ReadyFn) {
+        self.watch.on_ready(f);
     }
 
     fn close(&self) {
-        self.state().is_closed = true;
-        self.changed.notify_all();
-        self.ringer.ring();
+        self.watch.close();
     }
 
-    /// Waits for the next change, either directly or through the helper thread.
-    fn wait(&self, time: Duration) -> Option<Change> {
-        let state = self.state();
-        if state.is_closed {
-            return None;
-        }
-        if state.has_thread {
-            let empty = |state: &mut State| state.next.is_empty() && !state.is_closed;
-            drop(self.changed.wait_timeout_while(state, time, empty).expect("no thread panics under this lock"));
-            return self.take();
-        }
-        drop(state);
-        match self.watch.next(Wait::For(time)) {
-            Ok(change) => change,
-            Err(_) => {
-                self.close();
-                None
-            }
-        }
-    }
-
-    /// The helper thread for event loops. It exits soon after the watch ends.
-    fn run(&self) {
-        loop {
-            let full = |state: &mut State| !state.next.is_empty() && !state.is_closed;
-            let state = self.changed.wait_while(self.state(), full).expect("no thread panics under this lock");
-            if state.is_closed {
-                return;
-            }
-            drop(state);
-            match self.watch.next(Wait::For(SLICE)) {
-                Ok(None) => {}
-                Ok(Some(change)) => {
-                    self.state().next.push_back(change);
-                    self.changed.notify_all();
-                    self.ringer.ring();
-                }
-                Err(_) => return self.close(),
-            }
-        }
-    }
-}
-
-impl Drop for AgreedWatch {
-    fn drop(&mut self) {
-        if self.owner.is_forked() {
-            std::mem::forget(self.reading.clone());
-        } else {
-            self.reading.close();
-        }
-    }
-}
-
-fn shown<'py>(py: Python<'py>, (key, entry): Change) -> RawEntry<'py> {
-    match entry {
-        Some(entry) => raw(py, &entry),
-        None => (PyBytes::new(py, &key), None, 0, None, Vec::new(), false),
-    }
-}
-
-#[pymethods]
-impl AgreedWatch {
-    /// Returns the next change, or None if there is none yet.
-    fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<RawEntry<'py>>> {
-        self.owner.check()?;
-        let reading = &self.reading;
-        let next = py.detach(|| {
-            let look = || reading.take().or_else(|| reading.wait(Duration::ZERO));
-            look().or_else(|| {
-                reading.ringer.rearm();
-                look()
-            })
-        });
-        Ok(next.map(|next| shown(py, next)))
-    }
-
-    /// Signals `token` on `arrivals` when a change arrives after `try_next` found none, or when the watch ends.
-    fn ring(&self, py: Python<'_>, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
-        self.owner.check()?;
-        let (reading, arrivals) = (&self.reading, arrivals.get());
-        py.detach(|| {
-            reading.ringer.set(arrivals, token);
-            let mut state = reading.state();
-            if !state.has_thread {
-                let own = reading.clone();
-                let thread = std::thread::Builder::new().name("bruit-watch".into()).spawn(move || own.run());
-                thread.map_err(|e| Error::io("cannot start a thread", &e))?;
-                state.has_thread = true;
-            }
-            if !state.next.is_empty() || state.is_closed {
-                reading.ringer.ring();
-            }
-            Ok(())
-        })
-        .or_raise()
-    }
-
-    /// Returns the next change, or None after `timeout` seconds (None waits forever) or at the end of the watch.
-    fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<RawEntry<'py>>> {
-        self.owner.check()?;
-        let (reading, until) = (&self.reading, seconds(timeout)?.map(|time| Instant::now() + time));
-        loop {
-            let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
-            let next = py.detach(|| reading.take().or_else(|| reading.wait(left.min(SLICE))));
-            if next.is_some() || left <= SLICE || reading.state().is_closed {
-                return Ok(next.map(|next| shown(py, next)));
-            }
-            py.check_signals()?;
-        }
-    }
-
-    /// Closes the watch. Its reader returns shortly.
-    fn close(&self, py: Python<'_>) {
-        if !self.owner.is_forked() {
-            py.detach(|| self.reading.close());
-        }
-    }
-
-    /// True if the watch is closed or the node has stopped.
-    #[getter]
-    fn ended(&self) -> PyResult<bool> {
-        self.owner.check()?;
-        Ok(self.reading.state().is_closed)
+    fn is_closed(&self) -> bool {
+        self.watch.is_closed()
     }
 }

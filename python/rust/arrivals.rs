@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
+use std::task::{Wake, Waker};
 
 use bruit_core::error::{Error, Result};
 use bruit_core::message::Body;
@@ -30,6 +31,19 @@ pub struct Come {
 impl Arrivals {
     pub fn come(&self) -> &Arc<Come> {
         &self.come
+    }
+
+    /// Returns a waker that signals `token`, with which an event loop can poll a Rust future.
+    pub fn waker(&self, token: u64) -> Waker {
+        Arc::new(Signal(self.come.clone(), token)).into()
+    }
+}
+
+struct Signal(Arc<Come>, u64);
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.0.push(self.1, None);
     }
 }
 

@@ -21,6 +21,7 @@ use crate::arrivals::{Arrivals, Come};
 use crate::errors::{OrRaise, error};
 use crate::owner::Owner;
 use crate::pending::Pending;
+use crate::subscription::Subscription;
 use crate::wait::{SLICE, seconds, wait};
 use crate::watch::{RawEntry, Watch, key_text, raw_entry, shown, value_bytes};
 
@@ -342,11 +343,11 @@ impl Collection {
     }
 
     /// `position` comes from an earlier watch. Raises `LostError` if it has expired.
-    fn _watch(&self, py: Python<'_>, prefix: &Bound<'_, PyAny>, position: Option<u64>) -> PyResult<Watch> {
+    fn _watch(&self, py: Python<'_>, prefix: &Bound<'_, PyAny>, position: Option<u64>) -> PyResult<Subscription> {
         let (prefix, collection) = (self.key(prefix)?, self.0.collection()?);
         let prefix = prefix.as_bytes();
         let watch = py.detach(|| collection.watch(prefix, position.map(runtime::Position::from))).or_raise()?;
-        Watch::new(watch, (collection.kind(), self.1.len()), position, self.0.owner.clone())
+        Ok(Subscription::new(Watch::new(watch, collection.kind(), self.1.len(), position)?, &self.0.owner))
     }
 }
 

@@ -15,19 +15,20 @@ use bruit_core::error::{Code, Error};
 use bruit_core::log::store::Store;
 use bruit_core::message::Body;
 use bruit_core::replication::version_vector::{Dot, Writer};
-use bruit_core::runtime::{self, LogAccess, LogEvent, LogNews, Place, Wait};
+use bruit_core::runtime::{self, ActivityFilter, LogAccess, LogEvent, LogNews, Place, Wait};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 
-use crate::activity::{LogActivity, RawExchange, choice, exchange, tell};
+use crate::activity::{RawExchange, choice, exchange, tell};
 use crate::arrivals::{Arrivals, Come};
 use crate::collection::{Waiter, copies};
 use crate::errors::{OrRaise, error};
-use crate::log_event::{Bell, RawEvent, raw_event};
+use crate::log_event::raw_event;
 use crate::log_store::OwnStore;
 use crate::message::payload;
 use crate::node::Node;
 use crate::owner::Owner;
+use crate::subscription::{Next, ReadyFn, Source, Subscription, converted};
 use crate::wait::{SLICE, seconds};
 
 /// The size of a reader's batch, in events and approximate bytes.
@@ -221,8 +222,11 @@ impl EventLog {
         wanted: (bool, bool, bool),
         topic: String,
         member: String,
-    ) -> PyResult<LogActivity> {
-        LogActivity::new(py, self.log()?, wanted, topic, member, self.owner.clone())
+    ) -> PyResult<Subscription> {
+        let (log, mut filter) = (self.log()?, ActivityFilter::default());
+        (filter.created, filter.received, filter.exchanged) = wanted;
+        (filter.topic, filter.member) = (topic, member);
+        Ok(Subscription::new(py.detach(|| log.activity(filter)).or_raise()?, &self.owner))
     }
 
     /// Returns the causal order of two events, each given as (writer, number).
@@ -244,17 +248,17 @@ impl EventLog {
         position: Option<u64>,
         is_own: Option<bool>,
         to_end: bool,
-    ) -> PyResult<LogReader> {
+    ) -> PyResult<Subscription> {
         let log = self.log()?;
         let reader = py.detach(|| log.read(prefix, position.map(Place::from))).or_raise()?;
-        Ok(LogReader::new(reader, is_own, to_end, self.owner.clone()))
+        Ok(Subscription::new(LogReader::new(reader, is_own, to_end), &self.owner))
     }
 
     /// Like `read`, for a named reader that resumes from its last `done` position.
-    fn follow(&self, py: Python<'_>, reader: &str, prefix: &str, is_own: Option<bool>) -> PyResult<LogReader> {
+    fn follow(&self, py: Python<'_>, reader: &str, prefix: &str, is_own: Option<bool>) -> PyResult<Subscription> {
         let log = self.log()?;
         let reader = py.detach(|| log.follow(reader, prefix)).or_raise()?;
-        Ok(LogReader::new(reader, is_own, false, self.owner.clone()))
+        Ok(Subscription::new(LogReader::new(reader, is_own, false), &self.owner))
     }
 
     fn done(&self, reader: &str, position: u64) -> PyResult<()> {
@@ -349,11 +353,9 @@ impl Appending {
 
 // --- reading ---
 
-/// Reads a log, for a single reader: a thread or an event loop.
-#[pyclass(frozen, module = "bruit._native")]
+/// Reads a log in batches, and attaches each gap to the next event.
 pub struct LogReader {
-    /// None only while it is being dropped.
-    reader: Option<runtime::LogReader>,
+    reader: runtime::LogReader,
     /// Selects only local or only remote events.
     is_own: Option<bool>,
     /// Stop after reading everything that the members retained when the reader was opened.
@@ -363,8 +365,6 @@ pub struct LogReader {
     ahead: Mutex<VecDeque<Ahead>>,
     /// The reader has reached its end or was closed.
     has_ended: AtomicBool,
-    bell: Arc<Bell>,
-    owner: Arc<Owner>,
 }
 
 /// Missing events that no event has reported yet.
@@ -392,24 +392,9 @@ struct Ahead {
 }
 
 impl LogReader {
-    fn new(reader: runtime::LogReader, is_own: Option<bool>, to_end: bool, owner: Arc<Owner>) -> LogReader {
-        let bell: Arc<Bell> = Arc::default();
-        let own = bell.clone();
-        reader.on_ready(move || own.ring());
-        LogReader {
-            reader: Some(reader),
-            is_own,
-            to_end,
-            taking: Mutex::default(),
-            ahead: Mutex::default(),
-            has_ended: AtomicBool::new(false),
-            bell,
-            owner,
-        }
-    }
-
-    fn reader(&self) -> &runtime::LogReader {
-        self.reader.as_ref().expect("there until dropped")
+    fn new(reader: runtime::LogReader, is_own: Option<bool>, to_end: bool) -> LogReader {
+        let (taking, ahead, has_ended) = Default::default();
+        LogReader { reader, is_own, to_end, taking, ahead, has_ended }
     }
 
     fn ahead(&self) -> MutexGuard<'_, VecDeque<Ahead>> {
@@ -422,12 +407,12 @@ impl LogReader {
         let (mut taken, mut bytes) = (Vec::new(), 0);
         let mut failure = None;
         while !self.has_ended.load(Acquire) && taken.len() < AHEAD_EVENTS && bytes < AHEAD_BYTES {
-            match self.reader().try_next() {
+            match self.reader.try_next() {
                 Ok(Some(LogNews::Event(event))) => {
                     if self.is_own.is_none_or(|is_own| is_own == event.is_own) {
                         bytes += event.data.len();
                         // No other thread can advance the reader meanwhile.
-                        let position = self.reader().place().into();
+                        let position = self.reader.place().into();
                         taken.push(Ahead { event, missing: std::mem::take(&mut *gap).missing(), position });
                     }
                 }
@@ -447,116 +432,47 @@ impl LogReader {
         self.ahead().extend(taken);
         failure.filter(|_| !is_any).map_or(Ok(()), Err)
     }
+}
 
-    fn pop<'py>(&self, py: Python<'py>) -> PyResult<Option<RawEvent<'py>>> {
+impl Source for LogReader {
+    fn pop<'py>(&self, py: Python<'py>) -> Next<'py> {
         let mut next = self.ahead().pop_front();
         if next.is_none() {
             py.detach(|| self.take()).or_raise()?;
             next = self.ahead().pop_front();
         }
-        let Some(Ahead { event, missing, position }) = next else { return Ok(None) };
-        Ok(Some(raw_event(py, &event, missing, position)))
+        converted(py, next.map(|Ahead { event, missing, position }| raw_event(py, &event, missing, position)))
     }
-}
 
-impl Drop for LogReader {
-    fn drop(&mut self) {
-        let reader = self.reader.take();
-        if self.owner.is_forked() {
-            std::mem::forget(reader);
-        } else {
-            // This may be the last handle to the log, whose close waits for threads that may be calling a Python store.
-            let _ = Python::try_attach(|py| py.detach(|| drop(reader)));
+    fn on_ready(&self, f: ReadyFn) {
+        self.reader.on_ready(f);
+    }
+
+    fn close(&self) {
+        self.has_ended.store(true, Release);
+        self.ahead().clear();
+        self.reader.close();
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_finished() || self.reader.is_closed()
+    }
+
+    fn trailing_gap(&self, take: bool) -> (i64, u64) {
+        let mut gap = self.taking.lock().expect("no thread panics under this lock");
+        let is_unknown = gap.is_unknown && self.reader.has_lost();
+        let count = if self.ahead().is_empty() { Gap { count: gap.count, is_unknown }.missing() } else { 0 };
+        if take && count != 0 {
+            (gap.count, gap.is_unknown) = (0, gap.is_unknown && !is_unknown);
         }
-    }
-}
-
-#[pymethods]
-impl LogReader {
-    /// Returns the next event, or None if there is none yet.
-    fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<RawEvent<'py>>> {
-        self.owner.check()?;
-        let next = self.pop(py)?;
-        if next.is_some() {
-            return Ok(next);
-        }
-        self.bell.event_loop.rearm();
-        let next = self.pop(py)?;
-        if next.is_none() && self.has_ended.load(Acquire) {
-            // The reader ended after the event loop checked `ended`, so wake the loop or it would wait forever.
-            self.bell.event_loop.ring();
-        }
-        Ok(next)
+        (count, self.reader.place().into())
     }
 
-    /// Signals `token` on `arrivals` when an event arrives after `try_next` found none, or when the reader ends.
-    fn ring(&self, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
-        self.owner.check()?;
-        self.bell.event_loop.set(arrivals.get(), token);
-        // An event may already be available.
-        self.bell.ring();
-        Ok(())
+    fn is_stalled(&self) -> bool {
+        self.reader.is_stalled()
     }
 
-    /// Returns the next event, or None after `timeout` seconds (None waits forever) or when the reader has ended.
-    fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<RawEvent<'py>>> {
-        let until = seconds(timeout)?.map(|time| Instant::now() + time);
-        loop {
-            // Check before reading, so that an event that arrived just before the end is not missed.
-            let has_ended = self.ended()?;
-            let next = self.pop(py)?;
-            let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
-            if next.is_some() || has_ended || left.is_zero() {
-                return Ok(next);
-            }
-            if !self.ended()? {
-                py.detach(|| self.bell.wait(left.min(SLICE)));
-                py.check_signals()?;
-            }
-        }
-    }
-
-    /// Returns the number of events missing after the last one returned (-1 if unknown), and the position after them. With
-    /// `take`, no later event reports them again.
-    fn trailing_gap(&self, py: Python<'_>, take: bool) -> PyResult<(i64, u64)> {
-        self.owner.check()?;
-        Ok(py.detach(|| {
-            let mut gap = self.taking.lock().expect("no thread panics under this lock");
-            let is_unknown = gap.is_unknown && self.reader().has_lost();
-            let count = if self.ahead().is_empty() { Gap { count: gap.count, is_unknown }.missing() } else { 0 };
-            if take && count != 0 {
-                (gap.count, gap.is_unknown) = (0, gap.is_unknown && !is_unknown);
-            }
-            (count, self.reader().place().into())
-        }))
-    }
-
-    /// True if the reader is waiting for a damaged record to be repaired.
-    #[getter]
-    fn is_stalled(&self, py: Python<'_>) -> PyResult<bool> {
-        self.owner.check()?;
-        Ok(py.detach(|| self.reader().is_stalled()))
-    }
-
-    /// True if the reader has reached its end or was closed. Closing the log or the node does not count.
-    #[getter]
     fn is_finished(&self) -> bool {
         self.has_ended.load(Acquire)
-    }
-
-    /// Closes the reader and wakes its waiters.
-    fn close(&self, py: Python<'_>) {
-        if !self.owner.is_forked() {
-            self.has_ended.store(true, Release);
-            self.ahead().clear();
-            py.detach(|| self.reader().close());
-        }
-    }
-
-    /// True if the reader has finished, the log is closed, or the node has stopped.
-    #[getter]
-    fn ended(&self) -> PyResult<bool> {
-        self.owner.check()?;
-        Ok(self.has_ended.load(Acquire) || self.reader().is_closed())
     }
 }

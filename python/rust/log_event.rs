@@ -1,13 +1,8 @@
 //! Converts log events for Python.
 
-use std::sync::{Condvar, Mutex};
-use std::time::Duration;
-
 use bruit_core::runtime::LogEvent;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
-
-use crate::arrivals::Ringer;
 
 /// (topic, data, member, created, writer, number, is own, missing, position)
 pub type RawEvent<'py> =
@@ -26,26 +21,4 @@ pub fn raw_event<'py>(py: Python<'py>, event: &LogEvent, missing: i64, position:
         missing,
         position,
     )
-}
-
-/// Notifies a thread or an event loop that there may be something to read.
-#[derive(Default)]
-pub struct Bell {
-    has_rung: Mutex<bool>,
-    rings: Condvar,
-    pub event_loop: Ringer,
-}
-
-impl Bell {
-    pub fn ring(&self) {
-        *self.has_rung.lock().expect("no thread panics under this lock") = true;
-        self.rings.notify_all();
-        self.event_loop.ring();
-    }
-
-    pub fn wait(&self, time: Duration) {
-        let has_rung = self.has_rung.lock().expect("no thread panics under this lock");
-        let waited = self.rings.wait_timeout_while(has_rung, time, |has_rung| !*has_rung);
-        *waited.expect("no thread panics under this lock").0 = false;
-    }
 }

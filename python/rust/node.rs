@@ -19,18 +19,17 @@ use crate::collection::Collection;
 use crate::dialing::{Dials, duplicate};
 use crate::errors::{OrRaise, exception};
 use crate::finding::Searches;
-use crate::insight::GossipWatch;
 use crate::keys::{self, Keys};
 use crate::log::LogRing;
 use crate::members::{Member, Members};
 use crate::message::{self, Message, payload};
-use crate::metadata::MetaWatch;
 use crate::owner::Owner;
 use crate::packets::Packets;
 use crate::pending::Pending;
 use crate::query::Query;
 use crate::queue::{Of, Queue};
 use crate::stream::Stream;
+use crate::subscription::Subscription;
 use crate::synced::{self, Synced};
 use crate::wait::{SLICE, seconds, wait};
 
@@ -393,12 +392,15 @@ impl Node {
         Ok(py.detach(|| node.meta_age(member, key)).or_raise()?.as_secs_f64())
     }
 
-    fn watch_gossip(&self) -> PyResult<GossipWatch> {
-        GossipWatch::open(self.node()?, &self.owner)
+    fn watch_gossip(&self) -> PyResult<Subscription> {
+        Ok(Subscription::new(self.node()?.watch_gossip().or_raise()?, &self.owner))
     }
 
-    fn watch_meta(&self, prefix: &str, own: bool) -> PyResult<MetaWatch> {
-        MetaWatch::open(self.node()?, &self.owner, prefix, own)
+    /// With `own`, reports only this node's changes.
+    fn watch_meta(&self, prefix: &str, own: bool) -> PyResult<Subscription> {
+        let node = self.node()?;
+        let watch = if own { node.watch_own_meta(prefix) } else { node.watch_meta(prefix) };
+        Ok(Subscription::new(watch.or_raise()?, &self.owner))
     }
 
     fn stats<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {

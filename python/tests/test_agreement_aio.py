@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
+import os
+import sys
 
 import bruit
 import bruit.aio
 import pytest
+from conftest import until
 
 VOTE = {"quorum": "a,b,c", "quorum_lease": "2s", "bind": "127.0.0.1:0", "profile": "local"}
 
@@ -132,5 +136,89 @@ def test_a_node_that_stops_while_it_waits_wakes_its_tasks():
                 await b.stop()
                 with pytest.raises((bruit.CanceledError, bruit.StateError)):
                     await asyncio.wait_for(waiting, 20)
+
+    asyncio.run(main())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_hundreds_of_waiters_need_no_thread_and_no_descriptor() -> None:
+    def count(what: str) -> int:
+        return len(os.listdir(f"/proc/self/{what}"))
+
+    async def main() -> None:
+        async with bruit.aio.Node("a", bind="127.0.0.1:0", profile="local", quorum="a") as node:
+            keys, prices, orders = node.agreed("config"), node.map("prices"), node.log("orders")
+
+            async def take_turn() -> int:
+                async with node.lock("nightly") as lock:
+                    return lock.fence
+
+            async with node.lock("nightly", timeout=20):
+                threads, descriptors = count("task"), count("fd")
+                watches = [watch for _ in range(100) for watch in (keys.watch(), prices.watch(), orders.follow())]
+                readers = [asyncio.ensure_future(watch.anext()) for watch in watches]
+                lockers = [asyncio.ensure_future(take_turn()) for _ in range(100)]
+                await asyncio.sleep(0)
+                assert not any(task.done() for task in (*readers, *lockers))
+                # The node may start a few of its own meanwhile.
+                assert count("task") < threads + 5 and count("fd") < descriptors + 5
+
+            await keys.put("k", b"1", timeout=20)
+            prices["k"] = b"1"
+            await orders.append(b"1")
+            assert None not in await asyncio.wait_for(asyncio.gather(*readers), 20)
+            assert len(set(await asyncio.wait_for(asyncio.gather(*lockers), 20))) == 100
+
+    asyncio.run(main())
+
+
+def test_a_task_that_is_cancelled_after_its_grant_releases_the_lock() -> None:
+    async def main() -> None:
+        async with three() as (a, b, _):
+            lock = b.lock("nightly")
+            async with a.lock("nightly", timeout=20):
+                waiting = asyncio.ensure_future(lock.acquire())
+                await asyncio.sleep(0)
+            # Blocks the event loop, so that the task does not see the grant.
+            until(lambda: lock.is_held)
+            waiting.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await waiting
+            await a.lock("nightly").acquire(timeout=20)
+
+    asyncio.run(main())
+
+
+def test_releasing_a_pending_lock_wakes_its_task() -> None:
+    async def main() -> None:
+        async with three() as (a, b, _), a.lock("nightly", timeout=20):
+            lock = b.lock("nightly")
+            waiting = asyncio.ensure_future(lock.acquire())
+            await asyncio.sleep(0)
+            with pytest.raises(bruit.BusyError):
+                lock.release()
+            with pytest.raises(bruit.StateError):
+                await asyncio.wait_for(waiting, 20)
+
+    asyncio.run(main())
+
+
+def test_a_task_that_is_abandoned_with_its_loop_withdraws_its_claim() -> None:
+    async def main() -> None:
+        async with three() as (a, b, _):
+
+            def abandon() -> None:
+                loop = asyncio.new_event_loop()
+                loop.set_exception_handler(lambda *_: None)
+                task = loop.create_task(b.lock("nightly").acquire())
+                loop.run_until_complete(asyncio.sleep(0))
+                assert not task.done()
+                loop.close()
+
+            async with a.lock("nightly", timeout=20):
+                await asyncio.to_thread(abandon)
+                gc.collect()
+                await b.agreed("other").put("k", b"1", timeout=20)
+            await a.lock("nightly").acquire(timeout=20)
 
     asyncio.run(main())

@@ -1,4 +1,4 @@
-//! The interface through which messages, answers and streams reach their node.
+//! The interface through which messages, answers, streams and subscriptions reach their node.
 //!
 //! They outlive the calls that created them, and report back what the application does with them. A trait keeps them
 //! independent of the node's internals.
@@ -7,12 +7,18 @@ use std::sync::Arc;
 
 use crate::stats::Tally;
 use bruit_proto::engine::AnswerContent;
-use bruit_proto::error::{Code, Result};
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::message::{Account, Chunk, Delivery, Manner, StreamId, ValidationResult, Weight};
 
 pub(crate) trait Host: Send + Sync {
     fn tally(&self) -> &Tally;
+
+    /// Returns `E_FORKED` in a forked child. Call it before taking any lock.
+    fn check_process(&self) -> Result<()>;
+
+    /// The error for a wait that a close or a stop has interrupted.
+    fn interruption(&self) -> Error;
 
     /// The application has dropped something of this weight, so its sender may send more.
     fn free(&self, weight: Weight, account: Account);

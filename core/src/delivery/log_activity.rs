@@ -2,12 +2,11 @@
 //!
 //! Each observer has a bounded queue. Items that do not fit are counted and reported as missed.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::backlog::{Backlog, Lossy};
 use super::watch::{ReadyFn, WatchQueue};
 use bruit_os::clock;
-use bruit_os::lock::Mutex;
 use bruit_proto::crdt::exchange::{Ended, Exchange};
 use bruit_proto::error::Error;
 use bruit_proto::id::NodeName;
@@ -15,10 +14,6 @@ use bruit_proto::log::batch::Batch;
 pub use bruit_proto::log::reader::LogEvent;
 use bruit_proto::log::record::Record;
 use bruit_proto::log::total_order::CUT_TOPIC;
-
-/// An observer's queue has at most this many items, and about this many bytes of events.
-const ITEMS_MAX: usize = 8192;
-const BYTES_MAX: usize = 16 << 20;
 
 /// A notification for an observer of a log.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,50 +56,29 @@ impl Default for ActivityFilter {
     }
 }
 
+impl Lossy for Activity {
+    const ITEMS_MAX: usize = 8192;
+
+    fn missed(count: u64) -> Activity {
+        Activity::Missed(count)
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Activity::Created(event) | Activity::Received { event, .. } => event.data.len() + event.topic.len(),
+            _ => 0,
+        }
+    }
+}
+
 pub(crate) struct Observer {
     filter: ActivityFilter,
-    /// Tells the reader that there is something.
-    pub queue: Arc<WatchQueue>,
-    waiting: Mutex<Waiting>,
-}
-
-#[derive(Default)]
-struct Waiting {
-    items: VecDeque<Activity>,
-    bytes: usize,
-    missed: u64,
-}
-
-fn bytes_of(activity: &Activity) -> usize {
-    match activity {
-        Activity::Created(event) | Activity::Received { event, .. } => event.data.len() + event.topic.len(),
-        _ => 0,
-    }
-}
-
-impl Waiting {
-    fn push(&mut self, activity: Activity) {
-        if self.items.len() >= ITEMS_MAX || self.bytes >= BYTES_MAX {
-            self.missed += 1;
-            return;
-        }
-        if self.missed > 0 {
-            self.items.push_back(Activity::Missed(std::mem::take(&mut self.missed)));
-        }
-        self.bytes += bytes_of(&activity);
-        self.items.push_back(activity);
-    }
-
-    fn pop(&mut self) -> Option<Activity> {
-        let next = self.items.pop_front();
-        self.bytes -= next.as_ref().map_or(0, bytes_of);
-        next.or_else(|| (self.missed > 0).then(|| Activity::Missed(std::mem::take(&mut self.missed))))
-    }
+    pub backlog: Backlog<Activity>,
 }
 
 impl Observer {
     pub fn new(filter: ActivityFilter, ready: ReadyFn) -> Observer {
-        Observer { filter, queue: Arc::new(WatchQueue::new(b"", ready)), waiting: Mutex::default() }
+        Observer { filter, backlog: Backlog::new(ready) }
     }
 
     fn wants(&self, topic: &str, author: &str, is_own: bool) -> bool {
@@ -113,30 +87,9 @@ impl Observer {
             && topic.starts_with(&filter.topic)
             && (filter.member.is_empty() || filter.member == author)
     }
-
-    /// Returns whether the reader has to be told.
-    fn push(&self, activity: Activity) -> bool {
-        self.waiting.lock().push(activity);
-        self.queue.note_news()
-    }
-
-    pub fn next(&self) -> Option<Activity> {
-        loop {
-            self.queue.pop();
-            if let Some(next) = self.waiting.lock().pop() {
-                // There may be more. The queue has this note until there is not.
-                self.queue.note_news();
-                return Some(next);
-            }
-            // Only a queue that was found empty calls its reader again.
-            if self.queue.waiting() == 0 {
-                return None;
-            }
-        }
-    }
 }
 
-/// Reports events that are in the store now. Returns the queues whose readers have to be told.
+/// Reports newly stored events. Returns the queues to announce.
 pub(crate) fn report_events(observers: &[Arc<Observer>], batch: &Batch) -> Vec<Arc<WatchQueue>> {
     let (at, mut ready) = (clock::now().wall.0, Vec::new());
     for (record, from) in batch.events() {
@@ -153,15 +106,15 @@ pub(crate) fn report_events(observers: &[Arc<Observer>], batch: &Batch) -> Vec<A
             Some(from) => Activity::Received { event: made, from: from.clone(), at },
         };
         for observer in wanted {
-            if observer.push(activity.clone()) {
-                ready.push(observer.queue.clone());
+            if observer.backlog.push(activity.clone()) {
+                ready.push(observer.backlog.queue.clone());
             }
         }
     }
     ready
 }
 
-/// Reports exchanges. Returns the queues whose readers have to be told.
+/// Reports exchanges. Returns the queues to announce.
 pub(crate) fn report_exchanges(observers: &[Arc<Observer>], ended: &[Ended]) -> Vec<Arc<WatchQueue>> {
     let mut ready = Vec::new();
     for ended in ended {
@@ -170,31 +123,11 @@ pub(crate) fn report_exchanges(observers: &[Arc<Observer>], ended: &[Ended]) -> 
             let ActivityFilter { exchanged, member, .. } = &observer.filter;
             if *exchanged
                 && (member.is_empty() || **member == *exchange.member)
-                && observer.push(Activity::Exchanged(exchange.clone(), ended.clone().result().err()))
+                && observer.backlog.push(Activity::Exchanged(exchange.clone(), ended.clone().result().err()))
             {
-                ready.push(observer.queue.clone());
+                ready.push(observer.backlog.queue.clone());
             }
         }
     }
     ready
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_slow_observer_learns_how_much_it_has_missed_and_where() {
-        let mut waiting = Waiting::default();
-        let exchange = |n| Activity::Missed(1_000_000 + n);
-        (0..ITEMS_MAX as u64 + 5).for_each(|n| waiting.push(exchange(n)));
-        assert_eq!(waiting.pop(), Some(exchange(0)));
-        assert_eq!(waiting.pop(), Some(exchange(1)));
-        waiting.push(exchange(7));
-        let rest: Vec<Activity> = std::iter::from_fn(|| waiting.pop()).collect();
-        let end = &rest[rest.len() - 3..];
-        assert_eq!(end, [exchange(ITEMS_MAX as u64 - 1), Activity::Missed(5), exchange(7)]);
-        (0..ITEMS_MAX + 2).for_each(|_| waiting.push(exchange(1)));
-        assert_eq!(std::iter::from_fn(|| waiting.pop()).last(), Some(Activity::Missed(2)));
-    }
 }

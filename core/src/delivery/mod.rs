@@ -7,7 +7,10 @@
 //! | `stream_compression` | the lz4 blocks of byte streams |
 //! | `stream` | byte streams |
 //! | `stream_messages` | whole messages on a byte stream |
-//! | `watch` | changes of a collection that wait for a reader |
+//! | `subscription` | the reader behind every watch and log reader |
+//! | `notifier` | wakes the threads, tasks and callback that wait for a subscription or a claim |
+//! | `watch` | the coalescing queue behind a subscription |
+//! | `backlog` | the bounded queue of an observer |
 //! | `inbox` | the bounded queue of events and messages for one reader |
 //! | `callbacks` | the application's callbacks, and the rules under which they run |
 //! | `finders` | the application's functions that find addresses and connect to them |
@@ -15,11 +18,12 @@
 //! | `topics` | the callbacks and queues of each topic |
 //! | `freed` | bytes that the application has dropped, until the engine is informed |
 //! | `logging` | log lines on their way to the application |
-//! | `log_activity` | what observers of an event log learn |
+//! | `log_activity` | notifications for the observers of an event log |
 //! | `hybrid_clock` | stamps for an application's own data |
-//! | `host` | what messages and streams need of their node |
+//! | `host` | how messages, streams and subscriptions reach their node |
 
 pub(crate) mod answer;
+pub(crate) mod backlog;
 pub(crate) mod callbacks;
 pub(crate) mod calls;
 pub(crate) mod finders;
@@ -30,8 +34,10 @@ pub(crate) mod inbox;
 pub(crate) mod log_activity;
 pub(crate) mod logging;
 pub(crate) mod message;
+pub(crate) mod notifier;
 pub(crate) mod stream;
 pub(super) mod stream_compression;
 pub(super) mod stream_messages;
+pub(crate) mod subscription;
 pub(crate) mod topics;
 pub(crate) mod watch;

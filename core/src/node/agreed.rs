@@ -2,6 +2,7 @@
 
 mod delegation;
 mod set_aside;
+mod watch;
 mod work;
 
 use std::collections::BTreeMap;
@@ -12,8 +13,11 @@ use std::time::Instant as Clock;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 pub(super) use self::delegation::Delegation;
+pub use self::watch::AgreedWatch;
+pub(super) use self::watch::KeyChanges;
 pub use self::work::Work;
 use super::{Live, Node, Shared, Wake, receive};
+use crate::delivery::notifier::Notifier;
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::net::threads::Command;
 use crate::types::Wait;
@@ -99,19 +103,21 @@ pub struct Claimed {
     node: Arc<Shared>,
     claim: u64,
     state: Arc<Standing>,
-    news: Receiver<()>,
     valid_until: Arc<AtomicU64>,
 }
 
-/// What is known of one claim.
-#[derive(Debug, Default)]
+/// The state of one claim, which its handle reads without a lock.
+#[derive(Default)]
 struct Standing {
-    /// 0 while it waits, and when it is over.
+    /// The fencing token, or 0 before the grant.
     fence: AtomicU64,
     /// It is being handed over, and the voters have not answered yet.
     is_moving: AtomicBool,
-    /// Why it is over.
+    /// Why the claim has ended.
     end: OnceLock<Error>,
+    /// The node has left or stopped, so no grant will come.
+    is_withdrawn: AtomicBool,
+    notifier: Arc<Notifier>,
 }
 
 /// What threads wait for, under the engine's lock. When the node ends, it goes, and they wake up.
@@ -141,14 +147,13 @@ struct Copied {
 /// What a claim's state is reported to.
 struct Claimant {
     state: Arc<Standing>,
-    tell: Sender<()>,
     /// Of a candidate in an election.
     queue: Option<Arc<WatchQueue>>,
 }
 
 impl Claimant {
     fn wake(&self, wakes: &mut Vec<Wake>) {
-        wakes.push(Wake::Agreed(self.tell.clone()));
+        wakes.push(Wake::Claim(self.state.notifier.clone()));
         let called = self.queue.iter().filter(|queue| queue.push(0, Note::Key(Blob::new(queue.prefix()))));
         wakes.extend(called.map(|queue| Wake::Watch(queue.clone())));
     }
@@ -157,6 +162,10 @@ impl Claimant {
 impl Drop for Agreements {
     fn drop(&mut self) {
         self.valid_until.store(0, Release);
+        for Claimant { state, .. } in self.claims.values() {
+            state.is_withdrawn.store(true, Release);
+            state.notifier.notify();
+        }
         self.copies.values().flat_map(|copied| &copied.watches).for_each(|queue| queue.close());
     }
 }
@@ -182,17 +191,16 @@ impl Shared {
 
     fn claim(self: &Arc<Self>, key: Bytes, how: Claim, queue: Option<Arc<WatchQueue>>) -> Result<Claimed> {
         self.check()?;
-        let (tell, news) = bounded(1);
         let state = Arc::<Standing>::default();
         let (claim, valid_until, is_marked) = self.call(|live, out, now| {
             let claim = live.engine.claim(now, &key, how, out)?;
-            live.agreements.claims.insert(claim, Claimant { state: state.clone(), tell, queue });
+            live.agreements.claims.insert(claim, Claimant { state: state.clone(), queue });
             Ok((claim, live.agreements.valid_until.clone(), live.sockets.marker.get().is_some()))
         })??;
         if !is_marked {
             self.mark_process();
         }
-        Ok(Claimed { node: self.clone(), claim, state, news, valid_until })
+        Ok(Claimed { node: self.clone(), claim, state, valid_until })
     }
 
     /// Lets voters on this machine prove that this process has exited. A node without the option `quorum` does not know at its start
@@ -249,6 +257,27 @@ impl AgreedKeys {
         let claimed = self.claim(key, Claim { waits, ..Claim::default() })?;
         claimed.wait(wait)?;
         Ok(claimed)
+    }
+
+    /// Async form of [`AgreedKeys::lock`], for any executor. The claim is submitted immediately, and errors surface when
+    /// you await the future.
+    ///
+    /// The future waits indefinitely, also without a quorum, so use your executor's timeout. Dropping it withdraws the
+    /// claim, or releases the lock if it has just been granted.
+    ///
+    /// ```no_run
+    /// # async fn f(node: bruit_core::Node) -> bruit_proto::Result<()> {
+    /// let lock = node.agreed("jobs")?.lock_async(b"nightly").await?;
+    /// println!("fencing token {}", lock.check()?);
+    /// # Ok(()) }
+    /// ```
+    pub fn lock_async(&self, key: &[u8]) -> impl Future<Output = Result<Claimed>> + Send + use<> {
+        let claimed = self.claim(key, Claim { waits: true, ..Claim::default() });
+        async move {
+            let claimed = claimed?;
+            claimed.wait_async().await?;
+            Ok(claimed)
+        }
     }
 
     // --- values ---
@@ -319,37 +348,6 @@ impl AgreedKeys {
         node.await_agreement(&told, wait.deadline())
     }
 
-    /// Watches all future changes. A slow reader gets only the latest state of each key.
-    pub fn watch(&self) -> Result<AgreedWatch> {
-        let (tell, told) = bounded(1);
-        let queue = Arc::new(WatchQueue::new(b"", Box::new(move || _ = tell.try_send(()))));
-        self.watch_with(queue, told, false)
-    }
-
-    /// The queue gets the keys that change, if they begin with its prefix; `from_start`: first all that are there, and then
-    /// [`Note::Ready`].
-    pub(super) fn watch_with(
-        &self,
-        queue: Arc<WatchQueue>,
-        told: Receiver<()>,
-        from_start: bool,
-    ) -> Result<AgreedWatch> {
-        let Keys { node, prefix, .. } = &*self.0;
-        self.copy()?;
-        node.call(|live, out, now| {
-            let copied = live.agreements.copies.entry(prefix.clone()).or_default();
-            copied.watches.push(queue.clone());
-            if from_start {
-                let keys = live.engine.agreed(prefix).map(|entry| &entry.key[prefix.len()..]);
-                keys.filter(|key| key.starts_with(queue.prefix()))
-                    .for_each(|key| _ = queue.push(0, Note::Key(Blob::new(key))));
-                copied.beginners.push((now.mono, queue.clone()));
-                live.engine.refresh_agreed(now, out);
-            }
-        })?;
-        Ok(AgreedWatch { keys: self.clone(), queue, told })
-    }
-
     pub(super) fn node(&self) -> &Arc<Shared> {
         &self.0.node
     }
@@ -375,57 +373,6 @@ impl AgreedKeys {
 
 /// How long a try-lock waits for the voters to respond.
 const ASKING: bruit_proto::time::Duration = bruit_proto::time::Duration::from_secs(5);
-
-/// A queue of changes to agreed keys, for one reader. Created by [`AgreedKeys::watch`].
-pub struct AgreedWatch {
-    keys: AgreedKeys,
-    queue: Arc<WatchQueue>,
-    told: Receiver<()>,
-}
-
-impl Drop for AgreedWatch {
-    fn drop(&mut self) {
-        let Keys { node, prefix, .. } = &*self.keys.0;
-        if !node.is_elsewhere() {
-            node.peek(|live| {
-                let copied = live.agreements.copies.get_mut(prefix);
-                if let Some(copied) = copied {
-                    copied.watches.retain(|queue| !Arc::ptr_eq(queue, &self.queue));
-                    copied.beginners.retain(|(_, queue)| !Arc::ptr_eq(queue, &self.queue));
-                }
-            });
-        }
-    }
-}
-
-impl AgreedWatch {
-    pub(super) fn pop(&self) -> Option<Note> {
-        self.queue.pop().map(|(_, note)| note)
-    }
-
-    /// Returns the next changed key and its entry, which is `None` if the key is gone. Returns `Ok(None)` if `wait`
-    /// expires, and `E_CANCELED` if the node has stopped.
-    #[allow(clippy::type_complexity)]
-    pub fn next(&self, wait: Wait) -> Result<Option<(Vec<u8>, Option<AgreedEntry>)>> {
-        let (node, deadline) = (&self.keys.0.node, wait.deadline());
-        loop {
-            if let Some((_, Note::Key(key))) = self.queue.pop() {
-                let key = key.to_vec();
-                let entry = self.keys.get(&key)?;
-                return Ok(Some((key, entry)));
-            }
-            node.check()?;
-            if self.queue.is_closed() {
-                return Err(node.interrupted());
-            }
-            match receive(&self.told, deadline) {
-                Ok(()) => {}
-                Err(RecvTimeoutError::Timeout) => return Ok(None),
-                Err(RecvTimeoutError::Disconnected) => return Err(node.interrupted()),
-            }
-        }
-    }
-}
 
 impl Claimed {
     /// Returns the fencing token if the claim is not known to be lost and its lease is valid by this node's clock. The
@@ -464,19 +411,26 @@ impl Claimed {
     /// - `E_BUSY`: the key is held, and this claim does not queue.
     /// - `E_LOST`: the claim has ended.
     pub fn wait(&self, wait: Wait) -> Result<u64> {
-        let deadline = wait.deadline();
-        loop {
-            match self.check() {
-                Err(e) if e.code == Code::Busy && self.state.end.get().is_none() => {}
-                checked => return checked,
-            }
-            match receive(&self.news, deadline) {
-                Ok(()) => {}
-                Err(RecvTimeoutError::Disconnected) => {
-                    return Err(self.state.end.get().cloned().unwrap_or_else(|| self.node.interrupted()));
-                }
-                Err(RecvTimeoutError::Timeout) => return Err(self.node.late()),
-            }
+        self.state.notifier.block(wait, || self.grant())?.ok_or_else(|| self.node.late())
+    }
+
+    /// Async form of [`Claimed::wait`], for any executor. It has no timeout. Dropping the future leaves the claim pending;
+    /// drop the `Claimed` to withdraw it.
+    pub fn wait_async(&self) -> impl Future<Output = Result<u64>> + Send {
+        self.state.notifier.future(|| self.grant())
+    }
+
+    /// Returns the fencing token, or `None` while the voters may still grant the claim.
+    fn grant(&self) -> Result<Option<u64>> {
+        match self.check() {
+            Err(e) if e.code == Code::Busy => {}
+            checked => return checked.map(Some),
+        }
+        let is_interrupted = self.state.is_withdrawn.load(Acquire) || self.node.is_elsewhere();
+        match self.state.end.get() {
+            Some(end) => Err(end.clone()),
+            None if is_interrupted => Err(self.node.interrupted()),
+            None => Ok(None),
         }
     }
 
@@ -484,12 +438,13 @@ impl Claimed {
     pub fn cancel(&self) -> Result<()> {
         self.node.check()?;
         let _ = self.state.end.set(Error::new(Code::Canceled, "the claim was canceled by another thread"));
-        // A thread that waits finds its channel closed.
         let end = |live: &mut Live, out: &mut Outbox, now| {
             live.engine.release(now, self.claim, out);
             live.agreements.claims.remove(&self.claim)
         };
-        self.node.call(end).map(drop)
+        let ended = self.node.call(end).map(drop);
+        self.state.notifier.notify();
+        ended
     }
 
     /// Releases the key, and waits until others can acquire it. Returns `E_LOST` if the claim had already ended.
@@ -531,6 +486,8 @@ impl Drop for Claimed {
                 live.agreements.claims.remove(&self.claim);
                 live.engine.release(now, self.claim, out);
             });
+            // A waker outlives its future, and Python's event loop relies on it to learn that another task released the claim.
+            self.state.notifier.notify();
         }
     }
 }
@@ -615,8 +572,10 @@ impl Shared {
                         wakes,
                     );
                 }
-                // A thread that still waits for the claim finds its channel closed.
-                agreements.claims.remove(&claim);
+                if let Some(Claimant { state, .. }) = agreements.claims.remove(&claim) {
+                    state.is_withdrawn.store(true, Release);
+                    wakes.push(Wake::Claim(state.notifier.clone()));
+                }
             }
             Agreed::Witness { run, process } => wakes.push(Wake::Witness(run, process)),
             Agreed::SetAside { generation, entries } => wakes.push(Wake::SetAside(generation, entries)),

@@ -2,14 +2,15 @@
 
 mod text;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
-use std::sync::{Arc, OnceLock};
 
-use super::bell::Bell;
 use super::replicas::{
     BEGINNING, Caller, HandleId, OpenCollection, OpenHandle, Position, Reading, Step, check_running,
 };
+use super::watch_handler::WatchHandler;
 use super::{Node, Shared};
+use crate::delivery::subscription::{Source, Subscription};
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::types::Wait;
 use bruit_os::clock;
@@ -408,12 +409,12 @@ impl Collection {
     /// available, the watch reports [`Change::Gap`] followed by all entries.
     pub fn watch(&self, prefix: &[u8], from: Option<Position>) -> Result<Watch> {
         self.0.check()?;
-        let (bell, ready) = Bell::new();
-        let queue = Arc::new(WatchQueue::new(prefix, ready));
-        let reader = WatchReader::new(&self.0.opened, queue, from);
-        reader.begin(from);
-        let position = AtomicU64::new(from.map_or(BEGINNING, |from| from.0));
-        Ok(Watch { collection: self.clone(), reader, bell, position })
+        Ok(Watch(Subscription::new(self.0.node.clone(), |ready| {
+            let reader = WatchReader::new(&self.0.opened, Arc::new(WatchQueue::new(prefix, ready)), from);
+            reader.begin(from);
+            let position = AtomicU64::new(from.map_or(BEGINNING, |from| from.0));
+            Changes { _collection: self.clone(), reader, position }
+        })))
     }
 
     /// Like [`Collection::watch`], but calls a handler with each change and the position to resume from. A resumed
@@ -422,20 +423,12 @@ impl Collection {
         let Handle { node, opened, .. } = &*self.0;
         self.0.check()?;
         node.ready_to_call()?;
-        // The handler needs its own number, which it gets when it is registered. Before that, nothing is in the queue.
-        let (number, of) = (Arc::new(OnceLock::new()), Arc::downgrade(node));
-        let own = number.clone();
-        let ready = move || {
-            if let (Some(node), Some(&number)) = (of.upgrade(), own.get()) {
-                node.queue_watch(number);
-            }
-        };
-        let queue = Arc::new(WatchQueue::new(prefix, Box::new(ready)));
+        let (handler, ready) = WatchHandler::new(node);
+        let queue = Arc::new(WatchQueue::new(prefix, ready));
         let reader = Arc::new(WatchReader::new(opened, queue.clone(), from));
         let own = reader.clone();
         let next = move || own.next().into_iter().for_each(|(change, position)| f(change, position));
-        let id = node.callbacks.watch(self.0.id().0, queue, Box::new(next)).ok_or_else(|| node.why_not())?;
-        number.set(id).expect("nobody else sets it");
+        let id = handler.register(self.0.id().0, &queue, Box::new(next))?;
         reader.begin(from);
         if let Err(e) = self.0.check() {
             // A thread that closed the handle in the meantime may have looked for watches before this one was
@@ -528,54 +521,81 @@ impl WatchReader {
     }
 }
 
-/// A queue of a collection's changes, for one reader. Created by [`Collection::watch`].
-pub struct Watch {
-    collection: Collection,
+/// The source of a [`Watch`].
+struct Changes {
+    /// Keeps the collection open.
+    _collection: Collection,
     reader: WatchReader,
-    bell: Bell,
     position: AtomicU64,
 }
 
-impl Watch {
-    pub fn try_next(&self) -> Option<Change> {
+impl Source for Changes {
+    type Item = Change;
+
+    fn queue(&self) -> &WatchQueue {
+        &self.reader.queue
+    }
+
+    fn try_next(&self) -> Result<Option<Change>> {
+        Ok(self.pop())
+    }
+}
+
+impl Changes {
+    fn pop(&self) -> Option<Change> {
         // Changes after this position are reported by the next calls.
         let end = self.reader.end();
         let next = self.reader.next();
         match &next {
             Some((_, position)) => self.position.store(position.0, Release),
             // When a watch ends, unread changes are dropped.
-            None if self.is_closed() => {}
+            None if self.reader.queue.is_closed() => {}
             None => self.position.store(end.0, Release),
         }
         next.map(|(change, _)| change)
+    }
+}
+
+/// A queue of a collection's changes, for one reader. Created by [`Collection::watch`].
+pub struct Watch(Subscription<Changes>);
+
+impl Watch {
+    /// Returns the next change without blocking, or `None` if there is none.
+    pub fn try_next(&self) -> Option<Change> {
+        self.0.source.pop()
     }
 
     /// Sets a readiness callback, which must not block. It is called immediately, whenever a change arrives after
     /// [`Watch::try_next`] found none, and when the watch ends.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
-        self.bell.on_ring(&self.reader.queue, f);
+        self.0.on_ready(f);
     }
 
     /// Closes the watch and wakes its reader.
     pub fn close(&self) {
-        self.reader.queue.close();
+        self.0.close();
     }
 
     /// Returns whether the watch or the collection is closed, or the node has stopped. No more changes arrive then.
     pub fn is_closed(&self) -> bool {
-        self.reader.queue.is_closed()
+        self.0.is_closed()
     }
 
     /// Returns the next change, or `None` if `wait` expires. Returns `E_CANCELED` if the watch or the collection was
     /// closed.
     pub fn next(&self, wait: Wait) -> Result<Option<Change>> {
-        self.bell.wait(&self.collection.0.node, &self.reader.queue, wait, || Ok(self.try_next()))
+        self.0.next(wait)
+    }
+
+    /// Async form of [`Watch::next`], for any executor. It is cancel-safe: dropping the future loses no change.
+    pub fn next_async(&self) -> impl Future<Output = Result<Change>> + Send {
+        self.0.next_async()
     }
 
     /// Returns the position from which a later watch can resume; that watch may repeat the last change. It is 0, which
     /// restarts from the beginning, until you have read the whole initial snapshot.
     pub fn position(&self) -> Position {
-        Position(self.position.load(Acquire))
+        Position(self.0.source.position.load(Acquire))
     }
 }
 

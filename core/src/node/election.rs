@@ -9,13 +9,12 @@
 //! A candidate can have a condition on this member, which is checked again when the member's metadata changes. Without a claim the
 //! node still learns who leads.
 
-use std::sync::{Arc, OnceLock};
-
-use crossbeam_channel::never;
+use std::sync::Arc;
 
 use super::Shared;
-use super::agreed::{AgreedEntry, AgreedKeys, AgreedWatch, Claimed};
+use super::agreed::{AgreedEntry, AgreedKeys, Claimed, KeyChanges};
 use super::metadata_watch::ViewNotes;
+use super::watch_handler::WatchHandler;
 use crate::delivery::callbacks::WatchFn;
 use crate::delivery::watch::{Note, WatchQueue};
 use bruit_proto::crdt::blob::Blob;
@@ -55,7 +54,7 @@ impl AgreedKeys {
     /// handler gets only the latest state of each key. [`Node::unsubscribe`](super::Node::unsubscribe) removes it.
     pub fn on_change(&self, prefix: &[u8], mut f: Box<dyn FnMut(AgreedChange) + Send>) -> Result<u64> {
         self.handle(prefix, |queue| {
-            let (keys, watch) = (self.clone(), self.watch_with(queue.clone(), never(), true)?);
+            let (keys, watch) = (self.clone(), self.watch_with(queue.clone(), true)?);
             Ok(Box::new(move || {
                 let change = match watch.pop() {
                     Some(Note::Key(key)) => match keys.get(&key) {
@@ -127,7 +126,7 @@ impl AgreedKeys {
             });
             let stands = condition.as_mut().is_none_or(|condition| condition.holds(self.node()));
             let claim = if stands { Some(Arc::new(self.claim_for(key, how, Some(queue.clone()))?)) } else { None };
-            let watch = self.watch_with(queue.clone(), never(), false)?;
+            let watch = self.watch_with(queue.clone(), false)?;
             // Another member may lead already, and then nothing changes.
             queue.push(0, Note::Key(Blob::new(key)));
             let (keys, queue) = (self.clone(), queue.clone());
@@ -141,17 +140,9 @@ impl AgreedKeys {
         let node = self.node();
         node.check()?;
         node.ready_to_call()?;
-        let (number, of) = (Arc::new(OnceLock::new()), Arc::downgrade(node));
-        let own = number.clone();
-        let ready = move || {
-            if let (Some(node), Some(&number)) = (of.upgrade(), own.get()) {
-                node.queue_watch(number);
-            }
-        };
-        let queue = Arc::new(WatchQueue::new(prefix, Box::new(ready)));
-        let id = node.callbacks.watch(0, queue.clone(), make(&queue)?).ok_or_else(|| node.why_not())?;
-        number.set(id).expect("nobody else sets it");
-        // For the notes that came before the handler had its number.
+        let (handler, ready) = WatchHandler::new(node);
+        let queue = Arc::new(WatchQueue::new(prefix, ready));
+        let id = handler.register(0, &queue, make(&queue)?)?;
         queue.announce();
         Ok(id)
     }
@@ -161,7 +152,7 @@ struct Candidate {
     keys: AgreedKeys,
     how: Claim,
     condition: Option<Condition>,
-    watch: AgreedWatch,
+    watch: KeyChanges,
     queue: Arc<WatchQueue>,
     /// `None`: this node may not lead, or the voters have refused the claim. It is made again when something changes.
     claim: Option<Arc<Claimed>>,

@@ -9,11 +9,12 @@ pub use activity::ActivityReader;
 pub use reader::LogReader;
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::*};
-use std::sync::{Arc, OnceLock};
 
 use self::reader::Cursor;
 use super::replicas::{Caller, HandleId, OpenHandle, OpenLog, check_running};
+use super::watch_handler::WatchHandler;
 use super::{Node, Shared};
 use crate::types::Wait;
 use bruit_proto::config::Config;
@@ -311,15 +312,8 @@ impl EventLog {
         let node = &self.0.node;
         self.0.check()?;
         node.ready_to_call()?;
-        // The handler needs its own number, which it gets when it is registered. Before that, nothing is in the queue.
-        let (number, of) = (Arc::new(OnceLock::new()), Arc::downgrade(node));
-        let own = number.clone();
-        let ready = move || {
-            if let (Some(node), Some(&number)) = (of.upgrade(), own.get()) {
-                node.queue_watch(number);
-            }
-        };
-        let mut cursor = Cursor::new(&self.0, prefix, from, Box::new(ready));
+        let (handler, ready) = WatchHandler::new(node);
+        let mut cursor = Cursor::new(&self.0, prefix, from, ready);
         let (queue, log, weak) = (cursor.queue.clone(), self.0.log.clone(), Arc::downgrade(node));
         let (own, mut last_error) = (queue.clone(), None);
         let next = move || {
@@ -338,8 +332,7 @@ impl EventLog {
                 }
             }
         };
-        let id = node.callbacks.watch(self.0.id().0, queue.clone(), Box::new(next)).ok_or_else(|| node.why_not())?;
-        number.set(id).expect("nobody else sets it");
+        let id = handler.register(self.0.id().0, &queue, Box::new(next))?;
         log.add_reader(&queue);
         if let Err(e) = self.0.check() {
             // A thread that closed the handle in the meantime may have looked for handlers before this one was registered.

@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::atomic::{AtomicBool, Ordering::*};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
-use super::bell::Bell;
 use super::turn::Wake;
+use super::watch_handler::WatchHandler;
 use super::{Node, Shared};
+use crate::delivery::subscription::{Source, Subscription};
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::types::Wait;
 use bruit_os::clock;
@@ -69,25 +70,18 @@ impl Node {
     fn watch_meta_of(&self, prefix: &str, whose: Whose) -> Result<MetaWatch> {
         let shared = self.shared();
         shared.check()?;
-        let (bell, ready) = Bell::new();
-        let queue = Arc::new(WatchQueue::new(prefix.as_bytes(), ready));
-        let differences = Mutex::new(Differences::new(shared, &queue, prefix, whose));
-        Ok(MetaWatch { node: shared.clone(), queue, differences, bell })
+        Ok(MetaWatch(Subscription::new(shared.clone(), |ready| {
+            let queue = Arc::new(WatchQueue::new(prefix.as_bytes(), ready));
+            MetaChanges { differences: Mutex::new(Differences::new(shared, &queue, prefix, whose)), queue }
+        })))
     }
 
     /// Like [`Node::watch_meta`], but calls a handler until [`Node::unsubscribe`].
     pub fn on_meta(&self, prefix: &str, mut f: Box<dyn FnMut(&MetaChange) + Send>) -> Result<u64> {
         let shared = self.shared();
         shared.check()?;
-        // The handler needs its own number, which it gets when it is registered.
-        let (number, of) = (Arc::new(OnceLock::new()), Arc::downgrade(shared));
-        let own = number.clone();
-        let ready = move || {
-            if let (Some(node), Some(&number)) = (of.upgrade(), own.get()) {
-                node.queue_watch(number);
-            }
-        };
-        let queue = Arc::new(WatchQueue::new(prefix.as_bytes(), Box::new(ready)));
+        let (handler, ready) = WatchHandler::new(shared);
+        let queue = Arc::new(WatchQueue::new(prefix.as_bytes(), ready));
         let mut differences = Differences::new(shared, &queue, prefix, Whose::All);
         let notes = queue.clone();
         let next = move || {
@@ -98,9 +92,7 @@ impl Node {
             }
             change.iter().for_each(&mut f);
         };
-        let id = shared.callbacks.watch(0, queue.clone(), Box::new(next)).ok_or_else(|| shared.why_not())?;
-        number.set(id).expect("nobody else sets it");
-        // For the note that came before the handler had its number.
+        let id = handler.register(0, &queue, Box::new(next))?;
         queue.announce();
         shared.ready_to_call().map(|()| id).inspect_err(|_| _ = shared.callbacks.remove(id))
     }
@@ -114,48 +106,71 @@ impl Shared {
     }
 }
 
-/// A queue of metadata changes, for one reader. Created by [`Node::watch_meta`].
-pub struct MetaWatch {
-    node: Arc<Shared>,
+/// The source of a [`MetaWatch`].
+struct MetaChanges {
     queue: Arc<WatchQueue>,
     differences: Mutex<Differences>,
-    bell: Bell,
 }
 
-impl MetaWatch {
-    /// Returns the next change without blocking, or `None` if there is none.
-    pub fn try_next(&self) -> Option<MetaChange> {
+impl Source for MetaChanges {
+    type Item = MetaChange;
+
+    fn queue(&self) -> &WatchQueue {
+        &self.queue
+    }
+
+    fn try_next(&self) -> Result<Option<MetaChange>> {
+        Ok(self.pop())
+    }
+}
+
+impl MetaChanges {
+    fn pop(&self) -> Option<MetaChange> {
         loop {
             let next = self.differences.lock().next();
             if next.is_some() || self.queue.is_closed() {
                 return next;
             }
-            // After an empty queue the next note calls the reader again.
+            // The queue announces again only after it was found empty.
             self.queue.pop()?;
         }
+    }
+}
+
+/// A queue of metadata changes, for one reader. Created by [`Node::watch_meta`].
+pub struct MetaWatch(Subscription<MetaChanges>);
+
+impl MetaWatch {
+    /// Returns the next change without blocking, or `None` if there is none.
+    pub fn try_next(&self) -> Option<MetaChange> {
+        self.0.source.pop()
     }
 
     /// Returns the next change, or `None` if `wait` expires. Returns `E_CANCELED` if the watch was closed or the node
     /// has stopped.
     pub fn next(&self, wait: Wait) -> Result<Option<MetaChange>> {
-        self.node.check()?;
-        self.bell.wait(&self.node, &self.queue, wait, || Ok(self.try_next()))
+        self.0.next(wait)
+    }
+
+    /// Async form of [`MetaWatch::next`], for any executor. It is cancel-safe: dropping the future loses no change.
+    pub fn next_async(&self) -> impl Future<Output = Result<MetaChange>> + Send {
+        self.0.next_async()
     }
 
     /// Sets a readiness callback, which must not block. It is called immediately, whenever something may have changed
     /// after [`MetaWatch::try_next`] found nothing, and when the watch ends.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
-        self.bell.on_ring(&self.queue, f);
+        self.0.on_ready(f);
     }
 
     /// Closes the watch and wakes its reader.
     pub fn close(&self) {
-        self.queue.close();
+        self.0.close();
     }
 
     /// Returns whether the watch is closed or the node has stopped.
     pub fn is_closed(&self) -> bool {
-        self.queue.is_closed()
+        self.0.is_closed()
     }
 }
 

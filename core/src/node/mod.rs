@@ -60,7 +60,6 @@
 
 mod admit;
 mod agreed;
-mod bell;
 mod candidates;
 mod carried;
 mod collection;
@@ -89,7 +88,7 @@ mod pause;
 mod ping_and_sync;
 mod query;
 mod queue;
-mod queues;
+mod queue_registry;
 mod remember;
 mod replicas;
 mod runtime;
@@ -104,6 +103,7 @@ mod turn;
 mod validate;
 mod voters;
 mod wait_for;
+mod watch_handler;
 mod weak;
 #[cfg_attr(not(feature = "websocket"), path = "no_websocket.rs")]
 mod websocket;
@@ -121,6 +121,7 @@ use crate::delivery::callbacks::{Callbacks, LogSink};
 use crate::delivery::freed::Freed;
 use crate::delivery::inbox::{Bounds, Inbox, Woke};
 use crate::delivery::logging::LogRing;
+use crate::delivery::notifier::FORK_CHECK_INTERVAL;
 use crate::delivery::stream::Pipe;
 use crate::net::driven::IoState;
 use crate::net::sockets::Sockets;
@@ -164,7 +165,7 @@ pub use query::Query;
 use query::{Gatherer, QueryNews};
 use queue::Queue;
 pub use queue::{EventQueue, Heard, MessageQueue, MixedQueue, Reader};
-use queues::Queues;
+use queue_registry::Queues;
 use remember::Remembered;
 pub use replicas::Position;
 use replicas::Replicas;
@@ -723,10 +724,6 @@ impl Shared {
     }
 }
 
-/// How often a waiting call checks whether it runs in a forked child now. Chosen: the check costs next to nothing, and
-/// hardly any program forks in a signal handler and returns from it.
-const FORK_LOOK: Duration = Duration::from_secs(1);
-
 /// Waits for a message. `Disconnected`: the node has ended, or a signal handler has forked and this is the child
 /// process, in which no thread will send.
 fn receive<T>(from: &Receiver<T>, deadline: Option<Clock>) -> std::result::Result<T, RecvTimeoutError> {
@@ -736,7 +733,7 @@ fn receive<T>(from: &Receiver<T>, deadline: Option<Clock>) -> std::result::Resul
     }
     let process = fork::generation();
     loop {
-        let look = Clock::now() + FORK_LOOK;
+        let look = Clock::now() + FORK_CHECK_INTERVAL;
         match from.recv_deadline(deadline.map_or(look, |at| at.min(look))) {
             Err(RecvTimeoutError::Timeout) if fork::generation() != process => {
                 return Err(RecvTimeoutError::Disconnected);

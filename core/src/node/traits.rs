@@ -14,7 +14,7 @@ use crate::net::sockets::Sockets;
 use crate::stats::Tally;
 use bruit_os::udp::Called;
 use bruit_proto::engine::{AnswerContent, Engine, Inbound};
-use bruit_proto::error::Result;
+use bruit_proto::error::{Error, Result};
 use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::message::{Account, Delivery, Manner, StreamId, ValidationResult, Weight};
 use bruit_proto::outbox::Outbox;
@@ -31,6 +31,14 @@ impl Shared {
 impl Host for Shared {
     fn tally(&self) -> &Tally {
         &self.tally
+    }
+
+    fn check_process(&self) -> Result<()> {
+        self.check()
+    }
+
+    fn interruption(&self) -> Error {
+        self.interrupted()
     }
 
     fn free(&self, weight: Weight, account: Account) {

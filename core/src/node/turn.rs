@@ -14,6 +14,7 @@ use super::{Answered, Gatherer, Live, QueryNews, Shared};
 use crate::delivery::callbacks::panic_text;
 use crate::delivery::inbox::Inbox;
 use crate::delivery::logging::level;
+use crate::delivery::notifier::Notifier;
 use crate::delivery::stream::Pipe;
 use crate::delivery::watch::WatchQueue;
 use crate::net::burst;
@@ -73,6 +74,8 @@ pub(super) enum Wake {
     Stream(Arc<Pipe>),
     /// Voters have decided what a thread waits for.
     Agreed(Sender<()>),
+    /// A claim was granted or has ended.
+    Claim(Arc<Notifier>),
     /// Call the reader of a watch.
     Watch(Arc<WatchQueue>),
     /// Take a handle on that process, before the grant that it waits for is sent.
@@ -323,6 +326,7 @@ impl Shared {
                 Wake::Writable(waiter) | Wake::Agreed(waiter) => _ = waiter.try_send(()),
                 Wake::Reader(inbox) => inbox.announce(),
                 Wake::Gathered(gatherer) => drop(gatherer),
+                Wake::Claim(notifier) => notifier.notify(),
                 Wake::Watch(queue) => queue.announce(),
                 Wake::Stream(pipe) => pipe.announce(),
                 Wake::Witness(run, process) => self.witness(run, process),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::Node;
-use super::bell::Bell;
 use super::metadata_watch::ViewNotes;
+use crate::delivery::notifier::Notifier;
 use crate::delivery::watch::WatchQueue;
 use crate::types::{NodeState, Wait};
 use bruit_proto::error::{Code, Error, Result};
@@ -29,18 +29,23 @@ impl Node {
     pub fn wait_for(&self, wait: Wait, mut holds: impl FnMut(&View) -> bool) -> Result<Arc<View>> {
         let shared = self.shared();
         shared.check()?;
-        let (bell, ready) = Bell::new();
-        let queue = Arc::new(WatchQueue::new(b"", ready));
+        let notifier = Arc::<Notifier>::default();
+        let of_queue = notifier.clone();
+        let queue = Arc::new(WatchQueue::new(b"", Box::new(move || of_queue.notify())));
         let _notes = ViewNotes::new(shared, &queue);
         // A node that stops later closes the queue.
         if shared.state() == NodeState::Stopped {
             return Err(shared.why_not());
         }
-        let found = bell.wait(shared, &queue, wait, || {
-            // The next view rings only after the queue was found empty.
+        let found = notifier.block(wait, || {
+            shared.check()?;
+            // The queue announces the next view only after it was found empty.
             while queue.pop().is_some() {}
-            let view = self.members()?;
-            Ok(holds(&view).then_some(view))
+            match self.members()? {
+                view if holds(&view) => Ok(Some(view)),
+                _ if queue.is_closed() => Err(shared.interrupted()),
+                _ => Ok(None),
+            }
         })?;
         match found {
             Some(view) => Ok(view),

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import time
+import weakref
 from collections.abc import AsyncIterator, Awaitable, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, cast
 
+from bruit import _arrivals, _native
 from bruit._agreement import (
     LOOK,
     Agreed,
@@ -24,6 +26,7 @@ from bruit._agreement import (
 from bruit._arrivals import finished
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
+from bruit._iterators import resolve
 from bruit._metadata import OwnMeta
 from bruit.errors import BusyError, TimeoutError
 
@@ -38,6 +41,37 @@ T = TypeVar("T")
 A = TypeVar("A", bound="AgreedKeys")
 L = TypeVar("L", bound="Lock")
 E = TypeVar("E", bound="Election")
+
+# The longest timer of a coroutine that waits for a lock, in seconds. Chosen: any value works.
+_TIMER_MAX = 3600.0
+
+
+async def granted(claim: _native.Claim, patience: Optional[float]) -> int:
+    """Await the grant of `claim` and return its fencing token."""
+    loop = asyncio.get_running_loop()
+    arrivals = _arrivals.of(loop)
+    number = arrivals.number()
+    until = None if patience is None else loop.time() + patience
+    while (fence := claim.poll(arrivals.native, number)) is None:
+        left = _TIMER_MAX if until is None else until - loop.time()
+        if left <= 0:
+            # Raises `TimeoutError` or `NoQuorumError`, unless the grant has just arrived.
+            return claim.wait(0.0)
+        # Only the timer keeps the task alive. If the loop is closed first, the task is collected, which withdraws its claim.
+        changed = loop.create_future()
+        arrivals.waiting[number] = functools.partial(_resolve_weakly, weakref.ref(changed))
+        timer = loop.call_later(min(left, _TIMER_MAX), resolve, changed, None)
+        try:
+            await changed
+        finally:
+            timer.cancel()
+            del arrivals.waiting[number]
+    return fence
+
+
+def _resolve_weakly(waiter: weakref.ref[asyncio.Future[None]], value: None) -> None:
+    if (future := waiter()) is not None:
+        resolve(future, value)
 
 
 class AgreedKeys(Agreed):
@@ -96,7 +130,7 @@ class Lock(LockBase):
         waits, patience = lock_patience(timeout)
         claim = self._claimed(waits)
         try:
-            return self._granted(await finished(claim.wait_start(patience)))
+            return self._granted(await granted(claim, patience))
         except BusyError as error:
             self._give_back()
             raise self._held_by_others(error) from None

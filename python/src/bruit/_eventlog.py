@@ -96,7 +96,7 @@ class LogReader(Stream[LogEvent]):
         self,
         node: NodeBase,
         log: _native.EventLog,
-        native: _native.LogReader,
+        native: _native.Subscription,
         name: Optional[str],
         timeout: Optional[Duration],
         *,

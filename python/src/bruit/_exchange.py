@@ -65,7 +65,7 @@ class LogActivity(Stream[Activity]):
     closed, or `timeout` passes without activity. Cancelling ``__anext__`` loses no item.
     """
 
-    def __init__(self, node: NodeBase, log: _native.EventLog, native: _native.LogActivity, timeout: Optional[Duration]) -> None:
+    def __init__(self, node: NodeBase, log: _native.EventLog, native: _native.Subscription, timeout: Optional[Duration]) -> None:
         self._log = log
         self._native = native
         super().__init__(node, timeout)

@@ -1,11 +1,13 @@
 //! Handlers and readers that observe a log. `delivery/log_activity` defines what they receive.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use super::super::bell::Bell;
 use super::{EventLog, Handle};
 use crate::delivery::log_activity::{Activity, ActivityFilter, Observer};
+use crate::delivery::subscription::{Source, Subscription};
+use crate::delivery::watch::WatchQueue;
 use crate::node::replicas::{OpenHandle, OpenLog};
+use crate::node::watch_handler::WatchHandler;
 use crate::types::Wait;
 use bruit_proto::error::Result;
 
@@ -16,20 +18,11 @@ impl EventLog {
         let Handle { node, log, .. } = &*self.0;
         self.0.check()?;
         node.ready_to_call()?;
-        // The handler needs its own number, which it gets when it is registered. Before that, nothing is in the queue.
-        let (number, of) = (Arc::new(OnceLock::new()), Arc::downgrade(node));
-        let own = number.clone();
-        let ready = move || {
-            if let (Some(node), Some(&number)) = (of.upgrade(), own.get()) {
-                node.queue_watch(number);
-            }
-        };
-        let observer = Arc::new(Observer::new(filter, Box::new(ready)));
-        let ending = Ending { log: log.clone(), observer: observer.clone() };
-        let next = move || ending.observer.next().into_iter().for_each(&mut f);
-        let queue = observer.queue.clone();
-        let id = node.callbacks.watch(self.0.id().0, queue, Box::new(next)).ok_or_else(|| node.why_not())?;
-        number.set(id).expect("nobody else sets it");
+        let (handler, ready) = WatchHandler::new(node);
+        let observer = Arc::new(Observer::new(filter, ready));
+        let registration = Registration { log: log.clone(), observer: observer.clone() };
+        let next = move || registration.pop().into_iter().for_each(&mut f);
+        let id = handler.register(self.0.id().0, &observer.backlog.queue, Box::new(next))?;
         log.add_observer(&observer);
         if let Err(e) = self.0.check() {
             // A thread that closed the handle in the meantime may have looked for handlers before this one was registered.
@@ -42,56 +35,82 @@ impl EventLog {
     /// Like [`EventLog::on_activity`], but returns a reader.
     pub fn activity(&self, filter: ActivityFilter) -> Result<ActivityReader> {
         self.0.check()?;
-        let (bell, ready) = Bell::new();
-        let observer = Arc::new(Observer::new(filter, ready));
-        self.0.log.add_observer(&observer);
-        let ending = Ending { log: self.0.log.clone(), observer };
-        Ok(ActivityReader { handle: self.0.clone(), ending, bell })
+        Ok(ActivityReader(Subscription::new(self.0.node.clone(), |ready| {
+            let observer = Arc::new(Observer::new(filter, ready));
+            self.0.log.add_observer(&observer);
+            Activities { _handle: self.0.clone(), registration: Registration { log: self.0.log.clone(), observer } }
+        })))
     }
 }
 
 /// Removes the observer when its reader ends.
-struct Ending {
+struct Registration {
     log: Arc<OpenLog>,
     observer: Arc<Observer>,
 }
 
-impl Drop for Ending {
+impl Registration {
+    fn pop(&self) -> Option<Activity> {
+        self.observer.backlog.pop()
+    }
+}
+
+impl Drop for Registration {
     fn drop(&mut self) {
         self.log.remove_observer(&self.observer);
     }
 }
 
-/// A queue of a log's activity, for one reader. Created by [`EventLog::activity`].
-pub struct ActivityReader {
-    handle: Arc<Handle>,
-    ending: Ending,
-    bell: Bell,
+/// The source of an [`ActivityReader`].
+struct Activities {
+    /// Keeps the log open.
+    _handle: Arc<Handle>,
+    registration: Registration,
 }
+
+impl Source for Activities {
+    type Item = Activity;
+
+    fn queue(&self) -> &WatchQueue {
+        &self.registration.observer.backlog.queue
+    }
+
+    fn try_next(&self) -> Result<Option<Activity>> {
+        Ok(self.registration.pop())
+    }
+}
+
+/// A queue of a log's activity, for one reader. Created by [`EventLog::activity`].
+pub struct ActivityReader(Subscription<Activities>);
 
 impl ActivityReader {
     pub fn try_next(&self) -> Option<Activity> {
-        self.ending.observer.next()
+        self.0.source.registration.pop()
     }
 
     /// Returns the next item, or `None` if `wait` expires. Returns `E_CANCELED` if the log was closed.
     pub fn next(&self, wait: Wait) -> Result<Option<Activity>> {
-        self.bell.wait(&self.handle.node, &self.ending.observer.queue, wait, || Ok(self.try_next()))
+        self.0.next(wait)
+    }
+
+    /// Async form of [`ActivityReader::next`], for any executor. It is cancel-safe: dropping the future loses no item.
+    pub fn next_async(&self) -> impl Future<Output = Result<Activity>> + Send {
+        self.0.next_async()
     }
 
     /// Sets a readiness callback, which must not block. It is called immediately, whenever an item arrives after
     /// [`ActivityReader::try_next`] found none, and when the log closes.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
-        self.bell.on_ring(&self.ending.observer.queue, f);
+        self.0.on_ready(f);
     }
 
-    /// Closes the reader and wakes the thread that is blocked on it.
+    /// Closes the reader and wakes the thread or task that waits on it.
     pub fn close(&self) {
-        self.ending.observer.queue.close();
+        self.0.close();
     }
 
     pub fn is_closed(&self) -> bool {
-        self.ending.observer.queue.is_closed()
+        self.0.is_closed()
     }
 }
 

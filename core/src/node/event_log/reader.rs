@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use super::super::bell::Bell;
 use super::super::replicas::{Member, OpenLog};
 use super::{Handle, LogNews, Place, Shared, io};
+use crate::delivery::subscription::{Source, Subscription};
 use crate::delivery::watch::{ReadyFn, WatchQueue};
 use crate::types::Wait;
 use bruit_os::clock;
@@ -71,25 +71,21 @@ impl Cursor {
     }
 }
 
-/// Reads a log's events on a thread of your choice. Created by [`EventLog::read`](super::EventLog::read).
-pub struct LogReader {
+/// The source of a [`LogReader`].
+struct Events {
     handle: Arc<Handle>,
     queue: Arc<WatchQueue>,
     cursor: Mutex<Cursor>,
-    bell: Bell,
 }
 
-impl LogReader {
-    pub(super) fn new(handle: &Arc<Handle>, prefix: &str, from: Option<Place>) -> LogReader {
-        let (bell, ready) = Bell::new();
-        let cursor = Cursor::new(handle, prefix, from, ready);
-        cursor.log.add_reader(&cursor.queue);
-        LogReader { handle: handle.clone(), queue: cursor.queue.clone(), cursor: Mutex::new(cursor), bell }
+impl Source for Events {
+    type Item = LogNews;
+
+    fn queue(&self) -> &WatchQueue {
+        &self.queue
     }
 
-    /// Returns the next item without blocking, or `None` if none is available. Only [`LogNews::Ready`] means that the
-    /// reader has caught up.
-    pub fn try_next(&self) -> Result<Option<LogNews>> {
+    fn try_next(&self) -> Result<Option<LogNews>> {
         let mut cursor = self.cursor.lock();
         loop {
             let looks_again = cursor.reader.is_empty();
@@ -97,17 +93,36 @@ impl LogReader {
                 cursor.queue.pop();
             }
             if let Some((news, _)) = cursor.next()? {
-                // There may be more. The queue has this note until there is not.
+                // The queue holds a note for as long as there may be more.
                 if looks_again {
                     cursor.queue.note_news();
                 }
                 return Ok(Some(news));
             }
-            // Only a queue that was found empty calls its reader again.
+            // The queue announces again only after it was found empty.
             if cursor.queue.waiting() == 0 {
                 return Ok(None);
             }
         }
+    }
+}
+
+/// Reads a log's events on a thread or task of your choice. Created by [`EventLog::read`](super::EventLog::read).
+pub struct LogReader(Subscription<Events>);
+
+impl LogReader {
+    pub(super) fn new(handle: &Arc<Handle>, prefix: &str, from: Option<Place>) -> LogReader {
+        LogReader(Subscription::new(handle.node.clone(), |ready| {
+            let cursor = Cursor::new(handle, prefix, from, ready);
+            cursor.log.add_reader(&cursor.queue);
+            Events { handle: handle.clone(), queue: cursor.queue.clone(), cursor: Mutex::new(cursor) }
+        }))
+    }
+
+    /// Returns the next item without blocking, or `None` if none is available. Only [`LogNews::Ready`] means that the
+    /// reader has caught up.
+    pub fn try_next(&self) -> Result<Option<LogNews>> {
+        self.0.source.try_next()
     }
 
     /// Returns the next item, or `None` if `wait` expires.
@@ -118,9 +133,9 @@ impl LogReader {
     /// - `E_TIMEOUT`: `wait` expired while the reader [is stalled](LogReader::is_stalled); you can retry. [`Wait::Now`]
     ///   returns `None` instead.
     pub fn next(&self, wait: Wait) -> Result<Option<LogNews>> {
-        let next = self.bell.wait(&self.handle.node, &self.queue, wait, || self.try_next())?;
+        let next = self.0.next(wait)?;
         if next.is_none() && !matches!(wait, Wait::Now) && self.is_stalled() {
-            let name = self.handle.log.name();
+            let name = self.0.source.handle.log.name();
             let text =
                 format!("log {name:?}: the next record is damaged, and its repair has not finished; wait longer");
             return Err(Error::new(Code::Timeout, text));
@@ -128,34 +143,41 @@ impl LogReader {
         Ok(next)
     }
 
+    /// Async form of [`LogReader::next`], for any executor. It is cancel-safe: dropping the future loses no event.
+    ///
+    /// A poll reads stored events on the executor's thread, so it may wait for the disk.
+    pub fn next_async(&self) -> impl Future<Output = Result<LogNews>> + Send {
+        self.0.next_async()
+    }
+
     /// Returns whether the reader is waiting for other members to repair a damaged record.
     pub fn is_stalled(&self) -> bool {
-        self.cursor.lock().reader.is_stalled()
+        self.0.source.cursor.lock().reader.is_stalled()
     }
 
     /// Returns whether the reader's gap of unknown size means records lost from the disk, rather than only an offset
     /// from another replica.
     pub fn has_lost(&self) -> bool {
-        self.cursor.lock().reader.has_lost()
+        self.0.source.cursor.lock().reader.has_lost()
     }
 
     /// Sets a readiness callback, which must not block. It is called immediately, whenever an event arrives after
     /// [`LogReader::try_next`] found none, and when the log closes.
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
-        self.bell.on_ring(&self.queue, f);
+        self.0.on_ready(f);
     }
 
-    /// Closes the reader and wakes the thread that is blocked on it.
+    /// Closes the reader and wakes the thread or task that waits on it.
     pub fn close(&self) {
-        self.queue.close();
+        self.0.close();
     }
 
     pub fn is_closed(&self) -> bool {
-        self.queue.is_closed()
+        self.0.is_closed()
     }
 
     /// Returns the offset after everything read so far.
     pub fn place(&self) -> Place {
-        Place(self.cursor.lock().reader.place())
+        Place(self.0.source.cursor.lock().reader.place())
     }
 }

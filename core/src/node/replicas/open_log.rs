@@ -120,7 +120,7 @@ impl OpenLog {
             (std::mem::take(&mut inner.readers), std::mem::take(&mut inner.observers))
         };
         readers.iter().for_each(|reader| reader.close());
-        observers.iter().for_each(|observer| observer.queue.close());
+        observers.iter().for_each(|observer| observer.backlog.queue.close());
         self.waiters.clear();
         self.progressed.notify_all();
     }

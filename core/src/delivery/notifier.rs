@@ -1,0 +1,80 @@
+//! Wakes whatever waits for a condition: blocked threads, async tasks and a readiness callback.
+//!
+//! A waiter passes an *attempt*: a function that returns `Ok(None)` while the condition is false. It runs once at the start, and
+//! again after each notification. Waiters keep no other state, so a wait can be abandoned at any time.
+
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use super::watch::ReadyFn;
+use crate::types::Wait;
+use bruit_os::fork;
+use bruit_os::lock::{Condvar, Mutex};
+use bruit_os::tasks::Tasks;
+use bruit_proto::error::Result;
+
+/// How often a blocked call checks whether it now runs in a forked child. Chosen: the check is nearly free, and few programs fork
+/// in a signal handler and then return from it.
+pub(crate) const FORK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Notifier {
+    /// Counts notifications. A thread sleeps only if none has come since its attempt began, so no wake-up is lost.
+    count: AtomicU64,
+    sleeping: Mutex<()>,
+    notified: Condvar,
+    tasks: Tasks,
+    callback: Mutex<Option<ReadyFn>>,
+}
+
+impl Notifier {
+    /// Wakes every waiter. This runs the application's wakers and callback, so the caller must not hold the engine's lock.
+    pub fn notify(&self) {
+        self.count.fetch_add(1, SeqCst);
+        // A thread that has read the old count holds the lock until it sleeps.
+        drop(self.sleeping.lock());
+        self.notified.notify_all();
+        self.tasks.wake();
+        self.callback.lock().iter().for_each(|f| f());
+    }
+
+    /// Blocks until `attempt` succeeds or fails. Returns `None` if `wait` expires first. `attempt` must fail in a forked child.
+    pub fn block<T>(&self, wait: Wait, mut attempt: impl FnMut() -> Result<Option<T>>) -> Result<Option<T>> {
+        // Most first attempts succeed, so the clock is read lazily.
+        let mut deadline = None;
+        loop {
+            let count = self.count.load(SeqCst);
+            let found = attempt()?;
+            if found.is_some() || !self.sleep(count, *deadline.get_or_insert_with(|| wait.deadline())) {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// Resolves when `attempt` succeeds or fails.
+    pub fn future<T>(&self, attempt: impl Fn() -> Result<Option<T>>) -> impl Future<Output = Result<T>> {
+        poll_fn(move |cx| self.tasks.poll(cx, || attempt().transpose().map_or(Poll::Pending, Poll::Ready)))
+    }
+
+    /// Replaces the callback, which must not block.
+    pub fn set_callback(&self, f: ReadyFn) {
+        *self.callback.lock() = Some(f);
+    }
+
+    /// Sleeps until the count changes or the process forks. Returns false if the deadline passes first.
+    fn sleep(&self, count: u64, deadline: Option<Instant>) -> bool {
+        let process = fork::generation();
+        let mut sleeping = self.sleeping.lock();
+        while self.count.load(SeqCst) == count && fork::generation() == process {
+            let now = Instant::now();
+            if deadline.is_some_and(|at| at <= now) {
+                return false;
+            }
+            let until = deadline.into_iter().fold(now + FORK_CHECK_INTERVAL, Instant::min);
+            self.notified.wait_until(&mut sleeping, until);
+        }
+        true
+    }
+}

@@ -1,0 +1,195 @@
+//! The one native class behind every watch and log reader, for a single reader: a thread or an event loop.
+//!
+//! The core's readiness callback wakes the reader directly, so an event loop needs no helper thread.
+
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::{Duration, Instant};
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+
+use crate::arrivals::{Arrivals, Ringer};
+use crate::owner::Owner;
+use crate::wait::{SLICE, seconds};
+
+pub type ReadyFn = Box<dyn Fn() + Send + Sync>;
+
+/// The next item as a Python object, or `None` if there is none yet.
+pub type Next<'py> = PyResult<Option<Bound<'py, PyAny>>>;
+
+/// A watch or reader of the core, and the conversion of its items.
+pub trait Source: Send + Sync {
+    /// Takes the next item without waiting for one.
+    fn pop<'py>(&self, py: Python<'py>) -> Next<'py>;
+
+    fn on_ready(&self, f: ReadyFn);
+
+    fn close(&self);
+
+    fn is_closed(&self) -> bool;
+
+    /// Only a collection's watch has a position.
+    fn position(&self) -> Option<u64> {
+        None
+    }
+
+    // Only a log reader has gaps, repairs and an end of its own.
+
+    fn trailing_gap(&self, _take: bool) -> (i64, u64) {
+        (0, 0)
+    }
+
+    fn is_stalled(&self) -> bool {
+        false
+    }
+
+    fn is_finished(&self) -> bool {
+        false
+    }
+}
+
+pub fn converted<'py>(py: Python<'py>, item: Option<impl IntoPyObject<'py>>) -> Next<'py> {
+    item.map(|item| item.into_bound_py_any(py)).transpose()
+}
+
+#[pyclass(frozen, module = "bruit._native")]
+pub struct Subscription {
+    /// None only while it is being dropped.
+    source: Option<Box<dyn Source>>,
+    readiness: Arc<Readiness>,
+    owner: Arc<Owner>,
+}
+
+impl Subscription {
+    pub fn new(source: impl Source + 'static, owner: &Arc<Owner>) -> Subscription {
+        let readiness = Arc::<Readiness>::default();
+        let shared = readiness.clone();
+        source.on_ready(Box::new(move || shared.set()));
+        Subscription { source: Some(Box::new(source)), readiness, owner: owner.clone() }
+    }
+
+    fn source(&self) -> PyResult<&dyn Source> {
+        self.owner.check()?;
+        Ok(self.source.as_deref().expect("there until dropped"))
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let source = self.source.take();
+        if self.owner.is_forked() {
+            std::mem::forget(source);
+        } else {
+            // This may be the last handle to a log, whose close waits for threads that may be calling a Python store.
+            let _ = Python::try_attach(|py| py.detach(|| drop(source)));
+        }
+    }
+}
+
+#[pymethods]
+impl Subscription {
+    /// Returns the next item, or None if there is none yet.
+    fn try_next<'py>(&self, py: Python<'py>) -> Next<'py> {
+        let source = self.source()?;
+        if let Some(item) = source.pop(py)? {
+            return Ok(Some(item));
+        }
+        self.readiness.event_loop.rearm();
+        let next = source.pop(py)?;
+        if next.is_none() && source.is_closed() {
+            // The source may have ended after the event loop checked `ended`, and the loop would then wait forever.
+            self.readiness.event_loop.ring();
+        }
+        Ok(next)
+    }
+
+    /// Signals `token` on `arrivals` now, whenever an item arrives after `try_next` found none, and at the end.
+    fn ring(&self, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
+        self.owner.check()?;
+        self.readiness.event_loop.set(arrivals.get(), token);
+        self.readiness.event_loop.ring();
+        Ok(())
+    }
+
+    /// Returns the next item, or None after `timeout` seconds (None waits forever) or at the end.
+    fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> Next<'py> {
+        let until = seconds(timeout)?.map(|time| Instant::now() + time);
+        loop {
+            let source = self.source()?;
+            // Check before reading, so that an item that arrived just before the end is not missed.
+            let has_ended = source.is_closed();
+            let next = source.pop(py)?;
+            let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
+            if next.is_some() || has_ended || left.is_zero() {
+                return Ok(next);
+            }
+            if !source.is_closed() {
+                py.detach(|| self.readiness.wait(left.min(SLICE)));
+                py.check_signals()?;
+            }
+        }
+    }
+
+    /// Closes the subscription and wakes its reader.
+    fn close(&self, py: Python<'_>) {
+        if let Ok(source) = self.source() {
+            py.detach(|| source.close());
+        }
+    }
+
+    /// True if the subscription or its collection or log is closed, the node has stopped, or a log reader has finished.
+    #[getter]
+    fn ended(&self) -> PyResult<bool> {
+        Ok(self.source()?.is_closed())
+    }
+
+    /// The position from which a later watch of a collection can resume. None until the initial keys have all been read.
+    #[getter]
+    fn position(&self) -> PyResult<Option<u64>> {
+        Ok(self.source()?.position())
+    }
+
+    /// Returns the number of log events missing after the last one returned (-1 if unknown), and the position after them. With
+    /// `take`, no later event reports them again.
+    fn trailing_gap(&self, py: Python<'_>, take: bool) -> PyResult<(i64, u64)> {
+        let source = self.source()?;
+        Ok(py.detach(|| source.trailing_gap(take)))
+    }
+
+    /// True if a log reader is waiting for a damaged record to be repaired.
+    #[getter]
+    fn is_stalled(&self, py: Python<'_>) -> PyResult<bool> {
+        let source = self.source()?;
+        Ok(py.detach(|| source.is_stalled()))
+    }
+
+    /// True if a log reader has reached its end or was closed. Closing the log or the node does not count.
+    #[getter]
+    fn is_finished(&self) -> PyResult<bool> {
+        Ok(self.source()?.is_finished())
+    }
+}
+
+/// Tells a thread or an event loop that there may be something to read.
+#[derive(Default)]
+struct Readiness {
+    is_set: Mutex<bool>,
+    changed: Condvar,
+    event_loop: Ringer,
+}
+
+impl Readiness {
+    fn set(&self) {
+        // Only a blocking reader clears the flag, so an event loop does not pay for this system call.
+        if !std::mem::replace(&mut *self.is_set.lock().expect("no thread panics under this lock"), true) {
+            self.changed.notify_all();
+        }
+        self.event_loop.ring();
+    }
+
+    fn wait(&self, time: Duration) {
+        let is_set = self.is_set.lock().expect("no thread panics under this lock");
+        let waited = self.changed.wait_timeout_while(is_set, time, |is_set| !*is_set);
+        *waited.expect("no thread panics under this lock").0 = false;
+    }
+}
