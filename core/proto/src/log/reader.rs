@@ -364,20 +364,27 @@ impl Reader {
         // Within a cut, an event that is still there may have moved to a number that the reader has passed.
         let is_within = cut.as_ref().is_some_and(|cut| cut.before < order.number);
         let may_be_lost = is_within || self.next <= extent.doubted_until;
+        let is_new = cut.as_ref().is_some_and(|cut| cut.before.saturating_add(cut.size) > order.number);
         let sorted = cut.map(|cut| order.sorter.cut(cut)).unwrap_or_default();
         let mut vacant = core::mem::take(&mut order.sorter.vacant);
         let is_counted = order.counts_numbers && !self.rules.lack(Mutant::SkipsNumbers);
         vacant.retain(|numbers| is_counted && numbers.end - 1 > order.number);
         order.sorter.take(known(event), None);
         let (after, is_resumed) = (order.number, order.is_resumed);
+        let abandoned = core::mem::take(&mut order.sorter.abandoned) * u64::from(is_new);
         if let Some(left_out) = order.sorter.left_out.take().filter(|left_out| left_out.last > after) {
             // Only the numbers tell how much retention has removed since a saved place. They count the log's own events too.
-            let count =
-                if is_resumed { (left_out.last - after).saturating_sub(order.reported) } else { left_out.events };
+            let count = if is_resumed {
+                (left_out.last - after).saturating_sub(order.reported) + left_out.surplus
+            } else {
+                left_out.events
+            };
             (order.number, order.is_resumed) = (left_out.last, false);
             self.missed = self.missed.saturating_add(count);
             self.push_gap(count, left_out.last);
         }
+        self.missed = self.missed.saturating_add(abandoned);
+        self.push_gap(abandoned, self.queued_place());
         let mut vacant = vacant.into_iter().map(|numbers| numbers.start.max(after + 1)..numbers.end).peekable();
         for (number, event) in sorted.into_iter().filter(|(number, _)| *number > after) {
             while let Some(numbers) = vacant.next_if(|numbers| numbers.start < number) {

@@ -73,6 +73,8 @@ pub struct LeftOut {
     pub last: u64,
     /// How many events with a `T` were there, and are dropped with it.
     pub events: u64,
+    /// How many more events were there than the cut has numbers.
+    pub surplus: u64,
 }
 
 /// Puts the events of one member's log into the common order.
@@ -83,6 +85,8 @@ pub struct Sorter<T> {
     pub left_out: Option<LeftOut>,
     /// The numbers of the last cut whose events are gone, in order.
     pub vacant: Vec<Range<u64>>,
+    /// How many events with a `T` were dropped at the last cut, because no cut will cover them.
+    pub abandoned: u64,
     last: Cut,
     /// False until the first cut whose events are all there.
     has_begun: bool,
@@ -95,6 +99,7 @@ impl<T> Sorter<T> {
         Sorter {
             left_out: None,
             vacant: Vec::new(),
+            abandoned: 0,
             last: Cut::default(),
             has_begun: is_whole,
             waiting: BTreeMap::new(),
@@ -120,18 +125,21 @@ impl<T> Sorter<T> {
         }
         let first = cut.before;
         let last = core::mem::replace(&mut self.last, cut);
-        if !core::mem::replace(&mut self.has_begun, true) {
+        self.abandoned = self.drop_abandoned();
+        let is_covered = |(known, _): &&(Known, Option<T>)| self.last.covered.covers(known.dot);
+        let present: usize = self.waiting.values().map(|events| events.iter().take_while(is_covered).count()).sum();
+        // Retention can remove events on the sequencer before it has ordered them. Its cut has no numbers for those.
+        let surplus = (present as u64).saturating_sub(self.last.size);
+        if !core::mem::replace(&mut self.has_begun, true) || surplus > 0 {
             // Some of its events may be gone, and the rest would come in another order than elsewhere.
             let covered = &self.last.covered;
             let dropped = self.waiting.values().flatten().filter(|(known, _)| covered.covers(known.dot));
             let events = dropped.filter(|(_, event)| event.is_some()).count() as u64;
-            self.left_out = Some(LeftOut { last: self.last.before + self.last.size, events });
+            self.left_out = Some(LeftOut { last: self.last.before + self.last.size, events, surplus });
             self.waiting.values_mut().for_each(|events| events.retain(|(known, _)| !covered.covers(known.dot)));
             return Vec::new();
         }
         let (mut done, mut sorted, mut number) = (last.covered, Vec::new(), first);
-        let is_covered = |(known, _): &&(Known, Option<T>)| self.last.covered.covers(known.dot);
-        let present: usize = self.waiting.values().map(|events| events.iter().take_while(is_covered).count()).sum();
         let mut gone = self.last.size.saturating_sub(present as u64);
         while let Some(writer) = self.next(&done) {
             let events = self.waiting.get_mut(&writer).expect("it was found there");
@@ -154,6 +162,22 @@ impl<T> Sorter<T> {
         }
         self.waiting.retain(|_, events| !events.is_empty());
         sorted
+    }
+
+    /// A cut omits a writer all of whose events the sequencer has removed. If it covers a later event, those will never be ordered.
+    fn drop_abandoned(&mut self) -> u64 {
+        let (covered, mut omitted) = (&self.last.covered, VersionVector::default());
+        let ordered =
+            self.waiting.values().flat_map(|events| events.iter().take_while(|(known, _)| covered.covers(known.dot)));
+        let seen = ordered.flat_map(|(known, _)| &known.seen);
+        seen.filter(|dot| covered.get(dot.writer) == 0).for_each(|&dot| omitted.raise(dot));
+        let mut count = 0;
+        for dot in omitted.iter() {
+            let Some(events) = self.waiting.get_mut(&dot.writer) else { continue };
+            let end = events.partition_point(|(known, _)| known.dot.seq <= dot.seq);
+            count += events.drain(..end).filter(|(_, event)| event.is_some()).count() as u64;
+        }
+        count
     }
 
     /// Whose event comes next: the earliest of those that all other events come before which its writer had.
