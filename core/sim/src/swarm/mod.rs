@@ -15,6 +15,7 @@ mod broadcasts;
 mod claims;
 mod collections;
 mod coverage;
+pub mod data;
 mod draw;
 mod faults;
 mod inject;

@@ -14,6 +14,7 @@ mod broadcast;
 mod broadcast_receipts;
 mod codec;
 mod collections;
+mod data_swarm;
 mod dead_links;
 mod determinism;
 mod dissemination;

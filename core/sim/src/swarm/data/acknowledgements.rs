@@ -1,0 +1,151 @@
+//! Checks what acknowledgements promise: majorities, stored replica sets and hand-overs.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::events::SECRET_READERS;
+use super::machines::State;
+use super::{Checked, Fault, OBJECTS, Object, Trial};
+use crate::NodeIndex;
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::id::NodeName;
+use bruit_proto::outbox::Completion;
+use bruit_proto::replication::hand_over::Verdict;
+use bruit_proto::replication::peers::Copies;
+use bruit_proto::replication::version_vector::Dot;
+use bruit_proto::time::Duration;
+
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A wait for a majority, or for one other reader of a secret event.
+#[derive(Clone, Copy)]
+pub(super) struct Wait {
+    dot: Dot,
+    is_secret: bool,
+}
+
+impl Trial<'_> {
+    pub(super) fn begin_wait(&mut self, i: NodeIndex, object: Object, dot: Dot, is_secret: bool) -> Checked {
+        let (wait, copies) = (Wait { dot, is_secret }, if is_secret { Copies::Others(1) } else { Copies::Majority });
+        match self.world.begin_wait(i, self.ids[object], dot.seq, copies).map_err(|error| error.text)? {
+            Some(number) => _ = self.machines[i].waits.insert((object, number), wait),
+            None if self.world.is_up(i) => self.check_copies(i, object, wait)?,
+            None => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_confirmed(&mut self, i: NodeIndex, id: CollectionId, number: u64) -> Checked {
+        let object = self.ids.iter().position(|&of| of == id).expect("nothing else is open");
+        let Some(wait) = self.machines[i].waits.remove(&(object, number)) else { return Ok(()) };
+        self.check_copies(i, object, wait)?;
+        self.check_stored_set(i, object)
+    }
+
+    /// More members have the write than members of the true replica set lack it. Members that join during a partition are unknown
+    /// to the other side, so they count only if they have it.
+    fn check_copies(&mut self, i: NodeIndex, object: Object, Wait { dot, is_secret }: Wait) -> Checked {
+        let has = |j: &NodeIndex| self.machines[*j].has_had[object].covers(dot);
+        if is_secret {
+            if !(0..SECRET_READERS).filter(has).any(|j| j != i) {
+                return Err(format!("n{i} confirmed a secret event that no other reader has"));
+            }
+            self.count("secret confirmed");
+            return Ok(());
+        }
+        // The documented limits: members that have lost their replica set can found one together, as one without seeds can alone.
+        let amnesiacs = &self.round.amnesiacs;
+        if amnesiacs.len() > 1 || self.plan.has_root && amnesiacs.contains(&0) || self.round.expiring.contains(&i) {
+            return Ok(());
+        }
+        // A known failure: newcomers whose only seed does not know the set can found one.
+        if self.round.newcomers_seeds.iter().any(|seed| amnesiacs.contains(seed) || !self.round.set.contains(seed)) {
+            return Ok(());
+        }
+        // Another: a newcomer that restarts with its own writes ignores a witness whose store is closed.
+        if self.round.has_restarted_newcomer && self.plan.has(Fault::IdleRestart) {
+            return Ok(());
+        }
+        let holders = (0..self.machines.len()).filter(has).count();
+        let lacking = self.round.set.iter().filter(|j| !has(j)).count();
+        if holders <= lacking {
+            let replicas = self.world.session(i, self.ids[object]).map(|session| &session.acks().replicas);
+            self.note(i, &format!("has the seeds {:?} and {replicas:?}", self.world.config(i).seeds));
+            return Err(format!(
+                "n{i} confirmed a majority of object {object} with {holders} copies; {lacking} lack it"
+            ));
+        }
+        self.count("majority confirmed");
+        Ok(())
+    }
+
+    /// A writer that crashes just after an acknowledgement remembers the replicas that it has counted.
+    fn check_stored_set(&mut self, i: NodeIndex, object: Object) -> Checked {
+        let machine = &self.machines[i];
+        let is_sound = !machine.is_failing && !machine.is_damaged && self.may_go_down(i) && self.is_open(i, object);
+        if !self.round.crashes_at_acknowledgement || !is_sound {
+            return Ok(());
+        }
+        let before = self.replica_set(i, object);
+        if before.len() <= self.round.set.len() && self.round.set.contains(&i) {
+            return Ok(());
+        }
+        self.round.crashes_at_acknowledgement = false;
+        self.kill(i);
+        self.restart(i);
+        self.open_all(i)?;
+        let session = self.world.session(i, self.ids[object]);
+        let after: Vec<_> = session.iter().flat_map(|session| session.acks().replicas.records()).collect();
+        if let Some(name) =
+            before.iter().find(|&name| name != self.world.name(i) && after.iter().all(|seat| seat.name() != &**name))
+        {
+            return Err(format!("n{i} confirmed a write to object {object}, crashed, and forgot the replica {name}"));
+        }
+        self.count("replica set reloaded");
+        Ok(())
+    }
+
+    fn replica_set(&self, i: NodeIndex, object: Object) -> BTreeSet<NodeName> {
+        let session = self.world.session(i, self.ids[object]);
+        session
+            .iter()
+            .flat_map(|session| session.acks().replicas.names())
+            .chain([self.world.name(i)])
+            .cloned()
+            .collect()
+    }
+
+    pub(super) fn leave(&mut self, i: NodeIndex) -> Checked {
+        if self.machines[i].state != State::Running {
+            return Ok(());
+        }
+        let open = (0..OBJECTS).filter(|&object| self.is_open(i, object));
+        let had: Vec<_> = open.map(|object| (object, self.machines[i].knows[object].clone())).collect();
+        let machine = &mut self.machines[i];
+        (machine.state, machine.leave) = (State::Leaving, Some((self.world.now().mono, had)));
+        machine.journals.set_racing(false);
+        self.note(i, "leaves");
+        self.world.leave_with_data(i, LEAVE_TIMEOUT).map_err(|error| error.text)?;
+        self.observe(i)
+    }
+
+    /// A hand-over is done only when a member that stays has had everything that the leaver had.
+    pub(super) fn check_hand_overs(&mut self, i: NodeIndex) -> Checked {
+        let Some((began, pending)) = self.machines[i].leave.clone() else { return Ok(()) };
+        for (object, had) in &pending {
+            let verdict = self.world.session(i, self.ids[*object]).and_then(|session| session.acks().verdict());
+            let stayers = self.machines.iter().filter(|other| other.leave.as_ref().is_none_or(|&(at, _)| at > began));
+            if verdict == Some(Verdict::Done)
+                && !stayers.into_iter().any(|other| other.has_had[*object].covers_all(had))
+            {
+                return Err(format!("n{i} has handed object {object} over, and no member that stays has its writes"));
+            }
+        }
+        if self.world.take_completions(i).iter().any(|done| matches!(done, Completion::LeaveDone { .. })) {
+            self.count("leave");
+            self.kill(i);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,303 @@
+//! The data swarm: collections of every kind and a log, on the shipping executor, under faults of networks, machines and disks.
+//!
+//! It is a second family of plans, so the seeds of the [membership swarm](super) keep their meaning.
+//!
+//! | module | |
+//! |---|---|
+//! | `plan` | what a seed uses, and which faults it has |
+//! | `machines` | starts members, and opens their data |
+//! | `faults` | the faults of one round |
+//! | `acknowledgements` | checks majorities, stored replica sets and hand-overs |
+//! | `collections` | writes to collections, and checks their entries and journals |
+//! | `events` | appends to the log, and checks its batches |
+//! | `readers` | checks that readers get every event or a gap, and the total order |
+
+mod acknowledgements;
+mod collections;
+mod events;
+mod faults;
+mod machines;
+mod plan;
+mod readers;
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use self::faults::Round;
+use self::machines::{Machine, State};
+pub use self::plan::{Fault, Mutant, Plan, Retention};
+use super::claims::Claims;
+use crate::{Network, NodeIndex, World};
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::crdt::replica::Kind;
+use bruit_proto::executor::opening;
+use bruit_proto::replication::version_vector::VersionVector;
+use bruit_proto::rng::{Rng, mix};
+use bruit_proto::time::Duration;
+
+/// The objects that every member opens are numbered: these collections, and then the log.
+const KINDS: [Kind; 4] = [Kind::Map, Kind::Set, Kind::Counter, Kind::Text];
+const LOG: Object = KINDS.len();
+const OBJECTS: usize = LOG + 1;
+const NAME: &str = "data";
+
+/// How long members may take to converge after the faults have ended.
+const CONVERGENCE: Duration = Duration::from_secs(120);
+
+const LARGE_BROADCAST: usize = 150_000;
+
+type Object = usize;
+
+/// An error describes a broken invariant.
+type Checked<T = ()> = Result<T, String>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    pub failure: Option<String>,
+    /// A hash of the run: equal plans give equal traces.
+    pub trace: u64,
+    /// How often each fault and each check took place.
+    pub counts: BTreeMap<String, u64>,
+    /// The faults and warnings, with their times.
+    pub story: Vec<String>,
+}
+
+pub fn run(plan: &Plan) -> Outcome {
+    let mut trial = Trial::new(plan);
+    let failure = trial.run().err().map(|text| format!("{}: {text}", trial.time()));
+    let trace = mix(trial.trace ^ trial.world.trace() ^ trial.world.steps());
+    Outcome { failure, trace, counts: trial.counts, story: trial.story }
+}
+
+struct Trial<'a> {
+    plan: &'a Plan,
+    world: World,
+    rng: Rng,
+    ids: [CollectionId; OBJECTS],
+    /// By [`NodeIndex`].
+    machines: Vec<Machine>,
+    round: Round,
+    entries: collections::Ledger,
+    events: events::Ledger,
+    order: readers::Order,
+    claims: Claims,
+    trace: u64,
+    counts: BTreeMap<String, u64>,
+    story: Vec<String>,
+}
+
+impl Trial<'_> {
+    fn new(plan: &Plan) -> Trial<'_> {
+        let id = |object| match KINDS.get(object) {
+            Some(&kind) => opening::collection_id(kind, NAME, Duration::ZERO),
+            None => opening::log_id(NAME),
+        };
+        Trial {
+            plan,
+            world: World::new(plan.seed),
+            rng: Rng::new(mix(plan.seed)),
+            ids: core::array::from_fn(id),
+            machines: Vec::new(),
+            round: Round::default(),
+            entries: Default::default(),
+            events: Default::default(),
+            order: Default::default(),
+            claims: Claims::new(false),
+            trace: 0,
+            counts: BTreeMap::new(),
+            story: Vec::new(),
+        }
+    }
+
+    fn run(&mut self) -> Checked {
+        for _ in 0..self.plan.members {
+            self.add_machine(&[0, 1, 2])?;
+        }
+        self.converge()?;
+        for _ in 0..self.plan.rounds {
+            self.run_round()?;
+            self.repair()?;
+            self.converge()?;
+        }
+        if self.claims.is_any_granted() {
+            self.count("lock granted");
+        }
+        self.check_large_broadcast()
+    }
+
+    /// One call of the application on a random member.
+    fn work(&mut self) -> Checked {
+        let Some(i) = self.pick(|machine| machine.state == State::Running) else { return Ok(()) };
+        match self.rng.index(10) {
+            0 if self.plan.has_locks => self.claims.claim(&mut self.world, i, Duration::from_secs(1)),
+            0..=1 => self.read(i)?,
+            2..=5 => self.write(i, LOG)?,
+            6..=7 => self.write(i, 0)?,
+            _ => {
+                let object = self.rng.index(LOG);
+                self.write(i, object)?;
+            }
+        }
+        self.observe(i)
+    }
+
+    /// Writes, and often waits for copies.
+    fn write(&mut self, i: NodeIndex, object: Object) -> Checked {
+        if !self.is_open(i, object) {
+            return Ok(());
+        }
+        let written = if object == LOG { self.append(i) } else { self.change(i, object) };
+        self.observe(i)?;
+        match written {
+            Some((dot, is_secret)) if self.is_open(i, object) && self.rng.chance(1, 2) => {
+                self.begin_wait(i, object, dot, is_secret)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets time pass, and checks each member after each of its turns.
+    fn pass(&mut self, time: Duration) -> Checked {
+        let end = self.world.now().mono + time;
+        while let Some(step) = self.world.step(end) {
+            step.node.map_or(Ok(()), |i| self.observe(i))?;
+        }
+        Ok(())
+    }
+
+    fn observe(&mut self, i: NodeIndex) -> Checked {
+        if !matches!(self.machines[i].state, State::Running | State::Leaving) {
+            return Ok(());
+        }
+        let told = self.world.take_told(i);
+        told.warnings.iter().for_each(|warning| self.note(i, warning));
+        if !self.world.is_up(i) {
+            self.count("power lost in a write");
+            self.on_down(i);
+            return Ok(());
+        }
+        for object in 0..OBJECTS {
+            self.follow_knowledge(i, object)?;
+        }
+        self.claims.check(&self.world, i).map_err(|text| format!("n{i} {text}"))?;
+        self.check_hand_overs(i)?;
+        told.confirmed.into_iter().try_for_each(|(id, wait)| self.on_confirmed(i, id, wait))
+    }
+
+    /// Notes what a replica has, which within one opening only grows.
+    fn follow_knowledge(&mut self, i: NodeIndex, object: Object) -> Checked {
+        let before = &self.machines[i].knows[object];
+        let Some(known) = self.known(i, object).filter(|&known| known != before).cloned() else { return Ok(()) };
+        if !known.covers_all(before) {
+            return Err(format!("n{i} has lost writes of object {object} while it was open"));
+        }
+        if object == LOG {
+            self.check_batches(i, &known)?;
+        }
+        self.trace = mix(self.trace ^ known.fingerprint() ^ self.world.now().mono.as_nanos());
+        self.machines[i].has_had[object].join(&known);
+        self.machines[i].knows[object] = known;
+        Ok(())
+    }
+
+    fn known(&self, i: NodeIndex, object: Object) -> Option<&VersionVector> {
+        match object {
+            LOG => Some(self.world.event_log(i, self.ids[LOG])?.known()),
+            _ => Some(self.world.replica(i, self.ids[object])?.known().common()),
+        }
+    }
+
+    /// After the faults, all members must get the same data and the same replica set, and their readers must catch up.
+    fn converge(&mut self) -> Checked {
+        let end = self.world.now().mono + CONVERGENCE;
+        let mut has_marker = false;
+        loop {
+            self.pass(Duration::from_millis(500))?;
+            self.forget_departed();
+            self.replace_failed_disks()?;
+            let mut obstacle = self.disagreement();
+            if obstacle.is_none() && !core::mem::replace(&mut has_marker, true) {
+                // A reader of a compacted log reports a gap only before the next event.
+                self.append_marker(0);
+                continue;
+            }
+            for i in self.running() {
+                self.read_all(i)?;
+                obstacle = obstacle.or_else(|| self.unread(i));
+            }
+            match obstacle {
+                None => return self.running().into_iter().try_for_each(|i| self.check_entries(i)),
+                Some(text) if self.world.now().mono >= end => return Err(format!("no convergence: {text}")),
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn disagreement(&self) -> Option<String> {
+        let running = self.running();
+        for (&i, object) in running.iter().flat_map(|i| (0..OBJECTS).map(move |object| (i, object))) {
+            let Some(session) = self.world.session(i, self.ids[object]) else {
+                return Some(format!("n{i} could not open object {object}"));
+            };
+            let (replicas, id) = (&session.acks().replicas, self.ids[object]);
+            let entries = |i| self.world.replica(i, id).map(|replica| replica.entries().fingerprint());
+            if replicas.others() != Some(running.len() - 1) || !replicas.missing().is_empty() {
+                let (others, missing) = (replicas.others(), replicas.missing());
+                return Some(format!(
+                    "n{i} counts {others:?} other replicas of object {object}, and misses {missing:?}"
+                ));
+            }
+            if !session.replica.is_complete() || self.known(i, object) != self.known(0, object) {
+                return Some(format!("n{i} and n0 know different writes of object {object}"));
+            }
+            if entries(i) != entries(0) {
+                return Some(format!("n{i} and n0 have different entries in object {object}"));
+            }
+        }
+        None
+    }
+
+    /// A broadcast of many packets shares the links with the data, and arrives once and intact.
+    fn check_large_broadcast(&mut self) -> Checked {
+        if !self.plan.has_large_writes {
+            return Ok(());
+        }
+        let data: Vec<u8> = (0..LARGE_BROADCAST).map(|_| self.rng.next_u64() as u8).collect();
+        self.world.set_network(Network::lossy(0.05)).map_err(|error| error.text)?;
+        self.world.broadcast(0, "large", &data).map_err(|error| error.text)?;
+        self.work_for(Duration::from_secs(1))?;
+        self.pass(Duration::from_secs(20))?;
+        for i in self.running().into_iter().skip(1) {
+            let got: Vec<_> = self.world.messages(i).iter().map(|(_, message)| message.body.data() == data).collect();
+            if got != vec![true] {
+                return Err(format!("n{i} did not get a large broadcast once and intact: {got:?}"));
+            }
+        }
+        self.count("large broadcast");
+        Ok(())
+    }
+
+    fn running(&self) -> Vec<NodeIndex> {
+        (0..self.machines.len()).filter(|&i| self.machines[i].state == State::Running).collect()
+    }
+
+    fn pick(&mut self, is_fit: impl Fn(&Machine) -> bool) -> Option<NodeIndex> {
+        let fit: Vec<_> = (0..self.machines.len()).filter(|&i| is_fit(&self.machines[i])).collect();
+        (!fit.is_empty()).then(|| fit[self.rng.index(fit.len())])
+    }
+
+    fn count(&mut self, what: &str) {
+        *self.counts.entry(what.into()).or_default() += 1;
+    }
+
+    fn note(&mut self, i: NodeIndex, text: &str) {
+        self.story.push(format!("{} n{i}: {text}", self.time()));
+    }
+
+    fn time(&self) -> String {
+        format!("{:.3}s", self.world.now().mono.as_nanos() as f64 / 1e9)
+    }
+}

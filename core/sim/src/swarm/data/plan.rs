@@ -1,0 +1,195 @@
+//! What a seed of the data swarm uses, and which faults it has.
+
+use alloc::vec::Vec;
+
+use bruit_proto::crdt::journal;
+use bruit_proto::executor::opening::Tuning;
+use bruit_proto::log;
+use bruit_proto::replication::enrollment;
+use bruit_proto::rng::Rng;
+
+use crate::world::small_sizes;
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub seed: u64,
+    /// How many members start. The first three are the seeds and the voters, and never leave.
+    pub members: usize,
+    /// The first member has no seeds.
+    pub has_root: bool,
+    /// Members have a `data_dir`.
+    pub is_durable: bool,
+    /// Members take locks.
+    pub has_locks: bool,
+    /// The log has a total order.
+    pub is_ordered: bool,
+    pub retention: Retention,
+    /// Only two members may read one topic of the log.
+    pub has_secrets: bool,
+    /// Some batches of events take several writes, and some broadcasts many packets.
+    pub has_large_writes: bool,
+    pub faults: Vec<Fault>,
+    /// Each round has faults, and then a time without any, in which the members must converge.
+    pub rounds: usize,
+    pub mutant: Option<Mutant>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    All,
+    /// `keep_events`
+    Latest,
+    /// `keep_of_topic = 1`
+    ByTopic,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    PacketLoss,
+    Partition,
+    /// It outlasts `forget_dead`.
+    LongPartition,
+    Kill,
+    CleanStop,
+    /// In the middle of a write, a sync or a change of names.
+    PowerCut,
+    /// All machines at once.
+    Blackout,
+    /// A writer dies as soon as a grown replica set has confirmed its write.
+    CrashAtAcknowledgement,
+    /// One write or sync fails.
+    DiskError,
+    FullDisk,
+    /// A block becomes unreadable, or a bit flips, while the member is down.
+    BadSector,
+    LostSegment,
+    RestoredBackup,
+    /// The same name and address, with an empty disk.
+    ReplacedMachine,
+    /// A member restarts, and opens nothing.
+    IdleRestart,
+    Joiner,
+    /// Members join, write, and leave together.
+    ShortLives,
+    /// A member closes something, and opens it again later.
+    Close,
+}
+
+impl Fault {
+    pub const ALL: [Fault; 18] = [
+        Fault::PacketLoss,
+        Fault::Partition,
+        Fault::LongPartition,
+        Fault::Kill,
+        Fault::CleanStop,
+        Fault::PowerCut,
+        Fault::Blackout,
+        Fault::CrashAtAcknowledgement,
+        Fault::DiskError,
+        Fault::FullDisk,
+        Fault::BadSector,
+        Fault::LostSegment,
+        Fault::RestoredBackup,
+        Fault::ReplacedMachine,
+        Fault::IdleRestart,
+        Fault::Joiner,
+        Fault::ShortLives,
+        Fault::Close,
+    ];
+}
+
+/// One rule of the shipping code that a run does without.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    Enrollment(enrollment::Mutant),
+    Journal(journal::Mutant),
+    Log(log::mutants::Mutant),
+}
+
+impl Mutant {
+    pub fn all() -> Vec<Mutant> {
+        let enrollment = enrollment::Mutant::ALL.iter().copied().map(Mutant::Enrollment);
+        let journal = journal::Mutant::ALL.iter().copied().map(Mutant::Journal);
+        enrollment.chain(journal).chain(log::mutants::Mutant::ALL.iter().copied().map(Mutant::Log)).collect()
+    }
+
+    /// Whether a plan has what it takes to expose this mutant. A search skips the others.
+    pub fn can_show_in(self, plan: &Plan) -> bool {
+        use {enrollment::Mutant as Set, journal::Mutant as Journal, log::mutants::Mutant as Log};
+        let has = |fault| plan.is_durable && plan.has(fault);
+        let (keeps_all, compacts) = (plan.retention == Retention::All, plan.retention == Retention::ByTopic);
+        match self {
+            Mutant::Enrollment(Set::FoundsBlindly) => has(Fault::Partition) && has(Fault::Joiner),
+            Mutant::Enrollment(Set::ForgetsStoredSet) => has(Fault::Partition),
+            Mutant::Enrollment(Set::ExpiresInMinority) => has(Fault::LongPartition),
+            Mutant::Enrollment(Set::CountsWhileLeaving) => has(Fault::ShortLives),
+            Mutant::Enrollment(Set::IgnoresClosedStores) => {
+                plan.has_root && has(Fault::IdleRestart) && has(Fault::Joiner)
+            }
+            Mutant::Enrollment(Set::AcksBeforeStoring) => has(Fault::CrashAtAcknowledgement),
+            Mutant::Journal(Journal::SkipsDeletions | Journal::TrustsSnapshot) => {
+                has(Fault::Kill) || has(Fault::CleanStop)
+            }
+            Mutant::Journal(Journal::LoadsUncommitted) => has(Fault::PowerCut),
+            Mutant::Journal(Journal::CoversLostRecords) => has(Fault::BadSector),
+            Mutant::Log(Log::KeepsTornBatch) => keeps_all && has(Fault::PowerCut),
+            Mutant::Log(Log::KeepsFailedBatch) => has(Fault::DiskError),
+            Mutant::Log(Log::ServesUncommitted) => {
+                plan.has_large_writes && (has(Fault::DiskError) || has(Fault::FullDisk))
+            }
+            Mutant::Log(Log::StoresPartOfBatch) => keeps_all,
+            Mutant::Log(Log::EndsAtDamage) => keeps_all && has(Fault::BadSector),
+            Mutant::Log(Log::SkipsHoles) => !keeps_all,
+            Mutant::Log(Log::ForgetsSkipped) => compacts,
+            Mutant::Log(Log::TakesNoCensus | Log::IgnoresDoubt) => compacts && has(Fault::LostSegment),
+            Mutant::Log(Log::SkipsNumbers) => compacts && plan.is_ordered,
+            Mutant::Log(Log::CountsPlaceholders) => plan.has_secrets,
+            Mutant::Log(Log::ForgetsLastCut) => keeps_all && plan.is_ordered,
+        }
+    }
+}
+
+impl Plan {
+    pub fn new(seed: u64) -> Plan {
+        let rng = &mut Rng::new(seed ^ 0x6461_7461);
+        let is_likely = |fault: Fault| matches!(fault, Fault::Partition | Fault::Joiner);
+        Plan {
+            seed,
+            members: 3 + rng.index(3),
+            has_root: rng.chance(1, 2),
+            is_durable: rng.chance(5, 6),
+            has_locks: rng.chance(1, 5),
+            is_ordered: rng.chance(1, 4),
+            retention: [Retention::All, Retention::All, Retention::Latest, Retention::ByTopic, Retention::ByTopic]
+                [rng.index(5)],
+            has_secrets: rng.chance(1, 5),
+            has_large_writes: rng.chance(1, 6),
+            faults: Fault::ALL.into_iter().filter(|&fault| rng.chance(1 + u64::from(is_likely(fault)), 3)).collect(),
+            rounds: 3,
+            mutant: None,
+        }
+    }
+
+    pub fn has(&self, fault: Fault) -> bool {
+        self.faults.contains(&fault)
+    }
+
+    /// Agreed state lives in the voters' memory, so such a plan takes down only one voter in each round.
+    pub fn has_voters(&self) -> bool {
+        self.has_locks || self.is_ordered
+    }
+
+    pub(super) fn tuning(&self) -> Tuning {
+        let mut tuning = small_sizes();
+        if self.has_large_writes {
+            tuning.log_page = Tuning::default().log_page;
+        }
+        match self.mutant {
+            Some(Mutant::Enrollment(mutant)) => tuning.enrollment_rules = enrollment::Rules::without(Some(mutant)),
+            Some(Mutant::Journal(mutant)) => tuning.journal_rules = journal::Rules::without(Some(mutant)),
+            Some(Mutant::Log(mutant)) => tuning.log_rules = log::mutants::Rules::without(Some(mutant)),
+            None => {}
+        }
+        tuning
+    }
+}
