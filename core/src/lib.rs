@@ -33,9 +33,9 @@
 //! | `bruit-core` | |
 //! |---|---|
 //! | `discovery` | host names, SRV records, mDNS |
-//! | `admin` | metrics and the HTTP server |
 //! | `delivery` | inboxes, callbacks, and the messages and streams that applications hold |
 //! | `net` | the event loop, links, proxies, WebSockets |
+//! | `admin` | metrics and the HTTP server |
 //! | `node` | the handle, its lifecycle, the engine's lock, and the calls of each feature |
 //! | [`runtime`] | the public surface |
 //!

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::calls::Calls;
-use crate::net::carrier::Carrier;
+use crate::delivery::carrier::Carrier;
 use bruit_os::lock::Mutex;
 
 /// Lists the addresses of some members, as seeds are written.

@@ -14,6 +14,7 @@
 //! | `inbox` | the bounded queue of events and messages for one reader |
 //! | `callbacks` | the application's callbacks, and the rules under which they run |
 //! | `finders` | the application's functions that find addresses and connect to them |
+//! | `carrier` | packets that the application carries |
 //! | `calls` | threads for these functions |
 //! | `topics` | the callbacks and queues of each topic |
 //! | `freed` | bytes that the application has dropped, until the engine is informed |
@@ -26,6 +27,7 @@ pub(crate) mod answer;
 pub(crate) mod backlog;
 pub(crate) mod callbacks;
 pub(crate) mod calls;
+pub(crate) mod carrier;
 pub(crate) mod finders;
 pub(crate) mod freed;
 pub(crate) mod host;

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use super::dial::{Attempt, Dialing};
 use super::outgoing::Outgoing;
 use super::sockets::Sockets;
-use crate::net::carrier::Carrier;
+use crate::delivery::carrier::Carrier;
 use crate::stats::Tally;
 use bruit_os::lock::Mutex;
 use bruit_os::poll::Poller;

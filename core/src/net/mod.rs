@@ -13,7 +13,6 @@
 //! | `callback_thread` | the thread that runs callbacks |
 //! | `sockets` | the sockets of one node: sealing and sending |
 //! | `tcp`, `proxy`, `websocket` | links that carry records: direct, through a proxy, or over HTTP |
-//! | `carrier` | packets that the application carries |
 //! | `outgoing` | packets for links, which wait for the driver |
 //! | `packing` | compression of packets |
 //! | `cuts` | tests of applications break the network between nodes |
@@ -21,7 +20,6 @@
 
 pub(crate) mod burst;
 pub(crate) mod callback_thread;
-pub(crate) mod carrier;
 mod channel;
 pub(crate) mod cuts;
 pub(crate) mod dial;

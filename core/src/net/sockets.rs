@@ -10,7 +10,7 @@ use socket2::Socket;
 use super::cuts::Cuts;
 use super::packing::Packing;
 use super::pairing::Pairing;
-use crate::net::carrier::{Carrier, Kind};
+use crate::delivery::carrier::{Carrier, Kind};
 use crate::net::tcp::Lent;
 use crate::stats::Tally;
 use bruit_os::address::zone_of;

@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::carrier::{Carrier, Kind};
 use super::proxy::Greeting;
+use crate::delivery::carrier::{Carrier, Kind};
 use bruit_os::address::zoned;
 use bruit_os::fork::Listed;
 use bruit_os::udp::{is_passing, local, unmapped};

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::{Node, Shared};
+use crate::delivery::carrier::Carrier;
 use crate::delivery::finders::SendFn;
 use crate::delivery::logging::level;
-use crate::net::carrier::Carrier;
 use crate::net::threads::Command;
 use crate::types::NodeState;
 use bruit_proto::error::{Code, Error, Result};

@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 
 use super::Shared;
 use super::turn::Who;
+use crate::delivery::carrier::Carrier;
 use crate::delivery::host::{Host, StreamCall};
-use crate::net::carrier::Carrier;
 use crate::net::dial::{Attempt, Dialing};
 use crate::net::driven::{Driven, IoState};
 use crate::net::sockets::Sockets;

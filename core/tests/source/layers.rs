@@ -38,7 +38,7 @@ const PROTO: Layers = &[
 ];
 
 const RUNTIME: Layers =
-    &["types", "stats", "discovery", "admin", "delivery", "net", "node", "objects", "fuzzing", "applications"];
+    &["types", "stats", "discovery", "delivery", "net", "admin", "node", "objects", "fuzzing", "applications"];
 
 /// Protocols meet only in the engine. Of the other subjects, each may use just these modules.
 const PROTOCOLS: &[&str] = &["membership", "messaging", "broadcast", "consensus"];

@@ -1,4 +1,4 @@
-//! Links over a custom packet transport (see [`Carrier`](crate::net::carrier::Carrier)).
+//! Links over a custom packet transport (see [`Carrier`](crate::delivery::carrier::Carrier)).
 //!
 //! They are connectionless. Each record is one packet, so a loss never leaves a partial record. Both ends key the link
 //! by the peer's address, and either can forget it at any time.
