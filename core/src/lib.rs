@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | `bruit-proto` | `core/proto` | every protocol, as `no_std` state machines. This crate re-exports its modules |
 //! | `bruit-os` | `core/os` | system calls: clocks, sockets, polling, fork-safe locks |
-//! | `bruit-store` | `core/store` | storage formats, on a real or a simulated disk |
+//! | `bruit-store` | `core/store` | a log's segments, and the real disk |
 //! | `bruit-core` | `core/src` | the runtime: threads, sockets, and the [`Node`] handle |
 //! | `bruit-sim` | `core/sim` | the simulator and the swarm. It does not depend on the runtime |
 //! | bindings | `rust`, `ffi`, `python`, `cli` | check, convert, call, report |
@@ -25,15 +25,18 @@
 //! | [`time`] [`rng`] [`error`] [`id`] [`config`] [`message`] | basic types, and the table of options |
 //! | [`wire`] | frames, sealed packets, records on a stream |
 //! | [`view`] [`outbox`] [`link`] [`cx`] | what applications see; the output of one call; one end of a connection; a protocol's context |
-//! | [`replication`] [`crdt`] [`log`] | replica sets and acknowledgements; maps, sets, counters and texts; the event log |
+//! | [`storage`] | the file interface that the real and the simulated disk implement |
+//! | [`replication`] [`crdt`] [`log`] | replica sets and acknowledgements; maps, sets, counters and texts; the event log and its sequencer |
+//! | [`session`] | one open collection or log: batching, waits, flushes and the hand-over |
 //! | [`membership`] [`messaging`] [`broadcast`] [`consensus`] | SWIM and HyParView; ordered lanes, requests and streams; Plumtree; Raft, leases and locks. None calls another |
 //! | [`engine`] | the only place where protocols meet |
+//! | [`executor`] | carries out the sessions' actions, for the runtime and the simulator alike |
 //! | [`endpoint`] | the public sans-I/O member |
 //!
 //! | `bruit-core` | |
 //! |---|---|
 //! | `discovery` | host names, SRV records, mDNS |
-//! | `delivery` | inboxes, callbacks, and the messages and streams that applications hold |
+//! | `delivery` | inboxes, callbacks, subscriptions, and the messages and streams that applications hold |
 //! | `net` | the event loop, links, proxies, WebSockets |
 //! | `admin` | metrics and the HTTP server |
 //! | `node` | the handle, its lifecycle, the engine's lock, and the calls of each feature |
@@ -67,8 +70,8 @@
 //!
 //! # Collections and logs
 //!
-//! Replicas are not part of the engine. Each has its own lock, so a read never waits for the engine, and a large merge never delays
-//! a ping. The engine tells replicas which members have their data open, carries their messages, and wakes them for their timers.
+//! Sessions are not part of the engine. Each has its own lock, so a read never waits for the engine, and a large merge never delays
+//! a ping. The engine tells sessions which members have their data open, carries their messages, and wakes them for their timers.
 //!
 //! # Identity
 //!
