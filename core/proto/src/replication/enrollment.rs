@@ -75,6 +75,8 @@ pub struct Enrollment {
     stored_growth: u64,
     /// It began with data or a set from its store.
     is_resumed: bool,
+    /// An earlier opening had learned the set, and stored it.
+    has_learned_before: bool,
     /// Its store may have writes of other members, so even an empty set is worth storing.
     was_shared: bool,
     pub rules: Rules,
@@ -125,6 +127,7 @@ impl Enrollment {
             storage: Storage::Current(0, false),
             stored_growth: u64::MAX,
             is_resumed: false,
+            has_learned_before: false,
             was_shared: false,
             rules: Rules::default(),
         }
@@ -233,6 +236,7 @@ impl Enrollment {
         }
         let Remembered { is_settled, set } = ack_messages::read(stored)?.ok_or(Malformed)?;
         self.set.merge(Instant::ZERO, set, me);
+        self.has_learned_before = is_settled;
         // The last replica has nobody to ask what happened since, so it starts like a newcomer.
         if is_settled && self.set.has_others() {
             self.stage = Stage::Settled;
@@ -377,8 +381,8 @@ impl Enrollment {
 
     pub fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
         let Testimony { standing, has_closed_store, set } = testimony;
-        // A replica with a stored copy of its own knows as much as that witness.
-        let is_keeper = has_closed_store && !self.is_resumed && !self.rules.lack(Mutant::IgnoresClosedStores);
+        // A replica that has stored the set knows as much as that witness. Stored writes alone say nothing about the set.
+        let is_keeper = has_closed_store && !self.has_learned_before && !self.rules.lack(Mutant::IgnoresClosedStores);
         if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {
             founding.on_answer(census, from, standing, is_keeper);
             self.merge(now, set);

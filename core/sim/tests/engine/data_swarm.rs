@@ -77,6 +77,13 @@ fn a_reader_gets_a_gap_when_retention_overtakes_the_total_order() {
     assert_passes(&plan);
 }
 
+/// A newcomer wrote and restarted before it had learned the replica set. Because it had data, it then ignored that its seed had a
+/// stored copy, and confirmed a majority by itself.
+#[test]
+fn a_restarted_newcomer_founds_no_set_while_a_witness_has_a_stored_copy() {
+    assert_passes(&Plan::new(216));
+}
+
 #[test]
 fn one_seed_replays_a_locked_ordered_durable_log_through_a_power_cut() {
     let plan = Plan {

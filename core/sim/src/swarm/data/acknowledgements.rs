@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::events::SECRET_READERS;
 use super::machines::State;
-use super::{Checked, Fault, OBJECTS, Object, Trial};
+use super::{Checked, OBJECTS, Object, Trial};
 use crate::NodeIndex;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::id::NodeName;
@@ -61,10 +61,6 @@ impl Trial<'_> {
         }
         // A known failure: newcomers whose only seed does not know the set can found one.
         if self.round.newcomers_seeds.iter().any(|seed| amnesiacs.contains(seed) || !self.round.set.contains(seed)) {
-            return Ok(());
-        }
-        // Another: a newcomer that restarts with its own writes ignores a witness whose store is closed.
-        if self.round.has_restarted_newcomer && self.plan.has(Fault::IdleRestart) {
             return Ok(());
         }
         let holders = (0..self.machines.len()).filter(has).count();

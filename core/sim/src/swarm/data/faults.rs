@@ -26,8 +26,6 @@ pub(super) struct Round {
     pub amnesiacs: BTreeSet<NodeIndex>,
     /// The only seeds of the members that have joined.
     pub newcomers_seeds: BTreeSet<NodeIndex>,
-    /// A member has restarted that may never have learned the set.
-    pub has_restarted_newcomer: bool,
     pub crashes_at_acknowledgement: bool,
     /// The only voter that may go down.
     voter: NodeIndex,

@@ -71,7 +71,6 @@ impl Trial<'_> {
     /// Starts a member that is down, without opening anything.
     pub(super) fn restart(&mut self, i: NodeIndex) {
         self.note(i, "starts");
-        self.round.has_restarted_newcomer |= !self.round.set.contains(&i);
         if self.machines[i].disk.is_none() {
             self.on_amnesia(i);
         }
