@@ -1,9 +1,9 @@
-//! A member without sockets, clock and threads of its own: the program that has them drives it.
+//! The sans-io API: a member that uses your sockets, clock and threads.
 //!
-//! An [`Endpoint`] joins the [engine](crate::engine), the [envelope](crate::wire::envelope) and the links. The program
-//! passes in what has arrived and what time it is. The endpoint answers with what has to be sent, when it wants to be
-//! called again, and what has happened. The same calls with the same times and the same seed have the same results.
-//! `docs/guides/sans-io.md` has the duties of the program.
+//! An [`Endpoint`] combines the [engine](crate::engine), the [envelope](crate::wire::envelope) and the links. You pass
+//! in received bytes and the current time. The endpoint returns the bytes to send, its next deadline and its events. It
+//! is deterministic: the same calls, times and seed give the same results. `docs/guides/sans-io.md` lists what your
+//! program must do.
 //!
 //! ```text
 //! handle_datagram ─┐                                              ┌─▶ poll_transmit
@@ -12,8 +12,8 @@
 //! join, send, … ──────────────────────┴─────────────────────────────▶ poll_event
 //! ```
 //!
-//! This file has time, datagrams and what the engine gives back. `links` has the byte links, `calls` what a program asks
-//! for, and `events` what it is told.
+//! This file handles time, datagrams and the engine's output. `links` has the byte streams, `calls` the
+//! application's operations, and `events` the events.
 
 mod calls;
 mod events;
@@ -50,24 +50,23 @@ const DATAGRAMS_MAX: usize = 4096;
 /// processor.
 const SOONEST: Duration = Duration::from_micros(200);
 
-/// A task that an endpoint has for its program.
+/// An I/O operation that your program must perform for the endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Transmit {
     /// Send this datagram. It may be lost.
     Datagram { to: SocketAddr, bytes: Vec<u8> },
-    /// Connect to this address by TCP. The connection is this link.
+    /// Open a TCP connection to this address for this link.
     Connect { link: LinkId, to: SocketAddr },
     /// Close the connection. The endpoint has forgotten the link.
     Close { link: LinkId },
 }
 
-/// A member that does no I/O, reads no clock and starts no thread.
+/// A sans-io member: it does no I/O, reads no clock and starts no threads.
 ///
-/// After each call the program polls: [`poll_event`](Endpoint::poll_event), then
-/// [`poll_transmit`](Endpoint::poll_transmit), each until it returns `None`, and [`link_output`](Endpoint::link_output)
-/// of each link. It calls [`handle_timeout`](Endpoint::handle_timeout) at the time that
-/// [`poll_timeout`](Endpoint::poll_timeout) names.
+/// After each call, drain [`poll_event`](Endpoint::poll_event), then [`poll_transmit`](Endpoint::poll_transmit), and
+/// write each link's [`link_output`](Endpoint::link_output). Call [`handle_timeout`](Endpoint::handle_timeout) at the
+/// deadline that [`poll_timeout`](Endpoint::poll_timeout) returns.
 pub struct Endpoint {
     config: Arc<Config>,
     engine: Engine,
@@ -110,15 +109,15 @@ impl fmt::Debug for Endpoint {
 }
 
 impl Endpoint {
-    /// A member that calls its seeds at once. `address`: where others reach the program's UDP socket and its TCP
-    /// listener, which have one port.
+    /// Creates a member, which contacts its seeds immediately. `address` is where other members reach your UDP socket
+    /// and your TCP listener, which must share a port.
     ///
-    /// `seed`: 32 random bytes that no other endpoint ever gets. The keys of its packets depend on them. Only a test
-    /// may use bytes that it knows.
+    /// `seed` must be 32 random bytes that you never use for another endpoint, because the packet keys derive from it.
+    /// Use a fixed value only in tests.
     ///
-    /// The configuration needs a name, and its seeds have to be IP addresses with ports. Options about sockets, files,
-    /// threads and compression have no effect. The errors are those of [`Config::validate`], `E_INVALID` without a name
-    /// or a port, and `E_ADDRESS` for a seed that is a host name.
+    /// The configuration must have a name, and its seeds must be IP addresses with ports. Options for sockets, files,
+    /// threads and compression have no effect. Returns the errors of [`Config::validate`], `E_INVALID` if the name or
+    /// port is missing, and `E_ADDRESS` if a seed is a host name.
     pub fn new(config: &Config, address: SocketAddr, now: Now, seed: [u8; 32]) -> Result<Endpoint> {
         let mut config = config.clone();
         if config.name.is_empty() {
@@ -175,8 +174,8 @@ impl Endpoint {
         Ok(endpoint)
     }
 
-    /// A datagram has arrived. The endpoint decrypts it in place, so the bytes are useless afterwards. A datagram that is
-    /// damaged, forged or foreign is counted, and changes nothing else.
+    /// Handles a received datagram. It is decrypted in place, which overwrites the buffer. A corrupt, forged or foreign
+    /// datagram is counted and otherwise ignored.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, bytes: &mut [u8]) {
         let from = unmapped(from);
         let opened = self.envelope.open(&mut self.sessions, now.mono, from, bytes);
@@ -198,9 +197,9 @@ impl Endpoint {
         self.finish(now);
     }
 
-    /// The time that [`poll_timeout`](Endpoint::poll_timeout) named has come. Handle everything that has arrived before
-    /// this call. Too early a call does nothing. If it comes late, the endpoint knows that it could not receive answers
-    /// meanwhile, and does not blame the other members.
+    /// Runs the timers at the deadline from [`poll_timeout`](Endpoint::poll_timeout). Pass in all received data first.
+    /// An early call does nothing. After a late call the endpoint assumes that it could not receive answers in the
+    /// meantime, and does not blame other members for the delay.
     pub fn handle_timeout(&mut self, now: Now) {
         if let Some(at) = self.tick_at.filter(|at| *at <= now.mono) {
             // A deadline that had passed already when it was set says nothing about this program.
@@ -219,27 +218,27 @@ impl Endpoint {
         self.finish(now);
     }
 
-    /// When to call [`handle_timeout`](Endpoint::handle_timeout). Each other call may change it. `None`: the endpoint
-    /// has left, and needs no more calls.
+    /// Returns when to call [`handle_timeout`](Endpoint::handle_timeout). Any other call can change the deadline.
+    /// `None` means that the endpoint has left and needs no more calls.
     pub fn poll_timeout(&self) -> Option<Instant> {
         earliest([self.tick_at, self.links.deadline()])
     }
 
-    /// The program's next task. Call it until it returns `None`.
+    /// Returns the next I/O operation. Call it until it returns `None`.
     pub fn poll_transmit(&mut self) -> Option<Transmit> {
         self.transmits.queue.pop_front()
     }
 
-    /// The counters of the protocols. `outbox_dropped` also has the packets that the program did not take in time, and
-    /// those for which a link had no room.
+    /// Returns the protocol counters. `outbox_dropped` includes packets that you did not poll in time and packets
+    /// dropped because a link's queue was full.
     pub fn counters(&self) -> Counters {
         let mut counters = self.engine.counters();
         counters.outbox_dropped += self.transmits.dropped;
         counters
     }
 
-    /// How many packets were rejected, by reason: `tag`, `replay` and others. A node has the same counters, with `rejected_`
-    /// before their names.
+    /// Returns the number of rejected packets by reason, such as `tag` or `replay`. A node has the same counters with
+    /// the prefix `rejected_`.
     pub fn rejected(&self) -> impl Iterator<Item = (&'static str, u64)> {
         Reject::ALL.iter().map(|reject| reject.name()).zip(self.rejected)
     }

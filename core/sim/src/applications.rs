@@ -1,7 +1,8 @@
-//! Applications in the simulated world.
+//! Runs applications in the simulator.
 //!
-//! The same [`App`] runs on a real node. Here it is told what its engine reports, at the moment when it reports it. An application
-//! is silent while its machine is paused, and gone when the machine is: after a restart there is a new one.
+//! The same [`App`] also runs on a real node. Here it receives each of its engine's events at the instant the engine
+//! reports it. An application does not run while its machine is paused and is dropped when the machine goes down. A
+//! restart creates a new instance.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -24,7 +25,7 @@ const AGAIN: Duration = Duration::from_millis(1);
 
 /// A world in which each node runs an application.
 pub struct Apps<A: App> {
-    /// Its faults, and what it knows about the nodes.
+    /// The underlying world, for injecting faults and inspecting nodes.
     pub world: World,
     make: Box<dyn FnMut(&NodeName) -> A>,
     places: Vec<Place<A>>,
@@ -41,7 +42,7 @@ struct Place<A> {
 }
 
 impl<A: App> Apps<A> {
-    /// `make`: called with the name of each node that starts.
+    /// Calls `make` with the name of each node that starts, to create its application.
     pub fn new(mut world: World, make: impl FnMut(&NodeName) -> A + 'static) -> Apps<A> {
         (world.keep_events, world.keeps_requests, world.answers) = (true, true, false);
         let mut apps = Apps { world, make: Box::new(make), places: Vec::new(), timers: BTreeMap::new() };
@@ -54,7 +55,7 @@ impl<A: App> Apps<A> {
         self.places.get(i)?.app.as_ref().filter(|_| self.world.is_up(i))
     }
 
-    /// Calls a function with the application of a node. `None`: its machine is down or paused.
+    /// Calls a function on a node's application. Returns `None` if its machine is down or paused.
     pub fn call<T>(&mut self, i: NodeIndex, f: impl FnOnce(&mut A, &mut dyn AppNode) -> T) -> Option<T> {
         self.look_for_starts();
         let result = self.act(i, f);
@@ -66,7 +67,7 @@ impl<A: App> Apps<A> {
         self.run_until(time, |_| false);
     }
 
-    /// Runs until `done` is true, for `time` at most. Returns how long that took; `None`: it did not come true.
+    /// Runs until `done` returns true, for at most `time`. Returns the elapsed time, or `None` on timeout.
     pub fn run_until(&mut self, time: Duration, mut done: impl FnMut(&mut Apps<A>) -> bool) -> Option<Duration> {
         let began = self.world.now().mono;
         let end = began + time;

@@ -1,8 +1,8 @@
-//! Runs scenarios as a command line names them, and prints the results: `make sim`, and `bruit sim`.
+//! The command line of `bruit sim` and `make sim`: runs scenarios and prints their reports.
 //!
-//! `key=value` has the effect of such a line above the phases of every file. `jobs=2` sets the number of threads, which is that
-//! of the cores by default. `json=FILE` writes all results to a file, and `json=-` prints them instead of the reports.
-//! Without a scenario file, the keys of a phase are those of the phase `run`.
+//! `key=value` acts like that line above the phases of every file. `jobs=2` sets the number of threads (default: one
+//! per core). `json=FILE` writes all results to a file, and `json=-` prints them instead of the reports. Without a
+//! scenario file, phase keys apply to the phase `run`.
 
 use std::io::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};

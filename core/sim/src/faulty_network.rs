@@ -1,9 +1,8 @@
-//! The network between simulated nodes: it decides what happens to a packet on its way.
+//! The simulated network: decides the fate of each packet.
 //!
-//! A [`Network`] applies to all pairs of nodes. A single node can have additional losses for the datagrams that it
-//! receives or sends, and pairs or groups of nodes can be cut off from each other. Datagrams can be lost, duplicated,
-//! reordered, damaged, or dropped because of their size. A stream is TCP: it loses nothing and keeps its order. Instead
-//! each loss delays it by a retransmission, and after too many of them the link breaks.
+//! A [`Network`] applies to all pairs of nodes. You can add ingress or egress loss to single nodes, and partition pairs
+//! or groups. Datagrams can be lost, duplicated, reordered, corrupted or dropped for their size. Streams model TCP:
+//! they are lossless and ordered, each loss adds a retransmission delay, and too many retransmissions break the link.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -45,23 +44,23 @@ pub enum Delay {
     },
 }
 
-/// How datagrams get lost.
+/// The loss model for datagrams.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Loss {
-    /// Each datagram independently, with that probability.
+    /// Each datagram is lost independently with this probability.
     Iid(f64),
-    /// Gilbert (1960) and Elliott (1963): the path between two nodes is good or bad, and may change before each
-    /// datagram. `begin` and `end` are the probabilities that a bad time begins and ends. `good` and `bad` are the
-    /// losses in either state.
+    /// The Gilbert (1960) and Elliott (1963) model: each path is in a good or a bad state, which can change before each
+    /// datagram. `begin` and `end` are the probabilities of entering and leaving the bad state. `good` and `bad` are
+    /// the loss rates in each state.
     Bursts { begin: f64, end: f64, good: f64, bad: f64 },
 }
 
-/// How many packets take longer than the delay of the network, and by how much. Packets of a stream stay in order.
+/// Extra delay for a fraction of the packets. A stream's packets stay in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Late {
-    /// The probability of each packet.
+    /// The probability that a packet is late.
     pub share: f64,
-    /// The longest further delay. All times up to it are equally likely.
+    /// The maximum extra delay. The delay is uniformly distributed up to it.
     pub most: Duration,
 }
 
@@ -80,28 +79,28 @@ impl Late {
     }
 }
 
-/// What the network does to every packet. Probabilities are 0 to 1.
+/// The delay and faults that apply to every packet. Probabilities range from 0 to 1.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Network {
     pub delay: Delay,
     pub loss: Loss,
-    /// A datagram arrives a second time, with a delay of its own.
+    /// The probability that a datagram is duplicated. The copy has its own delay.
     pub duplicate: f64,
-    /// A datagram is delayed by up to ten further delays, so later ones overtake it.
+    /// The probability that a datagram is held for up to ten more delays, so that later ones overtake it.
     pub reorder: f64,
-    /// Some packets take longer.
+    /// Extra delay for some packets.
     pub late: Late,
-    /// One bit of a datagram flips.
+    /// The probability that one bit of a datagram flips.
     pub corrupt: f64,
-    /// A datagram loses its end.
+    /// The probability that a datagram is truncated.
     pub truncate: f64,
-    /// When a datagram is sent, an old one arrives once more, whichever nodes exchanged it.
+    /// The probability that sending a datagram also replays an old one, from any pair of nodes.
     pub replay: f64,
     /// Larger datagrams are dropped. The size includes the headers of IP and UDP and the envelope.
     pub mtu: Option<usize>,
-    /// How many bytes a second one node can send.
+    /// Each node's send rate in bytes per second.
     pub bandwidth: Option<u64>,
-    /// How many bytes can wait to be sent. Packets beyond it are dropped.
+    /// The size of the send queue in bytes. Packets beyond it are dropped.
     pub queue: usize,
     pub udp_blocked: bool,
     pub tcp_blocked: bool,
@@ -129,12 +128,12 @@ impl Default for Network {
 }
 
 impl Network {
-    /// The default network, in which each datagram is lost with that probability.
+    /// The default network with this probability of datagram loss.
     pub fn lossy(loss: f64) -> Network {
         Network { loss: Loss::Iid(loss), ..Network::default() }
     }
 
-    /// Returns `E_INVALID` if a value is no probability or no valid delay.
+    /// Returns `E_INVALID` for an invalid probability or delay.
     pub fn validate(&self) -> Result<()> {
         let Network { duplicate, reorder, corrupt, truncate, replay, .. } = *self;
         self.loss.validate()?;
@@ -172,7 +171,7 @@ impl Loss {
         }
     }
 
-    /// The share that is lost in the long run.
+    /// The long-run loss rate.
     pub fn mean(&self) -> f64 {
         match *self {
             Loss::Iid(p) => p,
@@ -337,7 +336,7 @@ impl Paths {
         self.parts.push(sides);
     }
 
-    /// Ends cuts, partitions and the losses of single nodes. The network stays as it is.
+    /// Removes cuts, partitions and per-node loss. Network-wide faults remain.
     pub fn heal(&mut self) {
         self.cuts.clear();
         self.parts.clear();
@@ -357,8 +356,7 @@ impl Paths {
         self.links.keys().filter_map(other).filter(|&j| j != WORLD).collect()
     }
 
-    /// From now on everything that is sent on the link between the two is lost, until one of them closes it. Returns
-    /// false if there is no link.
+    /// Black-holes the link between two nodes until one of them closes it. Returns false if there is no link.
     pub fn swallow(&mut self, a: NodeIndex, b: NodeIndex) -> bool {
         let link = self.links.get_mut(&(a.min(b), a.max(b)));
         link.map(|link| link.swallows = true).is_some()

@@ -1,10 +1,10 @@
-//! Whole clusters in one thread: many engines, one virtual clock, and equal runs for equal seeds.
+//! A deterministic simulator: a whole cluster in one thread, on a virtual clock. Equal seeds give equal runs.
 //!
-//! The engines are those that run on sockets, and they exchange the same bytes. The rest is simulated: the network
+//! It runs the production engine, which exchanges the same bytes as over sockets. It simulates the network
 //! ([`faulty_network`]), the machines and their clocks ([`world`]), and time, which jumps to the next event.
 //!
-//! With a [`World`] a program can act between two steps. A [`Scenario`] describes a run beforehand, and its [`Report`]
-//! covers many seeds. The [`swarm`] runs random clusters with random faults.
+//! Use a [`World`] to drive a cluster step by step. Use a [`Scenario`] to describe a run in advance and get a
+//! [`Report`] over many seeds. The [`swarm`] runs random clusters with random faults.
 //!
 //! ```
 //! use bruit_core::{Config, MemberState};
@@ -44,7 +44,7 @@ pub mod world;
 pub use applications::Apps;
 
 pub use bruit_proto::time::Duration;
-/// The name that programs for 0.1 use.
+/// The module's name in 0.1.
 #[doc(hidden)]
 pub use faulty_network as net;
 pub use faulty_network::{Delay, Late, Loss, Network};

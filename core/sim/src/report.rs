@@ -38,7 +38,7 @@ pub struct Report {
     pub trials: Vec<Trial>,
     /// All measurements, in the order of the table.
     pub measures: Vec<Measure>,
-    /// What was sent in the phases after `form`, by the kind of a packet's first frame.
+    /// The traffic of the phases after `form`, by the kind of each packet's first frame.
     pub kinds: Vec<Kind>,
     /// Phases in which news spreads. A trial that fails early does not reach all of them.
     phases_with_news: Vec<String>,
@@ -51,7 +51,7 @@ pub struct Measure {
     pub unit: Word,
     #[serde(flatten)]
     pub spread: Spread,
-    /// All values that were measured, the smallest first.
+    /// All measured values, in ascending order.
     pub values: Vec<f64>,
 }
 
@@ -69,7 +69,7 @@ impl Measure {
         Measure { name, unit, spread, values: sorted(values) }
     }
 
-    /// The value that this share of all values does not exceed, such as 0.75: one of the measured values. `None`: never.
+    /// Returns the measured value that this fraction of all values, such as 0.75, does not exceed. `None` means never.
     pub fn percentile(&self, share: f64) -> Option<f64> {
         nearest_rank(&self.values, self.spread.n, share)
     }
@@ -98,7 +98,7 @@ impl Report {
         report
     }
 
-    /// The share of trials in which every phase's condition came true.
+    /// The fraction of trials in which every phase met its condition.
     pub fn success_rate(&self) -> f64 {
         self.trials.iter().filter(|trial| trial.failed.is_none()).count() as f64 / self.trials.len() as f64
     }
@@ -108,19 +108,19 @@ impl Report {
         self.measures.iter().find(|measure| measure.name == name).map(|measure| &measure.spread)
     }
 
-    /// Any percentile of a measurement: see [`Measure::percentile`]. `None` also if nothing has that name.
+    /// Returns a percentile of the named measurement, like [`Measure::percentile`], or `None` for an unknown name.
     pub fn percentile(&self, name: &str, share: f64) -> Option<f64> {
         self.measures.iter().find(|measure| measure.name == name)?.percentile(share)
     }
 
-    /// The news and broadcasts of all trials.
+    /// The tracked metadata changes and broadcasts of all trials.
     pub fn tells(&self) -> impl Iterator<Item = &Tell> {
         self.trials.iter().flat_map(|trial| &trial.tells)
     }
 
-    /// Returns `E_TIMEOUT` unless all news and broadcasts reached that share of the nodes within that time, in every trial. The text
-    /// names the first seed in which it did not, or in which a phase failed earlier. Returns `E_INVALID` if no phase
-    /// has `tell` or `publish`.
+    /// Checks that, in every trial, all tracked metadata changes and broadcasts reached `share` of the nodes in time.
+    /// Otherwise returns `E_TIMEOUT`, naming the first seed that missed the target or failed an earlier phase. Returns
+    /// `E_INVALID` if no phase has `tell` or `publish`.
     pub fn assert_reaches(&self, share: f64, within: Duration) -> Result<()> {
         if self.phases_with_news.is_empty() {
             return Err(Error::new(Code::Invalid, "nothing was told: expected a phase with tell = 1 or publish = 1"));

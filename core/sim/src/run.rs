@@ -11,15 +11,15 @@ use bruit_proto::error::{Code, Error, Result};
 /// How to run a scenario.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Run<'a> {
-    /// How many trials. `None`: as many as the scenario says.
+    /// The number of trials. `None` uses the scenario's.
     pub trials: Option<usize>,
-    /// The seed of the first trial; the others have the numbers that follow. `None`: the scenario's.
+    /// The seed of the first trial; each further trial adds 1. `None` uses the scenario's.
     pub seed: Option<u64>,
-    /// How many threads. 0: one for each core of the machine. Without `std` there is one.
+    /// The number of threads, or 0 for one per core. Without `std`, trials run on one thread.
     pub jobs: usize,
-    /// Another thread can set it to stop the run.
+    /// Set this flag from another thread to cancel the run.
     pub stop: Option<&'a AtomicBool>,
-    /// Counts the trials that are done.
+    /// Counts completed trials.
     pub done: Option<&'a AtomicUsize>,
 }
 

@@ -1,4 +1,4 @@
-//! A scenario: which nodes know each other at the start, and then phases with their network, faults and work.
+//! Scenarios: an initial topology, followed by phases with their own network, faults and workload.
 //!
 //! ```text
 //!  nodes start          form                  phase 1            phase 2
@@ -52,9 +52,9 @@ const UPDATES_MAX: f64 = 1e6;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scenario {
     pub title: String,
-    /// How many nodes there are at the start.
+    /// The initial number of nodes.
     pub nodes: usize,
-    /// The names of the first nodes. The others are called `n` and their index.
+    /// The names of the first nodes. The rest are named `n` plus their index.
     pub names: Vec<String>,
     /// The configuration of every node. The scenario sets their names, addresses and seeds.
     pub config: Config,
@@ -62,32 +62,32 @@ pub struct Scenario {
     pub network: Network,
     /// Whether packets go through the real envelope, which takes about ten times as long.
     pub sealed: bool,
-    /// How long the nodes may take to find each other before the first phase begins. Zero: it begins at once.
+    /// The time allowed for the cluster to form before the first phase. Zero starts the first phase immediately.
     pub form: Duration,
-    /// The time between two samples of how stale the member tables are. Zero: there are no samples.
+    /// The interval between staleness samples of the member tables. Zero disables sampling.
     pub sample: Duration,
     /// The size of the values that `tell` and `updates` write, and of broadcasts, in bytes.
     pub payload: usize,
     pub phases: Vec<Phase>,
-    /// How many trials a run has, unless it says otherwise.
+    /// The default number of trials in a run.
     pub trials: usize,
     pub seed: u64,
 }
 
-/// Which nodes know each other at the start.
+/// The seeds that each node starts with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topology {
-    /// Every node lists all others already.
+    /// Every node already lists all others.
     Full,
     /// The first node is the seed of all others, and has no seed itself.
     One,
     /// The first node is the seed of all others, and they are its seeds.
     Star,
-    /// The nodes stand in a row, and each has its neighbours as seeds.
+    /// The nodes form a line, and each has its neighbours as seeds.
     Line,
-    /// The same, and the last node is a neighbour of the first.
+    /// Like `Line`, with the last node a neighbour of the first.
     Ring,
-    /// Each node has that many random others as seeds.
+    /// Each node has this many random seeds.
     Random(usize),
     /// No node has a seed.
     None,
@@ -96,19 +96,19 @@ pub enum Topology {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Phase {
     pub name: String,
-    /// How long the phase lasts. With `until` it ends earlier if the condition comes true, and otherwise the trial
-    /// fails.
+    /// The length of the phase. With `until` it is a timeout: the phase ends once the condition holds, and the trial
+    /// fails if it never does.
     pub duration: Duration,
     pub until: Option<Until>,
     /// Replaces the scenario's network during the phase.
     pub network: Option<Network>,
-    /// The faults begin with the phase, in this order.
+    /// The faults to inject at the start of the phase, in order.
     pub faults: Vec<Fault>,
-    /// How many updates of metadata all nodes together make in a second. The times and the nodes are random.
+    /// Metadata updates per second across the cluster, at random times and on random nodes.
     pub updates: f64,
-    /// These nodes change a key of their metadata at the beginning, and the report shows how this news spreads.
+    /// The nodes that change a metadata key at the start of the phase. The report shows how the change propagates.
     pub tell: Option<Who>,
-    /// These nodes send broadcasts at the beginning, and the report shows how these spread.
+    /// The nodes that broadcast at the start of the phase. The report shows how the broadcasts propagate.
     pub publish: Option<Who>,
     /// How many broadcasts each of them sends at once.
     pub messages: usize,
@@ -118,16 +118,17 @@ pub struct Phase {
 pub enum Until {
     /// All running nodes list exactly each other, and suspect none.
     Agree,
-    /// All news and broadcasts ([`Phase::tell`], [`Phase::publish`]) of this phase and earlier ones have reached that
-    /// share of the running nodes.
+    /// All metadata changes ([`Phase::tell`]) and broadcasts ([`Phase::publish`]) of this and earlier phases have
+    /// reached this fraction of the running nodes.
     Reach(f64),
 }
 
-/// Which nodes. Numbers and shares choose at random from the nodes that can have the fault and have no other.
+/// Selects nodes. A count or a fraction picks at random among the nodes that the fault applies to and that have no
+/// other fault.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Who {
     Some(usize),
-    /// A share of the running nodes, rounded up.
+    /// A fraction of the running nodes, rounded up.
     Share(f64),
     Named(Vec<String>),
     All,
@@ -135,37 +136,37 @@ pub enum Who {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fault {
-    /// kill -9. The machine answers that the port is closed.
+    /// `kill -9`: the machine stays up and reports the port as closed.
     Kill(Who),
-    /// The machine loses its power, so nothing answers.
+    /// A power failure: the machine does not respond at all.
     PowerOff(Who),
-    /// Nodes that are down start again with their old names, and remember nothing.
+    /// Restarts nodes that are down, with their old names and no state.
     Restart(Who),
     Leave(Who),
-    /// How many new nodes start. Each has three running nodes as seeds.
+    /// Starts this many new nodes, each with three running nodes as seeds.
     Join(usize),
     /// SIGSTOP. This and all following faults end with the phase.
     Pause(Who),
-    /// Sends and receives hang, and timers run (Lifeguard §V).
+    /// Sends and receives block while timers keep running (Lifeguard §V).
     Block(Who),
-    /// The nodes need that long for each input.
+    /// The nodes take this long to process each input.
     Slow(Who, Duration),
-    /// An additional loss for datagrams to these nodes.
+    /// Additional loss for datagrams to these nodes.
     Ingress(Who, Loss),
-    /// An additional loss for datagrams from these nodes.
+    /// Additional loss for datagrams from these nodes.
     Egress(Who, Loss),
-    /// The nodes alternately receive nothing for a time, and everything for a time (Rapid §7).
+    /// The nodes alternate between dropping and receiving all incoming traffic (Rapid §7).
     FlipFlop {
         who: Who,
         deaf: Duration,
         well: Duration,
     },
-    /// Nothing from the first nodes reaches the second ones.
+    /// A one-way partition: nothing from the first group reaches the second.
     Cut {
         from: Who,
         to: Who,
     },
-    /// Nothing passes between the sides. Nodes that are on none of them form one more side.
+    /// Partitions the network into these sides. Unlisted nodes form one more side.
     Partition(Vec<Who>),
 }
 
@@ -189,7 +190,8 @@ impl Scenario {
         }
     }
 
-    /// Returns `E_INVALID` or the errors of [`Config::validate`]. The text names the setting to change.
+    /// Validates the scenario. Returns `E_INVALID` or the errors of [`Config::validate`]; the message names the setting
+    /// to change.
     pub fn validate(&self) -> Result<()> {
         let invalid = |text: String| Err(Error::new(Code::Invalid, text));
         if self.nodes == 0 {
@@ -371,7 +373,7 @@ impl Topology {
 pub(super) const FORM: &str = "form";
 
 impl Phase {
-    /// A phase in which nothing happens.
+    /// Creates a phase without faults or workload.
     pub fn new(name: &str, duration: Duration) -> Phase {
         Phase {
             name: name.to_string(),

@@ -72,14 +72,14 @@ const PHASE: &[&str] = &[
     "partition",
 ];
 
-/// Whether a line with this key belongs into a phase, and not above the first one.
+/// Whether this key belongs in a phase rather than above the first one.
 pub fn is_of_phase(key: &str) -> bool {
     PHASE.contains(&key)
 }
 
 impl Scenario {
-    /// Reads a scenario and checks it. Returns `E_INVALID`, `E_NOT_FOUND` or the errors of the option. The text names
-    /// the line.
+    /// Parses and validates a scenario. Returns `E_INVALID`, `E_NOT_FOUND` or an option's error; the message names the
+    /// line.
     pub fn parse(text: &str) -> Result<Scenario> {
         Scenario::parse_with(text, &[])
     }
@@ -321,7 +321,7 @@ fn loss(key: &str, value: &str) -> Result<Loss> {
 }
 
 impl Topology {
-    /// Reads a topology as a scenario has it: `ring`, `random 3`, …
+    /// Parses a topology in scenario syntax, such as `ring` or `random 3`.
     pub fn parse(text: &str) -> Result<Topology> {
         match topology(text)? {
             Topology::Random(0) => Err(expected("topology", text, "at least 1 node that each knows")),

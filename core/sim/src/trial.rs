@@ -1,8 +1,8 @@
-//! One trial: a [`Scenario`] in the world of one seed, and what was measured in it.
+//! A trial: one run of a [`Scenario`] with one seed, and its measurements.
 //!
-//! The events of nodes are read after each step, so their times are exact. Two other measurements are samples. Whether
-//! all nodes agree is checked once a millisecond. How stale the member tables are is measured once in
-//! [`Scenario::sample`] and at the end, at up to [`OBSERVERS`] nodes.
+//! Events are read after each step, so their times are exact. Two measurements are sampled: agreement every
+//! millisecond, and the staleness of member tables every [`Scenario::sample`] and at the end, on up to [`OBSERVERS`]
+//! nodes.
 
 mod faults;
 mod observe;
@@ -23,24 +23,24 @@ use crate::scenario::{FORM, Phase, Scenario, Until};
 use crate::world::{self, Traffic};
 use bruit_proto::time::Duration;
 
-/// The results of one trial. Its points in time count from the beginning of the first phase.
+/// The results of one trial. Times are relative to the start of the first phase.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trial {
     pub seed: u64,
-    /// The phase whose condition (`until`) did not come true in time. The trial ended there.
+    /// The phase whose `until` condition timed out, which ended the trial.
     pub failed: Option<String>,
-    /// The first one is `form`, if the scenario gives time for it.
+    /// The phases that ran, starting with `form` if the scenario allows time for it.
     pub phases: Vec<Passed>,
     pub tells: Vec<Tell>,
     pub detections: Vec<Detection>,
-    /// SUSPECT and DEAD events about nodes that ran, had no fault and were not cut off.
+    /// SUSPECT and DEAD events about nodes that were running, fault-free and not partitioned.
     pub false_suspicions: u64,
     pub false_deaths: u64,
     /// The false deaths that healthy nodes reported: Lifeguard's FP−.
     pub false_deaths_at_healthy: u64,
-    /// The samples continue after the last phase if that phase had a condition and some tables are still wrong.
+    /// Sampling continues after the last phase if that phase had a condition and some tables are still stale.
     pub staleness: Vec<Staleness>,
-    /// Equal trials have equal traces.
+    /// A fingerprint of the run: identical trials have the same trace.
     #[serde(with = "hash")]
     pub trace: u64,
 }
@@ -51,29 +51,29 @@ pub struct Trial {
 pub struct Passed {
     pub name: String,
     pub took: Duration,
-    /// Whether its condition came true. `None`: it had none.
+    /// Whether the phase met its condition, or `None` if it had none.
     pub fulfilled: Option<bool>,
     pub sent: Traffic,
     pub fates: world::Fates,
-    /// The running times of all nodes in this phase, added up.
+    /// The total uptime of all nodes in this phase.
     pub node_seconds: f64,
 }
 
-/// How a change that one node made to its metadata spread, or a broadcast.
+/// The propagation of one metadata change or broadcast.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Tell {
     pub by: String,
     #[serde(rename = "at_ms", with = "millis")]
     pub at: Duration,
-    /// From `at` until the node sent its first packet. Gossip rounds count from there.
+    /// The time from `at` to the node's first packet. Gossip rounds count from that packet.
     #[serde(rename = "first_sent_ms", with = "millis")]
     pub first_sent: Duration,
-    /// The nodes that received it, and how long after `at`, in the order of time.
+    /// The nodes that received it, each with its latency from `at`, earliest first.
     #[serde(with = "named_millis")]
     pub known: Vec<(String, Duration)>,
-    /// The nodes that ran all the time and did not receive it.
+    /// The nodes that ran throughout and did not receive it.
     pub unknown: Vec<String>,
-    /// It was a broadcast.
+    /// Whether it was a broadcast.
     pub published: bool,
 }
 
@@ -86,31 +86,30 @@ pub struct Detection {
     pub node: String,
     #[serde(rename = "at_ms", with = "millis")]
     pub at: Duration,
-    /// How long after `at` the first other node suspected it, and the first one declared it dead.
+    /// The time from `at` until another node first suspected it. The next field is the time until one declared it dead.
     #[serde(rename = "suspected_ms", with = "maybe_millis")]
     pub suspected: Option<Duration>,
     #[serde(rename = "first_ms", with = "maybe_millis")]
     pub first: Option<Duration>,
-    /// How long after `at` the last node declared it dead, of those that ran all the time. `None`: one of them never
-    /// did.
+    /// The time from `at` until every node that ran throughout had declared it dead, or `None` if one never did.
     #[serde(rename = "all_ms", with = "maybe_millis")]
     pub all: Option<Duration>,
-    /// How many of those nodes declared it dead, and how many there are.
+    /// How many of those nodes declared it dead. The next field is their total.
     pub knew: usize,
     pub of: usize,
 }
 
-/// How far the member tables are behind the truth at one moment, as averages over pairs of nodes.
+/// The staleness of the member tables at one instant, averaged over pairs of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Staleness {
     #[serde(rename = "at_ms", with = "millis")]
     pub at: Duration,
-    /// A pair counts if the second node runs, or if the first one lists it as running. This is the share of pairs in
-    /// which the first node is wrong about that.
+    /// The fraction of pairs in which the first node is wrong about whether the second is running. A pair counts if the
+    /// second node is running or the first lists it as running.
     pub members: f64,
-    /// The share of pairs in which the first node has old metadata of the second.
+    /// The fraction of pairs in which the first node has stale metadata for the second.
     pub meta: f64,
-    /// For how many seconds newer metadata has existed: the mean over all pairs, with 0 for those that are up to date.
+    /// The mean time in seconds for which newer metadata has existed. Up-to-date pairs count as 0.
     #[serde(rename = "age_ms", with = "seconds_as_millis")]
     pub age: f64,
 }
@@ -160,7 +159,7 @@ impl Trial {
 }
 
 impl Tell {
-    /// How long it took until `share` of all nodes knew, the first one included. `None`: it never happened.
+    /// The time until `share` of all nodes had it, including the origin, or `None` if that never happened.
     pub fn reached(&self, share: f64) -> Option<Duration> {
         let all = 1 + self.known.len() + self.unknown.len();
         let enough = (libm::ceil(share * all as f64) as usize).clamp(1, all);
@@ -170,7 +169,7 @@ impl Tell {
         }
     }
 
-    /// How many nodes got it in each gossip interval since the first packet.
+    /// How many nodes received it in each gossip interval since the first packet.
     pub fn new_in_rounds(&self, interval: Duration) -> Vec<usize> {
         let mut rounds = Vec::new();
         for &(_, at) in &self.known {
@@ -181,7 +180,7 @@ impl Tell {
         rounds
     }
 
-    /// The same in gossip intervals since the first packet, rounded up.
+    /// Like [`Tell::reached`], in gossip intervals since the first packet, rounded up.
     pub fn rounds(&self, share: f64, interval: Duration) -> Option<u64> {
         Some(self.round(self.reached(share)?, interval))
     }

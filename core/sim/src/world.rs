@@ -1,16 +1,15 @@
-//! The simulated world: engines, the machines that they run on, and a clock that jumps to the next event.
+//! The simulated world: engines, their machines, and a clock that jumps to the next event.
 //!
-//! A step is one entry of the queue: a timer, a packet, or a planned action. The packets of an engine pass through
-//! [`Paths`], which decides whether and when each one arrives. A machine can be paused (SIGSTOP), blocked in its sends
-//! and receives, or slow. Its receive queue can be full, and its clocks can be wrong.
+//! A step processes one queue entry: a timer, a packet or a scheduled action. [`Paths`] decides whether and when each
+//! packet arrives. A machine can be paused (SIGSTOP), blocked in I/O or slow. Its receive queue can overflow, and its
+//! clocks can be wrong.
 //!
-//! Packets are not sealed unless [`World::sealed`] is set. The world then refuses what the envelope would refuse:
-//! damaged packets, and those for another run, of another cluster or with another key. Sealed packets go through the
-//! real envelope, which takes about ten times as long.
+//! By default packets are not encrypted, and the world rejects what the envelope would reject: corrupt packets, and
+//! packets for another run, cluster or key. Set [`World::sealed`] to use the real envelope, which takes about ten times
+//! as long.
 //!
-//! This file has the world, its network and its time. Other files have the machines (`machine`), the turns of the
-//! engines (`turn`), the packets on their way (`packets`), broadcasts (`broadcasts`), and what can be read and counted
-//! (`seen`).
+//! This file covers the network and time. Submodules cover machines (`machine`), engine turns (`turn`), packets in
+//! flight (`packets`), broadcasts (`broadcasts`), and inspection and counters (`seen`).
 
 mod broadcasts;
 mod machine;
@@ -55,10 +54,10 @@ pub(super) const BIRTH: u64 = 1_700_000_000_000;
 
 pub type NodeIndex = usize;
 
-/// Called with each event at the moment when a node reports it.
+/// Called for each event as a node reports it.
 pub type Watcher = Box<dyn FnMut(Instant, NodeIndex, &Event) + Send>;
 
-/// Called with each message at the moment when it is delivered.
+/// Called for each message as it is delivered.
 pub type Listener = Box<dyn FnMut(Instant, NodeIndex, &Delivery) + Send>;
 
 /// An entry of [`World::log`].
@@ -68,7 +67,7 @@ pub enum Happening {
     Event(NodeIndex, RunId, Event),
 }
 
-/// A packet when it leaves its sender.
+/// A packet as it leaves its sender.
 #[derive(Clone, Debug)]
 pub struct Letter {
     pub from: NodeIndex,
@@ -76,19 +75,19 @@ pub struct Letter {
     pub addr: SocketAddr,
     pub to: Destination,
     pub frames: Vec<u8>,
-    /// It is lost on its way, or its receiver's machine has no power.
+    /// Whether the packet is lost in transit or its receiver is powered off.
     pub lost: bool,
 }
 
-/// Applications that validate broadcasts.
+/// Simulated broadcast validators.
 #[derive(Clone, Debug)]
 pub struct Judges {
     pub topics: BTreeSet<String>,
-    /// The verdict, and how long it takes. `None`: there is never a verdict.
+    /// Returns the verdict and its latency, or `None` to never give one.
     pub verdict: fn(&Delivery) -> Option<(Verdict, Duration)>,
 }
 
-/// Whether an application admits a joiner, and how long it takes to decide. `None`: it never decides.
+/// An admission hook. Returns the decision on a joining member and its latency, or `None` to never decide.
 pub type Doorkeeper = fn(&Member) -> Option<(core::result::Result<(), &'static str>, Duration)>;
 
 pub struct World {
@@ -99,20 +98,20 @@ pub struct World {
     /// Whether nodes that start from now on send the frames of a possible [later
     /// version](bruit_proto::wire::frame::next_version).
     pub later: bool,
-    /// The addresses of host names. A seed that is not among them is an address itself.
+    /// Simulated DNS. A seed that is not listed here is parsed as an address.
     pub names: BTreeMap<String, Vec<SocketAddr>>,
-    /// How many datagrams can wait to be read on a machine. Further ones are lost. Linux has room for about 270 small
+    /// The capacity of a machine's receive queue in datagrams; further ones are dropped. Linux holds about 270 small
     /// ones.
     pub receive_queue: usize,
-    /// Whether the events and messages of all nodes are kept for `events` and `messages`. Large worlds can save the
-    /// memory.
+    /// Whether to record every node's events and messages for `events` and `messages`. Turn it off to save memory in
+    /// large worlds.
     pub keep_events: bool,
     /// Whether applications answer queries.
     pub answers: bool,
-    /// Whether requests wait for a reply that is given through [`World::call`]. Otherwise applications reply at once.
+    /// Whether requests stay pending until you reply through [`World::call`]. Otherwise they are answered immediately.
     pub keeps_requests: bool,
-    /// Whether drivers inform their engines when they run late, and when the system has dropped datagrams. bruit's
-    /// driver does so, and memberlist's does not.
+    /// Whether drivers report scheduling delays and kernel datagram drops to their engines. bruit's driver does;
+    /// memberlist's does not.
     pub candid: bool,
     /// Called with each event.
     pub watcher: Option<Watcher>,
@@ -123,9 +122,9 @@ pub struct World {
     /// The rule that engines break which start from now on.
     #[cfg(feature = "swarm")]
     pub(super) mutant: Option<bruit_proto::engine::Mutant>,
-    /// How all applications validate broadcasts.
+    /// The broadcast validator of all nodes.
     pub judges: Option<Judges>,
-    /// How applications admit joiners, if their engine asks them.
+    /// The admission hook of all nodes whose engine asks for one.
     pub doorkeeper: Option<Doorkeeper>,
     /// If set, a line for each frame is appended here.
     pub transcript: Option<Vec<String>>,
@@ -235,18 +234,18 @@ impl World {
         i
     }
 
-    /// Adds `n` nodes, which start at once. The first one is the seed of the others.
+    /// Adds and starts `n` nodes. The first is the seed of the others.
     pub fn cluster(&mut self, n: usize, config: &Config) -> Vec<NodeIndex> {
         self.cluster_of(n, config, Topology::One)
     }
 
-    /// Adds `n` nodes, which start at once. `topology` says which of them know each other then.
+    /// Adds and starts `n` nodes with the given topology.
     pub fn cluster_of(&mut self, n: usize, config: &Config, topology: Topology) -> Vec<NodeIndex> {
         let names: Vec<String> = (0..n).map(|i| alloc::format!("n{i}")).collect();
         self.cluster_named(&names, config, topology)
     }
 
-    /// The same with names.
+    /// Like [`World::cluster_of`], with the given names.
     pub fn cluster_named(&mut self, names: &[String], config: &Config, topology: Topology) -> Vec<NodeIndex> {
         let (first, n) = (self.nodes.len(), names.len());
         // Apart from the world's, so that the topology changes nothing else.
@@ -267,8 +266,7 @@ impl World {
         nodes
     }
 
-    /// Lets each of these nodes list all of them, as if they had met long ago. They still have to exchange their
-    /// metadata.
+    /// Puts these nodes in each other's member tables without a join. They still have to exchange metadata.
     pub fn acquaint(&mut self, nodes: &[NodeIndex]) {
         let members: Vec<Member> = nodes.iter().map(|&i| self.nodes[i].engine.local()).collect();
         for &i in nodes {
@@ -280,7 +278,7 @@ impl World {
 
     // --- the network ---
 
-    /// Changes the network from now on. Returns `E_INVALID` if a value is out of range, and then nothing changes.
+    /// Replaces the network. Returns `E_INVALID` and changes nothing if a value is out of range.
     pub fn set_network(&mut self, network: Network) -> Result<()> {
         network.validate()?;
         self.paths.network = network;
@@ -291,49 +289,49 @@ impl World {
         self.paths.network
     }
 
-    /// Sets an additional loss for datagrams to `i`, or ends it (`None`).
+    /// Sets additional loss for datagrams to `i`. `None` removes it.
     pub fn lose_ingress(&mut self, i: NodeIndex, loss: Option<Loss>) -> Result<()> {
         loss.map_or(Ok(()), |loss| loss.validate())?;
         self.paths.ingress(i, loss);
         Ok(())
     }
 
-    /// Sets an additional loss for datagrams from `i`, or ends it (`None`).
+    /// Sets additional loss for datagrams from `i`. `None` removes it.
     pub fn lose_egress(&mut self, i: NodeIndex, loss: Option<Loss>) -> Result<()> {
         loss.map_or(Ok(()), |loss| loss.validate())?;
         self.paths.egress(i, loss);
         Ok(())
     }
 
-    /// From now on nothing from `a` reaches `b`. The other direction still works.
+    /// Drops all traffic from `a` to `b`. The other direction still works.
     pub fn cut(&mut self, a: NodeIndex, b: NodeIndex) {
         self.paths.cut(a, b);
     }
 
-    /// From now on everything that is sent on the link between the two is lost, and the link stays open, as if a proxy
-    /// had lost its other side. A new link works. Returns false if there is no link.
+    /// Black-holes the current link between two nodes: it stays open but loses everything, like a proxy that has lost
+    /// its upstream. A new link works. Returns false if there is no link.
     pub fn swallow(&mut self, a: NodeIndex, b: NodeIndex) -> bool {
         self.paths.swallow(a, b)
     }
 
-    /// From now on nothing passes between the two sides.
+    /// Partitions the two sides from each other.
     pub fn part(&mut self, left: &[NodeIndex], right: &[NodeIndex]) {
         self.paths.part(left, right);
     }
 
-    /// Ends cuts, partitions and the losses of single nodes. The faults of the network stay.
+    /// Removes cuts, partitions and per-node loss. Network-wide faults remain.
     pub fn heal(&mut self) {
         self.paths.heal();
     }
 
     // --- time ---
 
-    /// The time of the world, which machines with right clocks show.
+    /// The true time, as a machine with accurate clocks sees it.
     pub fn now(&self) -> Now {
         Clock::default().now(self.now)
     }
 
-    /// Plans something that happens after `time`.
+    /// Schedules an action to run after `time`.
     pub fn after(&mut self, time: Duration, plan: impl FnOnce(&mut World) + Send + 'static) {
         self.plans.push(Some(Box::new(plan)));
         let plan = Entry::Plan((self.plans.len() - 1) as u32);
@@ -362,8 +360,7 @@ impl World {
         }
     }
 
-    /// Does the next entry of the queue, if its time is not after `end`. Otherwise returns `None`, and the time is
-    /// `end`.
+    /// Processes the next queue entry if it is due by `end`. Otherwise advances the clock to `end` and returns `None`.
     pub fn step(&mut self, end: Instant) -> Option<Step> {
         let Some((at, entry)) = self.queue.pop(end) else {
             self.now = self.now.max(end);
@@ -410,7 +407,7 @@ impl World {
 
     // --- application calls, and packets that no node sent ---
 
-    /// Makes a call of an application into its engine.
+    /// Calls into a node's engine, as its application would.
     pub fn call<T>(&mut self, i: NodeIndex, call: impl FnOnce(&mut Engine, Now, &mut Outbox) -> T) -> T {
         let mut result = None;
         self.turn(i, |engine, now, out| result = Some(call(engine, now, out)));
@@ -455,7 +452,7 @@ impl World {
     }
 }
 
-/// A step that was made.
+/// A completed step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The node whose engine had a turn, if any.
@@ -482,7 +479,7 @@ fn record(m: &Member) -> Record<'_> {
 /// How many nodes share an IP address.
 const PORTS: usize = 50_000;
 
-/// The address of the i-th node.
+/// The address of node `i`.
 pub fn address(i: NodeIndex) -> SocketAddr {
     let (high, low) = (i / PORTS, i % PORTS);
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1 + high as u8)), 10_000 + low as u16)

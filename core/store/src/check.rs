@@ -1,4 +1,4 @@
-//! Tries whether a store keeps its promises: for those who write their own.
+//! A conformance test for implementations of `Store`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ struct Trial<'a> {
 
 type Verdict = Result<(), String>;
 
-/// Tries everything that [`Store`] promises. The error says in words which promise is broken.
+/// Checks a store against the [`Store`] contract. The error describes the violation.
 ///
-/// `open` opens the store. The first time it has to be empty. The store is then closed and opened again several times, and
-/// must have kept everything. (A store in memory can return the same `Arc` each time.)
+/// `open` opens the store, which must be empty the first time. The check closes and reopens it several times and
+/// expects all data to persist. An in-memory store can return the same `Arc` each time.
 ///
-/// Two things cannot be tried from here: what is left after a loss of power, and [`Store::mend`] with a damaged record.
+/// The check does not cover durability after a power failure, or [`Store::mend`] on a damaged record.
 ///
 /// ```
 /// use std::sync::Arc;

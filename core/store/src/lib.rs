@@ -1,4 +1,4 @@
-//! Where logs and collections keep their data.
+//! Storage for logs and collections.
 //!
 //! | module | |
 //! |---|---|

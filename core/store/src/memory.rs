@@ -1,4 +1,4 @@
-//! Records in memory. They end with the process.
+//! An in-memory store. Its records are lost when the process exits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
@@ -17,7 +17,7 @@ pub struct Memory(Mutex<Content>);
 
 #[derive(Default)]
 struct Content {
-    /// By the position of their first record. A reader takes one after the other, and needs no lock while it reads them.
+    /// Keyed by the position of the first record. A reader takes one block at a time and reads it without the lock.
     blocks: BTreeMap<u64, Arc<Block>>,
     end: u64,
     values: BTreeMap<String, Vec<u8>>,
@@ -27,7 +27,7 @@ struct Content {
 #[derive(Default)]
 struct Block {
     bytes: Vec<u8>,
-    /// The position of each, and where it ends.
+    /// The position and end offset of each record.
     records: Vec<(u64, usize)>,
 }
 

@@ -15,22 +15,22 @@ use super::write::plus;
 use crate::error::{Code, Error, Result};
 use crate::time::{Duration, Now};
 
-/// One write of several.
+/// One write in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Write<'a> {
     pub key: &'a [u8],
     pub operation: Operation<'a>,
-    /// It expires after this time. Only for [`Operation::Put`] and [`Operation::Insert`].
+    /// The TTL. Only for [`Operation::Put`] and [`Operation::Insert`].
     pub life: Option<Duration>,
-    /// Only if the key has this version in this replica; 0: if it has no value. For maps and sets.
+    /// Write only if the key has this version in the local replica; 0 requires that it has no value. For maps and sets.
     pub if_version: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Operation<'a> {
-    /// Writes a value into a map.
+    /// Sets the value of a key in a map.
     Put(&'a [u8]),
     /// Adds the key to a set, as an element.
     Insert,
@@ -38,8 +38,8 @@ pub enum Operation<'a> {
     Add(i64),
     /// Deletes a key of a map, or an element of a set.
     Delete,
-    /// Deletes all keys that begin with this one. Values and additions that this replica does not know yet stay. Counters allow it, too.
-    /// If a member adds to a key at the same time, all that this member has added there stays.
+    /// Deletes all keys with this prefix, also in counters. Values and additions that this replica has not seen
+    /// survive. If a member adds to a counter's key concurrently, all of that member's additions to the key survive.
     DeleteAll,
 }
 

@@ -9,8 +9,8 @@ use core::{fmt, iter};
 /// So many bytes lie in a [`Blob`] itself. Most keys are as short, and so are many values.
 const SHORT: usize = 21;
 
-/// A key or a value. Copies of a long one share the bytes. A NUL byte follows them and is not counted, so that C programs read a
-/// text where it lies.
+/// A key or a value. Clones of a long blob share its bytes. A NUL byte follows the data and is not counted in the
+/// length, so C programs can read a string in place.
 #[derive(Clone)]
 pub struct Blob(Bytes);
 

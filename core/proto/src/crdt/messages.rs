@@ -14,7 +14,7 @@
 //! | 33 | LISTED | answers LIST | those replicas, dead ones included |
 //!
 //! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST and LISTED
-//! as well, and have further messages of their own (`event_log::messages`).
+//! as well, and have further messages of their own (`log::messages`).
 //!
 //! Members that have not opened the collection pass its broadcasts on and ignore the rest. Unknown numbers are ignored, and
 //! what a later version appends to a part is skipped.

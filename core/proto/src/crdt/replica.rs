@@ -40,7 +40,7 @@ use crate::replication::version_vector::{Dot, Writer};
 use crate::rng::Rng;
 use crate::time::{Duration, Instant, Now};
 
-/// What a collection is. The C interface has the same numbers.
+/// The CRDT type of a collection. The C API uses the same numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u32)]
 #[non_exhaustive]

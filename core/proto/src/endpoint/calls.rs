@@ -1,4 +1,4 @@
-//! The calls of a program. None of them waits: the result comes as an event. A refused call changes nothing.
+//! The application's operations. None blocks: results arrive as events. A call that fails changes nothing.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -13,36 +13,36 @@ use crate::time::{Duration, Now};
 use crate::view::View;
 
 impl Endpoint {
-    /// Calls members at these addresses; one that answers is enough. The event `JOINED` follows within `join_timeout`, with
-    /// the number that this call returns.
+    /// Joins the cluster through these addresses; one answer is enough. Returns the ID of the `JOINED` event that
+    /// follows within `join_timeout`.
     pub fn join(&mut self, now: Now, contacts: &[SocketAddr]) -> Result<u64> {
         let contacts: Vec<_> = contacts.iter().map(|&contact| vec![contact]).collect();
         self.call(now, |engine, out| engine.join(now, &contacts, out))
     }
 
-    /// All members, as this endpoint sees them.
+    /// Returns this endpoint's view of the membership.
     pub fn members(&mut self, now: Now) -> Arc<View> {
         self.engine.view(now)
     }
 
-    /// Sends a message to one member. With [`Sending::Receipt`] it returns the number of the event `RECEIPT` that follows.
+    /// Sends a message to one member. With [`Sending::Receipt`], returns the ID of the `RECEIPT` event that follows.
     ///
-    /// `E_NOT_FOUND` for an unknown name, `E_UNREACHABLE` if the member is dead or has left, `E_TOO_BIG` above `max_message`.
-    /// `E_BUSY` if too much waits for that member: the event `WRITABLE` says when there is room again.
+    /// Returns `E_NOT_FOUND` for an unknown name, `E_UNREACHABLE` if the member is dead or has left, and `E_TOO_BIG`
+    /// above `max_message`. Returns `E_BUSY` if the queue for that member is full; retry after the `WRITABLE` event.
     pub fn send(&mut self, now: Now, to: &str, topic: &str, data: &[u8], how: Sending) -> Result<Option<u64>> {
         let body = Body::new(topic, data)?;
         self.call(now, |engine, out| engine.send(now, to, body, how, out))
     }
 
-    /// Sends a message to all members. Returns its number among the broadcasts of this run. `E_BUSY` if neighbours have not
-    /// confirmed the earlier ones: the event `WRITABLE` says when there is room again.
+    /// Broadcasts a message to all members and returns its sequence number within this run. Returns `E_BUSY` if
+    /// neighbours have not acknowledged earlier broadcasts; retry after the `WRITABLE` event.
     pub fn broadcast(&mut self, now: Now, topic: &str, data: &[u8], how: ToAll) -> Result<u64> {
         let body = Body::new(topic, data)?;
         self.call(now, |engine, out| engine.broadcast(now, body, how, out))
     }
 
-    /// Asks a member. [`EndpointEvent::Reply`](super::EndpointEvent::Reply) follows with the number that this call returns, and
-    /// with `E_TIMEOUT` after that time. The errors are those of [`Endpoint::send`].
+    /// Sends a request and returns its ID. An [`EndpointEvent::Reply`](super::EndpointEvent::Reply) with that ID
+    /// follows, carrying `E_TIMEOUT` if the timeout expires. Fails like [`Endpoint::send`].
     pub fn request(&mut self, now: Now, to: &str, topic: &str, data: &[u8], timeout: Duration) -> Result<u64> {
         let body = Body::new(topic, data)?;
         self.call(now, |engine, out| engine.request(now, to, body, Some(timeout), out))
@@ -59,13 +59,14 @@ impl Endpoint {
         }
     }
 
-    /// Changes keys of this member's metadata, all at once; `None` deletes a key. `E_TOO_BIG` beyond `meta_max`.
+    /// Updates keys of this member's metadata atomically; `None` deletes a key. Returns `E_TOO_BIG` beyond `meta_max`.
     pub fn set_meta(&mut self, now: Now, changes: &[(&str, Option<&[u8]>)]) -> Result<()> {
         self.call(now, |engine, out| engine.set_meta(now, changes, out))
     }
 
-    /// Finishes what was accepted before, and tells the others that this member leaves. The event `LEAVE_DONE` follows
-    /// within `timeout`. Until then the program goes on as before. Without this call, the others consider the member dead.
+    /// Leaves gracefully: finishes the work already accepted and notifies the other members. Keep driving the endpoint
+    /// until the `LEAVE_DONE` event, which follows within `timeout`. If you stop without leaving, the others declare
+    /// this member dead.
     pub fn leave(&mut self, now: Now, timeout: Duration) -> Result<()> {
         self.call(now, |engine, out| engine.leave(now, timeout, out))
     }

@@ -1,4 +1,4 @@
-//! The news of an endpoint for its program: events of the cluster, messages, and replies.
+//! What an endpoint reports to the application: cluster events, messages and replies.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -12,14 +12,14 @@ use crate::time::Now;
 use crate::view::{Event, EventKind};
 use crate::wire::envelope::{KEYS_TOPIC, Keyring};
 
-/// Something that the program should know.
+/// An event from [`Endpoint::poll_event`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum EndpointEvent {
-    /// The list of members has changed, or something else of [`EventKind`] has happened.
+    /// A membership change or another [`EventKind`].
     Cluster(Event),
     Message(IncomingMessage),
-    /// A request has ended, with its reply or an error. `request`: as [`Endpoint::request`] returned it.
+    /// A request completed with a reply or an error. `request` is the ID that [`Endpoint::request`] returned.
     Reply {
         request: u64,
         reply: Result<Body>,
@@ -48,7 +48,7 @@ impl IncomingMessage {
         self.0.body.data()
     }
 
-    /// Whether it is a broadcast, and whether it wants a reply.
+    /// Whether the message is a broadcast, and whether it expects a reply.
     pub fn manner(&self) -> Manner {
         self.0.manner
     }
@@ -82,10 +82,10 @@ impl Unread {
 }
 
 impl Endpoint {
-    /// The next event. Call it until it returns `None`. Members may send more as soon as the program has taken their
-    /// messages, so poll the transmits afterwards.
+    /// Returns the next event. Call it until it returns `None`, then poll the transmits: consuming a message grants its
+    /// sender flow-control credit.
     ///
-    /// If more than `inbox_capacity` events wait, further ones are dropped. An event `OVERFLOW` then says how many.
+    /// Once `inbox_capacity` events are queued, further ones are dropped and an `OVERFLOW` event reports their number.
     pub fn poll_event(&mut self, now: Now) -> Option<EndpointEvent> {
         let Some(event) = self.unread.events.pop_front() else {
             let count = core::mem::take(&mut self.unread.dropped);

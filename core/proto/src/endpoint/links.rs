@@ -1,6 +1,6 @@
-//! The links of an endpoint: byte streams to other members, for packets that are too large for a datagram or must not be
-//! lost. The program connects and closes them, and moves their bytes. Which link a packet takes is decided here, by the
-//! rules of [`crate::link`].
+//! An endpoint's links: byte streams to other members, for packets that are too large for a datagram or must not be
+//! lost. The application opens and closes the connections and moves their bytes. This file assigns packets to links by
+//! the rules of [`crate::link`].
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ use crate::wire::stream::write_record;
 /// after each write.
 const WRITTEN_MAX: usize = 64 << 10;
 
-/// A byte stream between the endpoint and a peer. No number is used twice.
+/// Identifies a byte stream between the endpoint and a peer. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(u64);
 
@@ -125,8 +125,8 @@ impl Links {
 }
 
 impl Endpoint {
-    /// The program has accepted a connection from this address. The endpoint closes it if no member proves itself on it in
-    /// time.
+    /// Registers a connection that you accepted from this address. The endpoint closes it unless a member authenticates
+    /// on it in time.
     pub fn handle_link_accepted(&mut self, now: Now, from: SocketAddr) -> LinkId {
         let from = unmapped(from);
         if let Some(oldest) = self.links.stranger_beyond(from.ip()) {
@@ -138,8 +138,8 @@ impl Endpoint {
         id
     }
 
-    /// Bytes have arrived on a link, in pieces of any length. The endpoint decrypts them in place, so they are useless
-    /// afterwards. Bytes of a link that it has closed are ignored.
+    /// Handles bytes received on a link, in chunks of any size. They are decrypted in place, which overwrites the
+    /// buffer. Bytes for a link that the endpoint has closed are ignored.
     pub fn handle_link_data(&mut self, now: Now, link: LinkId, bytes: &mut [u8]) {
         let Some(end) = self.links.end(link) else { return };
         let (peer, challenge, speaker, is_proven) = (end.peer, end.challenge, end.speaker(), end.run().is_some());
@@ -201,8 +201,8 @@ impl Endpoint {
         self.finish(now);
     }
 
-    /// The bytes to write to the connection. Empty: there are none now. [`handle_link_written`](Endpoint::handle_link_written)
-    /// removes what the socket has taken.
+    /// Returns the bytes to write to the connection, which may be empty. Report how many you wrote with
+    /// [`handle_link_written`](Endpoint::handle_link_written).
     pub fn link_output(&mut self, link: LinkId) -> &[u8] {
         let Some(Link { end, output, written }) = self.links.all.get_mut(&link) else { return &[] };
         if *written >= output.len().min(WRITTEN_MAX) {
@@ -214,10 +214,11 @@ impl Endpoint {
         &output[*written..]
     }
 
-    /// The socket has taken the first `count` bytes of [`link_output`](Endpoint::link_output).
+    /// Reports that you wrote the first `count` bytes of [`link_output`](Endpoint::link_output).
     ///
     /// # Panics
-    /// If there are not as many.
+    ///
+    /// If `count` exceeds the pending output.
     pub fn handle_link_written(&mut self, now: Now, link: LinkId, count: usize) {
         let Some(Link { end, output, written }) = self.links.all.get_mut(&link) else { return };
         assert!(count <= output.len() - *written, "{count} bytes of a link were written, which had fewer");
@@ -229,14 +230,14 @@ impl Endpoint {
         }
     }
 
-    /// The connection has ended, or could not be made. Its unsent packets take another link.
+    /// Reports that the connection closed or could not be established. Its unsent packets move to another link.
     pub fn handle_link_closed(&mut self, now: Now, link: LinkId) {
         self.links.remove(link);
         self.finish(now);
     }
 
-    /// Connecting has failed because no program listens there (`ConnectionRefused`). So the member is gone, and the others
-    /// learn that sooner than by its silence.
+    /// Reports that connecting failed with `ConnectionRefused`. This shows that the member's process is gone, so the
+    /// cluster detects the failure sooner than by timeout.
     pub fn handle_link_refused(&mut self, now: Now, link: LinkId) {
         if let Some(end) = self.links.remove(link) {
             let (addr, via) = (end.peer, Via::Stream);

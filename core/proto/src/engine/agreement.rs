@@ -85,14 +85,14 @@ pub(super) struct Agreement {
     pub rules: Rules,
 }
 
-/// How a key is claimed.
+/// Options for claiming a key as a lock or a semaphore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// How many claims of the key may be granted at a time: 1 for a lock, more for a semaphore.
+    /// How many claims can hold the key at once: 1 for a lock, more for a semaphore.
     pub permits: u32,
-    /// Among those that wait, the highest goes first.
+    /// The waiting claim with the highest priority is granted first.
     pub priority: u32,
-    /// It may be granted later. Otherwise now or never.
+    /// Whether the claim queues if it cannot be granted immediately.
     pub waits: bool,
 }
 

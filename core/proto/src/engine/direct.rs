@@ -26,12 +26,12 @@ use crate::wire::frame::{Frame, Item, ItemKind, Lane};
 /// How many bytes a message in a datagram takes besides its topic and its data: envelope, frame header, lengths.
 const AROUND: usize = 64;
 
-/// How a message is sent to a member.
+/// The delivery guarantee of a direct message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sending {
-    /// In a datagram, if the message fits into one; it may be lost. A larger message is sent as with `Reliable`.
+    /// Sent as a datagram, which may be lost. A message too large for a datagram is sent as with `Reliable`.
     BestEffort,
-    /// In the order of its topic, and once, also if links break, as long as both runs live and list each other.
+    /// Delivered once and in order per topic, even if links break, as long as both runs are alive and list each other.
     Reliable,
     /// Like `Reliable`, and [`Completion::Received`] reports that the member's application has the message.
     Receipt,

@@ -22,23 +22,22 @@ use crate::time::{Duration, Now};
 use crate::wire::frame::ItemKind;
 use crate::wire::query_terms::{COPIES_MAX, RELAY_OVERHEAD, Relayed, TERMS_MAX, Terms, Texts, is_tag};
 
-/// A query, and the members that it is for. [`Question::default`] is for all other members, and waits for the usual
-/// time.
+/// A query and its recipients. [`Question::default`] addresses all other members and uses the default timeout.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Question<'a> {
     pub topic: &'a str,
     pub data: &'a [u8],
-    /// Only for these members; empty: for all.
+    /// Ask only these members. Empty means all.
     pub names: &'a [&'a str],
-    /// Of those only for members with all of this metadata: `key`, or `key=value`.
+    /// Ask only members whose metadata matches all of these filters: `key` or `key=value`.
     pub tags: &'a [&'a str],
-    /// How long answers are gathered; `None`: [`Engine::query_timeout`].
+    /// How long to collect answers. `None` uses [`Engine::query_timeout`].
     pub timeout: Option<Duration>,
     /// How many other members relay a copy of each answer, in case a link works in one direction only: 0 to 8.
     pub relay: usize,
-    /// Each member acknowledges the query, whether it answers or not.
+    /// Whether each member acknowledges the query, even if it does not answer.
     pub acks: bool,
-    /// The query is also for this node, if it matches.
+    /// Whether this node also receives the query, if it matches.
     pub loopback: bool,
 }
 

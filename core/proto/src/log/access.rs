@@ -27,10 +27,10 @@ use crate::wire::cursor::Writer as Bytes;
 /// How many rules a log may have.
 const RULES_MAX: usize = 1024;
 
-/// A table of rules. Without a rule for it, all members may read and write a topic.
+/// The per-topic access rules of a log. All members can read and write a topic that no rule matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
-    /// The longest topics come first, so the first rule that fits counts.
+    /// Sorted by descending topic length, so the first match wins.
     rules: Vec<Rule>,
     fingerprint: u64,
 }
@@ -44,11 +44,12 @@ struct Rule {
 }
 
 impl Access {
-    /// Says who may read and write the topics that begin with `topic`. Each list has names with commas between them. A name that ends with
-    /// `*` stands for all that begin like it, so `*` stands for all members, and an empty list for none. Of several rules that fit, the
-    /// one with the longest topic counts. A rule for the same topic is replaced.
+    /// Sets the readers and writers of the topics that start with `topic`, replacing any rule for the same `topic`.
+    /// Each list holds comma-separated member names. A trailing `*` matches any suffix, so `*` matches all members; an
+    /// empty list matches none. If several rules match a topic, the longest prefix wins.
     ///
-    /// `E_INVALID` for a topic or a name that is none; `E_LIMIT` for more than 1,024 rules. After both the table is as before.
+    /// Returns `E_INVALID` for an invalid topic or name, and `E_LIMIT` beyond 1,024 rules. The table is unchanged after
+    /// an error.
     pub fn limit(&mut self, topic: &str, readers: &str, writers: &str) -> Result<()> {
         if !is_topic(topic) {
             let text =
@@ -72,7 +73,7 @@ impl Access {
         self.rules.is_empty()
     }
 
-    /// Members with the same rules have the same one. Never 0, which stands for no rules.
+    /// A hash that is equal on members with the same rules. Never 0, which means no rules.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
@@ -103,17 +104,18 @@ impl Access {
         self.rule(topic).is_none_or(|rule| rule.writers.has(member))
     }
 
-    /// Whether there may be members that may not read the topic.
+    /// Whether the rules may deny some member read access to the topic.
     pub fn is_limited(&self, topic: &str) -> bool {
         self.audience(topic).is_some()
     }
 
-    /// The members that may read the topic. `None`: all may.
+    /// The members that can read the topic, or `None` if all can.
     pub fn audience(&self, topic: &str) -> Option<&Audience> {
         self.rule(topic).map(|rule| &rule.readers).filter(|readers| !readers.has_all())
     }
 
-    /// Whether a member should have this event with its data. Nobody takes the data of an event that its writer may not write.
+    /// Whether a member should store this event with its data. No member accepts the data of an event whose writer
+    /// lacks write access.
     pub fn is_for(&self, member: &str, event: &Event<'_>) -> bool {
         self.may_read(member, event.topic) && self.may_write(event.author, event.topic)
     }

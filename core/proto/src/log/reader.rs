@@ -46,9 +46,9 @@ pub struct LogEvent {
     /// The member that wrote it.
     pub member: NodeName,
     pub is_own: bool,
-    /// When it was written, in milliseconds since 1970, by the clock of that member.
+    /// The creation time in Unix milliseconds, by the writer's clock.
     pub created: u64,
-    /// Names the event: the same at all members, and never used twice.
+    /// The event's ID: the same on all members, and never reused.
     pub dot: Dot,
 }
 
@@ -60,12 +60,13 @@ impl LogEvent {
     }
 }
 
-/// What a reader gets.
+/// An item that a log reader returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LogNews {
     Event(LogEvent),
-    /// The reader has got all events that the members kept when it began, or a gap for them.
+    /// The reader has caught up: it has returned every event that the members retained when it started, or a gap in its
+    /// place.
     Ready,
     /// Events are missing here, because retention has removed them or no member has an intact copy. The count covers all topics.
     /// `None`: the reader's position is not one of this copy, or too old to count from, or the disk has lost an unknown number

@@ -11,7 +11,7 @@
 //! | small | messages and requests of up to [`SMALL_MAX`] | messages that its application has not read |
 //! | bulk | larger ones, in parts | the same |
 //! | answers, large answers | replies and receipts, by size | answers to queries that its application has not read |
-//! | streams | items of byte streams | `lane_window`: each stream has a window of its own (`protocol::stream`) |
+//! | streams | items of byte streams | `lane_window`: each stream has a window of its own (`messaging::stream`) |
 //!
 //! So an answer never waits for messages that the application has not read, and a small message never waits for a large
 //! one. The messages of one topic stay in order all the same. A topic with messages in the bulk lane goes on there

@@ -13,7 +13,7 @@
 //! nothing is counted twice. Each DATA counts with its bytes and [`WEIGHT`]. Otherwise a window of single bytes would
 //! have no bound in memory.
 //!
-//! Items arrive in order and once (`protocol::ordered_lanes`), unless the two sides lost each other in between: one
+//! Items arrive in order and once (`messaging::lanes`), unless the two sides lost each other in between: one
 //! side considered the other dead, and ended its streams. The other side learns that with the next item, because the
 //! answer to an item of an unknown stream is RESET. If it has nothing to send, it would never learn it. So a side that
 //! receives nothing of a stream for a while sends WINDOW again. Every DATA names its position, which shows that nothing

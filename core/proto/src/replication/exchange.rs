@@ -18,15 +18,15 @@ use crate::time::{Duration, Instant};
 /// How many exchanges callers may wait for at the same time.
 pub const EXCHANGES_MAX: usize = 64;
 
-/// What two members have exchanged.
+/// The result of an anti-entropy exchange with one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Exchange {
     /// The other member.
     pub member: NodeName,
-    /// How many events, or entries of a collection, have come from it and were new here.
+    /// The number of events or collection entries received that were new to this node.
     pub received: u64,
-    /// How many have gone to it. In the background a collection may also send entries that the other member has.
+    /// The number sent. A collection's background exchange may include entries that the other member already has.
     pub sent: u64,
     pub took: Duration,
 }

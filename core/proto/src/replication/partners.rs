@@ -14,18 +14,18 @@ const TURNS_OF_ALL: u64 = 8;
 const SCORE_MAX: u32 = 100;
 const SCORE_OF_SILENCE: u32 = 5;
 
-/// How a member chooses the one that it compares with.
+/// How a member chooses its anti-entropy partner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Choice {
-    /// Any of them. Then news spreads fastest, and nothing has to be remembered.
+    /// A random member. This spreads updates fastest and needs no state.
     #[default]
     Random,
-    /// One after the other, in the order of their names.
+    /// Round robin, in name order.
     Robin,
-    /// The one with which nothing was exchanged for the longest time.
+    /// The member whose last exchange is the oldest.
     Oldest,
-    /// Mostly the one that has answered best. Each of the others gets its turn as well.
+    /// Usually the member that has answered most reliably. Every other member still gets a turn.
     Reliable,
 }
 

@@ -29,12 +29,12 @@ pub struct Outgoing {
     pub may_be_lost: bool,
 }
 
-/// How many other members must have a write.
+/// How many other members must acknowledge a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Copies {
     Others(usize),
-    /// So many that they and this member are more than half of the replica set. A member that is down stays in the set until it
-    /// leaves or is forgotten, and a node that has not learned the set confirms nothing.
+    /// Enough to form a majority of the replica set together with this member. A member that is down stays in the set
+    /// until it leaves or is forgotten. A node that has not learned the set confirms nothing.
     Majority,
     All,
 }

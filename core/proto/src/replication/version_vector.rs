@@ -29,7 +29,7 @@ impl fmt::Debug for Writer {
     }
 }
 
-/// Names one write: its writer, and how many writes that writer had made with it.
+/// The unique ID of a write: its writer, and that writer's count of writes up to and including this one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
     pub writer: Writer,
@@ -37,7 +37,7 @@ pub struct Dot {
 }
 
 impl Dot {
-    /// What a dot adds to a fingerprint. A fingerprint is a sum, so it does not depend on the order.
+    /// The dot's contribution to a fingerprint. Fingerprints are sums, so they do not depend on order.
     pub fn mark(self) -> u64 {
         mix(self.writer.get() ^ mix(self.seq))
     }

@@ -163,7 +163,7 @@ pub const UNPACKS: u64 = 1;
 /// A flag in [`Traits`]: the member sends and takes no datagrams.
 pub const STREAMS_ONLY: u64 = 2;
 
-/// A flag in [`Traits`]: the member answers LIST (`collection::messages`).
+/// A flag in [`Traits`]: the member answers LIST (`crdt::messages`).
 pub const LISTS_REPLICAS: u64 = 4;
 
 /// How many buckets a DIGEST has at most: 2^BUCKET_BITS_MAX sums of 4 bytes still fit in the smallest datagram.

@@ -1,5 +1,5 @@
 //! A large broadcast travels in pieces: an announcement, and parts. Each piece is a broadcast of its own, under the topic
-//! `bruit/large`, which applications never see. `protocol/plumtree/large.rs` says how members put them together.
+//! `bruit/large`, which applications never see. `broadcast/large.rs` says how members put them together.
 //!
 //! | word | data |
 //! |---|---|

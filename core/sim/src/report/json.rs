@@ -1,4 +1,4 @@
-//! Reports as JSON, and from JSON. Programs read these texts, so their keys stay as they are.
+//! Converts reports to and from JSON. Programs depend on the keys, so they must not change.
 
 use alloc::format;
 use alloc::string::String;
@@ -15,12 +15,12 @@ use bruit_proto::time::Duration;
 use bruit_proto::wire::frame::kind_name;
 
 impl Report {
-    /// All results, for other programs. What never happened is `null`.
+    /// Serializes all results as JSON. An event that never happened is `null`.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("all keys are texts")
     }
 
-    /// Reads what [`to_json`](Report::to_json) has written. `E_INVALID` says what is wrong with the text.
+    /// Parses the output of [`to_json`](Report::to_json). Returns `E_INVALID` for malformed input.
     pub fn from_json(text: &str) -> Result<Report> {
         serde_json::from_str(text).map_err(|e| Error::new(Code::Invalid, format!("no report of a scenario: {e}")))
     }

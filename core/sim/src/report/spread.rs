@@ -1,8 +1,8 @@
 //! Distributions.
 //!
-//! A percentile is by nearest rank, so it is a value that was measured. Something that never happened counts as later
-//! than everything that did: percentiles and the maximum may be "never". The mean is over the values that were
-//! measured, and the number of missing values stands beside it.
+//! Percentiles use the nearest rank, so each is a measured value. An event that never happened sorts after all others,
+//! so percentiles and the maximum can be "never". The mean covers only measured values, and the number of missing ones
+//! is reported with it.
 
 use alloc::vec::Vec;
 

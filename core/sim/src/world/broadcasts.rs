@@ -1,4 +1,4 @@
-//! Broadcasts of simulated applications, and which nodes know them.
+//! Tracks which nodes have received each simulated broadcast.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -20,14 +20,14 @@ pub(super) struct Published {
 }
 
 impl World {
-    /// Node `i` sends a broadcast, and the world remembers which nodes get it. The errors are those of
+    /// Broadcasts from node `i` and tracks which nodes receive the message. Fails like
     /// [`Engine::broadcast`](bruit_proto::engine::Engine::broadcast).
     pub fn publish(&mut self, i: NodeIndex, topic: &str, data: &[u8]) -> Result<MessageIndex> {
         Ok(self.publish_many(i, &[(topic, data)])?[0])
     }
 
-    /// Node `i` sends several broadcasts at once, each with a topic and data. After an error it has sent none of them.
-    /// `E_STATE`: the node is down.
+    /// Broadcasts several messages from node `i`, each with a topic and data. On error, none is sent. Returns `E_STATE`
+    /// if the node is down.
     pub fn publish_many(&mut self, i: NodeIndex, messages: &[(&str, &[u8])]) -> Result<Vec<MessageIndex>> {
         if !self.is_up(i) {
             return Err(Error::new(Code::State, format!("{} is down; nothing was sent", self.name(i))));
@@ -44,7 +44,7 @@ impl World {
         Ok(numbers.into_iter().map(publish).collect())
     }
 
-    /// When each node got the message. Its sender has had it from the beginning. A node that restarts knows nothing.
+    /// When each node received the message. The sender has it from the start, and a restarted node loses it.
     pub fn received_at(&self, message: MessageIndex) -> &BTreeMap<NodeIndex, Instant> {
         &self.published.messages[message]
     }

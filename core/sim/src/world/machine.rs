@@ -1,4 +1,4 @@
-//! Machines and the nodes on them: how they start, end, pause, hang and slow down, and how their clocks run.
+//! Machines and their nodes: starts, crashes, pauses, hangs, slowdowns and clocks.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -27,11 +27,11 @@ use bruit_proto::wire::identity::{self, Verifier};
 /// How one machine's clocks differ from the world's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Clock {
-    /// The time that its monotonic clock showed when the world began.
+    /// The reading of its monotonic clock when the world began.
     pub uptime: Duration,
-    /// How much too fast it runs, in parts per million. Below zero it is slow.
+    /// The clock's drift in parts per million. Positive runs fast, negative slow.
     pub drift_ppm: i64,
-    /// How many milliseconds its wall clock is ahead. Below zero it is behind.
+    /// The wall clock's offset in milliseconds. Positive is ahead, negative behind.
     pub wall_ms: i64,
 }
 
@@ -116,7 +116,7 @@ pub(super) enum Machine {
 }
 
 impl World {
-    /// The process ends without leaving. Its machine answers that the port is closed.
+    /// Kills the process without a graceful leave. Its machine reports the port as closed.
     pub fn kill(&mut self, i: NodeIndex) {
         if self.nodes[i].up {
             let run = self.nodes[i].run;
@@ -140,13 +140,13 @@ impl World {
         }
     }
 
-    /// The machine loses its power, so nothing answers.
+    /// Cuts the machine's power, so it does not respond at all.
     pub fn power_off(&mut self, i: NodeIndex) {
         self.end(i);
         self.nodes[i].dark = true;
     }
 
-    /// Starts a new run with the same name, which remembers nothing. It gets another address if one is given.
+    /// Starts a new run with the same name and no state, at a new address if you pass one.
     pub fn restart(&mut self, i: NodeIndex, addr: Option<SocketAddr>) {
         self.renew_node(i, addr);
         self.begin(i);
@@ -160,37 +160,37 @@ impl World {
         });
     }
 
-    /// Gives the machine another address, which no other node uses. The node is not informed.
+    /// Moves the machine to an unused address without notifying the node.
     pub fn readdress(&mut self, i: NodeIndex, addr: SocketAddr) {
         self.moved.retain(|_, at| *at != i);
         self.moved.insert(addr, i);
         self.nodes[i].addr = addr;
     }
 
-    /// Ends the node, and starts one with another name at its address. Returns the new node.
+    /// Stops the node and starts one with another name at its address. Returns the new node.
     pub fn replace(&mut self, i: NodeIndex, name: &str) -> NodeIndex {
         let (addr, config) = (self.nodes[i].addr, Config::clone(&self.nodes[i].config));
         self.kill(i);
         self.add_at(addr, name, config)
     }
 
-    /// SIGSTOP: the node does nothing, and packets wait.
+    /// SIGSTOP: suspends the node while its packets queue up.
     pub fn pause(&mut self, i: NodeIndex) {
         self.nodes[i].state = Machine::Paused;
     }
 
-    /// The anomaly of Lifeguard §V: sends and receives hang, and timers run. `resume` ends it.
+    /// The anomaly of Lifeguard §V: sends and receives block while timers keep running. `resume` ends it.
     pub fn block(&mut self, i: NodeIndex) {
         self.nodes[i].state = Machine::Blocked;
     }
 
-    /// The anomaly of Lifeguard §V as it affects memberlist: the prober waits in its first send, and fails when that
-    /// returns. The timers of suspicions run meanwhile. `resume` ends it.
+    /// The anomaly of Lifeguard §V as it affects memberlist: the prober blocks in its first send, and the probe fails
+    /// when the send returns. Suspicion timers keep running. `resume` ends it.
     pub fn hang(&mut self, i: NodeIndex) {
         self.nodes[i].state = Machine::Hung { stuck: false };
     }
 
-    /// SIGCONT, or the end of a block. The node first reads the packets that waited, and then handles its late timers.
+    /// SIGCONT, or the end of a block. The node reads its queued packets before it handles overdue timers.
     pub fn resume(&mut self, i: NodeIndex) {
         let stuck = self.nodes[i].state == (Machine::Hung { stuck: true }) && self.nodes[i].up;
         self.nodes[i].state = Machine::Running;
@@ -214,12 +214,12 @@ impl World {
         self.on_time(i);
     }
 
-    /// From now on the node needs that long for each input, and further ones wait. Zero: it needs no time.
+    /// Makes the node take this long for each input, while further inputs queue up. Zero removes the delay.
     pub fn slow(&mut self, i: NodeIndex, service: Duration) {
         self.nodes[i].service = service;
     }
 
-    /// Sets the wall clock forward or back, as an administrator or NTP may do.
+    /// Steps the wall clock forward or back, as an administrator or NTP might.
     pub fn step_wall(&mut self, i: NodeIndex, by_ms: i64) {
         self.nodes[i].clock.wall_ms += by_ms;
     }

@@ -1,4 +1,4 @@
-//! Packets on their way from one engine to another, through the network and the envelope, or what replaces it.
+//! Packets in flight between engines, through the network and the envelope or its stand-in.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -41,7 +41,7 @@ pub(super) struct Parcel {
     pub holders: u32,
 }
 
-/// A packet on its way: see [`World::pending_packets`].
+/// A packet in flight: see [`World::pending_packets`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PendingPacket {
     pub from: NodeIndex,
@@ -69,7 +69,7 @@ pub(super) enum Kind {
 }
 
 impl World {
-    /// The packets on their way, in the order in which they arrive.
+    /// The packets in flight, in order of arrival.
     pub fn pending_packets(&self) -> Vec<PendingPacket> {
         let packet = |(at, entry)| {
             let Entry::Arrival(parcel) = entry else { return None };
@@ -87,7 +87,7 @@ impl World {
         packets
     }
 
-    /// How many packets are on their way that the network has delayed.
+    /// The number of packets in flight that the network has delayed.
     pub fn pending_delayed(&self) -> usize {
         self.pending_packets().iter().filter(|packet| packet.delayed).count()
     }

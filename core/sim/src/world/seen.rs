@@ -1,4 +1,4 @@
-//! What can be read of a world: the state of its nodes, what they reported, and counts.
+//! Inspecting a world: node state, recorded events and counters.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -18,14 +18,14 @@ use bruit_proto::time::{Instant, Now};
 use bruit_proto::view::{Event, EventKind, MemberState, View};
 use bruit_proto::wire::envelope::Reject;
 
-/// Packets and bytes that were sent, by the kind of a packet's first frame. Headers and envelopes are included.
+/// Packets and bytes sent, by the kind of each packet's first frame. Includes headers and envelopes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Traffic {
     pub packets: [u64; KINDS],
     pub bytes: [u64; KINDS],
 }
 
-/// All kinds of frames are below this number.
+/// An exclusive upper bound on frame kinds.
 pub const KINDS: usize = 64;
 
 impl Default for Traffic {
@@ -50,18 +50,18 @@ impl Traffic {
         }
     }
 
-    /// What was added since `before`.
+    /// The increase since `before`.
     pub fn since(&self, before: &Traffic) -> Traffic {
         let less = |now: &[u64; KINDS], then: &[u64; KINDS]| core::array::from_fn(|kind| now[kind] - then[kind]);
         Traffic { packets: less(&self.packets, &before.packets), bytes: less(&self.bytes, &before.bytes) }
     }
 }
 
-/// How many packets were sent, and what the network did to them.
+/// Counts of packets sent and of what the network did to them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fates {
     pub sent: u64,
-    /// At random, because of cuts or blocked protocols, or because they were too large or too many.
+    /// Dropped at random, by a cut or a blocked protocol, or for exceeding a size or queue limit.
     pub lost: u64,
     pub duplicated: u64,
     pub damaged: u64,
@@ -69,12 +69,12 @@ pub struct Fates {
     pub received: u64,
     /// Delayed by `late` or `reorder`.
     pub delayed: u64,
-    /// Broadcasts of other nodes that applications got. Each application gets each of them once.
+    /// Broadcasts from other nodes delivered to applications, counted once per application.
     pub new_messages: u64,
 }
 
 impl Fates {
-    /// What was added since `before`.
+    /// The increase since `before`.
     pub fn since(&self, before: &Fates) -> Fates {
         Fates {
             sent: self.sent - before.sent,
@@ -92,32 +92,32 @@ impl Fates {
         self.sent - self.lost
     }
 
-    /// How many packets there were on the way, duplicates included.
+    /// The number of packets that entered the network, including duplicates.
     pub fn copies(&self) -> u64 {
         self.accepted() + self.duplicated
     }
 
-    /// The share of the sent packets that was lost. This and all other shares are 0 if there was nothing to count.
+    /// The fraction of sent packets that were lost. Like the other rates, it is 0 if there is nothing to count.
     pub fn loss_rate(&self) -> f64 {
         share(self.lost, self.sent)
     }
 
-    /// The share of the accepted packets that was duplicated.
+    /// The fraction of accepted packets that were duplicated.
     pub fn duplicate_rate(&self) -> f64 {
         share(self.duplicated, self.accepted())
     }
 
-    /// The share of the accepted packets that was delayed.
+    /// The fraction of accepted packets that were delayed.
     pub fn delay_rate(&self) -> f64 {
         share(self.delayed, self.accepted())
     }
 
-    /// The share of all copies that was delivered. Packets that are on their way count as not delivered yet.
+    /// The fraction of all copies that were delivered. Packets in flight count as undelivered.
     pub fn delivery_rate(&self) -> f64 {
         share(self.received, self.copies())
     }
 
-    /// The number of new messages for each delivered packet.
+    /// New messages per delivered packet.
     pub fn new_message_rate(&self) -> f64 {
         share(self.new_messages, self.received)
     }
@@ -133,7 +133,7 @@ impl World {
         self.nodes[i].engine.view(now)
     }
 
-    /// The fence of a claim that node `i` does not know to be lost.
+    /// The fencing token of a claim that node `i` believes it still holds.
     pub fn fence(&self, i: NodeIndex, claim: u64) -> Option<u64> {
         self.nodes[i].engine.fence(self.nodes[i].clock.now(self.now), claim)
     }
@@ -179,7 +179,7 @@ impl World {
         &self.nodes[i].events
     }
 
-    /// Takes the events, so they are not kept any longer.
+    /// Removes and returns the recorded events.
     pub fn take_events(&mut self, i: NodeIndex) -> Vec<(Instant, Event)> {
         core::mem::take(&mut self.nodes[i].events)
     }
@@ -189,7 +189,7 @@ impl World {
         &self.nodes[i].messages
     }
 
-    /// Takes the messages, so they are not kept any longer.
+    /// Removes and returns the recorded messages.
     pub fn take_messages(&mut self, i: NodeIndex) -> Vec<(Instant, Delivery)> {
         core::mem::take(&mut self.nodes[i].messages)
     }
@@ -198,7 +198,7 @@ impl World {
         &self.nodes[i].completions
     }
 
-    /// The same, and forgets them.
+    /// Removes and returns the recorded completions.
     pub fn take_completions(&mut self, i: NodeIndex) -> Vec<Completion> {
         core::mem::take(&mut self.nodes[i].completions)
     }
@@ -212,7 +212,7 @@ impl World {
         self.seed
     }
 
-    /// What the byte streams of its present run reported.
+    /// The byte-stream events of the node's current run.
     pub fn streams(&self, i: NodeIndex) -> &[Streamed] {
         &self.nodes[i].streams
     }
@@ -232,32 +232,32 @@ impl World {
         self.fates
     }
 
-    /// How many entries of the queue were done.
+    /// The number of queue entries processed.
     pub fn steps(&self) -> u64 {
         self.steps
     }
 
-    /// How many entries wait in the queue: packets on their way, timers and planned actions.
+    /// The number of pending queue entries: packets in flight, timers and scheduled actions.
     pub fn pending(&self) -> usize {
         self.queue.len()
     }
 
-    /// How many packets the envelope refused, or would have refused.
+    /// The number of packets that the envelope rejected, or would have rejected.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// How many packets the real envelope refused, by its reasons in the order of `Reject::ALL`.
+    /// The packets that the real envelope rejected, by reason, in the order of `Reject::ALL`.
     pub fn rejects(&self) -> &[u64; Reject::ALL.len()] {
         &self.rejects
     }
 
-    /// When the last packet arrives that is on its way now.
+    /// The arrival time of the last packet now in flight.
     pub fn last_arrival(&self) -> Instant {
         self.last_arrival
     }
 
-    /// How many packets wait to be read by `i`.
+    /// The number of packets in the receive queue of `i`.
     pub fn held(&self, i: NodeIndex) -> usize {
         self.nodes[i].held.len()
     }
@@ -267,7 +267,7 @@ impl World {
         self.overflowed
     }
 
-    /// A hash over everything that happened. Equal runs have equal traces.
+    /// A hash of everything that happened. Identical runs have the same trace.
     pub fn trace(&self) -> u64 {
         mix(self.trace ^ mix(self.traffic.all_packets() ^ self.traffic.all_bytes().rotate_left(32)))
     }
@@ -288,7 +288,7 @@ impl World {
         nodes.iter().all(|&i| self.live(i) == n)
     }
 
-    /// Whether all nodes that run and have not left list exactly each other, and suspect none.
+    /// Whether all running nodes that have not left list exactly each other and suspect none.
     pub fn agree(&mut self) -> bool {
         let stays = |i: &NodeIndex| self.is_running(*i) && self.nodes[*i].engine.local().state == MemberState::Alive;
         let nodes: Vec<NodeIndex> = (0..self.nodes.len()).filter(stays).collect();
@@ -296,8 +296,8 @@ impl World {
         nodes.iter().all(|&i| self.lists_exactly(i, &nodes, &mut right))
     }
 
-    /// Whether `i` lists exactly `nodes`, and suspects none of them. `right` is the fingerprint of a table that was
-    /// found to be right. A table with the same fingerprint needs no further check.
+    /// Whether `i` lists exactly `nodes` and suspects none of them. `right` caches the fingerprint of a table known to
+    /// be correct, so tables that match it skip the check.
     pub fn lists_exactly(&self, i: NodeIndex, nodes: &[NodeIndex], right: &mut Option<u64>) -> bool {
         let engine = &self.nodes[i].engine;
         if engine.live() != nodes.len() || engine.suspects() > 0 {

@@ -1,5 +1,5 @@
 //! Failure detection as SWIM and Lifeguard describe it: dead members are detected, and live ones are not declared dead.
-//! The tests beside `protocol/probe.rs` cover the probe itself.
+//! The tests beside `membership/probe.rs` cover the probe itself.
 
 use std::collections::BTreeMap;
 
@@ -281,7 +281,7 @@ fn a_closed_port_starts_the_indirect_pings_early_and_does_not_shorten_the_suspic
     assert_eq!(stage.state(i), Some(MemberState::Suspect), "and the accused has all of its own");
 }
 
-/// In a cluster of two, no member can be asked for an indirect ping. Without doubts (`protocol/reprobe.rs`), one member
+/// In a cluster of two, no member can be asked for an indirect ping. Without doubts (`membership/reprobe.rs`), one member
 /// would remove the other about every twenty minutes in this test.
 #[test]
 fn in_a_small_cluster_a_member_that_answers_sometimes_is_not_removed() {

@@ -312,7 +312,7 @@ impl<N: Driven> Driver<N> {
         }
     }
 
-    /// The engine has found that packets to that run do not arrive on this link: see `protocol::dead_link`.
+    /// The engine has found that packets to that run do not arrive on this link: see `probe::dead_link`.
     pub(super) fn hang_up(&mut self, slot: usize, run: RunId) {
         let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) else { return };
         let leads_there = |id: &usize| self.links.peek(*id).is_some_and(|link| link.leads_to() == Some(run));

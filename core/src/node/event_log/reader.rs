@@ -1,4 +1,4 @@
-//! Drives the reader of `event_log::reader`: takes the log's lock, reports damage, and wakes the application.
+//! Drives the reader of `log::reader`: takes the log's lock, reports damage, and wakes the application.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};

@@ -1,20 +1,20 @@
-//! Records on disk, in files of a directory of their own.
+//! An on-disk store: segment files in a dedicated directory.
 //!
-//! Records are added to one file, the last segment, until it is full. The next one is prepared meanwhile: its room is taken
-//! and filled with zeros, so that a sync writes data only. Each append is one write and one sync.
+//! Records are appended to the last segment until it is full. Meanwhile the next segment is preallocated and
+//! zero-filled, so that an fsync writes only data. Each append costs one write and one fsync.
 //!
 //! | file | |
 //! |---|---|
-//! | `blocks` | reads and writes beside blocks that the disk cannot read |
-//! | `format` | the bytes of a file |
-//! | `walk` | goes through the records of a file, and finds its way behind damage |
-//! | `open` | finds out what is in a directory |
-//! | `appender` | adds records, and puts the end in order after a crash |
-//! | `index` | where some of a file's records are |
-//! | `segment` | reads a file, and changes single records |
+//! | `blocks` | I/O around unreadable disk blocks |
+//! | `format` | the file format |
+//! | `walk` | iterates over a file's records and resynchronizes after damage |
+//! | `open` | scans the directory |
+//! | `appender` | appends records and repairs the tail after a crash |
+//! | `index` | a sparse index of a file's records |
+//! | `segment` | reads a file and rewrites individual records |
 //! | `values` | small values by name |
 //!
-//! Opening reads the heads of all segments, and the whole last one. Older ones are read when somebody wants their records.
+//! Opening reads every segment's header and the whole last segment. Older segments are read on demand.
 
 mod appender;
 mod blocks;
@@ -50,14 +50,14 @@ pub struct Segments {
     sizes: RangeInclusive<u64>,
     /// Locked by the thread that changes records.
     writing: Mutex<Writing>,
-    /// Locked for moments only, so that reading never waits for the disk of an append.
+    /// Held only briefly, so that a read never waits for an append's disk I/O.
     content: Mutex<Content>,
     values: Values,
 }
 
 struct Writing {
     tail: Option<Tail>,
-    /// After a failed write or sync the disk may have anything. So nothing is added before the store is opened again.
+    /// After a failed write or fsync the disk's contents are unknown, so appends fail until the store is reopened.
     failure: Option<StoreError>,
     next: Option<Prepared>,
     number: u64,
@@ -79,21 +79,21 @@ struct Content {
 }
 
 impl Segments {
-    /// Opens the store in a directory, or makes a new one. Other files there are left alone.
+    /// Opens or creates the store in a directory. Unrelated files in it are left alone.
     ///
-    /// Nothing is changed if the store is open already, here or in another process, or if a later version of bruit has
-    /// written it.
+    /// Fails without changing anything if this or another process has the store open, or if a later version of bruit
+    /// wrote it.
     pub fn open(directory: impl AsRef<Path>) -> Stored<Segments> {
         Segments::open_sized(directory, SIZES)
     }
 
-    /// The same with other lengths for the shortest and the longest segment, in bytes. A store takes at least the room of one
-    /// segment, and usually that of a second one that is prepared.
+    /// Like [`Segments::open`], with a custom minimum and maximum segment size in bytes. A store occupies at least one
+    /// segment, and usually a second, preallocated one.
     pub fn open_sized(directory: impl AsRef<Path>, sizes: RangeInclusive<u64>) -> Stored<Segments> {
         Segments::open_on(Arc::new(Directory::open(directory.as_ref())?), sizes)
     }
 
-    /// The same on other files.
+    /// Like [`Segments::open_sized`], on another implementation of `Files`.
     pub fn open_on(files: Arc<dyn Files>, sizes: RangeInclusive<u64>) -> Stored<Segments> {
         let found = open::open(&files)?;
         let mut writing = Writing {

@@ -30,7 +30,7 @@ use crate::replication::version_vector::Writer;
 /// How many pieces without text are looked at, to find the end of an own span there.
 const DEAD_MAX: usize = 8;
 
-/// A change of the text: `deleted` characters after the first `at` ones are replaced by others.
+/// A change to a text: replaces `deleted` characters, starting at index `at`.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Edit {

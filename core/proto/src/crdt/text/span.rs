@@ -33,12 +33,12 @@ impl SpanId {
     }
 }
 
-/// A character, whether it was deleted or not.
+/// A stable reference to a character. It stays valid after the character is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct Anchor {
     pub span: SpanId,
-    /// How many characters its span had before it.
+    /// The character's offset within its span.
     pub offset: u32,
 }
 
@@ -47,7 +47,7 @@ impl Anchor {
         Anchor { span, offset }
     }
 
-    /// From what [`Anchor::numbers`] returned, here or at another member.
+    /// Rebuilds an anchor from the result of [`Anchor::numbers`] on any member.
     pub fn from_numbers((writer, number, offset): (u64, u32, u32)) -> Anchor {
         Anchor { span: SpanId { writer, number }, offset }
     }
