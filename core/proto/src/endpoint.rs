@@ -121,10 +121,10 @@ impl Endpoint {
     pub fn new(config: &Config, address: SocketAddr, now: Now, seed: [u8; 32]) -> Result<Endpoint> {
         let mut config = config.clone();
         if config.name.is_empty() {
-            return Err(Error::new(Code::Invalid, "name is empty: an endpoint does not choose a name for itself"));
+            return Err(Error::new(Code::Invalid, "name is empty: an endpoint needs an explicit name"));
         }
         if !config.identity.is_empty() {
-            let text = "identity: an endpoint cannot have one yet, because it reads no files";
+            let text = "identity: endpoints do not support this option, because they read no files";
             return Err(Error::new(Code::Unsupported, text));
         }
         if address.port() == 0 || address.ip().is_unspecified() {

@@ -43,7 +43,7 @@ impl Scenario {
         };
         let seen = in_parallel(trials, run.jobs, one);
         let Some(seen) = seen.into_iter().collect::<Option<Vec<Trial>>>() else {
-            return Err(Error::new(Code::Canceled, "the run was stopped before all trials were done"));
+            return Err(Error::new(Code::Canceled, "the run was stopped before all trials finished"));
         };
         Ok(Report::of(self, seed, seen))
     }

@@ -219,7 +219,7 @@ impl Scenario {
             }
         }
         if let Topology::Random(0) = self.topology {
-            return invalid("topology = random 0: expected at least 1 node that each knows".into());
+            return invalid("topology = random 0: expected at least 1 node as a seed".into());
         }
         self.network.validate()?;
         // The simulated nodes use no real network, so they need no key.
@@ -285,7 +285,7 @@ impl Scenario {
         losses.iter().try_for_each(Loss::validate)?;
         for who in whos.into_iter().chain(&phase.tell).chain(&phase.publish) {
             match who {
-                Who::Some(0) => return invalid("0 nodes: expected at least 1, or no such line".into()),
+                Who::Some(0) => return invalid("0 nodes: expected at least 1; otherwise remove the line".into()),
                 Who::Some(n) if *n > names.len() => {
                     return invalid(format!("{n} nodes: there are {}", names.len()));
                 }
@@ -302,7 +302,7 @@ impl Scenario {
         }
         for fault in &phase.faults {
             match fault {
-                Fault::Join(0) => return invalid("join = 0: expected at least 1, or no such line".into()),
+                Fault::Join(0) => return invalid("join = 0: expected at least 1; otherwise remove the line".into()),
                 Fault::FlipFlop { deaf, well, .. } if deaf.is_zero() || well.is_zero() => {
                     return invalid("flip_flop: expected two times above 0".into());
                 }

@@ -230,7 +230,7 @@ impl Phase {
             "pause" => Fault::Pause(who(value)?),
             "block" => Fault::Block(who(value)?),
             "slow" => {
-                let (whom, time) = before_last(key, value, "who and how long an input takes, such as 2 5ms")?;
+                let (whom, time) = before_last(key, value, "nodes and a processing time per input, such as 2 5ms")?;
                 Fault::Slow(who(whom)?, values::duration(key, time)?)
             }
             "ingress_loss" | "egress_loss" => {
@@ -324,7 +324,7 @@ impl Topology {
     /// Parses a topology in scenario syntax, such as `ring` or `random 3`.
     pub fn parse(text: &str) -> Result<Topology> {
         match topology(text)? {
-            Topology::Random(0) => Err(expected("topology", text, "at least 1 node that each knows")),
+            Topology::Random(0) => Err(expected("topology", text, "at least 1 node as a seed")),
             found => Ok(found),
         }
     }

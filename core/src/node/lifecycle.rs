@@ -31,8 +31,8 @@ impl Shared {
             if control.phase != Phase::New {
                 return Err(match control.phase {
                     Phase::Starting { .. } => Error::new(Code::State, "another thread is starting the node"),
-                    Phase::Live => Error::new(Code::State, "the node is started already"),
-                    _ => Error::new(Code::State, "a stopped node does not start again; make a new one"),
+                    Phase::Live => Error::new(Code::State, "the node is already started"),
+                    _ => Error::new(Code::State, "a stopped node cannot be restarted; make a new one"),
                 });
             }
             control.phase = Phase::Starting { stop: false };
@@ -82,7 +82,7 @@ impl Shared {
             self.data_dir.release();
             control.phase = Phase::Stopped;
             self.changed.notify_all();
-            return Err(Error::new(Code::Canceled, "the node was stopped while it started"));
+            return Err(Error::new(Code::Canceled, "the node was stopped during startup"));
         }
         let begun = opened.and_then(|(name, opened)| {
             let threads = self.runtime.enter()?;
@@ -153,7 +153,7 @@ impl Shared {
             }
             self.work_while_callbacks_run();
             self.begin_stop();
-            return Err(Error::new(Code::Timeout, "the node stops when this callback has returned"));
+            return Err(Error::new(Code::Timeout, "the node will stop when this callback returns"));
         }
         let deadline = wait.deadline();
         self.work_while_callbacks_run();

@@ -412,11 +412,8 @@ impl Shared {
         });
         let Concluded { value: (old, new), after } = concluded?;
         if old != new {
-            let text = || {
-                format!(
-                    "other members see this node at {new}: it advertises that address from now on, instead of {old}"
-                )
-            };
+            let text =
+                || format!("other members see this node at {new}: it now advertises that address instead of {old}");
             self.log(level::INFO, "bruit::node", text);
         }
         self.carry_out(who, out, now, after, called, replies)

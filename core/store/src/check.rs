@@ -35,7 +35,7 @@ pub fn check(mut open: impl FnMut() -> Stored<Arc<dyn Store>>) -> Verdict {
     let store = open().map_err(|e| format!("it cannot be opened: {e}"))?;
     if store.range() != (0..0) {
         return Err(format!(
-            "an empty store has the range 0..0, and this one {:?}; begin with an empty one",
+            "a new store must have the range 0..0, but this one has {:?}; begin with an empty one",
             store.range()
         ));
     }
@@ -69,7 +69,7 @@ impl Trial<'_> {
         self.compare("after appends above the end of the range")?;
         self.reopen("after it was closed and opened again")?;
         self.append(self.end, vec![b"after opening".to_vec()])?;
-        self.compare("after an append to a store that was opened again")
+        self.compare("after an append to a reopened store")
     }
 
     fn check_stops(&self) -> Verdict {
@@ -81,7 +81,8 @@ impl Trial<'_> {
         done("read(0)", read)?;
         if calls != 3 {
             return Err(format!(
-                "read stops when the function returns false: it did so at call 3, and had {calls} calls"
+                "read stops when the function returns false: it returned false at call 3, but was called \
+                 {calls} times"
             ));
         }
         Ok(())
@@ -98,13 +99,13 @@ impl Trial<'_> {
                 self.compare_values("after set")?;
             }
         }
-        self.reopen("after values were set, and it was opened again")
+        self.reopen("after setting values and reopening")
     }
 
     fn check_mending(&mut self) -> Verdict {
         for (position, record) in [(0, &b"first"[..]), (0, b"other"), (2, b"too short"), (500, b"never there")] {
             done(&format!("mend({position})"), self.store.mend(position, record))?;
-            self.compare(&format!("after mend({position}), where no record is damaged,"))?;
+            self.compare(&format!("after mend({position}) on an undamaged store,"))?;
         }
         Ok(())
     }
@@ -123,7 +124,8 @@ impl Trial<'_> {
                 let read = store.read(from, &mut |position, found| {
                     if position != next || found != Found::Record(&record(position)) {
                         problem = Some(format!(
-                            "a reader got a wrong record at {position}, during an append: expected {next}"
+                            "a concurrent reader got the wrong record at {position} during an append: \
+                             expected {next}"
                         ));
                     }
                     next = position + 1;
@@ -135,7 +137,8 @@ impl Trial<'_> {
                 }
                 if next < least {
                     return Err(format!(
-                        "append has returned for all records below {least}, and a reader got those below {next}"
+                        "all records below {least} were appended, but a concurrent reader saw only those \
+                         below {next}"
                     ));
                 }
                 if was_over {
@@ -149,7 +152,7 @@ impl Trial<'_> {
             for at in (from..from + count).step_by(4) {
                 let records: Vec<Vec<u8>> = (at..at + 4).map(record).collect();
                 let borrowed: Vec<&[u8]> = records.iter().map(|record| &record[..]).collect();
-                result = result.and_then(|()| done("append while others read", store.append(at, &borrowed)));
+                result = result.and_then(|()| done("append during concurrent reads", store.append(at, &borrowed)));
                 if result.is_ok() {
                     acknowledged.store(at + 4, SeqCst);
                 }
@@ -160,7 +163,7 @@ impl Trial<'_> {
         })?;
         self.end = from + count;
         self.records.extend((from..self.end).map(|position| (position, record(position))));
-        self.compare("after appends while others read")
+        self.compare("after appends during concurrent reads")
     }
 
     fn check_removal(&mut self) -> Verdict {
@@ -171,9 +174,9 @@ impl Trial<'_> {
             self.records.retain(|position, _| !positions.contains(position));
             self.compare("after remove")?;
         }
-        self.reopen("after remove, and opening again")?;
+        self.reopen("after remove and reopening")?;
         self.append(self.end, vec![b"more".to_vec()])?;
-        self.compare("after an append behind a removed record")
+        self.compare("after an append following a removed record")
     }
 
     fn check_cuts(&mut self) -> Verdict {
@@ -189,9 +192,9 @@ impl Trial<'_> {
             self.records = self.records.split_off(&start);
             self.compare(&format!("after cut({before})"))?;
         }
-        self.reopen("after cut, and opening again")?;
+        self.reopen("after cut and reopening")?;
         self.append(self.end + 5, vec![b"the last".to_vec()])?;
-        self.compare("after an append behind a cut")
+        self.compare("after an append following a cut")
     }
 
     fn reopen(&mut self, when: &str) -> Verdict {

@@ -45,7 +45,7 @@ impl Directory {
     /// Creates the directory if there is none, and locks it.
     pub fn open(path: &Path) -> Stored<Directory> {
         let path = std::path::absolute(path).map_err(|e| failed("find", path, &e))?;
-        durable::create_dir_all(&path).map_err(|e| failed("make the directory", &path, &e))?;
+        durable::create_dir_all(&path).map_err(|e| failed("create the directory", &path, &e))?;
         let lock = FileLock::acquire(&path).map_err(|cause| match cause {
             LockError::Io(e) => failed("lock", &path, &e),
             LockError::HeldByOtherProcess | LockError::HeldByThisProcess => StoreError(format!(
@@ -141,7 +141,7 @@ impl Files for Directory {
     }
 
     fn salt(&self) -> Stored<u32> {
-        getrandom::u32().map_err(|e| StoreError(format!("the system has no random numbers: {e}")))
+        getrandom::u32().map_err(|e| StoreError(format!("cannot get random bytes from the operating system: {e}")))
     }
 }
 

@@ -116,14 +116,14 @@ impl Replica {
                 0
             }
             Operation::DeleteAll if if_version.is_some() => {
-                let text = "a prefix has no version to compare, only a key; nothing changed";
+                let text = "a version check needs a single key, not a prefix; nothing changed";
                 return Err(Error::new(Code::Unsupported, text));
             }
             Operation::DeleteAll => 0,
         };
         let is_deletion = matches!(operation, Operation::Delete | Operation::DeleteAll);
         if life.is_some() && (is_deletion || matches!(operation, Operation::Add(_))) {
-            let text = "only a value of a map and an element of a set can have a lifetime; nothing changed";
+            let text = "only a map value or a set element can have a lifetime (TTL); nothing changed";
             return Err(Error::new(Code::Unsupported, text));
         }
         if !is_deletion && planned.longest.get(key).is_none_or(|&longest| longest < value) {
@@ -137,7 +137,7 @@ impl Replica {
 
     fn must_have(&self, now: Now, key: &[u8], version: u64) -> Result<()> {
         if self.settings.kind == Kind::Counter {
-            let text = "a counter has no versions to compare: it only adds; nothing changed";
+            let text = "a counter has no versions, so its writes cannot be conditional; nothing changed";
             return Err(Error::new(Code::Unsupported, text));
         }
         let found = self.get(now.mono, key).map_or(0, |item| item.stamp.0);

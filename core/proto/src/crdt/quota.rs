@@ -20,11 +20,11 @@ impl Replica {
     /// `before`: the growth by other writes that are made first.
     pub(super) fn must_fit(&self, key: &[u8], value: usize, before: Growth) -> Result<()> {
         if key.len() > KEY_MAX {
-            let text = format!("the key has {} bytes, at most {KEY_MAX} are possible; nothing changed", key.len());
+            let text = format!("the key has {} bytes: expected at most {KEY_MAX}; nothing changed", key.len());
             return Err(Error::new(Code::TooBig, text));
         }
         if value > VALUE_MAX {
-            let text = format!("the value has {value} bytes, at most {VALUE_MAX} are possible; nothing changed");
+            let text = format!("the value has {value} bytes: expected at most {VALUE_MAX}; nothing changed");
             return Err(Error::new(Code::TooBig, text));
         }
         let needed = key.len() + value;
@@ -76,7 +76,7 @@ impl Replica {
 
     fn own_share_full(&self) -> Error {
         let (bytes, max) = (self.entries.own_bytes(), self.settings.own_bytes_max);
-        let text = format!("what this node wrote takes {bytes} bytes of {max} (collection_own_bytes); nothing changed");
+        let text = format!("this node's writes take {bytes} bytes of {max} (collection_own_bytes); nothing changed");
         Error::new(Code::Limit, text)
     }
 }

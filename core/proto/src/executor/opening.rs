@@ -109,7 +109,7 @@ impl Opening<'_> {
 }
 
 fn warn_of_unreadable_set(host: &impl Host, label: &str) {
-    host.warn(format!("{label}: the stored replica set is unreadable; this node learns it anew"));
+    host.warn(format!("{label}: the stored replica set is unreadable; this node will relearn it from other members"));
 }
 
 fn id(kind: u64, name: &str) -> CollectionId {

@@ -324,7 +324,7 @@ impl Log {
             }
             if self.access.as_ref().is_some_and(|access| !access.may_write(&self.settings.name, topic)) {
                 let text =
-                    format!("{which}the rules of this log do not let this member write {topic:?}; nothing was added");
+                    format!("{which}the log's access rules do not let this member write {topic:?}; nothing was added");
                 return Err(Error::new(Code::Refused, text));
             }
             if payload.len() > EVENT_MAX {

@@ -61,10 +61,13 @@ impl Ended {
         let (code, why) = match self.broken {
             None => return Ok(exchange),
             Some(Broken::Silent) => (Code::Timeout, "does not answer"),
-            Some(Broken::Gone) => (Code::Unreachable, "is dead, has left, or has closed it meanwhile"),
+            Some(Broken::Gone) => (Code::Unreachable, "is dead, has left, or has closed it"),
         };
         let Exchange { member, received, sent, .. } = exchange;
-        Err(Error::new(code, format!("{member} {why}; {received} came and {sent} went until then")))
+        Err(Error::new(
+            code,
+            format!("{member} {why}; the exchange stopped after receiving {received} and sending {sent}"),
+        ))
     }
 }
 

@@ -372,7 +372,10 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// Syncs with one member. Returns the number under which [`News::exchanged`] reports the result.
     pub fn exchange(&mut self, now: Now, with: Option<NodeName>, actions: &mut Actions) -> Result<u64> {
         self.apply(now, actions, |replica, out| replica.exchange(now, with, out)).ok_or_else(|| {
-            Error::new(Code::Busy, format!("{EXCHANGES_MAX} exchanges are under way; retry when one has ended"))
+            Error::new(
+                Code::Busy,
+                format!("{EXCHANGES_MAX} exchanges are already in progress; retry when one has finished"),
+            )
         })
     }
 

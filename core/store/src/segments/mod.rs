@@ -263,20 +263,22 @@ impl Store for Segments {
         }
         let mut writing = self.writing.lock();
         if let Some(StoreError(failure)) = &writing.failure {
-            let text =
-                format!("an earlier write has failed ({failure}), so nothing is added until the store is opened again");
+            let text = format!("an earlier write has failed ({failure}); appends fail until you reopen the store");
             return Err(StoreError(text));
         }
         let end = self.content().end.position;
         if at.checked_add(records.len() as u64).is_none() {
-            return Err(StoreError(format!("there are not {} positions from {at} on", records.len())));
+            return Err(StoreError(format!(
+                "{} records starting at position {at} exceed the range of positions",
+                records.len()
+            )));
         }
         if at < end {
             return Err(StoreError(format!("position {at} is taken: the next free one is {end}")));
         }
         let room = records.iter().map(|record| format::room(record.len())).sum::<u64>();
         if room > u64::from(u32::MAX) {
-            return Err(StoreError(format!("{room} bytes are too many for one append: expected at most 4 GiB")));
+            return Err(StoreError(format!("an append of {room} bytes is too large: expected at most 4 GiB")));
         }
         if writing.tail.as_ref().is_none_or(|tail| !tail.has_room(room)) {
             self.turn_over(&mut writing, at, room)?;

@@ -191,7 +191,7 @@ fn encode(name: &str, value: &[u8]) -> Stored<Vec<u8>> {
     let len = u16::try_from(name.len()).ok().filter(|_| value.len() <= VALUE_MAX);
     let Some(len) = len else {
         let text = format!(
-            "a value of {} bytes with a name of {}: expected at most {VALUE_MAX} and 65535",
+            "the value has {} bytes and its name {}: expected at most {VALUE_MAX} and 65535",
             value.len(),
             name.len()
         );
