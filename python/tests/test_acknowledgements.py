@@ -82,6 +82,24 @@ def test_a_newcomer_confirms_nothing_until_a_seed_answers(replica, write):
         seed.expect(holding(write))
 
 
+def test_members_whose_seed_function_also_lists_themselves_bootstrap_a_set():
+    addresses, both_run = {}, threading.Event()
+
+    def seeds_of(name):
+        def seeds():
+            both_run.wait(20)
+            return sorted(addresses.values(), key=lambda address: address == addresses[name])
+
+        return seeds
+
+    with alone("a", seeds=seeds_of("a"), **OPTIONS) as a, alone("b", seeds=seeds_of("b"), **OPTIONS) as b:
+        addresses.update(a=a.address, b=b.address)
+        both_run.set()
+        a.wait_for(2, timeout=20)
+        b.map("data")
+        write_to_map(a).wait("all", timeout=10)  # before the seeds are resolved again
+
+
 @both_kinds
 def test_a_first_node_that_restarts_alone_is_no_majority_until_the_others_are_forgotten(replica, write, tmp_path):
     with alone("first", data_dir=tmp_path, **OPTIONS) as node:

@@ -134,7 +134,7 @@ struct JoinContact {
     is_listed: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Seed {
     failed: bool,
     /// The name is being resolved, for a call to its addresses. If that takes longer than this, the seed counts as
@@ -218,7 +218,7 @@ impl Contacts {
     /// The configuration has other seeds now. Seeds that it had before keep their state, and the next tick calls the
     /// new ones. It also calls a seed whose name is being resolved, because the answer may arrive for its old number.
     pub fn change_seeds(&mut self, now: Instant, old: &[String], new: &[String]) {
-        let state = |name: &String| old.iter().position(|o| o == name).map(|i| self.seeds[i]);
+        let state = |name: &String| old.iter().position(|o| o == name).map(|i| self.seeds[i].clone());
         let known: Vec<Option<Seed>> =
             new.iter().map(|name| state(name).filter(|seed| seed.resolving.is_none())).collect();
         let added: Vec<usize> = (0..new.len()).filter(|&i| known[i].is_none()).collect();
@@ -421,7 +421,7 @@ impl Contacts {
         }
         self.remembered.retain(|&a| a != addr);
         self.seeds.iter_mut().filter(|s| s.addr == Some(addr)).for_each(|s| s.silence = Silence::None);
-        self.seeds.iter_mut().for_each(|s| s.reach.on_welcome(s.addr == Some(addr)));
+        self.seeds.iter_mut().for_each(|s| s.reach.on_welcome(addr));
         self.backoff = cx.config.seed_retry_min;
         self.end_joins(cx);
         true
@@ -613,7 +613,8 @@ impl Contacts {
         self.complain = Some(now + self.complain_again);
         self.complain_again = (self.complain_again * 4).min(COMPLAIN_RARELY);
         let ours = members.local().addr();
-        let mute = |(seed, name): (&Seed, &String)| (seed.silence != Silence::None).then(|| (*seed, name.clone()));
+        let mute =
+            |(seed, name): (&Seed, &String)| (seed.silence != Silence::None).then(|| (seed.clone(), name.clone()));
         let mute: Vec<(Seed, String)> = self.seeds.iter().zip(names).filter_map(mute).collect();
         let (mut silent, mut said) = (Vec::new(), Vec::new());
         for (seed, name) in mute.iter().take(NAMED_MAX) {

@@ -1,5 +1,6 @@
 //! Which of its seeds a node has reached. A replica needs that to tell an empty cluster from one that it is cut off from.
 
+use alloc::collections::VecDeque;
 use core::net::SocketAddr;
 
 use super::{Contacts, Seed, Silence};
@@ -7,8 +8,11 @@ use crate::config::Config;
 use crate::membership::table::Members;
 use crate::time::Instant;
 
+/// How many addresses of an unreached seed are kept. A seed function supplies as many at a time.
+const CANDIDATES_MAX: usize = 64;
+
 /// What is known of a seed's addresses, over all its resolutions.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Reach {
     has_own: bool,
     has_other: bool,
@@ -16,6 +20,8 @@ pub(super) struct Reach {
     has_many: bool,
     /// Another member has been found at one of them.
     is_reached: bool,
+    /// Until then, its latest addresses other than this node's. One resolution may deliver them in several parts.
+    candidates: VecDeque<SocketAddr>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,16 +44,25 @@ impl Reach {
             } else {
                 self.has_other = true;
                 self.is_reached = self.is_reached || members.is_at(addr);
+                if !self.is_reached && !self.candidates.contains(&addr) {
+                    if self.candidates.len() == CANDIDATES_MAX {
+                        self.candidates.pop_front();
+                    }
+                    self.candidates.push_back(addr);
+                }
             }
         }
     }
 
-    /// A member has let this node in. A seed keeps only its first address, so one with several gets the benefit of the doubt.
-    pub fn on_welcome(&mut self, is_first_address: bool) {
-        self.is_reached |= is_first_address || self.has_many;
+    /// The member at `addr` has admitted this node. A seed with several addresses gets the benefit of the doubt.
+    pub fn on_welcome(&mut self, addr: SocketAddr) {
+        self.is_reached |= self.candidates.contains(&addr) || self.has_many;
+        if self.is_reached {
+            self.candidates = VecDeque::new();
+        }
     }
 
-    fn is_own(self) -> bool {
+    fn is_own(&self) -> bool {
         self.has_own && !self.has_other
     }
 }
@@ -61,7 +76,7 @@ impl Contacts {
                 continue;
             }
             // The seed may have called this node first.
-            let is_reached = seed.reach.is_reached || seed.addr.is_some_and(|addr| members.is_at(addr));
+            let is_reached = seed.reach.is_reached || seed.reach.candidates.iter().any(|&addr| members.is_at(addr));
             count.others += 1;
             count.reached += usize::from(is_reached);
             count.has_silent |= !is_reached && matches!(seed.silence, Silence::Silent | Silence::Undecided);
