@@ -37,7 +37,7 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test check figures test-valgrind test-wheel test-rust test-core test-c test-counts test-python test-compat test-docs test-faults test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test check build-check figures test-valgrind test-wheel test-rust test-core test-c test-counts test-python test-compat test-docs test-faults test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
@@ -139,6 +139,11 @@ check: tools
 	@$(MAKE) --no-print-directory papers
 	@$(MAKE) --no-print-directory test-counts
 	@echo; echo 'make check: all passed'
+
+# CI builds these while the tests wait for their nodes.
+build-check: tools
+	@$(CARGO) bench --quiet --no-run --package bruit-sim --bench papers
+	@$(CARGO) bench --quiet --no-run --package bruit-core --bench counts
 
 test-valgrind: tools
 	$(SAY) 'the C tests under valgrind'
