@@ -159,7 +159,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn a_program_without_descriptors_has_not_closed_ours() {
         let run = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["runtime::os::descriptors::tests::no_descriptors", "--exact", "--ignored", "--test-threads=1"])
+            .args(["descriptors::tests::no_descriptors", "--exact", "--ignored", "--test-threads=1"])
             .output()
             .unwrap();
         let text = String::from_utf8_lossy(&run.stdout);

@@ -343,7 +343,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         let last = self.replica.last_write();
         if write > last {
             let noun = self.noun();
-            let text = format!("there is no {noun} {write} of this node: expected 0 to {last}");
+            let text = format!("there is no {noun} {write} of this node: the last is {last}, and 0 stands for all");
             return Err(Error::new(Code::Invalid, text));
         }
         Ok(self.replica.peers_mut().acks.wait_for(now, Goal::new(write, last, copies), &mut actions.outgoing))

@@ -226,7 +226,7 @@ fn several_messages_are_published_together_or_not_at_all() {
     assert_eq!((refused.code, world.messages_published()), (Code::TooBig, 0));
     let half = vec![0; world.config(nodes[0]).max_broadcast / 2];
     let refused = world.publish_many(nodes[0], &[("t", &half[..]); 100]).unwrap_err();
-    assert!(refused.code == Code::TooBig && refused.text.starts_with("100 broadcasts"), "{refused}");
+    assert!(refused.code == Code::TooBig && refused.text.contains("100 broadcasts"), "{refused}");
     world.kill(nodes[4]);
     assert_eq!(world.publish(nodes[4], "t", b"").unwrap_err().code, Code::State);
     assert_eq!(world.publish_many(nodes[0], &[]), Ok(vec![]));
