@@ -140,10 +140,12 @@ check: tools
 	@$(MAKE) --no-print-directory test-counts
 	@echo; echo 'make check: all passed'
 
+# Both packages for either benchmark, so that one build of their dependencies serves both.
+CHECK_BENCH = $(CARGO) bench --quiet --package bruit-core --package bruit-sim
+
 # CI builds these while the tests wait for their nodes.
 build-check: tools
-	@$(CARGO) bench --quiet --no-run --package bruit-sim --bench papers
-	@$(CARGO) bench --quiet --no-run --package bruit-core --bench counts
+	@$(CHECK_BENCH) --no-run --bench counts --bench papers
 
 test-valgrind: tools
 	$(SAY) 'the C tests under valgrind'
@@ -289,7 +291,7 @@ bench-servers: tools
 	@PYTHONPATH=bench/side_by_side $(PYTHON) bench/servers $(ARGS)
 
 # These run in the simulator, so every machine gets the same figures. BRUIT_UPDATE=1 accepts new ones.
-PAPERS = $(HUGE_PAGES) $(CARGO) bench --quiet --package bruit-sim --bench papers
+PAPERS = $(HUGE_PAGES) $(CHECK_BENCH) --bench papers
 
 papers: tools
 	$(SAY) 'the experiments of the papers, short'
@@ -300,7 +302,7 @@ papers-full: tools
 	$(PAPERS) -- full
 
 # BRUIT_UPDATE=1 accepts new counts.
-COUNTS = $(CARGO) bench --quiet --package bruit-core --bench counts
+COUNTS = $(CHECK_BENCH) --bench counts
 
 counts: tools
 	$(SAY) 'instructions of the hot paths'

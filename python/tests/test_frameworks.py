@@ -99,7 +99,9 @@ def test_django_workers_find_each_other_and_share_flags(tmp_path):
     pytest.importorskip("django")
     for name in ("cluster.py", "wsgi.py", "views.py", "gunicorn.conf.py"):
         from_page(name, tmp_path)
-    (tmp_path / "settings.py").write_text("SECRET_KEY = 'test'\nDEBUG_PROPAGATE_EXCEPTIONS = True\nROOT_URLCONF = 'urls'\nALLOWED_HOSTS = ['*']\n")
+    (tmp_path / "settings.py").write_text(
+        "SECRET_KEY = 'test'\nDEBUG_PROPAGATE_EXCEPTIONS = True\nROOT_URLCONF = 'urls'\nALLOWED_HOSTS = ['*']\n"
+    )
     (tmp_path / "urls.py").write_text(
         "import views\nfrom django.urls import path\nurlpatterns = [path('flags', views.flags)]\n"
     )
