@@ -101,9 +101,10 @@ def wrong_searches() -> Iterator[str]:
 
 def search(tab: browser.Browser, term: str) -> list[str]:
     """The pages that the search dialog lists, best first."""
-    tab.eval(f"{FIELD}.select()")
+    # Otherwise the previous results stay for a moment, with links that already name the new term.
+    tab.eval(f"{FIELD}.select(), document.execCommand('delete')")
+    tab.until(IN_SEARCH.format('a[href*="?h="]') + ".length === 0")
     tab.call("Input.insertText", text=term)
-    # Each result links to its page with the term to highlight, which tells it apart from the previous search's results.
     links = IN_SEARCH.format(f'a[href*="?h={term.split()[0]}" i]')
     paths = tab.until(f"{links}.map(link => link.pathname.slice(1)).join(' ')")
     return list(dict.fromkeys(paths.split()))
