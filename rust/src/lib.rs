@@ -183,8 +183,15 @@ pub mod store {
 
 #[cfg(feature = "json")]
 pub use bruit_core::runtime::objects;
+
+/// The deterministic simulator: whole clusters in one thread, in virtual time. Equal seeds give equal runs.
+///
+/// A [`World`](sim::World) lets your program act between steps. A [`Scenario`](sim::Scenario) describes a run in advance, and its
+/// [`Report`](sim::Report) covers many seeds.
 #[cfg(feature = "sim")]
-pub use bruit_core::sim;
+pub mod sim {
+    pub use bruit_core::sim::*;
+}
 
 /// Runs the manual's Rust examples as doctests.
 #[cfg(doctest)]

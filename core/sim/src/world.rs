@@ -95,8 +95,7 @@ pub struct World {
     pub clock: Clock,
     /// Whether nodes that start from now on seal their packets with the real envelope.
     pub sealed: bool,
-    /// Whether nodes that start from now on send the frames of a possible [later
-    /// version](bruit_proto::wire::frame::next_version).
+    /// Whether nodes that start from now on send the frames of a possible later version.
     pub later: bool,
     /// Simulated DNS. A seed that is not listed here is parsed as an address.
     pub names: BTreeMap<String, Vec<SocketAddr>>,

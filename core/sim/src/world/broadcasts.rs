@@ -21,7 +21,7 @@ pub(super) struct Published {
 
 impl World {
     /// Broadcasts from node `i` and tracks which nodes receive the message. Fails like
-    /// [`Engine::broadcast`](bruit_proto::engine::Engine::broadcast).
+    /// `Engine::broadcast`.
     pub fn publish(&mut self, i: NodeIndex, topic: &str, data: &[u8]) -> Result<MessageIndex> {
         Ok(self.publish_many(i, &[(topic, data)])?[0])
     }
