@@ -7,7 +7,7 @@
 //! [`Report`] over many seeds. The [`swarm`] runs random clusters with random faults.
 //!
 //! ```
-//! use bruit_core::{Config, MemberState};
+//! use bruit_proto::{Config, MemberState};
 //! use bruit_sim::{Duration, Network, World};
 //!
 //! let mut world = World::new(7);
