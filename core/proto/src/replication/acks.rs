@@ -496,7 +496,7 @@ impl Acks {
         set.into_iter().for_each(|set| self.replicas.merge(now.mono, set));
         let has = Dot { seq: known.get(dot.writer), ..dot };
         // A replica that crashed now would not remember the asker, and could restart as a majority by itself.
-        let may_confirm = self.replicas.unstored_growth().is_none();
+        let may_confirm = self.replicas.may_confirm_to(run);
         let confirmed = if may_confirm { has } else { Dot { seq: 0, ..has } };
         if let Some(vector) = vector {
             let has_all = has.seq >= dot.seq && vector.is_covered_by(known);
@@ -521,10 +521,8 @@ impl Acks {
     /// Answers those that have asked. `known`: the last of a writer's writes that this member has now.
     pub fn answer(&mut self, known: Dot, outgoing: &mut Vec<Outgoing>) {
         let Some(asked) = self.asked.get_mut(&known.writer) else { return };
-        if self.replicas.unstored_growth().is_some() {
-            return;
-        }
-        let mut askers: Vec<Asker> = asked.extract_if(.., |(seq, _)| *seq <= known.seq).map(|(_, by)| by).collect();
+        let is_due = |(seq, by): &mut (u64, Asker)| *seq <= known.seq && self.replicas.may_confirm_to(by.run);
+        let mut askers: Vec<Asker> = asked.extract_if(.., is_due).map(|(_, by)| by).collect();
         self.asked_len -= askers.len();
         if asked.is_empty() {
             self.asked.remove(&known.writer);

@@ -291,6 +291,12 @@ impl Enrollment {
         Some(self.set.growth()).filter(|&growth| growth > self.stored_growth)
     }
 
+    /// Whether this replica would remember that run after a crash, as far as a background store has to ensure it.
+    pub(super) fn may_confirm_to(&self, run: RunId) -> bool {
+        let is_listed = || self.peers().iter().any(|peer| peer.run == run);
+        self.unstored_growth().is_none() && (self.stored_growth == u64::MAX || is_listed())
+    }
+
     pub(super) fn on_stored(&mut self, growth: u64) {
         self.stored_growth = self.stored_growth.max(growth);
     }
