@@ -272,6 +272,10 @@ impl Replica {
     // --- the side that misses something ---
 
     fn start_pull(&mut self, now: Now, from: RunId, theirs: Option<VersionVector>, out: &mut Outcome) {
+        if self.repair.pulls == 0 {
+            // A late page for this node's previous opening must not pass for the answer to this one's first pull.
+            self.repair.pulls = self.settings.writer.get() % (1 << 20);
+        }
         self.repair.pulls += 1;
         let (number, wants_whole) = (self.repair.pulls, theirs.is_none());
         let (after, ranges, until) = (None, Vec::new(), now.mono);
