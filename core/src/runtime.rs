@@ -7,6 +7,8 @@ pub use crate::delivery::hybrid_clock::HybridClock;
 pub use crate::delivery::log_activity::{Activity, ActivityFilter};
 pub use crate::delivery::message::Message;
 pub use crate::delivery::stream::{FAIL_TEXT_MAX, Stream};
+#[doc(hidden)]
+pub use crate::delivery::task;
 #[cfg(feature = "testing")]
 pub use crate::fuzzing;
 pub use crate::net::packing::unpack;

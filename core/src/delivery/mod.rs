@@ -9,6 +9,8 @@
 //! | `stream_messages` | whole messages on a byte stream |
 //! | `subscription` | the reader behind every watch and log reader |
 //! | `notifier` | wakes the threads, tasks and callback that wait for a subscription or a claim |
+//! | `task` | calls that wait for the cluster, for threads and event loops alike |
+//! | `oneshot` | the channel that carries a result to such a call |
 //! | `watch` | the coalescing queue behind a subscription |
 //! | `backlog` | the bounded queue of an observer |
 //! | `inbox` | the bounded queue of events and messages for one reader |
@@ -37,9 +39,11 @@ pub(crate) mod log_activity;
 pub(crate) mod logging;
 pub(crate) mod message;
 pub(crate) mod notifier;
+pub(crate) mod oneshot;
 pub(crate) mod stream;
 pub(super) mod stream_compression;
 pub(super) mod stream_messages;
 pub(crate) mod subscription;
+pub mod task;
 pub(crate) mod topics;
 pub(crate) mod watch;

@@ -4,8 +4,9 @@
 //! again after each notification. Waiters keep no other state, so a wait can be abandoned at any time.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::task::Poll;
+use std::task::{Poll, Wake};
 use std::time::{Duration, Instant};
 
 use super::watch::ReadyFn;
@@ -45,7 +46,7 @@ impl Notifier {
         // Most first attempts succeed, so the clock is read lazily.
         let mut deadline = None;
         loop {
-            let count = self.count.load(SeqCst);
+            let count = self.count();
             let found = attempt()?;
             if found.is_some() || !self.sleep(count, *deadline.get_or_insert_with(|| wait.deadline())) {
                 return Ok(found);
@@ -63,8 +64,12 @@ impl Notifier {
         *self.callback.lock() = Some(f);
     }
 
+    pub(super) fn count(&self) -> u64 {
+        self.count.load(SeqCst)
+    }
+
     /// Sleeps until the count changes or the process forks. Returns false if the deadline passes first.
-    fn sleep(&self, count: u64, deadline: Option<Instant>) -> bool {
+    pub(super) fn sleep(&self, count: u64, deadline: Option<Instant>) -> bool {
         let process = fork::generation();
         let mut sleeping = self.sleeping.lock();
         while self.count.load(SeqCst) == count && fork::generation() == process {
@@ -76,5 +81,11 @@ impl Notifier {
             self.notified.wait_until(&mut sleeping, until);
         }
         true
+    }
+}
+
+impl Wake for Notifier {
+    fn wake(self: Arc<Self>) {
+        self.notify();
     }
 }

@@ -10,14 +10,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant as Clock;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use crossbeam_channel::RecvTimeoutError;
 
 pub(super) use self::delegation::Delegation;
 pub use self::watch::AgreedWatch;
 pub(super) use self::watch::KeyChanges;
 pub use self::work::Work;
-use super::{Live, Node, Shared, Wake, receive};
+use super::{Live, Node, Shared, Wake};
 use crate::delivery::notifier::Notifier;
+use crate::delivery::oneshot::{self, Receiver, Sender};
+use crate::delivery::task::{Finally, block_on};
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::net::threads::Command;
 use crate::types::Wait;
@@ -130,7 +132,7 @@ pub(super) struct Agreements {
     /// Those that wait until other members vote.
     pub changers: Vec<Sender<()>>,
     /// Those that wait until a [`Work`] has ended.
-    stoppers: Vec<Sender<()>>,
+    stoppers: Vec<crossbeam_channel::Sender<()>>,
     /// Nanoseconds of the monotonic clock. Handles read it without a lock.
     valid_until: Arc<AtomicU64>,
 }
@@ -291,13 +293,18 @@ impl AgreedKeys {
     /// - `E_TOO_BIG`: keys and values exceed 16 KiB. Nothing was written.
     /// - `E_NO_QUORUM`, `E_TIMEOUT`: the outcome is unknown, and the write may still commit.
     pub fn write(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {
+        block_on(self.write_task(writes, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn write_task(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {
         let write = |w: &AgreedWrite<'_>| Write {
             key: self.key(w.key),
             expected: w.if_version,
             value: w.value.map(Bytes::from),
         };
         let writes: Vec<Write> = writes.iter().map(write).collect();
-        let answer = self.0.node.act(wait, |engine, now, out| engine.write_agreed(now, writes, out).map(Some))?;
+        let answer = self.0.node.act(wait, |engine, now, out| engine.write_agreed(now, writes, out).map(Some)).await?;
         match answer {
             Some(Answer::Written(version)) => Ok(version),
             Some(answer) => Err(refused(answer)),
@@ -337,15 +344,20 @@ impl AgreedKeys {
     /// A read barrier: waits until the local copy has every change committed before the call, so the next read is
     /// linearizable. Can fail with `E_NO_QUORUM` or `E_TIMEOUT`.
     pub fn refresh(&self, wait: Wait) -> Result<()> {
+        block_on(self.refresh_task(wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn refresh_task(&self, wait: Wait) -> Result<()> {
         let Keys { node, prefix, .. } = &*self.0;
         self.copy()?;
-        let (tell, told) = bounded(1);
+        let (tell, told) = oneshot::channel();
         node.call(|live, out, now| {
             let copied = live.agreements.copies.entry(prefix.clone()).or_default();
             copied.refreshers.push((now.mono, tell));
             live.engine.refresh_agreed(now, out);
         })?;
-        node.await_agreement(&told, wait.deadline())
+        node.await_agreement(told, wait.deadline()).await
     }
 
     pub(super) fn node(&self) -> &Arc<Shared> {
@@ -449,7 +461,7 @@ impl Claimed {
 
     /// Releases the key, and waits until others can acquire it. Returns `E_LOST` if the claim had already ended.
     pub fn release(self, wait: Wait) -> Result<()> {
-        let answer = self.node.act(wait, |engine, now, out| Ok(engine.release(now, self.claim, out)))?;
+        let answer = block_on(self.node.act(wait, |engine, now, out| Ok(engine.release(now, self.claim, out))))?;
         match answer {
             None | Some(Answer::Ended) => Ok(()),
             Some(answer) => Err(refused(answer)),
@@ -467,11 +479,19 @@ impl Claimed {
     /// - `E_LOST`: this claim does not hold the key.
     /// - `E_TIMEOUT`, `E_NO_QUORUM`: the transfer is undecided. [`Claimed::wait`] waits for the outcome.
     pub fn hand_over(&self, to: &str, wait: Wait) -> Result<()> {
-        let answer = self.node.act(wait, |engine, now, out| {
-            let number = engine.hand_over(now, self.claim, to, out)?;
-            self.state.is_moving.store(true, Release);
-            Ok(Some(number))
-        })?;
+        block_on(self.hand_over_task(to, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn hand_over_task(&self, to: &str, wait: Wait) -> Result<()> {
+        let answer = self
+            .node
+            .act(wait, |engine, now, out| {
+                let number = engine.hand_over(now, self.claim, to, out)?;
+                self.state.is_moving.store(true, Release);
+                Ok(Some(number))
+            })
+            .await?;
         match answer {
             None | Some(Answer::Ended) => Ok(()),
             Some(answer) => Err(refused(answer)),
@@ -495,13 +515,13 @@ impl Drop for Claimed {
 impl Shared {
     /// Submits an operation to the voters and waits for the result. Returns `None` if there is nothing to submit, or
     /// the caller does not wait.
-    pub(super) fn act(
+    pub(super) async fn act(
         self: &Arc<Self>,
         wait: Wait,
         begin: impl FnOnce(&mut Engine, Now, &mut Outbox) -> Result<Option<u64>>,
     ) -> Result<Option<Answer>> {
         self.check()?;
-        let (tell, told) = bounded(1);
+        let (tell, told) = oneshot::channel();
         let begun = self.call(|live, out, now| {
             let number = begin(&mut live.engine, now, out)?;
             if wait != Wait::Now {
@@ -513,20 +533,18 @@ impl Shared {
         if wait == Wait::Now {
             return Ok(None);
         }
-        let answer = self.await_agreement(&told, wait.deadline());
-        self.peek(|live| {
-            if live.agreements.acts.remove(&number).is_some() {
-                live.engine.forget_act(number);
-            }
+        let _forget = Finally(|| {
+            self.peek(|live| live.agreements.acts.remove(&number).map(|_| live.engine.forget_act(number)));
         });
+        let answer = self.await_agreement(told, wait.deadline()).await;
         let unknown = || {
             Error::new(Code::Timeout, "this node was cut off from the voters during the call; the outcome is unknown")
         };
         answer?.ok_or_else(unknown).map(Some)
     }
 
-    pub(super) fn await_agreement<T>(self: &Arc<Self>, told: &Receiver<T>, until: Option<Clock>) -> Result<T> {
-        match receive(told, until) {
+    pub(super) async fn await_agreement<T>(self: &Arc<Self>, told: Receiver<T>, until: Option<Clock>) -> Result<T> {
+        match told.receive(until).await {
             Ok(answer) => Ok(answer),
             Err(RecvTimeoutError::Disconnected) => Err(self.interrupted()),
             Err(RecvTimeoutError::Timeout) => Err(self.late()),
@@ -581,8 +599,7 @@ impl Shared {
             Agreed::SetAside { generation, entries } => wakes.push(Wake::SetAside(generation, entries)),
             Agreed::Voters => wakes.extend(agreements.changers.drain(..).map(Wake::Agreed)),
             Agreed::Done { number, answer } => {
-                // The channel has room for the one answer.
-                agreements.acts.remove(&number).into_iter().for_each(|tell| _ = tell.try_send(answer));
+                agreements.acts.remove(&number).into_iter().for_each(|tell| tell.send(answer));
             }
             Agreed::Current { prefix, since } => {
                 let Some(copied) = agreements.copies.get_mut(&prefix) else { return };

@@ -33,6 +33,7 @@ use crossbeam_channel::{RecvTimeoutError, bounded};
 
 use super::{Answered, EVER, Shared, receive};
 use crate::delivery::inbox::{Inbox, Item};
+use crate::delivery::oneshot;
 use crate::types::{NodeState, Wait};
 use bruit_os::fork::forked;
 use bruit_proto::config::Seed;
@@ -53,7 +54,7 @@ const ROOM_TIME: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(1);
 
 impl Shared {
-    pub(super) fn join(self: &Arc<Self>, contacts: &[&str], wait: Wait) -> Result<usize> {
+    pub(super) async fn join(self: &Arc<Self>, contacts: &[&str], wait: Wait) -> Result<usize> {
         self.check()?;
         if self.state() != NodeState::Running {
             return Err(self.why_not());
@@ -78,7 +79,7 @@ impl Shared {
             }
         }
         let deadline = wait.deadline();
-        let (tell, told) = bounded(1);
+        let (tell, told) = oneshot::channel();
         let id = self.call(|live, out, now| {
             let id = live.engine.join_by_name(now, &known, sought.len(), out)?;
             if wait != Wait::Now {
@@ -95,7 +96,7 @@ impl Shared {
         if wait == Wait::Now {
             return Ok(0);
         }
-        let answered = match receive(&told, deadline) {
+        let answered = match told.receive(deadline).await {
             Ok(answered) => answered,
             Err(RecvTimeoutError::Disconnected) => return Err(self.interrupted()),
             // Some contacts may have answered while others have not yet.
@@ -105,7 +106,7 @@ impl Shared {
             }) {
                 Some(Some(Completion::Joined { answered, refused, .. })) => Answered { count: answered, refused },
                 // The join has ended just now.
-                Some(_) => told.try_recv().unwrap_or(Answered { count: 0, refused: None }),
+                Some(_) => told.try_receive().unwrap_or(Answered { count: 0, refused: None }),
                 None => return Err(self.interrupted()),
             },
         };

@@ -4,8 +4,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{EVER, Live, Node, Shared};
+use super::{EVER, Live, Node, Query, Shared};
+use crate::delivery::answer::Progress;
 use crate::delivery::logging::level;
+use crate::delivery::task::{Finally, block_on};
 use crate::net::sockets::Sockets;
 use crate::types::Wait;
 use bruit_os::clock;
@@ -86,11 +88,16 @@ impl Node {
     ///
     /// With [`KeyScope::Everywhere`], it fails like [`Node::query`].
     pub fn keys(&self, scope: KeyScope) -> Result<KeyReport> {
+        block_on(self.keys_task(scope))
+    }
+
+    #[doc(hidden)]
+    pub async fn keys_task(&self, scope: KeyScope) -> Result<KeyReport> {
         let shared = self.shared();
         let sockets = shared.sockets()?;
         match scope {
             KeyScope::Here => Ok(shared.own_keys(&sockets)),
-            KeyScope::Everywhere(wait) => shared.ask_for_keys(&sockets, &[], wait),
+            KeyScope::Everywhere(wait) => Ok(collect(shared.ask_for_keys(&sockets, &[], wait).await?).await),
         }
     }
 
@@ -109,7 +116,12 @@ impl Node {
     /// - `E_LIMIT`: six keys are already installed.
     /// - `E_AUTH`: members send plaintext, so the key cannot be distributed safely.
     pub fn install_key(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
-        self.shared().change_keys(Change::Install, key, scope)
+        block_on(self.install_key_task(key, scope))
+    }
+
+    #[doc(hidden)]
+    pub async fn install_key_task(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
+        self.shared().change_keys(Change::Install, key, scope).await
     }
 
     /// Makes `key` the primary key, which encrypts all outgoing packets from now on. Check [`KeyReport::all_open`]
@@ -117,7 +129,12 @@ impl Node {
     ///
     /// Returns `E_NOT_FOUND` if the key is not installed, and otherwise behaves like [`Node::install_key`].
     pub fn use_key(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
-        self.shared().change_keys(Change::Use, key, scope)
+        block_on(self.use_key_task(key, scope))
+    }
+
+    #[doc(hidden)]
+    pub async fn use_key_task(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
+        self.shared().change_keys(Change::Use, key, scope).await
     }
 
     /// Removes a key, so that packets encrypted with it are rejected. An offline member that has no other key will need
@@ -126,7 +143,12 @@ impl Node {
     /// Returns `E_STATE` for the primary key, and `E_NOT_FOUND` if the scope is this node and the key is not installed.
     /// Otherwise it behaves like [`Node::install_key`].
     pub fn remove_key(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
-        self.shared().change_keys(Change::Remove, key, scope)
+        block_on(self.remove_key_task(key, scope))
+    }
+
+    #[doc(hidden)]
+    pub async fn remove_key_task(&self, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
+        self.shared().change_keys(Change::Remove, key, scope).await
     }
 }
 
@@ -141,7 +163,7 @@ impl Shared {
         KeyReport { members, silent: Vec::new() }
     }
 
-    fn change_keys(self: &Arc<Self>, change: Change, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
+    async fn change_keys(self: &Arc<Self>, change: Change, key: &[u8], scope: KeyScope) -> Result<KeyReport> {
         let sockets = self.sockets()?;
         let Ok(key) = <[u8; 32]>::try_from(key) else {
             let text = format!("a key of {} bytes: expected 32; nothing changed", key.len());
@@ -164,18 +186,26 @@ impl Shared {
         let mut data = ring.changed.to_le_bytes().to_vec();
         ring.keys.iter().for_each(|key| data.extend_from_slice(key));
         // The query is encrypted with the old keys, which all members have.
-        let mut report = self.ask_for_keys(&sockets, &data, wait)?;
-        self.adopt_keys(&sockets, ring);
+        let asked = self.ask_for_keys(&sockets, &data, wait).await?;
+        let adopt = Finally(|| self.adopt_keys(&sockets, ring.clone()));
+        let mut report = collect(asked).await;
+        drop(adopt);
         report.members[0] = self.own_keys(&sockets).members.remove(0);
         Ok(report)
     }
 
-    fn ask_for_keys(self: &Arc<Self>, sockets: &Sockets, data: &[u8], wait: Wait) -> Result<KeyReport> {
+    /// Returns a report in which all other members are still silent, and the query for their answers if they are awaited.
+    async fn ask_for_keys(
+        self: &Arc<Self>,
+        sockets: &Sockets,
+        data: &[u8],
+        wait: Wait,
+    ) -> Result<(KeyReport, Option<Query>)> {
         let timeout = match wait {
             // The usual timeout of a query. Each member that gets the query applies the change, and nobody waits for
             // the answers.
             Wait::Now => None,
-            Wait::For(time) => Some(time),
+            Wait::For(time) => Some(time.min(EVER)),
             Wait::Forever => Some(EVER),
         };
         let question = Question { topic: KEYS_TOPIC, data, timeout, ..Question::default() };
@@ -189,18 +219,10 @@ impl Shared {
             .map(|m| m.name.clone())
             .collect();
         if report.silent.is_empty() {
-            return Ok(report);
+            return Ok((report, None));
         }
-        let query = self.query(&question, wait)?;
-        if wait == Wait::Now {
-            return Ok(report);
-        }
-        for reply in query {
-            let Some(keys) = read(reply.sender().clone(), reply.data()) else { continue };
-            report.silent.retain(|name| *name != keys.name);
-            report.members.push(keys);
-        }
-        Ok(report)
+        let query = self.gather_task(wait, &|live, now, out| live.engine.query(now, &question, out)).await?;
+        Ok((report, (wait != Wait::Now).then_some(query)))
     }
 
     /// Another member has newer keys than this node.
@@ -259,6 +281,21 @@ impl Shared {
             let _ = live.engine.answer_query(now, message.run, query, Ok(&answer), out);
         }
     }
+}
+
+/// Adds the members' answers to the report.
+async fn collect((mut report, query): (KeyReport, Option<Query>)) -> KeyReport {
+    while let Some(query) = &query
+        && let Some(progress) = query.await_progress(None).await
+    {
+        if let Progress::Answer(reply) = progress
+            && let Some(keys) = read(reply.sender().clone(), reply.data())
+        {
+            report.silent.retain(|name| *name != keys.name);
+            report.members.push(keys);
+        }
+    }
+    report
 }
 
 /// Returns the keyring with `change` applied.

@@ -1,6 +1,7 @@
 //! Sending messages, broadcasts, requests and replies.
 
 use std::sync::Arc;
+use std::time::Instant as Clock;
 
 use crossbeam_channel::{RecvTimeoutError, Sender, TryRecvError, bounded};
 
@@ -8,6 +9,8 @@ use super::turn::Who;
 use super::{EVER, Live, MessageQueue, MixedQueue, Node, Shared, Wake, receive};
 use crate::delivery::logging::level;
 use crate::delivery::message::{AnswerFn, Message, MessageFn};
+use crate::delivery::oneshot;
+use crate::delivery::task::block_on;
 use crate::net::handoff::Awaited;
 use crate::types::{NodeState, Wait};
 use bruit_os::spawn;
@@ -21,9 +24,13 @@ use bruit_proto::time::{Duration, Now};
 /// Messages of this size or more have their size checked before they are copied.
 const LARGE: usize = 64 << 10;
 
+/// Passes a request and its timeout to the engine, and returns the request's ID.
+type SendRequest<'a> = dyn Fn(&mut Live, Now, Option<Duration>, &mut Outbox) -> Result<u64> + Sync + 'a;
+
 /// The recipient of a request's reply.
 pub(super) enum Asker {
     Thread(spawn::Id, Sender<Result<Body>>),
+    Task(oneshot::Sender<Result<Body>>),
     Handler(AnswerFn),
 }
 
@@ -275,29 +282,38 @@ impl Shared {
             let called = self.call_as(who, |live, out, now| {
                 let sent = send(live, now, out);
                 if wait != Wait::Now && is_busy(&sent) {
-                    // Only the engine holds the sending end: if the engine is dropped, the wait ends.
-                    let (tell, told) = bounded(1);
-                    live.writers.entry(to.into()).or_default().push((spawn::current(), tell));
-                    line = Some(told);
+                    line = Some(add_writer(live, to));
                 }
                 sent
             });
             // After a wait, report that the node was stopped during the call, not that it is unusable.
             let sent = called.map_err(|error| if deadline.is_some() { self.interrupted() } else { error })?;
             let Some(told) = line else { return sent };
-            match receive(&told, *deadline.get_or_insert_with(|| wait.deadline())) {
-                Ok(()) => {}
-                Err(RecvTimeoutError::Timeout) => {
-                    // Removes this thread's entries. Otherwise they would accumulate while nothing becomes writable.
-                    let own = spawn::current();
-                    self.peek(|live| {
-                        live.writers.values_mut().for_each(|all| all.retain(|&(thread, _)| thread != own));
-                        live.writers.retain(|_, all| !all.is_empty());
-                    });
-                    return sent;
-                }
-                Err(RecvTimeoutError::Disconnected) => return Err(self.interrupted()),
+            if !block_on(self.await_writable(told, *deadline.get_or_insert_with(|| wait.deadline())))? {
+                return sent;
             }
+        }
+    }
+
+    /// Awaits the result of [`add_writer`]. Returns false if the deadline passes first.
+    pub(super) async fn await_writable(
+        self: &Arc<Self>,
+        told: oneshot::Receiver<()>,
+        deadline: Option<Clock>,
+    ) -> Result<bool> {
+        let received = told.receive(deadline).await;
+        drop(told);
+        match received {
+            Ok(()) => Ok(true),
+            Err(RecvTimeoutError::Timeout) => {
+                // Otherwise entries would accumulate while nothing becomes writable.
+                self.peek(|live| {
+                    live.writers.values_mut().for_each(|all| all.retain(oneshot::Sender::is_awaited));
+                    live.writers.retain(|_, all| !all.is_empty());
+                });
+                Ok(false)
+            }
+            Err(RecvTimeoutError::Disconnected) => Err(self.interrupted()),
         }
     }
 
@@ -306,45 +322,46 @@ impl Shared {
         if to == &*self.name() {
             self.check_outside()?;
         }
-        self.wait_for_answer(to, wait, |shared, timeout, asker| shared.ask(to, body, timeout, asker))
-    }
-
-    /// Waits for the answer to a request that `ask` sends.
-    pub(super) fn wait_for_answer(
-        self: &Arc<Self>,
-        to: &str,
-        wait: Wait,
-        ask: impl FnOnce(&Arc<Self>, Option<Duration>, Asker) -> Result<u64>,
-    ) -> Result<Body> {
-        self.check()?;
-        let (deadline, timeout) = match wait {
-            Wait::Now => {
-                return Err(Error::new(Code::Invalid, "a request needs a timeout above 0; nothing was sent"));
-            }
-            Wait::For(time) => (wait.deadline(), Some(time.min(EVER))),
-            Wait::Forever => (None, None),
-        };
+        let (deadline, timeout) = (wait.deadline(), request_timeout(wait)?);
         let (tell, told) = bounded(1);
         let own = spawn::current();
-        let id = ask(self, timeout, Asker::Thread(own, tell))?;
+        let id = self.ask(to, body, timeout, Asker::Thread(own, tell))?;
         let look = |_| match told.try_recv() {
             Err(TryRecvError::Empty) => None,
             found => Some(found.map_err(|_| RecvTimeoutError::Disconnected)),
         };
         match self.attend(Awaited::Answer(own), deadline, look, || receive(&told, deadline))? {
             Ok(answer) => answer,
-            Err(RecvTimeoutError::Timeout) => {
-                let _ = self.call(|live, out, _| live.engine.cancel(id, out));
-                // The answer may have arrived just now.
-                told.try_recv().ok().filter(|answer| !is_canceled(answer)).unwrap_or_else(|| {
-                    Err(Error::new(
-                        Code::Timeout,
-                        format!("{to} did not answer in time; it may have acted on the request"),
-                    ))
-                })
-            }
+            Err(RecvTimeoutError::Timeout) => self.time_out_request(to, id, &|| told.try_recv().ok()),
             Err(RecvTimeoutError::Disconnected) => Err(self.interrupted()),
         }
+    }
+
+    /// Awaits the answer to a ping or a sync.
+    pub(super) async fn await_answer(self: &Arc<Self>, to: &str, wait: Wait, send: &SendRequest<'_>) -> Result<Body> {
+        self.check()?;
+        let (deadline, timeout) = (wait.deadline(), request_timeout(wait)?);
+        let (tell, told) = oneshot::channel();
+        let id =
+            self.ask_engine(Who::Application, Asker::Task(tell), |live, out, now| send(live, now, timeout, out))?;
+        match told.receive(deadline).await {
+            Ok(answer) => answer,
+            Err(RecvTimeoutError::Timeout) => self.time_out_request(to, id, &|| told.try_receive()),
+            Err(RecvTimeoutError::Disconnected) => Err(self.interrupted()),
+        }
+    }
+
+    /// Cancels a request that has timed out. `arrived` returns its answer, which may have arrived just now.
+    fn time_out_request(
+        self: &Arc<Self>,
+        to: &str,
+        id: u64,
+        arrived: &dyn Fn() -> Option<Result<Body>>,
+    ) -> Result<Body> {
+        let _ = self.call(|live, out, _| live.engine.cancel(id, out));
+        arrived().filter(|answer| !is_canceled(answer)).unwrap_or_else(|| {
+            Err(Error::new(Code::Timeout, format!("{to} did not answer in time; it may have acted on the request")))
+        })
     }
 
     fn request_start(self: &Arc<Self>, to: &str, body: Body, timeout: Option<Duration>, f: AnswerFn) -> Result<u64> {
@@ -358,7 +375,7 @@ impl Shared {
     }
 
     /// Runs `send`, which returns a request ID, and routes the reply to `asker`.
-    pub(super) fn ask_engine(
+    fn ask_engine(
         self: &Arc<Self>,
         who: Who,
         asker: Asker,
@@ -416,6 +433,7 @@ impl Shared {
     pub(super) fn wake_asker(&self, live: &mut Live, id: u64, answer: Result<Body>, wakes: &mut Vec<Wake>) -> bool {
         match live.askers.remove(&id) {
             Some(Asker::Thread(thread, waiter)) => wakes.push(Wake::Replied(thread, waiter, answer)),
+            Some(Asker::Task(waiter)) => wakes.push(Wake::Answered(waiter, answer)),
             Some(Asker::Handler(f)) => {
                 self.inbox.push_answer(f, answer);
                 return true;
@@ -427,7 +445,23 @@ impl Shared {
 
     pub(super) fn wake_writers(&self, live: &mut Live, to: &str, wakes: &mut Vec<Wake>) {
         let waiters = live.writers.remove(to).unwrap_or_default();
-        wakes.extend(waiters.into_iter().map(|(_, waiter)| Wake::Writable(waiter)));
+        wakes.extend(waiters.into_iter().map(Wake::Writable));
+    }
+}
+
+/// Registers a wait for space in the queue to `to`.
+pub(super) fn add_writer(live: &mut Live, to: &str) -> oneshot::Receiver<()> {
+    let (tell, told) = oneshot::channel();
+    live.writers.entry(to.into()).or_default().push(tell);
+    told
+}
+
+/// The engine's timeout for a request.
+fn request_timeout(wait: Wait) -> Result<Option<Duration>> {
+    match wait {
+        Wait::Now => Err(Error::new(Code::Invalid, "a request needs a timeout above 0; nothing was sent")),
+        Wait::For(time) => Ok(Some(time.min(EVER))),
+        Wait::Forever => Ok(None),
     }
 }
 

@@ -122,7 +122,9 @@ use crate::delivery::freed::Freed;
 use crate::delivery::inbox::{Bounds, Inbox, Woke};
 use crate::delivery::logging::LogRing;
 use crate::delivery::notifier::FORK_CHECK_INTERVAL;
+use crate::delivery::oneshot;
 use crate::delivery::stream::Pipe;
+use crate::delivery::task::block_on;
 use crate::net::driven::IoState;
 use crate::net::sockets::Sockets;
 use crate::stats::{Stats, Tally};
@@ -132,7 +134,7 @@ use agreed::Agreements;
 pub use agreed::{AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Claimed, Work};
 use bruit_os::fork::{self, Born, forked};
 use bruit_os::lock::{Condvar, Mutex};
-use bruit_os::{clock, descriptors, spawn};
+use bruit_os::{clock, descriptors};
 use bruit_proto::config::{self, Config};
 use bruit_proto::engine::{Counters, Engine};
 use bruit_proto::error::{Code, Error, Result};
@@ -263,7 +265,12 @@ impl Node {
     /// - `E_REFUSED`: a member rejected this node.
     /// - `E_ADDRESS`: none of the names resolves.
     pub fn join(&self, contacts: &[&str], wait: Wait) -> Result<usize> {
-        self.shared().join(contacts, wait)
+        block_on(self.join_task(contacts, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn join_task(&self, contacts: &[&str], wait: Wait) -> Result<usize> {
+        self.shared().join(contacts, wait).await
     }
 
     /// Leaves the cluster gracefully, so that peers list this node as LEFT.
@@ -522,14 +529,14 @@ struct Started {
 pub(crate) struct Live {
     pub engine: Box<Engine>,
     sockets: Arc<Sockets>,
-    joins: BTreeMap<u64, Sender<Answered>>,
+    joins: BTreeMap<u64, oneshot::Sender<Answered>>,
     leavers: Vec<Sender<bool>>,
     /// Threads that wait for the first complete view. Each has a number while it waits.
-    settlers: BTreeMap<u64, Sender<Result<()>>>,
+    settlers: BTreeMap<u64, oneshot::Sender<Result<()>>>,
     askers: BTreeMap<u64, Asker>,
     gatherers: BTreeMap<u64, Gatherer>,
     /// Threads that wait for space in the queue to a member.
-    writers: BTreeMap<String, Vec<(spawn::Id, Sender<()>)>>,
+    writers: BTreeMap<String, Vec<oneshot::Sender<()>>>,
     /// The callback that waits for space at another member.
     blocked: Option<deadlock::Blocked>,
     /// Byte streams that may still receive data or news.

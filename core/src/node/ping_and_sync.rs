@@ -1,10 +1,9 @@
 //! Calls about individual members: ping, sync, per-member statistics and overlay neighbours.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use super::turn::Who;
-use super::{Node, Shared};
+use super::Node;
+use crate::delivery::task::block_on;
 use crate::types::{Synced, Wait};
 use bruit_os::clock;
 use bruit_proto::engine::{self, Exchanged};
@@ -19,10 +18,16 @@ impl Node {
     /// `E_TIMEOUT` means that the response was late or a datagram was lost, which by itself raises no suspicion.
     /// Otherwise it fails like [`Node::request`].
     pub fn ping(&self, member: &str, wait: Wait) -> Result<Duration> {
-        let ask = |shared: &Arc<Shared>, timeout, asker| {
-            shared.ask_engine(Who::Application, asker, |live, out, now| live.engine.ping(now, member, timeout, out))
-        };
-        self.shared().wait_for_answer(member, wait, ask).map(|answer| engine::round_trip(&answer))
+        block_on(self.ping_task(member, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn ping_task(&self, member: &str, wait: Wait) -> Result<Duration> {
+        let answer = self
+            .shared()
+            .await_answer(member, wait, &|live, now, timeout, out| live.engine.ping(now, member, timeout, out))
+            .await?;
+        Ok(engine::round_trip(&answer))
     }
 
     /// Runs anti-entropy now with `member`, or a random one, exchanging any differences in members, metadata and
@@ -30,10 +35,15 @@ impl Node {
     ///
     /// Fails like [`Node::request`], and with `E_NOT_FOUND` if there is no other member.
     pub fn sync(&self, member: Option<&str>, wait: Wait) -> Result<Synced> {
-        let ask = |shared: &Arc<Shared>, timeout, asker| {
-            shared.ask_engine(Who::Application, asker, |live, out, now| live.engine.sync(now, member, timeout, out))
-        };
-        let answer = self.shared().wait_for_answer(member.unwrap_or("the member"), wait, ask)?;
+        block_on(self.sync_task(member, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn sync_task(&self, member: Option<&str>, wait: Wait) -> Result<Synced> {
+        let (shared, to) = (self.shared(), member.unwrap_or("the member"));
+        let answer = shared
+            .await_answer(to, wait, &|live, now, timeout, out| live.engine.sync(now, member, timeout, out))
+            .await?;
         let (Exchanged { learned, told, broadcasts }, name) = engine::exchanged(&answer);
         Ok(Synced { member: NodeName::new(name)?, learned, told, broadcasts, took: engine::round_trip(&answer) })
     }

@@ -2,13 +2,18 @@
 
 mod reach;
 
+use std::future::poll_fn;
 use std::sync::{Arc, OnceLock, Weak};
+use std::task::Poll;
+use std::time::Instant as Clock;
 
+use super::messages::{add_writer, is_busy};
 use super::turn::Who;
 use super::{EVER, Live, Node, Shared, Wake};
 use crate::delivery::answer::{Progress, QueryHandler, Reply};
 use crate::delivery::callbacks::Pass;
 use crate::delivery::inbox::{Bounds, Inbox, Woke};
+use crate::delivery::task::timeout;
 use crate::types::Wait;
 use bruit_os::fork::{Born, forked};
 use bruit_os::lock::Mutex;
@@ -61,7 +66,8 @@ impl Node {
         let shared = self.shared();
         shared.check()?;
         shared.check_broadcast(question.topic.len() + question.data.len())?;
-        shared.query(question, wait)
+        let question = bounded(question);
+        shared.gather_from(wait, &mut |live, now, out| live.engine.query(now, &question, out))
     }
 
     /// Like [`Node::query`], but runs `f` as a callback for each answer and for the end. If the node stops first, `f`
@@ -78,16 +84,37 @@ impl Node {
 }
 
 impl Shared {
-    pub(super) fn query(self: &Arc<Self>, question: &Question<'_>, wait: Wait) -> Result<Query> {
-        let question = bounded(question);
-        self.gather_from(wait, |live, now, out| live.engine.query(now, &question, out))
+    /// Like [`Shared::gather_from`], but awaits queue space instead of blocking.
+    pub(super) async fn gather_task(
+        self: &Arc<Self>,
+        wait: Wait,
+        ask: &(dyn Fn(&mut Live, Now, &mut Outbox) -> Result<u64> + Sync),
+    ) -> Result<Query> {
+        let (deadline, own, mut has_waited) = (wait.deadline(), self.name(), false);
+        loop {
+            let (mut line, mut has_engine) = (None, false);
+            let asked = self.gather_from(Wait::Now, &mut |live, now, out| {
+                let id = ask(live, now, out);
+                has_engine = true;
+                line = (wait != Wait::Now && is_busy(&id)).then(|| add_writer(live, &own));
+                id
+            });
+            if has_waited && !has_engine {
+                return Err(self.interrupted());
+            }
+            let Some(told) = line else { return asked };
+            if !self.await_writable(told, deadline).await? {
+                return asked;
+            }
+            has_waited = true;
+        }
     }
 
     /// Creates a reader for the answers to a question. `ask` passes the question to the engine.
-    pub(super) fn gather_from(
+    fn gather_from(
         self: &Arc<Self>,
         wait: Wait,
-        ask: impl FnMut(&mut Live, Now, &mut Outbox) -> Result<u64>,
+        ask: &mut dyn FnMut(&mut Live, Now, &mut Outbox) -> Result<u64>,
     ) -> Result<Query> {
         // The number of answers is limited by the number of members asked, and their bytes by the credit that members
         // are given.
@@ -236,6 +263,15 @@ impl Query {
             return Err(forked());
         }
         self.inbox().as_fd().map_err(|e| Error::io("cannot create an event descriptor", &e))
+    }
+
+    /// Awaits the next answer or notification. Returns `None` at the deadline, or if the query is over.
+    pub(super) async fn await_progress(&self, deadline: Option<Clock>) -> Option<Progress> {
+        let next = || match self.progress(Wait::Now) {
+            None if !self.is_over() => Poll::Pending,
+            progress => Poll::Ready(progress),
+        };
+        timeout(deadline, poll_fn(|cx| self.inbox().tasks().poll(cx, next))).await?
     }
 
     fn inbox(&self) -> &Inbox {

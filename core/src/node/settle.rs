@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use crossbeam_channel::{RecvTimeoutError, bounded};
+use crossbeam_channel::RecvTimeoutError;
 
-use super::{Live, Node, Shared, Wake, receive};
+use super::{Live, Node, Shared, Wake};
+use crate::delivery::oneshot;
+use crate::delivery::task::block_on;
 use crate::types::{NodeState, Wait};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
@@ -22,7 +24,12 @@ impl Node {
     /// - `E_CANCELED`: the node left or was stopped during the call.
     /// - `E_STATE`: the node has not started, or has already left.
     pub fn settled(&self, wait: Wait) -> Result<()> {
-        self.shared().settled(wait)
+        block_on(self.settled_task(wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn settled_task(&self, wait: Wait) -> Result<()> {
+        self.shared().settled(wait).await
     }
 
     /// Returns why this node was last rejected: its name is in use, its `app_version` is too low, its `membership`
@@ -73,13 +80,13 @@ impl Shared {
         }
     }
 
-    fn settled(self: &Arc<Self>, wait: Wait) -> Result<()> {
+    async fn settled(self: &Arc<Self>, wait: Wait) -> Result<()> {
         self.check()?;
         if self.state() != NodeState::Running {
             return Err(self.why_not());
         }
         let deadline = wait.deadline();
-        let (tell, told) = bounded(1);
+        let (tell, told) = oneshot::channel();
         // Under the engine's lock, so that the state cannot change between the check and the wait.
         let begun = self.peek(|live| match live.engine.settled() {
             Some(answer) => Err(answer),
@@ -93,14 +100,14 @@ impl Shared {
             Ok(id) => id,
             Err(answer) => return answer,
         };
-        match receive(&told, deadline) {
+        match told.receive(deadline).await {
             Ok(answer) => answer,
             Err(RecvTimeoutError::Disconnected) => Err(self.interrupted()),
             Err(RecvTimeoutError::Timeout) => {
                 self.peek(|live| live.settlers.remove(&id));
                 // The answer may have arrived just now. A refusal by one seed is not final, because another seed may
                 // let the node in; but it is the best explanation so far.
-                told.try_recv().unwrap_or_else(|_| {
+                told.try_receive().unwrap_or_else(|| {
                     Err(match self.refusal() {
                         Some(text) => Error::new(Code::Refused, text),
                         None => Error::new(

@@ -15,6 +15,7 @@ use crate::delivery::callbacks::panic_text;
 use crate::delivery::inbox::Inbox;
 use crate::delivery::logging::level;
 use crate::delivery::notifier::Notifier;
+use crate::delivery::oneshot;
 use crate::delivery::stream::Pipe;
 use crate::delivery::watch::WatchQueue;
 use crate::net::burst;
@@ -60,20 +61,21 @@ pub(super) struct After {
 }
 
 pub(super) enum Wake {
-    Joined(Sender<Answered>, Answered),
+    Joined(oneshot::Sender<Answered>, Answered),
     Left(Sender<bool>, bool),
-    Settled(Sender<Result<()>>, Result<()>),
+    Settled(oneshot::Sender<Result<()>>, Result<()>),
     /// Call the handlers that accept or refuse joiners.
     Judges,
     Replied(spawn::Id, Sender<Result<Body>>, Result<Body>),
-    Writable(Sender<()>),
+    Answered(oneshot::Sender<Result<Body>>, Result<Body>),
+    Writable(oneshot::Sender<()>),
     /// Wake the reader of a query.
     Reader(Arc<Inbox>),
     /// The query has ended: close its queue.
     Gathered(Gatherer),
     Stream(Arc<Pipe>),
     /// Voters have decided what a thread waits for.
-    Agreed(Sender<()>),
+    Agreed(oneshot::Sender<()>),
     /// A claim was granted or has ended.
     Claim(Arc<Notifier>),
     /// Call the reader of a watch.
@@ -316,14 +318,15 @@ impl Shared {
         for wake in wakes {
             // An error of a channel says that the thread no longer waits.
             match wake {
-                Wake::Joined(waiter, answered) => _ = waiter.try_send(answered),
+                Wake::Joined(waiter, answered) => waiter.send(answered),
                 Wake::Left(waiter, told) => _ = waiter.try_send(told),
-                Wake::Settled(waiter, answer) => _ = waiter.try_send(answer),
+                Wake::Settled(waiter, answer) => waiter.send(answer),
+                Wake::Answered(waiter, answer) => waiter.send(answer),
                 Wake::Judges => self.call_judges(),
                 Wake::Replied(thread, waiter, answer) => {
                     self.call_waiter(Awaited::Answer(thread), || _ = waiter.try_send(answer));
                 }
-                Wake::Writable(waiter) | Wake::Agreed(waiter) => _ = waiter.try_send(()),
+                Wake::Writable(waiter) | Wake::Agreed(waiter) => waiter.send(()),
                 Wake::Reader(inbox) => inbox.announce(),
                 Wake::Gathered(gatherer) => drop(gatherer),
                 Wake::Claim(notifier) => notifier.notify(),

@@ -2,9 +2,9 @@
 
 use std::time::Instant as Clock;
 
-use crossbeam_channel::bounded;
-
 use super::{Live, Node};
+use crate::delivery::oneshot;
+use crate::delivery::task::block_on;
 use crate::types::Wait;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
@@ -43,8 +43,13 @@ impl Node {
     /// - `E_NO_QUORUM`, `E_TIMEOUT`: the change may still commit.
     /// - `E_CHANGED`: the voters lost their majority during the call, and the change was lost with it.
     pub fn set_voters(&self, names: &[&str], wait: Wait) -> Result<()> {
+        block_on(self.set_voters_task(names, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn set_voters_task(&self, names: &[&str], wait: Wait) -> Result<()> {
         let until = wait.deadline();
-        let answer = self.shared().act(wait, |engine, now, out| engine.set_voters(now, names, out).map(Some))?;
+        let answer = self.shared().act(wait, |engine, now, out| engine.set_voters(now, names, out).map(Some)).await?;
         let change = match answer {
             None => return Ok(()),
             Some(Answer::Written(change)) => change,
@@ -59,6 +64,7 @@ impl Node {
             }
             false => None,
         })
+        .await
     }
 
     /// Disaster recovery: forms a new Raft group from these voters, which must include this node, after a majority of
@@ -80,6 +86,11 @@ impl Node {
     /// - `E_TIMEOUT`, `E_NO_QUORUM`: not all new voters have agreed. They may still do so within a minute, unless a
     ///   working majority appears first.
     pub fn reset_voters(&self, names: &[&str], wait: Wait) -> Result<()> {
+        block_on(self.reset_voters_task(names, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn reset_voters_task(&self, names: &[&str], wait: Wait) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
         let until = wait.deadline();
@@ -90,11 +101,14 @@ impl Node {
         if wait == Wait::Now {
             return Ok(());
         }
-        let done = self.await_roster(until, |engine| {
-            let Roster { group, seats, .. } = engine.roster();
-            let is_done = *group != before && seats.len() == names.len() && seats.iter().all(|s| names.contains(&&**s));
-            engine.reset_refusal().map(Err).or(is_done.then_some(Ok(())))
-        });
+        let done = self
+            .await_roster(until, |engine| {
+                let Roster { group, seats, .. } = engine.roster();
+                let is_done =
+                    *group != before && seats.len() == names.len() && seats.iter().all(|s| names.contains(&&**s));
+                engine.reset_refusal().map(Err).or(is_done.then_some(Ok(())))
+            })
+            .await;
         let refusal = |live: &mut Live| {
             live.engine.end_reset_wait();
             live.engine.reset_refusal()
@@ -103,22 +117,22 @@ impl Node {
     }
 
     /// Waits until what is known of the voters gives a result.
-    fn await_roster(&self, until: Option<Clock>, result: impl Fn(&Engine) -> Option<Result<()>>) -> Result<()> {
+    async fn await_roster(&self, until: Option<Clock>, result: impl Fn(&Engine) -> Option<Result<()>>) -> Result<()> {
         let shared = self.shared();
         loop {
-            let (tell, told) = bounded(1);
+            let (tell, told) = oneshot::channel();
             let look = |live: &mut Live| {
                 let done = result(&live.engine);
                 if done.is_none() {
-                    live.agreements.changers.push(tell.clone());
+                    live.agreements.changers.push(tell);
                 }
                 done
             };
             if let Some(done) = shared.peek(look).ok_or_else(|| shared.why_not())? {
                 return done;
             }
-            let changed = shared.await_agreement(&told, until);
-            shared.peek(|live| live.agreements.changers.retain(|waiter| !waiter.same_channel(&tell)));
+            let changed = shared.await_agreement(told, until).await;
+            shared.peek(|live| live.agreements.changers.retain(oneshot::Sender::is_awaited));
             changed?;
         }
     }

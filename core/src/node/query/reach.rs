@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant as Clock;
 
+use crate::delivery::task::block_on;
 use crate::node::{EVER, Node, Shared};
 use crate::types::{Reach, Wait};
 use bruit_proto::engine;
@@ -30,7 +31,7 @@ impl Node {
     /// - `E_STATE`: the node is not a member, or has `membership = partial` and does not know all members.
     /// - `E_CANCELED`: the message was sent, but the node left or was stopped during the wait.
     pub fn broadcast_wait(&self, topic: &str, data: &[u8], how: ToAll, wait: Wait) -> Result<Reach> {
-        self.shared().broadcast_wait(&Body::new(topic, data)?, how, wait)
+        block_on(self.shared().broadcast_wait(&Body::new(topic, data)?, how, wait))
     }
 
     /// Like [`Node::broadcast_wait`], with the exclusions of [`Node::broadcast_except`]. Excluded members are neither
@@ -43,21 +44,31 @@ impl Node {
         except: &[&str],
         wait: Wait,
     ) -> Result<Reach> {
-        self.shared().broadcast_wait(&engine::except(&Body::new(topic, data)?, except)?, how, wait)
+        block_on(self.broadcast_task(topic, data, how, except, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn broadcast_task(
+        &self,
+        topic: &str,
+        data: &[u8],
+        how: ToAll,
+        except: &[&str],
+        wait: Wait,
+    ) -> Result<Reach> {
+        let body = engine::except(&Body::new(topic, data)?, except)?;
+        self.shared().broadcast_wait(&body, how, wait).await
     }
 }
 
 impl Shared {
-    fn broadcast_wait(self: &Arc<Self>, body: &Body, how: ToAll, wait: Wait) -> Result<Reach> {
+    async fn broadcast_wait(self: &Arc<Self>, body: &Body, how: ToAll, wait: Wait) -> Result<Reach> {
         let deadline = wait.deadline();
         let left = || deadline.map_or(EVER, |at| at.saturating_duration_since(Clock::now()).min(EVER));
         let receipts =
-            self.gather_from(wait, |live, now, out| live.engine.broadcast_wait(now, body, how, left(), out))?;
+            self.gather_task(wait, &|live, now, out| live.engine.broadcast_wait(now, body, how, left(), out)).await?;
         let until = deadline.and_then(|at| at.checked_add(GRACE));
-        // A signal handler that runs on this thread ends one call of `progress`, but not the wait.
-        while wait != Wait::Now && !receipts.is_over() && until.is_none_or(|at| Clock::now() < at) {
-            receipts.progress(until.map_or(Wait::Forever, |at| Wait::For(at.saturating_duration_since(Clock::now()))));
-        }
+        while wait != Wait::Now && receipts.await_progress(until).await.is_some() {}
         let gave_up = receipts.gathered().is_none();
         if gave_up {
             receipts.cancel();
