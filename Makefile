@@ -25,6 +25,7 @@ SONAME  := libbruit.so.0
 # `make test-install` sets PROFILE=plain. Its library has the same functions, and is built in a fraction of the time.
 PROFILE  ?= release
 RELEASED := build/$(PROFILE)/libbruit.so.$(VERSION)
+FEATURES := $(if $(filter plain,$(PROFILE)),--features like-wheel)
 
 VENV := .venv
 BIN  := $(VENV)/bin
@@ -78,7 +79,7 @@ LIB := build/debug/libbruit.so
 
 $(LIB): $(RUST_FILES) | tools
 	$(SAY) 'building libbruit (a minute or two the first time)'
-	@$(CARGO) build --profile plain --package bruit-c
+	@$(CARGO) build --profile plain --package bruit-c --features like-wheel
 	@mkdir -p $(@D)
 	@cp -f target/plain/libbruit.so $(@D)/$(SONAME)
 	@ln -sf $(SONAME) $@
@@ -363,7 +364,7 @@ $(RELEASED): $(RUST_FILES) | tools
 	$(SAY) 'building the library that is installed: $(PROFILE)'
 	@mkdir -p $(@D)
 	@# The C compiler links the unwinder itself: libgcc_s, or libgcc_eh with -static, where libgcc_s does not exist.
-	@$(CARGO) rustc --profile $(PROFILE) --package bruit-c --lib --crate-type staticlib \
+	@$(CARGO) rustc --profile $(PROFILE) --package bruit-c --lib --crate-type staticlib $(FEATURES) \
 	  -- --print native-static-libs 2>$(@D)/rustc.log \
 	  || { cat $(@D)/rustc.log; exit 1; }
 	@sed -n 's/^note: native-static-libs: //p' $(@D)/rustc.log | tail -n 1 | sed 's/-lgcc_s *//' >$(@D)/native-static-libs

@@ -339,7 +339,7 @@ fn programs_with_shorter_structs_run_with_a_later_library() {
         (line("default-members ="), ""),
         ("name = \"bruit-c\"", "name = \"later\""),
         ("name = \"bruit\"", "name = \"later\""),
-        ("bruit-c = { path = \".\" }", ""),
+        (line("bruit-c = {"), ""),
         (line("crate-type ="), "crate-type = [\"cdylib\"]"),
     ];
     change(&root().join("Cargo.toml"), &later.join("Cargo.toml"), &changes);
@@ -372,7 +372,7 @@ fn programs_with_shorter_structs_run_with_a_later_library() {
             cargo.env_remove(name);
         }
     }
-    let words = "build --quiet --offline --profile plain --package later --target-dir";
+    let words = "build --quiet --offline --profile plain --package later --features like-wheel --target-dir";
     let built = cargo.current_dir(&later).args(words.split(' ')).arg(target).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     let dir = target.join("plain").display().to_string();
