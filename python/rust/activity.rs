@@ -8,9 +8,9 @@ use bruit_core::message::Body;
 use bruit_core::runtime::{Activity, ActivityReader, Choice, Exchange};
 use pyo3::prelude::*;
 
-use crate::arrivals::{Arrivals, Come};
 use crate::errors::{OrRaise, error, exception};
 use crate::log_event::{RawEvent, raw_event};
+use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::subscription::{Next, ReadyFn, Source, converted};
 use crate::wait::{SLICE, seconds};
 
@@ -71,18 +71,18 @@ pub fn exchange(
 }
 
 /// The event loop that is waiting for an exchange.
-struct Caller(Option<(Arc<Come>, u64)>);
+struct Caller(Option<(Arc<Wakeups>, u64)>);
 
 impl Caller {
     fn end(&mut self, result: Result<Exchange>) {
-        let Some((come, token)) = self.0.take() else { return };
+        let Some((wakeups, token)) = self.0.take() else { return };
         let body = result.and_then(|done| {
             let took = u64::try_from(done.took.as_nanos()).unwrap_or(u64::MAX);
             let mut bytes = [done.received, done.sent, took].map(u64::to_le_bytes).concat();
             bytes.extend_from_slice(done.member.as_bytes());
             Body::new("", &bytes)
         });
-        come.push(token, Some(body));
+        wakeups.push(token, Some(body));
     }
 }
 
@@ -92,9 +92,9 @@ impl Drop for Caller {
     }
 }
 
-/// The event loop version of [`exchange`]: `arrivals` gets `token` with the encoded result or an exception.
-pub fn tell(arrivals: &Bound<'_, Arrivals>, token: u64) -> ExchangedFn {
-    let mut caller = Caller(Some((arrivals.get().come().clone(), token)));
+/// The event loop version of [`exchange`]: `waker` gets `token` with the encoded result or an exception.
+pub fn tell(waker: &Bound<'_, LoopWaker>, token: u64) -> ExchangedFn {
+    let mut caller = Caller(Some((waker.get().wakeups().clone(), token)));
     Box::new(move |result| caller.end(result))
 }
 

@@ -13,8 +13,8 @@ use bruit_core::runtime::{self, AgreedEntry, AgreedKeys, AgreedWrite, Claimed, W
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::arrivals::Arrivals;
 use crate::errors::OrRaise;
+use crate::loop_waker::LoopWaker;
 use crate::owner::Owner;
 use crate::pending::Pending;
 use crate::subscription::{Next, ReadyFn, Source, Subscription, converted};
@@ -76,19 +76,20 @@ impl Agreed {
     }
 
     /// Writes the keys atomically. The result is the version of the last one.
-    fn write(&self, writes: Vec<RawWrite>, timeout: Option<f64>) -> PyResult<Pending> {
+    fn write(&self, py: Python<'_>, writes: Vec<RawWrite>, timeout: Option<f64>) -> PyResult<Pending> {
         let (keys, wait) = (self.keys()?.clone(), wait(timeout)?);
-        Pending::spawn(move || {
+        Ok(Pending::begin(py, async move {
             let writes = writes
                 .iter()
                 .map(|(key, value, if_version)| AgreedWrite::new(key, value.as_deref()).if_version(*if_version));
-            keys.write(&writes.collect::<Vec<_>>(), wait)
-        })
+            let writes: Vec<_> = writes.collect();
+            keys.write_task(&writes, wait).await
+        }))
     }
 
-    fn refresh(&self, timeout: Option<f64>) -> PyResult<Pending> {
+    fn refresh(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (keys, wait) = (self.keys()?.clone(), wait(timeout)?);
-        Pending::spawn(move || keys.refresh(wait).map(|()| 0))
+        Ok(Pending::begin(py, async move { keys.refresh_task(wait).await }))
     }
 
     fn entry<'py>(&self, py: Python<'py>, key: &[u8]) -> PyResult<Option<RawEntry<'py>>> {
@@ -174,11 +175,11 @@ impl Claim {
         }
     }
 
-    /// The event loop version of `wait`. Returns None while the claim is pending, and signals `token` on `arrivals` once when
+    /// The event loop version of `wait`. Returns None while the claim is pending, and signals `token` on `waker` once when
     /// that may have changed.
-    fn poll(&self, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<Option<u64>> {
+    fn poll(&self, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<Option<u64>> {
         self.owner.check()?;
-        let (claimed, waker) = (of(&self.claimed).or_raise()?, arrivals.get().waker(token));
+        let (claimed, waker) = (of(&self.claimed).or_raise()?, waker.get().for_token(token));
         let polled = pin!(claimed.wait_async()).poll(&mut Context::from_waker(&waker));
         match polled {
             Poll::Ready(granted) => granted.map(Some).or_raise(),
@@ -187,10 +188,10 @@ impl Claim {
     }
 
     /// Transfers the key to another member that is waiting for it.
-    fn hand_over(&self, to: String, timeout: Option<f64>) -> PyResult<Pending> {
+    fn hand_over(&self, py: Python<'_>, to: String, timeout: Option<f64>) -> PyResult<Pending> {
         self.owner.check()?;
         let (claimed, wait) = (of(&self.claimed).or_raise()?, wait(timeout)?);
-        Pending::spawn(move || claimed.hand_over(&to, wait).map(|()| 0))
+        Ok(Pending::begin(py, async move { claimed.hand_over_task(&to, wait).await }))
     }
 
     /// Releases the key or withdraws the pending claim, without blocking.

@@ -17,12 +17,12 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyInt, PyList, PyMemoryView, PyString, PyTuple};
 
 use crate::activity::{RawExchange, choice, exchange, tell};
-use crate::arrivals::{Arrivals, Come};
 use crate::errors::{OrRaise, error};
+use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::owner::Owner;
 use crate::pending::Pending;
 use crate::subscription::Subscription;
-use crate::wait::{SLICE, seconds, wait};
+use crate::wait::{SLICE, seconds};
 use crate::watch::{RawEntry, Watch, key_text, raw_entry, shown, value_bytes};
 
 /// An open collection, shared by the node and all Python objects that refer to it.
@@ -278,18 +278,18 @@ impl Collection {
         }
     }
 
-    /// The event loop version of `_wait`: `arrivals` gets `token` on acknowledgement, or with an exception if the wait is
+    /// The event loop version of `_wait`: `waker` gets `token` on acknowledgement, or with an exception if the wait is
     /// aborted. Returns an ID for `_stop_waiting`, or None if the write is already acknowledged.
     fn _wait_start(
         &self,
         py: Python<'_>,
         write: u64,
         others: i64,
-        arrivals: &Bound<'_, Arrivals>,
+        waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<Option<u64>> {
         let (others, collection) = (copies(others), self.0.collection()?);
-        let mut waiter = Waiter::new(arrivals.get(), token);
+        let mut waiter = Waiter::new(waker.get(), token);
         py.detach(|| collection.wait_start(write, others, move || waiter.end(None))).or_raise()
     }
 
@@ -305,15 +305,15 @@ impl Collection {
         exchange(py, timeout, |f| collection.exchange_start(member, f), |id| collection.stop_exchange(id))
     }
 
-    /// The event loop version of `_exchange`: `arrivals` gets `token` with the result. Returns an ID for `_stop_exchange`.
+    /// The event loop version of `_exchange`: `waker` gets `token` with the result. Returns an ID for `_stop_exchange`.
     fn _exchange_start(
         &self,
         py: Python<'_>,
         member: Option<&str>,
-        arrivals: &Bound<'_, Arrivals>,
+        waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<u64> {
-        let (collection, f) = (self.checked()?, tell(arrivals, token));
+        let (collection, f) = (self.checked()?, tell(waker, token));
         py.detach(|| collection.exchange_start(member, f)).or_raise()
     }
 
@@ -328,18 +328,19 @@ impl Collection {
     }
 
     /// Waits until `is_complete` is true.
-    fn _settled(&self, timeout: Option<f64>) -> PyResult<Pending> {
-        let (wait, collection) = (wait(timeout)?, self.0.collection()?.clone());
-        Pending::spawn(move || {
+    fn _settled(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
+        let until = seconds(timeout)?.and_then(|time| Instant::now().checked_add(time));
+        let collection = self.0.collection()?.clone();
+        Ok(Pending::begin(py, async move {
             // No key has such a long prefix, so the watch reports only that the replica is complete.
             let watch = collection.watch(&[0; KEY_MAX + 1], None)?;
-            match watch.next(wait)? {
-                Some(_) => Ok(0),
+            match runtime::task::timeout(until, watch.next_async()).await {
+                Some(complete) => complete.map(drop),
                 None => {
                     Err(Error::new(Code::Timeout, "the local replica has not caught up yet; replication continues"))
                 }
             }
-        })
+        }))
     }
 
     /// `position` comes from an earlier watch. Raises `LostError` if it has expired.
@@ -352,16 +353,16 @@ impl Collection {
 }
 
 /// An event loop that waits for acknowledgements. It is notified exactly once: on success, or when this is dropped.
-pub struct Waiter(Option<(Arc<Come>, u64)>);
+pub struct Waiter(Option<(Arc<Wakeups>, u64)>);
 
 impl Waiter {
-    pub fn new(arrivals: &Arrivals, token: u64) -> Waiter {
-        Waiter(Some((arrivals.come().clone(), token)))
+    pub fn new(waker: &LoopWaker, token: u64) -> Waiter {
+        Waiter(Some((waker.wakeups().clone(), token)))
     }
 
     pub fn end(&mut self, error: Option<Error>) {
-        if let Some((come, token)) = self.0.take() {
-            come.push(token, error.map(Err));
+        if let Some((wakeups, token)) = self.0.take() {
+            wakeups.push(token, error.map(Err));
         }
     }
 }

@@ -20,11 +20,11 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 
 use crate::activity::{RawExchange, choice, exchange, tell};
-use crate::arrivals::{Arrivals, Come};
 use crate::collection::{Waiter, copies};
 use crate::errors::{OrRaise, error};
 use crate::log_event::raw_event;
 use crate::log_store::OwnStore;
+use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::message::payload;
 use crate::node::Node;
 use crate::owner::Owner;
@@ -145,11 +145,11 @@ impl EventLog {
         py.detach(|| log.append_all(&events)).or_raise()
     }
 
-    /// The event loop version of `append`: `arrivals` gets `token` with the number as eight bytes, or an exception.
-    fn append_start(&self, events: Events<'_>, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
+    /// The event loop version of `append`: `waker` gets `token` with the number as eight bytes, or an exception.
+    fn append_start(&self, events: Events<'_>, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
         let log = self.log()?;
         let events = read(&events)?.into_iter().map(|(topic, data)| (topic, data.as_bytes().to_vec())).collect();
-        self.appending.add(log, Job { events, to: (arrivals.get().come().clone(), token) });
+        self.appending.add(log, Job { events, to: (waker.get().wakeups().clone(), token) });
         Ok(())
     }
 
@@ -166,18 +166,18 @@ impl EventLog {
         }
     }
 
-    /// The event loop version of `wait`: `arrivals` gets `token` on acknowledgement, or with an exception if the wait is aborted.
+    /// The event loop version of `wait`: `waker` gets `token` on acknowledgement, or with an exception if the wait is aborted.
     /// Returns an ID for `stop_waiting`, or None if the event is already acknowledged.
     fn wait_start(
         &self,
         py: Python<'_>,
         event: u64,
         others: i64,
-        arrivals: &Bound<'_, Arrivals>,
+        waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<Option<u64>> {
         let (others, log) = (copies(others), self.log()?);
-        let mut waiter = Waiter::new(arrivals.get(), token);
+        let mut waiter = Waiter::new(waker.get(), token);
         py.detach(|| log.wait_start(event, others, move || waiter.end(None))).or_raise()
     }
 
@@ -193,15 +193,15 @@ impl EventLog {
         exchange(py, timeout, |f| log.exchange_start(member, f), |id| log.stop_exchange(id))
     }
 
-    /// The event loop version of `exchange`: `arrivals` gets `token` with the result. Returns an ID for `stop_exchange`.
+    /// The event loop version of `exchange`: `waker` gets `token` with the result. Returns an ID for `stop_exchange`.
     fn exchange_start(
         &self,
         py: Python<'_>,
         member: Option<&str>,
-        arrivals: &Bound<'_, Arrivals>,
+        waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<u64> {
-        let (log, f) = (self.log()?, tell(arrivals, token));
+        let (log, f) = (self.log()?, tell(waker, token));
         py.detach(|| log.exchange_start(member, f)).or_raise()
     }
 
@@ -286,7 +286,7 @@ struct Waiting {
 
 struct Job {
     events: Vec<(String, Vec<u8>)>,
-    to: (Arc<Come>, u64),
+    to: (Arc<Wakeups>, u64),
 }
 
 impl Job {
@@ -295,8 +295,8 @@ impl Job {
     }
 
     fn end(self, result: Result<u64, Error>) {
-        let (come, token) = self.to;
-        come.push(token, Some(result.and_then(|number| Body::new("", &number.to_le_bytes()))));
+        let (wakeups, token) = self.to;
+        wakeups.push(token, Some(result.and_then(|number| Body::new("", &number.to_le_bytes()))));
     }
 }
 

@@ -11,7 +11,6 @@
 
 mod activity;
 mod agreed;
-mod arrivals;
 mod collection;
 mod dialing;
 mod errors;
@@ -26,6 +25,7 @@ mod keys;
 mod log;
 mod log_event;
 mod log_store;
+mod loop_waker;
 mod members;
 mod message;
 mod metadata;
@@ -39,7 +39,6 @@ mod rate;
 mod sim;
 mod stream;
 mod subscription;
-mod synced;
 mod tables;
 mod testing;
 mod text;
@@ -59,7 +58,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<agreed::Agreed>()?;
     module.add_class::<agreed::Claim>()?;
     module.add_class::<agreed::Work>()?;
-    module.add_class::<arrivals::Arrivals>()?;
+    module.add_class::<loop_waker::LoopWaker>()?;
     module.add_class::<collection::Collection>()?;
     module.add_class::<collection::Counters>()?;
     module.add_class::<collection::Map>()?;
@@ -71,7 +70,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<event_log::EventLog>()?;
     module.add_class::<hybrid_clock::HybridClock>()?;
     module.add_class::<join::Joiner>()?;
-    module.add_class::<keys::Keys>()?;
     module.add_class::<log::LogRing>()?;
     module.add_class::<members::Member>()?;
     module.add_class::<members::Members>()?;
@@ -86,7 +84,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<sim::SimWorld>()?;
     module.add_class::<stream::Stream>()?;
     module.add_class::<subscription::Subscription>()?;
-    module.add_class::<synced::Synced>()?;
     module.add_class::<vector_clock::VectorClock>()?;
     module.add_class::<text::Text>()?;
     module.add_function(wrap_pyfunction!(identity::certify, module)?)?;

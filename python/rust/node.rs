@@ -14,13 +14,13 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString};
 
 use crate::agreed::{Agreed, Work};
-use crate::arrivals::Arrivals;
 use crate::collection::Collection;
 use crate::dialing::{Dials, duplicate};
 use crate::errors::{OrRaise, exception};
 use crate::finding::Searches;
-use crate::keys::{self, Keys};
+use crate::keys;
 use crate::log::LogRing;
+use crate::loop_waker::LoopWaker;
 use crate::members::{Member, Members};
 use crate::message::{self, Message, payload};
 use crate::owner::Owner;
@@ -30,7 +30,6 @@ use crate::query::Query;
 use crate::queue::{Of, Queue};
 use crate::stream::Stream;
 use crate::subscription::Subscription;
-use crate::synced::{self, Synced};
 use crate::wait::{SLICE, seconds, wait};
 
 /// Background threads that several nodes share. Pass it to each node as `runtime`. The threads exit with the last node.
@@ -79,7 +78,7 @@ impl Drop for Node {
 #[pymethods]
 impl Node {
     #[new]
-    #[allow(clippy::too_many_arguments)] // They come as one tuple from Python, see `_Made`.
+    #[allow(clippy::too_many_arguments)] // They wakeups as one tuple from Python, see `_Made`.
     fn new(
         options: Vec<(String, String)>,
         seeds: Vec<String>,
@@ -110,23 +109,23 @@ impl Node {
     }
 
     /// Starts the node on a thread, because `bind` may be a host name that has to be resolved.
-    fn start(&self) -> PyResult<Pending> {
+    fn start(&self, py: Python<'_>) -> PyResult<Pending> {
         let (node, owner, name) = (self.node()?.clone(), self.owner.clone(), self.name.clone());
-        Pending::spawn(move || {
+        Pending::spawn(py, move || {
             node.start()?;
             owner.started_here();
             *name.lock().expect("no thread panics under this lock") = node.name().to_string();
-            Ok(0)
+            Ok(())
         })
     }
 
     /// Joins through these addresses. With a `timeout` of 0, the result is 0 immediately.
-    fn join(&self, addresses: Vec<String>, timeout: Option<f64>) -> PyResult<Pending> {
+    fn join(&self, py: Python<'_>, addresses: Vec<String>, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        self.begin(wait, move || {
+        Ok(Pending::begin(py, async move {
             let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
-            node.join(&addresses, wait).map(|answered| answered as u64)
-        })
+            node.join_task(&addresses, wait).await
+        }))
     }
 
     /// Sets the queue for seed lookups, or removes it.
@@ -173,22 +172,24 @@ impl Node {
     }
 
     /// Waits until the initial membership view is complete.
-    fn settled(&self, timeout: Option<f64>) -> PyResult<Pending> {
+    fn settled(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        self.begin(wait, move || node.settled(wait).map(|()| 0))
+        Ok(Pending::begin(py, async move { node.settled_task(wait).await }))
     }
 
-    /// Pings a member. The result is the round-trip time in nanoseconds.
-    fn ping(&self, member: String, timeout: Option<f64>) -> PyResult<Pending> {
+    /// Pings a member. The result is the round-trip time in seconds.
+    fn ping(&self, py: Python<'_>, member: String, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        self.begin(wait, move || Ok(node.ping(&member, wait)?.as_nanos() as u64))
+        Ok(Pending::begin(py, async move { Ok(node.ping_task(&member, wait).await?.as_secs_f64()) }))
     }
 
-    /// Synchronizes with the given member, or with a random one.
-    fn sync(&self, member: Option<String>, timeout: Option<f64>) -> PyResult<(Pending, Synced)> {
-        let wait = wait(timeout)?;
-        let (synced, call) = synced::ask(self.node()?.clone(), member, wait);
-        Ok((self.begin(wait, call)?, synced))
+    /// Synchronizes with the given member, or with a random one. The result is (member, learned, told, broadcasts, seconds).
+    fn sync(&self, py: Python<'_>, member: Option<String>, timeout: Option<f64>) -> PyResult<Pending> {
+        let (node, wait) = (self.node()?.clone(), wait(timeout)?);
+        Ok(Pending::begin(py, async move {
+            let synced = node.sync_task(member.as_deref(), wait).await?;
+            Ok((synced.member.to_string(), synced.learned, synced.told, synced.broadcasts, synced.took.as_secs_f64()))
+        }))
     }
 
     /// (reliability, heard, rtt, phi, sent, received, queued, accusers, lists differ). Amounts are (messages, bytes).
@@ -256,42 +257,33 @@ impl Node {
         Ok(py.detach(|| node.has_volatile_writes()))
     }
 
-    fn leave(&self, timeout: Option<f64>) -> PyResult<Pending> {
+    fn leave(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
         if wait == Wait::Now {
-            return self.begin(wait, move || node.leave(wait).map(|()| 0));
+            return Ok(Pending::begin(py, async move { node.leave(wait) }));
         }
         let same = node.clone();
-        Pending::spawn_or_poll(
-            wait,
-            move || node.leave(wait).map(|()| 0),
-            move || match same.state() {
-                // The first poll starts the leave.
-                NodeState::Running => same.leave(Wait::Now).err().map(Err),
-                NodeState::Leaving => None,
-                _ => Some(same.leave(Wait::Now).map(|()| 0)),
-            },
-        )
+        let check = move || match same.state() {
+            // The first check starts the leave.
+            NodeState::Running => same.leave(Wait::Now).err().map(Err),
+            NodeState::Leaving => None,
+            _ => Some(same.leave(Wait::Now)),
+        };
+        Ok(Pending::spawn_or_poll(py, wait, move || node.leave(wait), check))
     }
 
-    fn stop(&self, timeout: Option<f64>) -> PyResult<Pending> {
+    fn stop(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        if wait == Wait::Now {
-            return self.begin(wait, move || match node.stop(wait) {
-                // The node is still stopping. That is not an error, because the caller asked not to wait.
-                Err(Error { code: Code::Timeout, .. }) => Ok(0),
-                result => result.map(|()| 0),
-            });
-        }
         let same = node.clone();
-        Pending::spawn_or_poll(
-            wait,
-            move || node.stop(wait).map(|()| 0),
-            move || match same.stop(Wait::Now) {
-                Err(Error { code: Code::Timeout, .. }) => None,
-                result => Some(result.map(|()| 0)),
-            },
-        )
+        let check = move || match same.stop(Wait::Now) {
+            Err(Error { code: Code::Timeout, .. }) => None,
+            result => Some(result),
+        };
+        if wait == Wait::Now {
+            // The node may still be stopping. That is not an error, because the caller asked not to wait.
+            return Ok(Pending::begin(py, async move { check().unwrap_or(Ok(())) }));
+        }
+        Ok(Pending::spawn_or_poll(py, wait, move || node.stop(wait), check))
     }
 
     /// Stops the node. Never waits, and is allowed anywhere.
@@ -348,19 +340,19 @@ impl Node {
     /// Installs, activates or removes a key. Without a `change`, it only lists the keys.
     fn keys(
         &self,
-        change: Option<&str>,
+        py: Python<'_>,
+        change: Option<String>,
         key: Option<Bound<'_, PyAny>>,
         everywhere: bool,
         timeout: Option<f64>,
-    ) -> PyResult<(Pending, Keys)> {
+    ) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
         let change = match (change, key) {
-            (Some(name), Some(key)) => Some((keys::change(name)?, config(&[], &[], &[key], &[])?.keys[0])),
+            (Some(name), Some(key)) => Some((name, config(&[], &[], &[key], &[])?.keys[0])),
             _ => None,
         };
-        let (scope, wait) = if everywhere { (KeyScope::Everywhere(wait), wait) } else { (KeyScope::Here, Wait::Now) };
-        let (keys, call) = keys::ask(node, change, scope);
-        Ok((self.begin(wait, call)?, keys))
+        let scope = if everywhere { KeyScope::Everywhere(wait) } else { KeyScope::Here };
+        Ok(Pending::begin(py, keys::call(node, change, scope)))
     }
 
     fn get(&self, py: Python<'_>, key: &str) -> PyResult<String> {
@@ -506,9 +498,11 @@ impl Node {
         })
     }
 
-    /// Broadcasts and waits for receipts. The result packs members listed in its low half and members reached in its high half.
+    /// Broadcasts and waits for receipts. The result is (members listed, members reached).
+    #[expect(clippy::too_many_arguments, reason = "keywords in Python")]
     fn broadcast_wait(
         &self,
+        py: Python<'_>,
         data: &Bound<'_, PyAny>,
         topic: String,
         loopback: bool,
@@ -517,11 +511,11 @@ impl Node {
         timeout: Option<f64>,
     ) -> PyResult<Pending> {
         let (node, data, wait) = (self.node()?.clone(), payload(data)?.as_bytes().to_vec(), wait(timeout)?);
-        self.begin(wait, move || {
+        Ok(Pending::begin(py, async move {
             let exclude: Vec<&str> = exclude.iter().map(String::as_str).collect();
-            let reach = node.broadcast_except_wait(&topic, &data, ToAll { loopback, ordered }, &exclude, wait)?;
-            Ok((reach.reached as u64) << 32 | reach.listed as u64)
-        })
+            let reach = node.broadcast_task(&topic, &data, ToAll { loopback, ordered }, &exclude, wait).await?;
+            Ok((reach.listed, reach.reached))
+        }))
     }
 
     /// Sends a request and waits for the reply.
@@ -537,7 +531,7 @@ impl Node {
         message::request(py, node, (to, topic, data.as_bytes()), seconds(timeout)?)
     }
 
-    /// Sends a request. `arrivals` gets `token` with the reply. Returns an ID for `cancel`.
+    /// Sends a request. `waker` gets `token` with the reply. Returns an ID for `cancel`.
     #[expect(clippy::too_many_arguments, reason = "keywords in Python")]
     fn request_start(
         &self,
@@ -546,12 +540,12 @@ impl Node {
         data: &Bound<'_, PyAny>,
         topic: &str,
         timeout: Option<f64>,
-        arrivals: &Bound<'_, Arrivals>,
+        waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<u64> {
         let (node, data, timeout) = (self.node()?, payload(data)?, seconds(timeout)?);
-        let (data, come) = (data.as_bytes(), arrivals.get().come().clone());
-        let on_answer = move |answer| come.push(token, Some(answer));
+        let (data, wakeups) = (data.as_bytes(), waker.get().wakeups().clone());
+        let on_answer = move |answer| wakeups.push(token, Some(answer));
         py.detach(|| message::ask(node, (to, topic, data), timeout, on_answer)).or_raise()
     }
 
@@ -635,14 +629,13 @@ impl Node {
         Ok(voters.iter().map(ToString::to_string).collect())
     }
 
-    /// `anew` resets the voters, after a majority of the old ones is lost.
-    fn set_voters(&self, names: Vec<String>, anew: bool, timeout: Option<f64>) -> PyResult<Pending> {
+    /// `reset` forms a new Raft group, after a majority of the old ones is lost.
+    fn set_voters(&self, py: Python<'_>, names: Vec<String>, reset: bool, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        Pending::spawn(move || {
+        Ok(Pending::begin(py, async move {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            let done = if anew { node.reset_voters(&names, wait) } else { node.set_voters(&names, wait) };
-            done.map(|()| 0)
-        })
+            if reset { node.reset_voters_task(&names, wait).await } else { node.set_voters_task(&names, wait).await }
+        }))
     }
 
     /// `leave` keeps this node's claims until the result is released.
@@ -684,15 +677,6 @@ fn config(
         config.set_meta(key, Some(value.as_bytes())).or_raise()?;
     }
     Ok(config)
-}
-
-impl Node {
-    fn begin(&self, wait: Wait, call: impl FnOnce() -> Result<u64> + Send + 'static) -> PyResult<Pending> {
-        match wait {
-            Wait::Now => Pending::ready(Python::attach(|py| py.detach(call))),
-            Wait::For(_) | Wait::Forever => Pending::spawn(call),
-        }
-    }
 }
 
 /// (member, the number of the receipt, exception)

@@ -1,154 +1,193 @@
-//! A long-running call in progress, such as start, join, leave or stop.
+//! A call in progress, which a thread can wait for and an event loop can poll.
 //!
-//! The call runs on its own short-lived thread, so that the Python thread can check for signals or run an event loop. If the
-//! caller stops waiting, the call continues until it times out or the node stops.
-//!
-//! If no thread can be started, a node can still leave and stop: the caller polls instead.
+//! A call that waits for the cluster is a [task](bruit_core::runtime::task), and whoever waits for it runs it. Only `start`, `leave`
+//! and `stop` get a thread, because they block on the resolver, the disk or other threads.
 
-use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Condvar, Mutex};
+use std::future::{pending, poll_fn};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use bruit_core::error::{Code, Error, Result};
+use bruit_core::runtime::task::{self, Polled};
 use bruit_core::runtime::{Born, Wait};
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::errors::{OrRaise, error, exception};
+use crate::loop_waker::{LoopWaker, Readiness};
 use crate::wait::{SLICE, seconds};
+
+/// How often `leave` or `stop` is checked if no thread can be started for it.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A call's result, which becomes a Python object once the GIL is held.
+type Value = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+
+type Task = Pin<Box<dyn Future<Output = Result<Value>> + Send>>;
 
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Pending {
-    shared: Arc<Shared>,
-    /// Reaches end of file, and so becomes readable, when the call finishes.
-    done: UnixStream,
+    state: Mutex<State>,
+    readiness: Arc<Readiness>,
     born: Born,
-    /// Set only if no thread could be started for the call.
-    poll: Option<Poll>,
 }
 
-struct Poll {
-    /// Returns None while the call is not done.
-    look: Box<dyn Fn() -> Option<Result<u64>> + Send + Sync>,
-    until: Option<Instant>,
-}
-
-/// The time between two polls.
-const POLL: Duration = Duration::from_millis(5);
-
-struct Shared {
-    result: Mutex<Option<Result<u64>>>,
-    ended: Condvar,
+enum State {
+    Running(Task),
+    Finished(Result<Value>),
+    /// The caller has the result, or was interrupted.
+    Taken,
 }
 
 impl Pending {
-    /// Runs `call` on a thread.
-    pub fn spawn(call: impl FnOnce() -> Result<u64> + Send + 'static) -> PyResult<Pending> {
-        let (pending, notify) = Pending::new(None)?;
-        match pending.run(notify, call) {
-            Ok(()) => Ok(pending),
-            Err(e) => Err(exception(&Error::io("cannot start a thread", &e))),
-        }
-    }
-
-    /// Runs `call` on a thread. If none can be started, `wait` polls `look` instead.
-    pub fn spawn_or_poll(
-        wait: Wait,
-        call: impl FnOnce() -> Result<u64> + Send + 'static,
-        look: impl Fn() -> Option<Result<u64>> + Send + Sync + 'static,
-    ) -> PyResult<Pending> {
-        let (mut pending, notify) = Pending::new(None)?;
-        if pending.run(notify, call).is_err() {
-            let until = if let Wait::For(time) = wait { Instant::now().checked_add(time) } else { None };
-            pending.poll = Some(Poll { look: Box::new(look), until });
-            // The first poll starts the work, even if the caller never waits.
-            pending.look();
-        }
-        Ok(pending)
-    }
-
-    fn run(&self, notify: UnixStream, call: impl FnOnce() -> Result<u64> + Send + 'static) -> std::io::Result<()> {
-        let shared = self.shared.clone();
-        let run = move || {
-            let result = call();
-            let mut stored = shared.result.lock().expect("no thread panics under this lock");
-            *stored = Some(result);
-            // Under the lock, so that a caller that has the result finds the descriptor closed.
-            drop(notify);
-            drop(stored);
-            shared.ended.notify_all();
+    /// Runs `task` until it first waits, so the call begins even if nobody waits for it.
+    pub fn begin<T>(py: Python<'_>, task: impl Future<Output = Result<T>> + Send + 'static) -> Pending
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+    {
+        let task = async {
+            let value = task.await?;
+            Ok(Box::new(move |py: Python<'_>| value.into_py_any(py)) as Value)
         };
-        std::thread::Builder::new().name("bruit-wait".into()).spawn(run).map(drop)
+        let state = Mutex::new(State::Running(Box::pin(task)));
+        let pending = Pending { state, readiness: Arc::default(), born: Born::default() };
+        pending.born.here();
+        py.detach(|| pending.advance());
+        pending
     }
 
-    /// Polls a call that has no thread, and stores its result if it has ended.
-    fn look(&self) {
-        let Some(poll) = &self.poll else { return };
-        let mut result = self.shared.result.lock().expect("no thread panics under this lock");
-        if result.is_none() {
-            *result = (poll.look)().or_else(|| {
-                let is_late = poll.until.is_some_and(|until| Instant::now() >= until);
-                is_late.then(|| Err(Error::new(Code::Timeout, "the call timed out")))
-            });
+    /// Runs `call` on a thread.
+    pub fn spawn(py: Python<'_>, call: impl FnOnce() -> Result<()> + Send + 'static) -> PyResult<Pending> {
+        let finished = on_thread(Box::new(call)).map_err(|e| exception(&Error::io("cannot start a thread", &e)))?;
+        Ok(Pending::begin(py, finished))
+    }
+
+    /// Runs `call` on a thread. If none can be started, calls `check` until it has a result or `wait` expires.
+    pub fn spawn_or_poll(
+        py: Python<'_>,
+        wait: Wait,
+        call: impl FnOnce() -> Result<()> + Send + 'static,
+        check: impl Fn() -> Option<Result<()>> + Send + 'static,
+    ) -> Pending {
+        if let Ok(finished) = on_thread(Box::new(call)) {
+            return Pending::begin(py, finished);
+        }
+        let until = if let Wait::For(time) = wait { Instant::now().checked_add(time) } else { None };
+        Pending::begin(py, async move {
+            loop {
+                if let Some(result) = check() {
+                    return result;
+                }
+                if until.is_some_and(|until| Instant::now() >= until) {
+                    return Err(Error::new(Code::Timeout, "the call timed out"));
+                }
+                task::timeout(Some(Instant::now() + POLL_INTERVAL), pending::<()>()).await;
+            }
+        })
+    }
+
+    /// Polls the task. Returns the longest time until the next poll, or None once the call has finished.
+    fn advance(&self) -> Option<Duration> {
+        let mut state = self.state.lock().expect("no thread panics under this lock");
+        let State::Running(task) = &mut *state else { return None };
+        match task::poll(task.as_mut(), &Waker::from(self.readiness.clone())) {
+            Polled::Pending(at) => Some(at.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()))),
+            Polled::Ready(result) => {
+                *state = State::Finished(result);
+                None
+            }
         }
     }
 
-    /// Wraps a call that has already finished.
-    pub fn ready(result: Result<u64>) -> PyResult<Pending> {
-        Ok(Pending::new(Some(result))?.0)
+    fn take(&self) -> State {
+        std::mem::replace(&mut *self.state.lock().expect("no thread panics under this lock"), State::Taken)
     }
 
-    fn new(result: Option<Result<u64>>) -> PyResult<(Pending, UnixStream)> {
-        let (done, notify) =
-            UnixStream::pair().map_err(|e| exception(&Error::io("cannot create a socket pair", &e)))?;
-        let shared = Arc::new(Shared { result: Mutex::new(result), ended: Condvar::new() });
-        let born = Born::default();
-        born.here();
-        Ok((Pending { shared, done, born, poll: None }, notify))
+    fn check_process(&self) -> PyResult<()> {
+        match self.born.elsewhere() {
+            true => Err(error(Code::Forked, "this call was started by another process, before a fork")),
+            false => Ok(()),
+        }
     }
 }
 
 #[pymethods]
 impl Pending {
-    /// A descriptor that becomes readable when the call finishes. None if the call has no thread, so `wait` must poll it.
-    fn fileno(&self) -> Option<i32> {
-        self.poll.is_none().then(|| self.done.as_raw_fd())
-    }
-
     /// Waits up to `timeout` seconds (None waits forever), and returns whether the call has finished. Ctrl-C interrupts the wait,
-    /// but not the call.
+    /// and the call continues on a thread.
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<bool> {
-        if self.born.elsewhere() {
-            return Err(error(Code::Forked, "this call was started by another process, before a fork"));
-        }
-        let until = seconds(timeout)?.map(|d| Instant::now() + d);
+        self.check_process()?;
+        let until = seconds(timeout)?.map(|time| Instant::now() + time);
         loop {
-            let left = until.map_or(Duration::MAX, |u| u.saturating_duration_since(Instant::now()));
-            let slice = if self.poll.is_some() { POLL } else { SLICE };
-            let ended = py.detach(|| {
-                self.look();
-                let result = self.shared.result.lock().expect("no thread panics under this lock");
-                let waited = self.shared.ended.wait_timeout_while(result, left.min(slice), |r| r.is_none());
-                waited.expect("no thread panics under this lock").0.is_some()
-            });
-            if ended || left.is_zero() {
-                return Ok(ended);
+            let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
+            let is_finished =
+                py.detach(|| self.advance().map(|next| self.readiness.wait(next.min(left).min(SLICE))).is_none());
+            if is_finished || left.is_zero() {
+                return Ok(is_finished);
             }
-            py.check_signals()?;
+            let signals = py.check_signals();
+            // A signal handler may have forked.
+            self.check_process()?;
+            if let Err(interrupt) = signals {
+                if let State::Running(task) = self.take() {
+                    py.detach(|| _ = on_thread(Box::new(|| task::block_on(task).map(drop))));
+                }
+                return Err(interrupt);
+            }
         }
     }
 
-    /// Returns the call's result or raises its exception. Raises `StateError` while the call is running.
-    fn result(&self) -> PyResult<u64> {
-        match &*self.shared.result.lock().expect("no thread panics under this lock") {
-            Some(result) => result.clone().or_raise(),
-            None => Err(error(Code::State, "the call has not finished yet")),
-        }
-    }
-
-    /// Waits until the call has ended, and returns its result.
-    fn wait_result(&self, py: Python<'_>) -> PyResult<u64> {
+    /// Waits for the call and returns its result.
+    fn wait_result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         self.wait(py, None)?;
-        self.result()
+        self.result(py)
     }
+
+    /// Advances the call from an event loop. Returns None once it has finished. Otherwise poll again when `waker` signals
+    /// `token`, and at the latest after the returned number of seconds.
+    fn poll(&self, py: Python<'_>, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<Option<f64>> {
+        self.check_process()?;
+        self.readiness.event_loop.set(waker.get(), token);
+        Ok(py.detach(|| self.advance()).map(|left| left.as_secs_f64()))
+    }
+
+    /// Takes the result of a finished call, or raises its exception.
+    fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        self.check_process()?;
+        match self.take() {
+            State::Finished(result) => result.or_raise()?(py),
+            State::Running(_) | State::Taken => Err(error(Code::State, "the call has no result")),
+        }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        let Ok(state) = self.state.get_mut() else { return };
+        match std::mem::replace(state, State::Taken) {
+            state if self.born.elsewhere() => std::mem::forget(state),
+            // Its cleanup takes the engine's lock.
+            State::Running(task) => _ = Python::try_attach(|py| py.detach(|| drop(task))),
+            State::Finished(_) | State::Taken => {}
+        }
+    }
+}
+
+/// Starts `call` on a thread, and returns a future of its result.
+fn on_thread(call: Box<dyn FnOnce() -> Result<()> + Send>) -> std::io::Result<impl Future<Output = Result<()>>> {
+    let slot = Arc::new(Mutex::new((None, Waker::noop().clone())));
+    let shared = slot.clone();
+    std::thread::Builder::new().name("bruit-wait".into()).spawn(move || {
+        let result = call();
+        let (stored, waker) = &mut *shared.lock().expect("no thread panics under this lock");
+        *stored = Some(result);
+        waker.wake_by_ref();
+    })?;
+    Ok(poll_fn(move |cx| {
+        let (stored, waker) = &mut *slot.lock().expect("no thread panics under this lock");
+        waker.clone_from(cx.waker());
+        stored.take().map_or(Poll::Pending, Poll::Ready)
+    }))
 }

@@ -11,9 +11,9 @@ use bruit_core::runtime::{self, Heard, Reader, Wait};
 use bruit_core::view::{self, Event};
 use pyo3::prelude::*;
 
-use crate::arrivals::{Arrivals, Ringer};
 use crate::errors::{OrRaise, error};
 use crate::join::{Decision, Joiner, Joiners};
+use crate::loop_waker::{LoopWaker, ReadySignal};
 use crate::members::Member;
 use crate::message::Message;
 use crate::owner::Owner;
@@ -31,7 +31,7 @@ pub struct Queue {
     closed: AtomicBool,
     /// True while the thread that calls `take` is handling or fetching an item.
     busy: AtomicBool,
-    ringer: Arc<Ringer>,
+    signal: Arc<ReadySignal>,
     joiners: Arc<Joiners>,
     /// Objects queued by `post`.
     posted: Mutex<VecDeque<Py<PyAny>>>,
@@ -83,7 +83,7 @@ impl Queue {
             owner,
             closed: AtomicBool::new(false),
             busy: AtomicBool::new(false),
-            ringer: Arc::default(),
+            signal: Arc::default(),
         }
     }
 
@@ -136,11 +136,11 @@ impl Queue {
     /// A callback for joiners. It puts a joiner into this queue, and waits until the reader has decided.
     pub fn on_join(&self) -> PyResult<impl Fn(&view::Member) -> Decision + Send + Sync + 'static> {
         self.owner.check()?;
-        let (of, joiners, ringer) = (Arc::downgrade(self.of_shared()), self.joiners.clone(), self.ringer.clone());
+        let (of, joiners, signal) = (Arc::downgrade(self.of_shared()), self.joiners.clone(), self.signal.clone());
         Ok(move |member: &view::Member| {
             joiners.ask(member, || {
                 of.upgrade().iter().for_each(|of| of.wakeup());
-                ringer.ring();
+                signal.raise();
             })
         })
     }
@@ -170,21 +170,21 @@ impl Queue {
     fn try_next(&self) -> PyResult<Option<Got>> {
         self.owner.check()?;
         Ok(self.pop().or_else(|| {
-            self.ringer.rearm();
+            self.signal.rearm();
             self.pop()
         }))
     }
 
-    /// Signals `token` on `arrivals` when an item arrives after `try_next` found none, or when the queue ends.
-    fn ring(&self, py: Python<'_>, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
+    /// Signals `token` on `waker` when an item arrives after `try_next` found none, or when the queue ends.
+    fn set_waker(&self, py: Python<'_>, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
         self.owner.check()?;
-        let (ringer, arrivals) = (self.ringer.clone(), arrivals.get());
+        let (signal, waker) = (self.signal.clone(), waker.get());
         py.detach(|| {
-            ringer.set(arrivals, token);
-            let same = ringer.clone();
-            self.of().on_ready(move || same.ring());
+            signal.set(waker, token);
+            let same = signal.clone();
+            self.of().on_ready(move || same.raise());
             if self.is_over() || !self.of().is_empty() {
-                ringer.ring();
+                signal.raise();
             }
         });
         Ok(())
@@ -227,7 +227,7 @@ impl Queue {
         if !self.is_over() {
             self.posted.lock().expect("no thread panics under this lock").push_back(item);
             self.of().wakeup();
-            self.ringer.ring();
+            self.signal.raise();
         }
         Ok(())
     }

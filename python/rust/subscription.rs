@@ -2,13 +2,13 @@
 //!
 //! The core's readiness callback wakes the reader directly, so an event loop needs no helper thread.
 
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
-use crate::arrivals::{Arrivals, Ringer};
+use crate::loop_waker::{LoopWaker, Readiness};
 use crate::owner::Owner;
 use crate::wait::{SLICE, seconds};
 
@@ -98,16 +98,16 @@ impl Subscription {
         let next = source.pop(py)?;
         if next.is_none() && source.is_closed() {
             // The source may have ended after the event loop checked `ended`, and the loop would then wait forever.
-            self.readiness.event_loop.ring();
+            self.readiness.event_loop.raise();
         }
         Ok(next)
     }
 
-    /// Signals `token` on `arrivals` now, whenever an item arrives after `try_next` found none, and at the end.
-    fn ring(&self, arrivals: &Bound<'_, Arrivals>, token: u64) -> PyResult<()> {
+    /// Signals `token` on `waker` now, whenever an item arrives after `try_next` found none, and at the end.
+    fn set_waker(&self, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
         self.owner.check()?;
-        self.readiness.event_loop.set(arrivals.get(), token);
-        self.readiness.event_loop.ring();
+        self.readiness.event_loop.set(waker.get(), token);
+        self.readiness.event_loop.raise();
         Ok(())
     }
 
@@ -167,29 +167,5 @@ impl Subscription {
     #[getter]
     fn is_finished(&self) -> PyResult<bool> {
         Ok(self.source()?.is_finished())
-    }
-}
-
-/// Tells a thread or an event loop that there may be something to read.
-#[derive(Default)]
-struct Readiness {
-    is_set: Mutex<bool>,
-    changed: Condvar,
-    event_loop: Ringer,
-}
-
-impl Readiness {
-    fn set(&self) {
-        // Only a blocking reader clears the flag, so an event loop does not pay for this system call.
-        if !std::mem::replace(&mut *self.is_set.lock().expect("no thread panics under this lock"), true) {
-            self.changed.notify_all();
-        }
-        self.event_loop.ring();
-    }
-
-    fn wait(&self, time: Duration) {
-        let is_set = self.is_set.lock().expect("no thread panics under this lock");
-        let waited = self.changed.wait_timeout_while(is_set, time, |is_set| !*is_set);
-        *waited.expect("no thread panics under this lock").0 = false;
     }
 }

@@ -289,11 +289,15 @@ def test_thousands_of_handlers_take_no_descriptor_each(script):
 
 def test_a_registration_without_a_descriptor_raises(script):
     program = """
-        import asyncio, os, resource
+        import asyncio, gc, os, resource
         import bruit.aio
 
+        # The loop that starts a node gets its descriptor then, so the registration needs another loop.
+        node = asyncio.run(bruit.aio.Node("a", bind="127.0.0.1:0", profile="local").start())
+        gc.collect()
+
         async def main():
-            async with bruit.aio.Node("a", bind="127.0.0.1:0", profile="local") as node:
+            async with node:
                 used = [int(name) for name in os.listdir("/proc/self/fd")]
                 soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
                 resource.setrlimit(resource.RLIMIT_NOFILE, (min(set(range(1024)) - set(used)), hard))

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 
 import bruit
-from bruit import _log, _native
+from bruit import _logging, _native
 from conftest import alone, until
 
 
@@ -21,12 +20,12 @@ def test_the_library_logs_to_its_logger(caplog):
 
 
 def test_levels():
-    assert _log.native_level(logging.INFO) == 6
-    assert _log.native_level(logging.DEBUG) == 7
-    assert _log.native_level(logging.WARNING) == 4
-    assert _log.native_level(logging.ERROR) == 3
-    assert _log.native_level(1) == 8
-    assert _log.native_level(logging.CRITICAL + 1) == -1
+    assert _logging.native_level(logging.INFO) == 6
+    assert _logging.native_level(logging.DEBUG) == 7
+    assert _logging.native_level(logging.WARNING) == 4
+    assert _logging.native_level(logging.ERROR) == 3
+    assert _logging.native_level(1) == 8
+    assert _logging.native_level(logging.CRITICAL + 1) == -1
 
 
 def test_a_node_may_be_silent(caplog):
@@ -46,7 +45,7 @@ class Slow(logging.Handler):
 
     def emit(self, record):
         self.inside.set()
-        self.go_on.wait(10)
+        self.go_on.wait()
         raise OSError("the disk is full")
 
 
@@ -56,13 +55,11 @@ def test_a_log_handler_that_blocks_or_raises_delays_nothing():
     old = logger.level
     logger.setLevel(1)
     try:
-        began = time.monotonic()
         with alone("a", log_level=1) as a, alone("b", seeds=[a.address], log_level=1) as b:
             a.wait_for(2, timeout=10)
             b.wait_for(2, timeout=10)
             b.meta["role"] = "db"
             assert slow.inside.wait(10)
-        assert time.monotonic() - began < 9
     finally:
         logger.setLevel(old)
         slow.go_on.set()

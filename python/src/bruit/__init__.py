@@ -29,7 +29,7 @@ except ImportError as _error:  # pragma: no cover - only in an interpreter that 
         ) from _error
     raise
 
-from bruit import errors, events
+from bruit import _logging, errors, events
 from bruit._agreement import AgreedEntry, AgreedKeys, AgreedWatch, Election, Leadership, Lock
 from bruit._bytestream import ByteStream
 from bruit._callbacks import Subscription
@@ -45,9 +45,9 @@ from bruit._keys import MemberKeys
 from bruit._logstore import LogStore
 from bruit._mapof import MapOf
 from bruit._message import Gathered, Reach, Reply, Sent, Synced
-from bruit._metadata import MetaChange, MetaWatch
+from bruit._metadata import Meta, MetaChange, MetaWatch
 from bruit._native import HybridClock, Member, Members, Message, Rate, Ring, Runtime, VectorClock
-from bruit._node import Meta, Node
+from bruit._node import Node
 from bruit._same_machine import SameMachine
 from bruit._states import MemberState, NodeState
 from bruit._text import Edit, Text, TextWatch
@@ -120,6 +120,9 @@ else:
 
 
 __version__: str = _native.__version__
+
+# The frozen tests of 0.1 import the module by this name.
+_log = _logging
 
 __all__ = [
     "About",

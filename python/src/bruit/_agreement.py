@@ -32,7 +32,8 @@ from bruit.errors import BruitError, BusyError, CanceledError, ForkedError, Inva
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec
 
-    from bruit._node import Node, NodeBase
+    from bruit._node import Node
+    from bruit._node_base import NodeBase
 
     _P = ParamSpec("_P")
 

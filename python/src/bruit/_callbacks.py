@@ -15,7 +15,7 @@ import time
 from collections.abc import Sequence
 from typing import Any, Callable, Optional, Union
 
-from bruit import _log, _message, _native, _threads
+from bruit import _logging, _message, _native, _threads
 from bruit._bytestream import ByteStream, error_text
 from bruit._iterators import KIND_BITS, Stream
 from bruit._message import ALL_TOPICS, Message
@@ -134,12 +134,12 @@ class OwnThread(Subscription):
                     check_outcome(self._fn(item))
                 except BaseException as error:
                     # As with other handlers, an exception is never fatal.
-                    _log.say(logging.ERROR, "handler %r failed on %r", self._fn, item, error=error)
+                    _logging.say(logging.ERROR, "handler %r failed on %r", self._fn, item, error=error)
                 self._is_calling = False
                 while self._work:
                     self._work.pop().release()
         except BaseException as error:
-            _log.say(logging.ERROR, "handler %r stopped because reading its input failed", self._fn, error=error)
+            _logging.say(logging.ERROR, "handler %r stopped because reading its input failed", self._fn, error=error)
         finally:
             self._active = False
             self._callbacks._own_threads.discard(self)
@@ -399,7 +399,7 @@ class Callbacks:
             if subscription._kinds & bit:
                 self._call(subscription, event)
             elif isinstance(event, EventsLost):
-                _log.say(logging.WARNING, "dropped %d events before handler %r received them", event.count, subscription._fn)
+                _logging.say(logging.WARNING, "dropped %d events before handler %r received them", event.count, subscription._fn)
 
     def _handle_message(self, message: Message) -> None:
         if self._late and message._is_broadcast:
@@ -480,7 +480,7 @@ class Callbacks:
                 _message.answer(what, outcome)
         except BaseException as error:
             # Never fatal, not even SystemExit: this thread serves other handlers too.
-            _log.say(logging.ERROR, "handler %r failed on %r", subscription._fn, what, error=error)
+            _logging.say(logging.ERROR, "handler %r failed on %r", subscription._fn, what, error=error)
             if isinstance(what, Message):
                 _message.fail(what, error)
             elif isinstance(what, ByteStream):

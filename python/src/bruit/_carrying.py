@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from typing import Callable, Optional
 
-from bruit import _log, _native, _threads
+from bruit import _logging, _native, _threads
 
 Carrier = Callable[[str, bytes], object]
 
@@ -46,4 +46,4 @@ def _run(function: Carrier, packets: _native.Packets) -> None:
             function(*item)
         except BaseException as error:
             # As with handlers, an exception is never fatal. The packet is lost.
-            _log.say(logging.ERROR, "the send callback failed; the packet was dropped", error=error)
+            _logging.say(logging.ERROR, "the send callback failed; the packet was dropped", error=error)

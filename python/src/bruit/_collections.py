@@ -20,7 +20,7 @@ from bruit.errors import ChangedError, InvalidError
 
 if TYPE_CHECKING:
     from bruit._exchange import Exchange
-    from bruit._node import NodeBase
+    from bruit._node_base import NodeBase
 
 Key = Union[str, bytes]
 """A key or a set element. A str is encoded as UTF-8."""

@@ -15,7 +15,7 @@ from bruit.errors import CanceledError, InvalidError, LostError, TimeoutError  #
 
 if TYPE_CHECKING:
     from bruit._exchange import Exchange, LogActivity
-    from bruit._node import NodeBase
+    from bruit._node_base import NodeBase
 
 L = TypeVar("L", bound="EventLogBase")
 

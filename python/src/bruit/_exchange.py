@@ -11,7 +11,7 @@ from bruit._eventlog import LogEvent
 from bruit._iterators import Stream
 
 if TYPE_CHECKING:
-    from bruit._node import NodeBase
+    from bruit._node_base import NodeBase
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, Callable, Optional, Union
 
-from bruit import _convert, _log, _native, _threads
+from bruit import _convert, _logging, _native, _threads
 from bruit._same_machine import Entry, SameMachine
 from bruit.errors import IoError
 
@@ -57,7 +57,7 @@ class Finding:
             try:
                 self._entry = self.seeds.enter(address)
             except OSError as error:
-                _log.say(logging.WARNING, "%r: other processes may not find %s: %s", self.seeds, address, error)
+                _logging.say(logging.WARNING, "%r: other processes may not find %s: %s", self.seeds, address, error)
 
     def close(self) -> None:
         """Cancel all lookups. The result of a call that is still running is ignored."""

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
 
-from bruit import _convert, _log, _native, _threads
+from bruit import _convert, _logging, _native, _threads
 from bruit._convert import Tags
 from bruit._iterators import KIND_BITS
 from bruit._message import check_handler
@@ -17,7 +17,7 @@ from bruit.events import EventsLost, MemberEvent, mask
 
 if TYPE_CHECKING:
     from bruit._callbacks import Subscription
-    from bruit._node import NodeBase
+    from bruit._node_base import NodeBase
 
 T = TypeVar("T")
 G = TypeVar("G", bound="GroupBase[Any]")
@@ -114,7 +114,7 @@ class GroupBase(Mapping[str, T]):
             self._values[member.name] = member
 
     def _failed(self, kind: str, member: Member, error: Exception) -> None:
-        _log.say(logging.ERROR, "handler %r of %r failed on %r", kind, self, member, error=error)
+        _logging.say(logging.ERROR, "handler %r of %r failed on %r", kind, self, member, error=error)
 
 
 class Group(GroupBase[T]):

@@ -14,7 +14,7 @@ from bruit._iterators import Stream
 from bruit.errors import InvalidError
 
 if TYPE_CHECKING:
-    from bruit._node import NodeBase
+    from bruit._node_base import NodeBase
 
 __all__ = ["About", "GossipExchange", "GossipRound", "GossipWatch"]
 

@@ -18,8 +18,8 @@ from bruit.events import E, Kinds, from_raw, mask
 if TYPE_CHECKING:
     import asyncio
 
-    from bruit._arrivals import Arrivals
-    from bruit._node import NodeBase
+    from bruit._loop_waker import LoopWaker
+    from bruit._node_base import NodeBase
 
 KIND_BITS: dict[str, int] = _native.event_kinds()
 
@@ -40,8 +40,8 @@ class Stream(Generic[T]):
         self._node = node
         self._timeout = seconds(timeout, "timeout")
         self._lock = _threads.RLock()
-        self._arrivals: Optional[Arrivals] = None
-        self._number = 0
+        self._waker: Optional[LoopWaker] = None
+        self._token = 0
         self._waiters: set[asyncio.Future[bool]] = set()
         self._pid = os.getpid()
         self._queue = self._attached()
@@ -71,11 +71,11 @@ class Stream(Generic[T]):
         queue = self._attached()
         if self._pid != os.getpid():
             # After a fork, the old waiters and their loop's descriptors belong to the parent.
-            self._pid, self._lock, self._arrivals, self._waiters = os.getpid(), _threads.RLock(), None, set()
+            self._pid, self._lock, self._waker, self._waiters = os.getpid(), _threads.RLock(), None, set()
         with self._lock:
             self._queue = queue
-            if self._arrivals is not None:
-                queue.ring(self._arrivals.native, self._number)
+            if self._waker is not None:
+                queue.set_waker(self._waker.native, self._token)
 
     @property
     def ended(self) -> bool:
@@ -175,26 +175,26 @@ class Stream(Generic[T]):
                 self._unwatch(loop)
 
     def _watch(self, loop: asyncio.AbstractEventLoop, waiter: asyncio.Future[bool]) -> None:
-        arrivals = self._attend(loop)
+        waker = self._bind(loop)
         self._waiters.add(waiter)
         # This reference also keeps an otherwise unreferenced task alive.
-        arrivals.waiting[self._number] = self._wake
+        waker.waiting[self._token] = self._wake
 
     def _unwatch(self, loop: asyncio.AbstractEventLoop) -> None:
-        del self._attend(loop).waiting[self._number]
+        del self._bind(loop).waiting[self._token]
 
-    def _attend(self, loop: asyncio.AbstractEventLoop) -> Arrivals:
+    def _bind(self, loop: asyncio.AbstractEventLoop) -> LoopWaker:
         """Make the native queue wake this loop whenever it has an item."""
-        from bruit._arrivals import of
+        from bruit._loop_waker import of
 
-        arrivals = of(loop)
+        waker = of(loop)
         with self._lock:
-            if self._arrivals is not arrivals:
+            if self._waker is not waker:
                 if self._waiters:
                     raise RuntimeError(f"this {type(self).__name__} is being awaited in another event loop")
-                self._arrivals, self._number = arrivals, arrivals.number()
-                self._queue.ring(arrivals.native, self._number)
-        return arrivals
+                self._waker, self._token = waker, waker.new_token()
+                self._queue.set_waker(waker.native, self._token)
+        return waker
 
     def _wake(self, _: object = None) -> None:
         """Wake every waiter to check for an item. Runs in the event loop."""

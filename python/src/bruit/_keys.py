@@ -9,6 +9,8 @@ from bruit._convert import Duration, Key, seconds
 
 __all__ = ["MemberKeys"]
 
+_Keyrings = list[tuple[str, bool, list[str], Optional[str]]]
+
 
 class MemberKeys(NamedTuple):
     """One member's keyring.
@@ -27,10 +29,10 @@ class MemberKeys(NamedTuple):
 
 def ask(
     node: _native.Node, change: Optional[str], key: Optional[Key], everywhere: bool, timeout: Optional[Duration]
-) -> tuple[_native.Pending, _native.Keys]:
+) -> _native.Pending[_Keyrings]:
     given = None if key is None else _convert.keys(key)[0]
     return node.keys(change, given, everywhere, seconds(timeout, "timeout"))
 
 
-def answers(keys: _native.Keys) -> list[MemberKeys]:
-    return [MemberKeys(name, answered, tuple(opens), seals) for name, answered, opens, seals in keys.members()]
+def answers(keyrings: _Keyrings) -> list[MemberKeys]:
+    return [MemberKeys(name, answered, tuple(opens), seals) for name, answered, opens, seals in keyrings]

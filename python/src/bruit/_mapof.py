@@ -14,7 +14,7 @@ from bruit._collections import Counter, Flag, Key, Map, Register, Set, Shared, W
 from bruit.errors import InvalidError
 
 if TYPE_CHECKING:
-    from bruit._node import NodeBase
+    from bruit._node_base import NodeBase
 
 S = TypeVar("S")
 Inner = Callable[[_native.Collection, "NodeBase"], S]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Literal, Optional, Union
 
-from bruit import _log, _native
+from bruit import _logging
 from bruit._native import Message
 from bruit.errors import (
     BruitError,
@@ -99,12 +99,6 @@ class Sent:
     """The reason that the message was not sent, or None."""
 
 
-def synced(result: _native.Synced) -> Synced:
-    found = result.get()
-    assert found is not None, "the call has ended"
-    return Synced(*found)
-
-
 def topic_and_handler(
     call: str, what: Union[str, Callable[..., object], None], fn: Optional[Callable[..., object]], topic: Optional[str]
 ) -> tuple[str, Optional[Callable[..., object]]]:
@@ -142,7 +136,7 @@ def answer(message: Message, outcome: object) -> None:
                 message.reply(outcome)
             except (CanceledError, NotFoundError, StateError, UnreachableError) as failed:
                 # Not the handler's fault: the requester is gone, this node has stopped, or another handler answered first.
-                _log.say(logging.DEBUG, "could not reply to %r: %s", message, failed)
+                _logging.say(logging.DEBUG, "could not reply to %r: %s", message, failed)
             except (BusyError, TooBigError) as failed:
                 # Forward the same error code, so that the requester can tell it from a handler failure.
                 _fail(message, f"could not send the reply: {failed}", failed.code)
@@ -191,7 +185,7 @@ def send_verdict(message: Message, verdicts: Iterable[Verdict]) -> None:
         message._validate(all(verdicts), "here" in verdicts)
     except BruitError as failed:
         # Another validator has rejected it, or this node is stopping.
-        _log.say(logging.DEBUG, "%r already has a verdict: %s", message, failed)
+        _logging.say(logging.DEBUG, "%r already has a verdict: %s", message, failed)
 
 
 def fail_without_handler(message: Message) -> None:
@@ -214,4 +208,4 @@ def _fail(message: Message, text: str, code: Optional[int] = None) -> None:
             message.fail(text, code=code)
     except BruitError as failed:
         # The requester is gone, this node is stopping, or the request has been answered meanwhile.
-        _log.say(logging.DEBUG, "could not send an error reply to %r: %s", message, failed)
+        _logging.say(logging.DEBUG, "could not send an error reply to %r: %s", message, failed)

@@ -27,10 +27,10 @@ import time
 from collections.abc import Awaitable
 from typing import Callable, Optional, TypeVar
 
-from bruit import _convert, _log, _threads
+from bruit import _convert, _logging, _threads
 from bruit._agreement import AgreedKeys
 from bruit._convert import Duration, Tags
-from bruit._node import NodeBase
+from bruit._node_base import NodeBase
 from bruit._states import NodeState
 from bruit.errors import BruitError, CanceledError, InvalidError, LostError, StateError
 from bruit.events import LeaveDone
@@ -112,7 +112,7 @@ class _Job:
         except (CanceledError, StateError):
             pass  # The node is shutting down.
         except BruitError as error:
-            _log.say(logging.WARNING, "job %s: %s", self._name, error)
+            _logging.say(logging.WARNING, "job %s: %s", self._name, error)
             return isinstance(error, LostError)
         return True
 
@@ -138,7 +138,7 @@ class _Job:
             if inspect.isawaitable(outcome := self._fn()):
                 self._await(outcome)
         except Exception as error:
-            _log.say(logging.ERROR, "job %s failed", self._name, error=error)
+            _logging.say(logging.ERROR, "job %s failed", self._name, error=error)
 
     def _await(self, outcome: Awaitable[object]) -> None:
         """Run a coroutine in the node's event loop. If `stop` cancels it, wait until it has cleaned up."""

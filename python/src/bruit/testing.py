@@ -22,7 +22,8 @@ from typing import Any, Callable, Optional
 from bruit import _native
 from bruit._convert import Duration, generate_key
 from bruit._logstore import LogStore
-from bruit._node import Node, NodeBase
+from bruit._node import Node
+from bruit._node_base import NodeBase
 from bruit.errors import InvalidError
 
 __all__ = ["Cluster", "check_log_store", "cluster", "cut", "heal"]

@@ -41,8 +41,8 @@ def infection(reports: Reports, *, title: Optional[str] = None) -> Figure:
         if not told:
             raise _nothing(name, report, "nothing was told", "add a phase with tell=1")
         curves[name] = [(sorted(tell.known.values()), 1 + len(tell.known) + len(tell.unknown)) for tell in told]
-    arrivals = [t for curve in curves.values() for times, _ in curve for t in times]
-    first, last = max(0.1, 0.8 * min(arrivals, default=1.0)), 1.1 * max(arrivals, default=10.0)
+    waker = [t for curve in curves.values() for times, _ in curve for t in times]
+    first, last = max(0.1, 0.8 * min(waker, default=1.0)), 1.1 * max(waker, default=10.0)
     grid = [first * (last / first) ** (i / 250) for i in range(251)]
     figure, axes = _figure(title)
     for at, (name, curve) in enumerate(curves.items()):

@@ -9,7 +9,7 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, cast
 
-from bruit import _arrivals, _native
+from bruit import _loop_waker, _native
 from bruit._agreement import (
     LOOK,
     Agreed,
@@ -23,11 +23,12 @@ from bruit._agreement import (
     lock_patience,
     native_writes,
 )
-from bruit._arrivals import finished
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
 from bruit._iterators import resolve
+from bruit._loop_waker import TIMER_MAX, finished
 from bruit._metadata import OwnMeta
+from bruit.aio._handlers import Subscription
 from bruit.errors import BusyError, TimeoutError
 
 if TYPE_CHECKING:
@@ -42,30 +43,27 @@ A = TypeVar("A", bound="AgreedKeys")
 L = TypeVar("L", bound="Lock")
 E = TypeVar("E", bound="Election")
 
-# The longest timer of a coroutine that waits for a lock, in seconds. Chosen: any value works.
-_TIMER_MAX = 3600.0
-
 
 async def granted(claim: _native.Claim, patience: Optional[float]) -> int:
     """Await the grant of `claim` and return its fencing token."""
     loop = asyncio.get_running_loop()
-    arrivals = _arrivals.of(loop)
-    number = arrivals.number()
+    waker = _loop_waker.of(loop)
+    token = waker.new_token()
     until = None if patience is None else loop.time() + patience
-    while (fence := claim.poll(arrivals.native, number)) is None:
-        left = _TIMER_MAX if until is None else until - loop.time()
+    while (fence := claim.poll(waker.native, token)) is None:
+        left = TIMER_MAX if until is None else until - loop.time()
         if left <= 0:
             # Raises `TimeoutError` or `NoQuorumError`, unless the grant has just arrived.
             return claim.wait(0.0)
         # Only the timer keeps the task alive. If the loop is closed first, the task is collected, which withdraws its claim.
         changed = loop.create_future()
-        arrivals.waiting[number] = functools.partial(_resolve_weakly, weakref.ref(changed))
-        timer = loop.call_later(min(left, _TIMER_MAX), resolve, changed, None)
+        waker.waiting[token] = functools.partial(_resolve_weakly, weakref.ref(changed))
+        timer = loop.call_later(min(left, TIMER_MAX), resolve, changed, None)
         try:
             await changed
         finally:
             timer.cancel()
-            del arrivals.waiting[number]
+            del waker.waiting[token]
     return fence
 
 
@@ -187,8 +185,6 @@ class Election(ElectionBase):
     """
 
     def _follow(self, changes: OwnMeta) -> Following:
-        from bruit.aio import Subscription
-
         node = cast("Node", self._node)
         return node._subscribed(Subscription(node, self._review, changes, 1))
 

@@ -4,19 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar
+from typing import Any, Callable, Optional, TypeVar
 
 from bruit import _native
 from bruit._groups import EVENTS, GroupBase
 from bruit._iterators import Stream
-
-if TYPE_CHECKING:
-    from bruit.aio import Subscription
+from bruit.aio._handlers import Subscription
 
 T = TypeVar("T")
 
 
-class MemberNews(Stream[object]):
+class MemberChanges(Stream[object]):
     """Yields an item after each membership change. The item is only a wake-up: the group reads a snapshot."""
 
     def _open(self, native: _native.Node) -> _native.Queue:

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Callable, Optional, cast, overload
 
-from bruit import _arrivals, _native
-from bruit._aiocollections import confirmed, exchanged
+from bruit import _native
 from bruit._collections import Others, others_number
 from bruit._convert import Duration, seconds
 from bruit._eventlog import EventHandler, EventLogBase
 from bruit._exchange import Exchange
-from bruit._iterators import resolve
+from bruit._loop_waker import expecting
 from bruit._message import Data, check_handler
+from bruit.aio._collections import confirmed, exchanged
+from bruit.aio._handlers import Subscription
 
 if TYPE_CHECKING:
-    from bruit.aio import Node, Subscription
+    from bruit.aio import Node
 
 
 class Appended:
@@ -59,15 +59,9 @@ class EventLog(EventLogBase):
 
         Concurrent appends from several coroutines are written together (group commit).
         """
-        loop = asyncio.get_running_loop()
-        arrivals, answer = _arrivals.of(loop), loop.create_future()
-        number = arrivals.number()
-        arrivals.waiting[number] = functools.partial(resolve, answer)
-        try:
-            self._log.append_start(list(events), arrivals.native, number)
-            outcome = await answer
-        finally:
-            del arrivals.waiting[number]
+        with expecting() as (waker, token, reply):
+            self._log.append_start(list(events), waker, token)
+            outcome = await reply
         if isinstance(outcome, BaseException):
             raise outcome
         return Appended(self._log, int.from_bytes(outcome, "little"))
@@ -118,8 +112,6 @@ class EventLog(EventLogBase):
             return lambda given: self.on_event(
                 given, reader=reader, topic=topic, position=position, own=own, concurrency=concurrency
             )
-        from bruit.aio import Subscription
-
         check_handler("on_event", fn)
         node = cast("Node", self._node)
         stream = self.follow(reader, topic, position=position, own=own)

@@ -6,8 +6,7 @@ import asyncio
 import functools
 from typing import Any, Callable, Optional, TypeVar
 
-from bruit import _arrivals, _native
-from bruit._arrivals import finished
+from bruit import _native
 from bruit._collections import (
     CounterBase,
     FlagBase,
@@ -21,7 +20,7 @@ from bruit._collections import (
 )
 from bruit._convert import Duration, seconds
 from bruit._exchange import Exchange, exchange_from_bytes
-from bruit._iterators import resolve
+from bruit._loop_waker import expecting, finished
 from bruit._text import TextBase
 from bruit.errors import TimeoutError
 
@@ -29,7 +28,7 @@ C = TypeVar("C", bound="Waits[Any]")
 
 
 async def confirmed(
-    start: Callable[[_native.Arrivals, int], Optional[int]],
+    start: Callable[[_native.LoopWaker, int], Optional[int]],
     stop: Callable[[int], None],
     check: Callable[[], None],
     patience: Optional[float],
@@ -38,16 +37,12 @@ async def confirmed(
 
     `start` registers the native wait and `stop` cancels it. `check` raises a `TimeoutError` that names the missing members.
     """
-    loop = asyncio.get_running_loop()
-    arrivals, answer = _arrivals.of(loop), loop.create_future()
-    number = arrivals.number()
-    arrivals.waiting[number] = functools.partial(resolve, answer)
-    try:
-        wait = start(arrivals.native, number)
+    with expecting() as (waker, token, reply):
+        wait = start(waker, token)
         if wait is None:
             return
         try:
-            error = await asyncio.wait_for(answer, patience)
+            error = await asyncio.wait_for(reply, patience)
         except asyncio.TimeoutError:
             try:
                 return check()
@@ -55,30 +50,22 @@ async def confirmed(
                 raise missing from None
         finally:
             stop(wait)
-    finally:
-        del arrivals.waiting[number]
     if error is not None:
         raise error
 
 
 async def exchanged(
-    start: Callable[[_native.Arrivals, int], int], stop: Callable[[int], None], patience: Optional[float]
+    start: Callable[[_native.LoopWaker, int], int], stop: Callable[[int], None], patience: Optional[float]
 ) -> Exchange:
     """Wait for the result of an exchange. `start` begins the exchange, and `stop` cancels the wait."""
-    loop = asyncio.get_running_loop()
-    arrivals, answer = _arrivals.of(loop), loop.create_future()
-    number = arrivals.number()
-    arrivals.waiting[number] = functools.partial(resolve, answer)
-    try:
-        begun = start(arrivals.native, number)
+    with expecting() as (waker, token, reply):
+        begun = start(waker, token)
         try:
-            outcome = await asyncio.wait_for(answer, patience)
+            outcome = await asyncio.wait_for(reply, patience)
         except asyncio.TimeoutError:
             raise TimeoutError("the exchange did not finish in time; it continues in the background") from None
         finally:
             stop(begun)
-    finally:
-        del arrivals.waiting[number]
     if isinstance(outcome, BaseException):
         raise outcome
     return exchange_from_bytes(outcome)

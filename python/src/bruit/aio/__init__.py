@@ -6,8 +6,8 @@
             ...
         print((await node.request("b", b"2+3", topic="sum")).data)
 
-No call blocks the event loop. Events, messages and replies reach the loop through one file descriptor, without a helper thread.
-Other waits, such as `settled`, locks and agreed writes, each occupy a thread.
+No call blocks the event loop, and a coroutine that waits for the cluster needs no thread: results reach the loop through one file
+descriptor. Only `start`, `leave`, `stop` and log appends use a helper thread, because they may wait for the disk or the resolver.
 
 Every call is safe to cancel:
 
@@ -21,34 +21,43 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
-import inspect
 import logging
-import sys
 from collections.abc import Awaitable, Iterable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, cast, overload
+from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, overload
 
-from bruit import _aioagreement, _aiomapof, _arrivals, _collections, _convert, _keys, _log, _mapof, _message, _native, _text
-from bruit._aioagreement import AgreedKeys, Election, Lock
-from bruit._aiocollections import Counter, Flag, Map, Register, Set, Text, Write
-from bruit._aioeventlog import Appended, EventLog
-from bruit._aiogroups import Group, MemberNews
-from bruit._aiomapof import MapOf
-from bruit._aiostream import ByteStream
-from bruit._arrivals import finished
-from bruit._bytestream import error_text
+from bruit import _convert, _keys, _logging, _loop_waker, _message, _text
 from bruit._callbacks import Handler
+from bruit._collections import COUNTER, MAP, SET
 from bruit._convert import Duration, Key, OptionValue, Tags, seconds
 from bruit._groups import States
-from bruit._iterators import EventStream, MessageStream, Stream, resolve
+from bruit._iterators import EventStream, MessageStream
 from bruit._keys import MemberKeys
 from bruit._logstore import LogRules, LogStore
+from bruit._loop_waker import expecting, finished
+from bruit._mapof import number_of
 from bruit._message import Data, Message, Reach, Reply, Synced
 from bruit._native import Member, Members
-from bruit._node import MessageHandler, NodeBase, Want, check_want, ended, is_satisfied, not_in_time, reach
-from bruit.errors import BruitError, BusyError, InvalidError, IoError, Refuse, TimeoutError
-from bruit.events import Event, Kinds, Writable
+from bruit._node import MessageHandler
+from bruit._node_base import NodeBase
+from bruit._wait_for import Want, check_want, ended, is_satisfied, not_in_time
+from bruit.aio._agreement import AgreedKeys, Election, Lock, only_one
+from bruit.aio._bytestream import ByteStream
+from bruit.aio._collections import Counter, Flag, Map, Register, Set, Text, Write
+from bruit.aio._eventlog import Appended, EventLog
+from bruit.aio._groups import Group, MemberChanges
+from bruit.aio._handlers import (
+    BroadcastsToValidate,
+    Joiners,
+    JoinSubscription,
+    OpenedStreams,
+    StreamSubscription,
+    Subscription,
+    ValidationSubscription,
+)
+from bruit.aio._mapof import INNER, MapOf
+from bruit.errors import BruitError, BusyError, IoError, TimeoutError
+from bruit.events import Kinds, Writable
 
 __all__ = [
     "AgreedKeys",
@@ -102,7 +111,9 @@ class Node(NodeBase):
 
     async def start(self) -> Node:
         """See `bruit.Node.start`. Cancelling the call stops the node."""
-        self._finding.loop = asyncio.get_running_loop()
+        self._finding.loop = loop = asyncio.get_running_loop()
+        # First, so that the node remains new if there is no free file descriptor.
+        _loop_waker.of(loop)
         starting = self._starting()
         try:
             await finished(starting)
@@ -127,27 +138,19 @@ class Node(NodeBase):
 
     async def keys(self, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
         """See `bruit.Node.keys`. A cancelled call continues in the background."""
-        pending, keys = _keys.ask(self._native, None, None, everywhere, timeout)
-        await finished(pending)
-        return _keys.answers(keys)
+        return _keys.answers(await finished(_keys.ask(self._native, None, None, everywhere, timeout)))
 
     async def install_key(self, key: Key, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
         """See `bruit.Node.install_key`. A cancelled call continues in the background."""
-        pending, keys = _keys.ask(self._native, "install", key, everywhere, timeout)
-        await finished(pending)
-        return _keys.answers(keys)
+        return _keys.answers(await finished(_keys.ask(self._native, "install", key, everywhere, timeout)))
 
     async def use_key(self, key: Key, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
         """See `bruit.Node.use_key`. A cancelled call continues in the background."""
-        pending, keys = _keys.ask(self._native, "use", key, everywhere, timeout)
-        await finished(pending)
-        return _keys.answers(keys)
+        return _keys.answers(await finished(_keys.ask(self._native, "use", key, everywhere, timeout)))
 
     async def remove_key(self, key: Key, *, everywhere: bool = False, timeout: Optional[Duration] = 10.0) -> list[MemberKeys]:
         """See `bruit.Node.remove_key`. A cancelled call continues in the background."""
-        pending, keys = _keys.ask(self._native, "remove", key, everywhere, timeout)
-        await finished(pending)
-        return _keys.answers(keys)
+        return _keys.answers(await finished(_keys.ask(self._native, "remove", key, everywhere, timeout)))
 
     async def leave(self, timeout: Optional[Duration] = 5.0) -> None:
         """See `bruit.Node.leave`. A cancelled call continues in the background."""
@@ -179,10 +182,10 @@ class Node(NodeBase):
             unflushed = error
         self._stopped(patience != 0)
         here = [one for one in self._handlers if one._task is None or one._task.get_loop() is loop]
-        if running := {task for one in here for task in one._others_tasks()}:
+        if running := {task for one in here for task in one._other_tasks()}:
             await asyncio.wait(running, timeout=None if until is None else max(0.0, until - loop.time()))
         for subscription in here:
-            subscription._give_up()
+            subscription._abort()
         if unflushed is not None:
             raise unflushed
 
@@ -265,7 +268,7 @@ class Node(NodeBase):
         If a handler returns an awaitable, it is awaited before the next call.
         """
         group: Group[Any] = Group(self, tags, states, joined, left, updated)
-        await group._begin(lambda update: self._subscribed(Subscription(self, update, MemberNews(self, None), 1)))
+        await group._begin(lambda update: self._subscribed(Subscription(self, update, MemberChanges(self, None), 1)))
         self._groups = [*self._groups, group]
         return group
 
@@ -297,7 +300,7 @@ class Node(NodeBase):
     ) -> Optional[int]:
         """See `bruit.Node.send`. If the call is cancelled while it waits for queue space, nothing is sent."""
         _convert.member_name(to, "to")
-        return await self._when_there_is_room(lambda: self._native.send(to, data, topic, reliable, receipt, 0.0), timeout)
+        return await self._when_writable(lambda: self._native.send(to, data, topic, reliable, receipt, 0.0), timeout)
 
     @overload
     async def broadcast(
@@ -341,12 +344,12 @@ class Node(NodeBase):
         names = _convert.names(exclude, "exclude")
         if receipt:
             patience = seconds(timeout, "timeout")
-            return reach(await finished(self._native.broadcast_wait(data, topic, loopback, ordered, names, patience)))
-        return await self._when_there_is_room(
+            return Reach(*await finished(self._native.broadcast_wait(data, topic, loopback, ordered, names, patience)))
+        return await self._when_writable(
             lambda: self._native.broadcast(data, topic, loopback, ordered, names, 0.0), timeout
         )
 
-    async def _when_there_is_room(self, now: Callable[[], T], timeout: Optional[Duration]) -> T:
+    async def _when_writable(self, now: Callable[[], T], timeout: Optional[Duration]) -> T:
         """Retry `now` until it stops raising `BusyError` or the timeout expires."""
         patience = _convert.patience(timeout)
         try:
@@ -356,7 +359,7 @@ class Node(NodeBase):
                 raise
         loop = asyncio.get_running_loop()
         until = None if patience is None else loop.time() + patience
-        with self.events(kinds=Writable) as room:
+        with self.events(kinds=Writable) as writable:
             while True:
                 try:
                     return now()
@@ -365,38 +368,30 @@ class Node(NodeBase):
                     if left == 0:
                         raise
                 # The event may concern another member, or the node may have stopped. The next attempt will tell.
-                await room.anext(left)
+                await writable.anext(left)
 
     async def ping(self, member: str, *, timeout: Optional[Duration] = 1.0) -> float:
         """See `bruit.Node.ping`."""
         patience = seconds(timeout, "timeout")
-        return await finished(self._native.ping(_convert.member_name(member, "member"), patience)) / 1e9
+        return await finished(self._native.ping(_convert.member_name(member, "member"), patience))
 
     async def sync(self, member: Optional[str] = None, *, timeout: Optional[Duration] = 10.0) -> Synced:
         """See `bruit.Node.sync`."""
         name = None if member is None else _convert.member_name(member, "member")
-        pending, synced = self._native.sync(name, seconds(timeout, "timeout"))
-        await finished(pending)
-        return _message.synced(synced)
+        return Synced(*await finished(self._native.sync(name, seconds(timeout, "timeout"))))
 
     async def request(self, to: str, data: Data, *, topic: str = "", timeout: Optional[Duration] = 1.0) -> Reply:
         """See `bruit.Node.request`. Cancelling the call cancels the request, but the member may still act on it."""
         patience = seconds(timeout, "timeout")
         _convert.member_name(to, "to")
-        loop = asyncio.get_running_loop()
-        arrivals, answer = _arrivals.of(loop), loop.create_future()
-        number = arrivals.number()
-        arrivals.waiting[number] = functools.partial(resolve, answer)
-        try:
-            request = self._native.request_start(to, data, topic, patience, arrivals.native, number)
+        with expecting() as (waker, token, reply):
+            request = self._native.request_start(to, data, topic, patience, waker, token)
             try:
-                outcome = await answer
+                outcome = await reply
             except asyncio.CancelledError:
                 with contextlib.suppress(BruitError):
                     self._native.cancel(request)
                 raise
-        finally:
-            del arrivals.waiting[number]
         if isinstance(outcome, BaseException):
             raise outcome
         return Reply(outcome, to, topic)
@@ -457,7 +452,7 @@ class Node(NodeBase):
         topic, handler = _message.topic_and_handler("on_validate", what, fn, topic)
         if handler is None:
             return lambda given: self.on_validate(given, topic=topic, concurrency=concurrency)
-        return self._subscribed(_ValidationSubscription(self, handler, _BroadcastsToValidate(self, topic), concurrency))
+        return self._subscribed(ValidationSubscription(self, handler, BroadcastsToValidate(self, topic), concurrency))
 
     def on_join(self, fn: JoinHandler) -> Subscription:
         """Like `bruit.Node.on_join`, but runs the handler in this event loop and awaits its decision if it is awaitable.
@@ -465,7 +460,7 @@ class Node(NodeBase):
         The handler decides on one joiner at a time.
         """
         _message.check_handler("on_join", fn)
-        return self._subscribed(_JoinSubscription(self, fn, _Joiners(self), 1))
+        return self._subscribed(JoinSubscription(self, fn, Joiners(self), 1))
 
     async def open_stream(
         self, member: str, topic: str = "", *, compress: bool = False, timeout: Optional[Duration] = None
@@ -498,13 +493,13 @@ class Node(NodeBase):
         topic, handler = _message.topic_and_handler("on_stream", what, fn, topic)
         if handler is None:
             return lambda given: self.on_stream(given, topic=topic)
-        return self._subscribed(_StreamSubscription(self, handler, _OpenedStreams(self, topic), None))
+        return self._subscribed(StreamSubscription(self, handler, OpenedStreams(self, topic), None))
 
     # Opening a collection does not wait for other members, so these are plain methods.
 
     def map(self, name: str) -> Map:
         """See `bruit.Node.map`."""
-        return Map(self._collection(_collections.MAP, name), self)
+        return Map(self._collection(MAP, name), self)
 
     @overload
     def set(self, key: str) -> Set: ...
@@ -513,21 +508,21 @@ class Node(NodeBase):
     def set(self, key: str, value: Any = _MISSING) -> Optional[Set]:
         """See `bruit.Node.set`: ``set(name)`` opens a replicated set, and ``set(key, value)`` changes an option."""
         if value is _MISSING:
-            return Set(self._collection(_collections.SET, key), self)
+            return Set(self._collection(SET, key), self)
         self._set_option(key, value)
         return None
 
     def counter(self, name: str) -> Counter:
         """See `bruit.Node.counter`."""
-        return Counter(self._collection(_collections.COUNTER, name), self)
+        return Counter(self._collection(COUNTER, name), self)
 
     def register(self, name: str) -> Register:
         """See `bruit.Node.register`."""
-        return Register(self._collection(_collections.MAP, name), self)
+        return Register(self._collection(MAP, name), self)
 
     def flag(self, name: str) -> Flag:
         """See `bruit.Node.flag`."""
-        return Flag(self._collection(_collections.SET, name), self)
+        return Flag(self._collection(SET, name), self)
 
     def log(
         self,
@@ -564,7 +559,7 @@ class Node(NodeBase):
     def map_of(self, name: str, kind: Literal["flag"]) -> MapOf[Flag]: ...
     def map_of(self, name: str, kind: str) -> MapOf[Any]:
         """See `bruit.Node.map_of`."""
-        return MapOf(self._collection(_mapof.number_of(kind), name), self, _aiomapof.INNER[kind])
+        return MapOf(self._collection(number_of(kind), name), self, INNER[kind])
 
     def text(self, name: str) -> Text:
         """See `bruit.Node.text`."""
@@ -586,7 +581,7 @@ class Node(NodeBase):
         self, name: str, *, timeout: Duration = 0
     ) -> Callable[[Callable[Concatenate[int, _P], Awaitable[T]]], Callable[_P, Awaitable[Optional[T]]]]:
         """Like `bruit.Node.only_one`, for coroutine functions."""
-        return lambda fn: _aioagreement.only_one(lambda: self.lock(name, timeout=timeout), fn)
+        return lambda fn: only_one(lambda: self.lock(name, timeout=timeout), fn)
 
     def election(
         self, name: str, *, priority: int = 0, tags: Tags = (), may_lead: Optional[Callable[[Member], bool]] = None
@@ -620,7 +615,7 @@ class Node(NodeBase):
         try:
             await self.leave(self._leave_timeout)
         except BruitError as failed:
-            _log.say(logging.INFO, "%s: %s", self.name, failed)
+            _logging.say(logging.INFO, "%s: %s", self.name, failed)
 
     async def __aexit__(
         self,
@@ -642,7 +637,7 @@ class Node(NodeBase):
         except BaseException:
             # Cancelled again: stop without another await.
             if self._native.state in (1, 2) and self._native.has_volatile_writes():
-                _log.say(logging.ERROR, "%s: cancelled while it was leaving; its last writes may be lost", self.name)
+                _logging.say(logging.ERROR, "%s: cancelled while it was leaving; its last writes may be lost", self.name)
             self._native.stop(0.0)
             self._quiet()
             self._stopped(False)
@@ -652,309 +647,8 @@ class Node(NodeBase):
         except (TimeoutError, IoError) as failed:
             if error is None:
                 raise
-            _log.say(logging.WARNING, "%s", failed)
+            _logging.say(logging.WARNING, "%s", failed)
 
 
-class Subscription:
-    """A registered handler: a task in the event loop that reads a stream and calls the handler.
-
-    Calling the subscription calls the handler, so a decorated function remains callable.
-    """
-
-    # Whether a result of None is meaningful.
-    _IS_DECISION = False
-
-    def __init__(self, node: Node, fn: Handler, stream: Stream[Any], concurrency: Optional[int]) -> None:
-        if concurrency is not None and (not isinstance(concurrency, int) or concurrency < 1):
-            stream.close()
-            raise InvalidError(f"concurrency = {concurrency!r}: expected the number of concurrent calls, 1 or more")
-        self._others = node._handlers
-        self._fn = fn
-        self._stream = stream
-        self._concurrency = concurrency
-        self._task: Optional[asyncio.Task[None]] = None
-        self._calls: set[asyncio.Task[None]] = set()
-        self._waiters: list[asyncio.Future[None]] = []
-        self._begun = 0
-        self._is_calling = False
-        self._is_over = False
-        self._gave_up = False
-
-    def __call__(self, what: Any) -> object:
-        return self._fn(what)
-
-    def __repr__(self) -> str:
-        return f"<bruit.aio.Subscription of {self._fn!r}{'' if self.active else ', ended'}>"
-
-    @property
-    def active(self) -> bool:
-        """False after `cancel`, and after the node has stopped."""
-        return not self._is_over
-
-    def cancel(self) -> None:
-        """Unregister the handler and cancel its running calls, except the one that is calling `cancel`."""
-        self._fail_the_rest()
-        self._stream.close()
-        self._give_up()
-
-    def _begin(self) -> None:
-        """Start the task in the current event loop, where the handler will run."""
-        if self._task is None and not self._is_over:
-            # Raises without registering anything if there is no event loop or no free file descriptor.
-            loop = asyncio.get_running_loop()
-            self._stream._attend(loop)
-            self._task = loop.create_task(self._run())
-
-    def _tasks(self) -> set[asyncio.Task[None]]:
-        return self._calls if self._task is None else {self._task, *self._calls}
-
-    def _others_tasks(self) -> set[asyncio.Task[None]]:
-        """Return all tasks but the current one. From within a call, also omit the reader, which outlives its calls."""
-        if self._task is None:
-            return set()
-        this = asyncio.current_task()
-        return self._tasks() - ({this, self._task} if this in self._calls else {this})
-
-    def _give_up(self) -> None:
-        """Cancel all running calls except the current one."""
-        self._is_over = self._gave_up = True
-        for task in self._others_tasks():
-            task.cancel()
-        if self._task is None:
-            self._others.discard(self)
-
-    def _has_messages(self, loop: asyncio.AbstractEventLoop) -> bool:
-        """Return True if this subscription handles messages in `loop`."""
-        return isinstance(self._stream, MessageStream) and self._task is not None and self._task.get_loop() is loop
-
-    def _declare_work(self, native: _native.Node, blocks: bool) -> None:
-        """Like `Callbacks.declare_work`, for the calls that run in this event loop."""
-        loop, here = asyncio.get_running_loop(), asyncio.current_task()
-        if self._task is None or self._task.get_loop() is not loop:
-            return
-        # For each call: a future that completes with it, and its task.
-        running: list[tuple[asyncio.Future[None], object]] = [(call, call) for call in self._calls]
-        if self._is_calling:
-            self._waiters.append(ended := loop.create_future())
-            running.append((ended, self._task))
-        for ended, task in running:
-            ended.add_done_callback(functools.partial(_end_work, work := native.begin_work()))
-            if blocks and task is here:
-                work.abandon_claims()
-
-    async def _finish(self) -> None:
-        """Wait until the handler has processed the items queued so far."""
-        queue = self._stream._queue
-        enough = self._begun + queue.waiting
-        while self._begun < enough and queue.waiting and not self._is_over:
-            # Either a running call has to end first, or the reader is about to start the next one.
-            await (self._one_ends() if self._calls or self._is_calling else asyncio.sleep(0))
-        begun = set(self._calls)
-        while begun & self._calls or self._is_calling and self._begun <= enough:
-            await self._one_ends()
-
-    async def _run(self) -> None:
-        try:
-            while (what := self._stream._ready()) is not None or (what := await self._stream.anext()) is not None:
-                what, outcome = self._begin_calls(what)
-                if outcome is None:
-                    pass
-                elif self._concurrency == 1 and _HAS_TASK_CANCELLING:
-                    self._is_calling = True
-                    try:
-                        await self._call(what, outcome)
-                    finally:
-                        self._is_calling = False
-                        self._one_ended()
-                else:
-                    # Use a separate task, so that cancelling the call does not end the reader.
-                    call = asyncio.get_running_loop().create_task(self._call(what, outcome))
-                    self._calls.add(call)
-                    call.add_done_callback(self._one_ended)
-                    del call
-                # Drop the item now: an unanswered request fails only when its last reference is gone.
-                del what, outcome
-                while self._concurrency is not None and len(self._calls) >= self._concurrency:
-                    await self._one_ends()
-            while self._calls:
-                await self._one_ends()
-        finally:
-            # Always, so that no requester waits for a handler that has stopped reading.
-            self._is_over = True
-            self._fail_the_rest()
-            self._stream.close()
-            self._others.discard(self)
-
-    async def _one_ends(self) -> None:
-        """Wait until one call of the handler ends."""
-        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiters.append(waiter)
-        await waiter
-
-    def _one_ended(self, call: Optional[asyncio.Task[None]] = None) -> None:
-        if call is not None:
-            self._calls.discard(call)
-        while self._waiters:
-            resolve(self._waiters.pop(), None)
-
-    def _fail_the_rest(self) -> None:
-        """Fail all queued requests with `NoHandlerError`."""
-        if isinstance(self._stream, MessageStream):
-            while (message := self._stream._queue.try_next()) is not None:
-                _message.fail_without_handler(cast(Message, message))
-
-    def _handler(self) -> Handler:
-        """Return the function that receives the items."""
-        return self._fn
-
-    def _begin_calls(self, what: Any) -> tuple[Any, Optional[Awaitable[object]]]:
-        """Call the handler for `what` and for queued items until it returns an awaitable. Return that item and the awaitable.
-
-        This is the hot path, so it calls nothing but the reader and the handler.
-        """
-        read, handler, is_decision = self._stream._reader(), self._handler(), self._IS_DECISION
-        while what is not None:
-            self._begun += 1
-            try:
-                outcome = handler(what)
-                if outcome is not None and inspect.isawaitable(outcome):
-                    return what, outcome
-                if outcome is not None or is_decision:
-                    self._done(what, outcome)
-            except (KeyboardInterrupt, SystemExit):
-                raise
-            except BaseException as error:
-                # Includes `CancelledError`: the handler may ask for the result of a cancelled task.
-                self._failed(what, error)
-            what = read()
-        return None, None
-
-    async def _call(self, what: Union[Event, Message, ByteStream], outcome: Awaitable[object]) -> None:
-        try:
-            self._done(what, await outcome)
-        except (KeyboardInterrupt, SystemExit):
-            raise
-        except BaseException as error:
-            if isinstance(error, asyncio.CancelledError) and (self._gave_up or _is_cancelled(asyncio.current_task())):
-                if isinstance(what, Message):
-                    _message.fail_cancelled(what)
-                raise
-            self._failed(what, error)
-
-    def _done(self, what: Union[Event, Message, ByteStream], outcome: object) -> None:
-        if outcome is not None and isinstance(what, Message):
-            _message.answer(what, outcome)
-
-    def _failed(self, what: Union[Event, Message, ByteStream], error: BaseException) -> None:
-        _log.say(logging.ERROR, "handler %r failed on %r", self._fn, what, error=error)
-        if isinstance(what, Message):
-            _message.fail(what, error)
-        elif isinstance(what, ByteStream):
-            what.fail(error_text(error))
-
-
-def _end_work(work: _native.Work, _call: object) -> None:
-    work.release()
-
-
-# `asyncio.Task.cancelling`
-_HAS_TASK_CANCELLING = sys.version_info >= (3, 11)
-
-
-def _is_cancelled(task: Any) -> bool:
-    """Return True if the task itself was cancelled, not just what it awaits. Python 3.9 and 3.10 cannot tell."""
-    return _HAS_TASK_CANCELLING and task.cancelling() > 0
-
-
-class _BroadcastsToValidate(Stream[Message]):
-    """Other members' broadcasts on a topic, before this node forwards them."""
-
-    def __init__(self, node: NodeBase, topic: str) -> None:
-        self._topic = topic
-        super().__init__(node, None)
-
-    def _open(self, native: _native.Node) -> _native.Queue:
-        return native.validation_queue(self._topic)
-
-    def _made(self, item: Any) -> Message:
-        return cast(Message, item)
-
-
-class _ValidationSubscription(Subscription):
-    """A subscription whose handler returns a verdict on each broadcast."""
-
-    _IS_DECISION = True
-
-    def _done(self, what: Any, outcome: object) -> None:
-        _message.send_verdict(what, [_message.broadcast_verdict(outcome)])
-
-    def _failed(self, what: Any, error: BaseException) -> None:
-        # A cancelled call accepts the broadcast.
-        is_cancelled = isinstance(error, asyncio.CancelledError)
-        if not is_cancelled:
-            _log.say(logging.ERROR, "handler %r failed on %r", self._fn, what, error=error)
-        _message.send_verdict(what, [is_cancelled])
-
-    async def _call(self, what: Any, outcome: Awaitable[object]) -> None:
-        try:
-            await super()._call(what, outcome)
-        except asyncio.CancelledError:
-            _message.send_verdict(what, [True])
-            raise
-
-
-class _Joiners(Stream[_native.Joiner]):
-    """The nodes that ask to join through this node."""
-
-    def __init__(self, node: NodeBase) -> None:
-        super().__init__(node, None)
-
-    def _open(self, native: _native.Node) -> _native.Queue:
-        queue = native.queue(0, 1)
-        native.listen_to_joiners(queue)
-        return queue
-
-    def _made(self, item: Any) -> _native.Joiner:
-        return cast(_native.Joiner, item)
-
-
-class _JoinSubscription(Subscription):
-    """A subscription whose handler accepts or refuses joiners."""
-
-    _IS_DECISION = True
-
-    def _handler(self) -> Handler:
-        return lambda joiner: self._fn(joiner.member)
-
-    def _done(self, what: Any, outcome: object) -> None:
-        what.decide(_message.refusal(outcome))
-
-    def _failed(self, what: Any, error: BaseException) -> None:
-        if not isinstance(error, Refuse):
-            _log.say(logging.ERROR, "handler %r failed on %r", self._fn, what.member, error=error)
-        what.decide(_message.refusal(None, error))
-
-
-class _OpenedStreams(Stream[ByteStream]):
-    """Incoming byte streams on a topic."""
-
-    def __init__(self, node: NodeBase, topic: str) -> None:
-        self._topic = topic
-        super().__init__(node, None)
-
-    def _open(self, native: _native.Node) -> _native.Queue:
-        return native.stream_queue(self._topic)
-
-    def _made(self, item: Any) -> ByteStream:
-        return ByteStream(item)
-
-
-class _StreamSubscription(Subscription):
-    """A subscription to byte streams. Its calls run concurrently, and `cancel` does not end them."""
-
-    def cancel(self) -> None:
-        """Stop accepting streams. Running calls continue."""
-        self._is_over = True
-        self._stream.close()
-        if self._task is None:
-            self._give_up()
+# Its released name, which reprs and `help` show.
+Subscription.__module__ = __name__

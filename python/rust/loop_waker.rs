@@ -6,8 +6,9 @@ use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Wake, Waker};
+use std::time::Duration;
 
 use bruit_core::error::{Error, Result};
 use bruit_core::message::Body;
@@ -17,29 +18,29 @@ use pyo3::types::PyBytes;
 use crate::errors::exception;
 
 #[pyclass(frozen, module = "bruit._native")]
-pub struct Arrivals {
-    come: Arc<Come>,
+pub struct LoopWaker {
+    wakeups: Arc<Wakeups>,
     ready: UnixStream,
 }
 
-pub struct Come {
+pub struct Wakeups {
     /// Waiter tokens with their replies. None means that a queue is readable or that the awaited condition holds.
     new: Mutex<Vec<(u64, Option<Result<Body>>)>>,
     notify: UnixStream,
 }
 
-impl Arrivals {
-    pub fn come(&self) -> &Arc<Come> {
-        &self.come
+impl LoopWaker {
+    pub fn wakeups(&self) -> &Arc<Wakeups> {
+        &self.wakeups
     }
 
     /// Returns a waker that signals `token`, with which an event loop can poll a Rust future.
-    pub fn waker(&self, token: u64) -> Waker {
-        Arc::new(Signal(self.come.clone(), token)).into()
+    pub fn for_token(&self, token: u64) -> Waker {
+        Arc::new(Signal(self.wakeups.clone(), token)).into()
     }
 }
 
-struct Signal(Arc<Come>, u64);
+struct Signal(Arc<Wakeups>, u64);
 
 impl Wake for Signal {
     fn wake(self: Arc<Self>) {
@@ -47,7 +48,7 @@ impl Wake for Signal {
     }
 }
 
-impl Come {
+impl Wakeups {
     pub fn push(&self, token: u64, answer: Option<Result<Body>>) {
         let mut new = self.new.lock().expect("no thread panics under this lock");
         new.push((token, answer));
@@ -60,49 +61,79 @@ impl Come {
 
 /// Signals an event loop that a queue is readable. Edge-triggered: it fires again only after the reader drains the queue.
 #[derive(Default)]
-pub struct Ringer {
-    to: Mutex<Option<(Arc<Come>, u64)>>,
-    has_rung: AtomicBool,
+pub struct ReadySignal {
+    to: Mutex<Option<(Arc<Wakeups>, u64)>>,
+    is_raised: AtomicBool,
 }
 
-impl Ringer {
-    pub fn set(&self, to: &Arrivals, token: u64) {
-        *self.to.lock().expect("no thread panics under this lock") = Some((to.come.clone(), token));
+impl ReadySignal {
+    pub fn set(&self, to: &LoopWaker, token: u64) {
+        *self.to.lock().expect("no thread panics under this lock") = Some((to.wakeups.clone(), token));
         self.rearm();
     }
 
-    pub fn ring(&self) {
-        if !self.has_rung.swap(true, SeqCst)
-            && let Some((come, token)) = &*self.to.lock().expect("no thread panics under this lock")
+    pub fn raise(&self) {
+        if !self.is_raised.swap(true, SeqCst)
+            && let Some((wakeups, token)) = &*self.to.lock().expect("no thread panics under this lock")
         {
-            come.push(*token, None);
+            wakeups.push(*token, None);
         }
     }
 
     /// The reader must check the queue once more after this.
     pub fn rearm(&self) {
-        self.has_rung.store(false, SeqCst);
+        self.is_raised.store(false, SeqCst);
+    }
+}
+
+/// Tells a thread or an event loop that there may be something to read or to poll.
+#[derive(Default)]
+pub struct Readiness {
+    is_set: Mutex<bool>,
+    changed: Condvar,
+    pub event_loop: ReadySignal,
+}
+
+impl Readiness {
+    pub fn set(&self) {
+        // Only a blocking reader clears the flag, so an event loop does not pay for this system call.
+        if !std::mem::replace(&mut *self.is_set.lock().expect("no thread panics under this lock"), true) {
+            self.changed.notify_all();
+        }
+        self.event_loop.raise();
+    }
+
+    pub fn wait(&self, time: Duration) {
+        let is_set = self.is_set.lock().expect("no thread panics under this lock");
+        let waited = self.changed.wait_timeout_while(is_set, time, |is_set| !*is_set);
+        *waited.expect("no thread panics under this lock").0 = false;
+    }
+}
+
+impl Wake for Readiness {
+    fn wake(self: Arc<Self>) {
+        self.set();
     }
 }
 
 #[pymethods]
-impl Arrivals {
+impl LoopWaker {
     #[new]
-    fn new() -> PyResult<Arrivals> {
+    fn new() -> PyResult<LoopWaker> {
         let pair = UnixStream::pair().and_then(|(ready, notify)| {
             ready.set_nonblocking(true)?;
             notify.set_nonblocking(true)?;
             Ok((ready, notify))
         });
         let (ready, notify) = pair.map_err(|e| exception(&Error::io("cannot create a socket pair", &e)))?;
-        Ok(Arrivals { come: Arc::new(Come { new: Mutex::default(), notify }), ready })
+        Ok(LoopWaker { wakeups: Arc::new(Wakeups { new: Mutex::default(), notify }), ready })
     }
 
-    /// Takes all arrivals: each waiter's token, with the reply's bytes or exception, or None for a queue.
+    /// Takes all wake-ups: each waiter's token, with the reply's bytes or exception, or None for a queue.
     fn take<'py>(&self, py: Python<'py>) -> Vec<(u64, Option<Bound<'py, PyAny>>)> {
-        // Drain the pipe first, so that any later arrival makes it readable again.
+        // Drain the pipe first, so that any later wake-up makes it readable again.
         let _ = (&self.ready).read(&mut [0; 64]);
-        let new = std::mem::take(&mut *self.come.new.lock().expect("no thread panics under this lock"));
+        let new = std::mem::take(&mut *self.wakeups.new.lock().expect("no thread panics under this lock"));
         let converted = |answer: Result<Body>| match answer {
             Ok(body) => PyBytes::new(py, body.data()).into_any(),
             Err(e) => exception(&e).into_value(py).into_bound(py).into_any(),
@@ -110,7 +141,7 @@ impl Arrivals {
         new.into_iter().map(|(token, answer)| (token, answer.map(converted))).collect()
     }
 
-    /// A descriptor that is readable while there are arrivals.
+    /// A descriptor that is readable while there are wake-ups.
     fn fileno(&self) -> i32 {
         self.ready.as_raw_fd()
     }

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from bruit._aiocollections import Counter, Flag, Map, Register, Set, Waits, Write
 from bruit._mapof import Inner, MapOfBase, S
+from bruit.aio._collections import Counter, Flag, Map, Register, Set, Waits, Write
 
 
 class MapOf(MapOfBase[S, Write], Waits[Any]):

@@ -1,0 +1,117 @@
+"""Wakes an event loop for native results, so that a waiting coroutine needs no thread.
+
+Each event loop polls one file descriptor, which signals replies, readable streams, and calls that can make progress.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import os
+import weakref
+from collections.abc import Iterator
+from typing import Any, Callable, Optional, TypeVar
+
+from bruit import _native, _threads
+from bruit._iterators import resolve
+
+T = TypeVar("T")
+
+# The longest timer, in seconds. Chosen: any value works.
+TIMER_MAX = 3600.0
+
+_lock = _threads.Lock()
+_of: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, LoopWaker] = weakref.WeakKeyDictionary()
+
+
+class LoopWaker:
+    """The waiters of one event loop. Use it only from that loop.
+
+    Each waiter has a token and a callback. The callback receives the reply, or None if the waiter should poll again.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.native = _native.LoopWaker()
+        self.waiting: dict[int, Callable[[Any], None]] = {}
+        self._last = 0
+        loop.add_reader(self.native.fileno(), self._dispatch)
+
+    def new_token(self) -> int:
+        self._last += 1
+        return self._last
+
+    def _dispatch(self) -> None:
+        for token, answer in self.native.take():
+            call = self.waiting.get(token)
+            # A waiter that timed out or was cancelled is no longer in the table.
+            if call is not None:
+                call(answer)
+
+
+def of(loop: asyncio.AbstractEventLoop) -> LoopWaker:
+    """Return the `LoopWaker` of `loop`; call it from that loop. Raises `IoError` if file descriptors are exhausted."""
+    with _lock:
+        found = _of.get(loop)
+        if found is None:
+            found = _of[loop] = LoopWaker(loop)
+        return found
+
+
+@contextlib.contextmanager
+def expecting() -> Iterator[tuple[_native.LoopWaker, int, asyncio.Future[Any]]]:
+    """Yield a waker and a token to pass to a native call, and the future that receives its reply or exception as a result."""
+    loop = asyncio.get_running_loop()
+    waker, reply = of(loop), loop.create_future()
+    token = waker.new_token()
+    waker.waiting[token] = functools.partial(resolve, reply)
+    try:
+        yield waker.native, token, reply
+    finally:
+        del waker.waiting[token]
+
+
+async def finished(pending: _native.Pending[T]) -> T:
+    """Await a native call. If the caller is cancelled, the call continues until it ends or the event loop closes."""
+    if not pending.wait(0.0):
+        done = asyncio.get_running_loop().create_future()
+        _Poller(pending, done).poll()
+        await done
+    return pending.result()
+
+
+class _Poller:
+    """Polls a native call after each wake-up and at its deadline, and resolves `done` when it has finished.
+
+    Only its timer keeps it alive, so the call is garbage once the event loop is closed.
+    """
+
+    def __init__(self, pending: _native.Pending[Any], done: asyncio.Future[None]) -> None:
+        self._pending = pending
+        self._done = done
+        self._timer: Optional[asyncio.TimerHandle] = None
+        self._waker = of(done.get_loop())
+        self._token = token = self._waker.new_token()
+        waiting = self._waker.waiting
+        this = weakref.ref(self, lambda _: waiting.pop(token, None))
+        waiting[token] = lambda _: poller.poll() if (poller := this()) is not None else None
+
+    def poll(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        left = self._pending.poll(self._waker.native, self._token)
+        if left is None:
+            self._waker.waiting.pop(self._token, None)
+            resolve(self._done, None)
+        else:
+            self._timer = self._done.get_loop().call_later(min(left, TIMER_MAX), self.poll)
+
+
+def _after_fork_in_child() -> None:
+    """Drop every `LoopWaker`: an inherited event loop shares its file descriptors with the parent's."""
+    global _lock, _of
+    _lock, _of = _threads.Lock(), weakref.WeakKeyDictionary()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork_in_child)

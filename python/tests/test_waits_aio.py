@@ -1,0 +1,166 @@
+"""A coroutine that waits for the cluster needs no thread and no descriptor, and can time out or be cancelled."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import os
+import sys
+import weakref
+from collections.abc import AsyncIterator, Awaitable
+from typing import Any, Callable, NamedTuple, Optional
+
+import bruit
+import bruit.aio
+import pytest
+from bruit.testing import cut, heal
+
+WAITERS = 1000
+
+# A collection or log refuses more exchanges at once.
+EXCHANGES_MAX = 64
+
+# Failure detection must not end a wait during the test.
+OPTIONS: dict[str, Any] = {
+    "bind": "127.0.0.1:0",
+    "profile": "local",
+    "probe_interval": "10m",
+    "join_timeout": "10m",
+    "quorum": "a,b",
+    "quorum_lease": "500ms",
+    "max_queries": 2 * WAITERS,
+}
+
+
+class Stalled(NamedTuple):
+    """Nodes on which nothing can complete."""
+
+    a: bruit.aio.Node
+    """Cut off from `b`."""
+    b: bruit.aio.Node
+    newcomer: bruit.aio.Node
+    """Has another key than its seed, which therefore never answers."""
+
+
+@contextlib.asynccontextmanager
+async def stalled() -> AsyncIterator[Stalled]:
+    options = {**OPTIONS, "keys": [bruit.generate_key()], "leave_timeout": 0}
+    async with (
+        bruit.aio.Node("a", **options) as a,
+        bruit.aio.Node("b", seeds=[a.address], **options) as b,
+        bruit.aio.Node("newcomer", seeds=[a.address], **{**options, "keys": [bruit.generate_key()]}) as newcomer,
+    ):
+        await asyncio.gather(*(node.wait_for(2, timeout=20) for node in (a, b)))
+        for node in (a, b):
+            node.map("prices")
+            node.log("orders")
+        await a.map("prices").put("k", b"").wait(1, timeout=20)
+        await (await a.log("orders").append(b"")).wait(1, timeout=20)
+        cut(a, b)
+        yield Stalled(a, b, newcomer)
+
+
+CALLS: dict[str, Callable[[Stalled, Optional[float]], Awaitable[object]]] = {
+    "settled": lambda nodes, timeout: nodes.newcomer.settled(timeout),
+    "join": lambda nodes, timeout: nodes.newcomer.join(nodes.b.address, timeout),
+    "wait_for": lambda nodes, timeout: nodes.a.wait_for(3, timeout),
+    "ping": lambda nodes, timeout: nodes.a.ping("b", timeout=timeout),
+    "sync": lambda nodes, timeout: nodes.a.sync("b", timeout=timeout),
+    "request": lambda nodes, timeout: nodes.a.request("b", b"", timeout=timeout),
+    "broadcast": lambda nodes, timeout: nodes.a.broadcast(b"", receipt=True, timeout=timeout),
+    "keys": lambda nodes, timeout: nodes.a.keys(everywhere=True, timeout=timeout),
+    "write": lambda nodes, timeout: nodes.a.agreed("config").put("k", b"", timeout=timeout),
+    "refresh": lambda nodes, timeout: nodes.a.agreed("config").refresh(timeout),
+    "lock": lambda nodes, timeout: nodes.a.lock("nightly").acquire(timeout),
+    "set_voters": lambda nodes, timeout: nodes.a.set_voters("a", timeout=timeout),
+    "map.settled": lambda nodes, timeout: nodes.newcomer.map("prices").settled(timeout),
+    "map.wait": lambda nodes, timeout: nodes.a.map("prices").put("k", b"").wait(1, timeout),
+    "map.exchange": lambda nodes, timeout: nodes.a.map("prices").exchange("b", timeout),
+    "log.wait": lambda nodes, timeout: append_and_wait(nodes.a.log("orders"), timeout),
+    "log.exchange": lambda nodes, timeout: nodes.a.log("orders").exchange("b", timeout),
+}
+
+
+async def append_and_wait(log: bruit.aio.EventLog, timeout: Optional[float]) -> None:
+    await (await log.append(b"")).wait(1, timeout)
+
+
+def count(what: str) -> int:
+    return len(os.listdir(f"/proc/self/{what}"))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@pytest.mark.parametrize("kind", CALLS)
+def test_a_thousand_waiters_need_no_thread_and_end_with_their_node(kind: str) -> None:
+    async def main() -> None:
+        async with stalled() as nodes:
+            threads, descriptors = count("task"), count("fd")
+            number = EXCHANGES_MAX if kind.endswith("exchange") else WAITERS
+            waiters = [asyncio.ensure_future(CALLS[kind](nodes, None)) for _ in range(number)]
+            await asyncio.sleep(0)
+            # Appends finish in order, so no earlier one is in progress after this.
+            await nodes.a.log("orders").append(b"")
+            assert [repr(task.exception()) for task in waiters if task.done()] == []
+            # The nodes may start a few of their own meanwhile.
+            assert count("task") < threads + 5 and count("fd") < descriptors + 5
+            await asyncio.gather(nodes.a.stop(), nodes.newcomer.stop())
+            ends = await asyncio.gather(*waiters, return_exceptions=True)
+            assert kind == "keys" or all(isinstance(end, (bruit.CanceledError, bruit.StateError)) for end in ends), ends[0]
+
+    asyncio.run(main())
+
+
+def test_every_wait_ends_at_its_timeout() -> None:
+    async def main() -> None:
+        async with stalled() as nodes:
+            ends = await asyncio.gather(*(call(nodes, 0.05) for call in CALLS.values()), return_exceptions=True)
+            results = dict(zip(CALLS, ends))
+            # These two report who has answered so far.
+            assert results.pop("broadcast") == bruit.Reach(listed=1, reached=0)
+            assert [keys.answered for keys in results.pop("keys")] == [True, False]
+            timeouts = (bruit.TimeoutError, bruit.NoQuorumError)
+            assert {kind: end for kind, end in results.items() if not isinstance(end, timeouts)} == {}
+
+    asyncio.run(main())
+
+
+def test_a_thousand_agreed_writes_complete_when_the_quorum_returns() -> None:
+    async def main() -> None:
+        async with stalled() as (a, b, _):
+            writes = asyncio.gather(*(a.agreed("config").put(f"{n}", b"", timeout=None) for n in range(WAITERS)))
+            await asyncio.sleep(0)
+            heal(a, b)
+            assert len(set(await writes)) == WAITERS
+
+    asyncio.run(main())
+
+
+def test_a_cancelled_key_change_continues() -> None:
+    async def main() -> None:
+        async with stalled() as (a, b, _):
+            installing = asyncio.ensure_future(a.install_key(bruit.generate_key(), everywhere=True, timeout=0.05))
+            await asyncio.sleep(0)
+            installing.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await installing
+            while len((await a.keys())[0].keys) < 2:
+                await asyncio.sleep(0.005)
+
+    asyncio.run(main())
+
+
+def test_a_cancelled_call_does_not_keep_its_closed_event_loop_alive() -> None:
+    async def cancel(node: bruit.aio.Node) -> weakref.ref[asyncio.AbstractEventLoop]:
+        waiting = asyncio.ensure_future(node.settled())
+        await asyncio.sleep(0)
+        waiting.cancel()
+        return weakref.ref(asyncio.get_running_loop())
+
+    async def main() -> None:
+        async with stalled() as nodes:
+            loop = await asyncio.to_thread(asyncio.run, cancel(nodes.newcomer))
+            gc.collect()
+            assert loop() is None
+
+    asyncio.run(main())
