@@ -228,18 +228,19 @@ def test_handlers_have_threads_of_their_own(node, caplog):
 
 def test_stopping_the_node_waits_for_a_handler_that_runs(node):
     orders = node.log("orders")
-    begun, got = threading.Event(), []
+    begun, may_return, got = threading.Event(), threading.Event(), []
 
     @orders.on_event
     def slow(event):
         begun.set()
-        time.sleep(0.1)
+        assert may_return.wait(20)
         got.append(event.data)
 
     orders.append(b"1")
     assert begun.wait(20)
     with pytest.raises(bruit.TimeoutError, match="is still running"):
         node.stop(0.01)
+    may_return.set()
     node.stop()
     assert got == [b"1"] and not slow.active
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import pathlib
+import random
 import socket
 import subprocess
 import sys
@@ -201,16 +203,20 @@ def test_event_sourcing(example, tmp_path):
     assert again.expect("b at ").endswith("balances: {'ann': 30, 'bob': 5}"), "no event counts twice"
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+def free_ports(count: int) -> list[int]:
+    """Ports below the ephemeral range, so that no other test's socket takes one before its server listens."""
+    ports: list[int] = []
+    for port in random.sample(range(10000, 17000), 100):
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            ports.append(port)
+    return ports[:count]
 
 
 def test_cache_invalidation(example, tmp_path):
     pytest.importorskip("fastapi")
     pytest.importorskip("uvicorn")
-    ports, seeds = [free_port(), free_port()], []
+    ports, seeds = free_ports(2), []
     for port in ports:
         worker = example("cache_invalidation.py", str(tmp_path / "items.db"), str(port), "127.0.0.1:0", *seeds)
         seeds = [worker.expect("").split()[2]]

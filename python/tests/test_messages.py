@@ -710,12 +710,13 @@ def test_threads_and_descriptors_do_not_accumulate(pair):
     echo(b)
     a.on_message("y", print)
     a.request("n1", b"", topic="echo", timeout=20)
-    before = (len(os.listdir("/proc/self/task")), len(os.listdir("/proc/self/fd")))
+    threads, descriptors = len(os.listdir("/proc/self/task")), len(os.listdir("/proc/self/fd"))
     for number in range(200):
         a.request("n1", str(number).encode(), topic="echo", timeout=20)
         a.on_message("x", print).cancel()
         b.messages("x").close()
-    until(lambda: (len(os.listdir("/proc/self/task")), len(os.listdir("/proc/self/fd"))) <= before)
+    # The nodes may open a link of their own meanwhile, for example after a late probe. A leak would add hundreds.
+    until(lambda: len(os.listdir("/proc/self/task")) <= threads and len(os.listdir("/proc/self/fd")) < descriptors + 10)
 
 
 def test_messages_and_requests_leave_no_memory_behind(pair):

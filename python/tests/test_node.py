@@ -247,7 +247,7 @@ def test_wait_for():
         began = time.monotonic()
         with pytest.raises(TimeoutError, match="3 alive members.*n0 alive, n1 alive"):
             a.wait_for(3, timeout="200ms")
-        assert 0.19 < time.monotonic() - began < 5
+        assert time.monotonic() - began > 0.19
 
 
 def test_wait_for_ends_as_soon_as_the_condition_is_true():

@@ -40,8 +40,8 @@ def test_stubtest():
 
 
 @pytest.mark.timeout(300)
-def test_the_package_and_a_sample_pass_mypy_strict(tmp_path):
-    run("-m", "mypy", "--cache-dir", tmp_path, "--config-file", "pyproject.toml", "src", cwd=HERE.parent)
+def test_a_sample_passes_mypy_strict(tmp_path):
+    """`make lint` checks the package itself."""
     run("-m", "mypy", "--strict", "--cache-dir", tmp_path, HERE / "typed_sample.py", cwd=tmp_path)
 
 
