@@ -21,6 +21,7 @@ A page in docs/tutorial runs as a whole: see manual/tutorial.py. Without argumen
 from __future__ import annotations
 
 import collections
+import concurrent.futures
 import functools
 import pathlib
 import sys
@@ -30,10 +31,13 @@ from collections.abc import Callable, Iterator
 from manual import examples, links, names, tutorial
 from manual.pages import DOCS, ROOT, Failure, Skip, all_pages, blocks
 
+# Checks that run at once. Most examples spend more time waiting than computing.
+WORKERS = 6
+
 PAGE_CHECKS = {"links": links.check_links, "file names": links.check_file_names, "API names": names.check_names}
 
 
-def checks(chosen: list[pathlib.Path], runner: examples.Runner) -> Iterator[tuple[str, Callable[[], None]]]:
+def checks(chosen: list[pathlib.Path], runners: examples.Runners) -> Iterator[tuple[str, Callable[[], None]]]:
     """Each check with its title, the fast ones first."""
     pages = chosen or all_pages()
     if not chosen:
@@ -52,20 +56,26 @@ def checks(chosen: list[pathlib.Path], runner: examples.Runner) -> Iterator[tupl
             continue
         for block in blocks(page):
             if not examples.needs_no_run(block):
-                yield f"{block.where} {block.language}", functools.partial(runner.check, block)
+                yield f"{block.where} {block.language}", functools.partial(runners.check, block)
+
+
+def outcome(check: Callable[[], None]) -> tuple[str, str]:
+    """The result of a check, and the reason for it."""
+    try:
+        check()
+        return "passed", ""
+    except Skip as skip:
+        return "skipped", f"\n{skip}"
+    except Failure as failure:
+        return "failed", f"\n{failure}"
 
 
 def main() -> None:
     counts: collections.Counter[str] = collections.Counter()
-    with examples.runner() as runner:
-        for title, check in checks([pathlib.Path(name).resolve() for name in sys.argv[1:]], runner):
-            try:
-                check()
-                result, detail = "passed", ""
-            except Skip as skip:
-                result, detail = "skipped", f"\n{skip}"
-            except Failure as failure:
-                result, detail = "failed", f"\n{failure}"
+    chosen = [pathlib.Path(name).resolve() for name in sys.argv[1:]]
+    with examples.Runners(WORKERS) as runners, concurrent.futures.ThreadPoolExecutor(WORKERS) as pool:
+        for title, future in [(title, pool.submit(outcome, check)) for title, check in checks(chosen, runners)]:
+            result, detail = future.result()
             counts[result] += 1
             print(f"{title} {result}{textwrap.indent(detail, '    ')}", flush=True)
     print(f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
+import queue
 import re
 import shlex
 import shutil
@@ -12,7 +13,6 @@ import subprocess
 import sys
 import tempfile
 import textwrap
-from collections.abc import Iterator
 
 from .pages import ROOT, Block, Failure, Skip, read
 
@@ -66,13 +66,26 @@ int main(void)
 """
 
 
-@contextlib.contextmanager
-def runner() -> Iterator[Runner]:
-    """Starts the seed node that examples may join. It exits when its standard input closes."""
-    with subprocess.Popen([sys.executable, "-c", SEED], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as seed:
-        assert seed.stdout
-        with tempfile.TemporaryDirectory() as directory:
-            yield Runner(pathlib.Path(directory), seed.stdout.readline().strip())
+class Runners(contextlib.ExitStack):
+    """Runs up to `count` blocks at once. Each gets its own directory, and a seed node that no other block is using."""
+
+    def __init__(self, count: int) -> None:
+        super().__init__()
+        # A seed exits when its standard input closes.
+        command = [sys.executable, "-c", SEED]
+        seeds = [subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) for _ in range(count)]
+        self.idle_seeds: queue.SimpleQueue[str] = queue.SimpleQueue()
+        for seed in map(self.enter_context, seeds):
+            assert seed.stdout
+            self.idle_seeds.put(seed.stdout.readline().strip())
+
+    def check(self, block: Block) -> None:
+        seed = self.idle_seeds.get()
+        try:
+            with tempfile.TemporaryDirectory() as directory:
+                Runner(pathlib.Path(directory), seed).check(block)
+        finally:
+            self.idle_seeds.put(seed)
 
 
 def needs_no_run(block: Block) -> bool:
