@@ -195,17 +195,20 @@ test-c: tools
 	$(SAY) 'C and C++ tests'
 	$(TEST_RUST) --lib $(addprefix --test ,$(basename $(notdir $(wildcard tests/*.rs)))) $(TEST_FLAGS)
 
+# More workers than cores, because most of these tests wait for their nodes.
+PYTEST = $(BIN)/python -m pytest -q -n 5 --dist worksteal
+
 test-python: $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'Python tests'
-	$(BIN)/python -m pytest -q python/tests
+	$(PYTEST) python/tests
 	$(BIN)/python -m pytest -q bench/tests
 
 # The C programs of earlier versions run in tests/compat.rs.
 test-compat: $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'Python tests of earlier versions'
-	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0.1/python/tests
+	$(PYTEST) -c python/pyproject.toml tests/compat/0.1/python/tests
 	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0.1/python/tests/typed_sample.py
-	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0d3d937/python/tests
+	$(PYTEST) -c python/pyproject.toml tests/compat/0d3d937/python/tests
 	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0d3d937/python/tests/typed_sample.py
 
 test-docs: $(LIB) $(VENV)/wheel $(VENV)/tested-with
