@@ -5,9 +5,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use super::faults::mutants::Mutant;
 use super::frames::Sender;
-use super::membership::Neighbourhood;
-use super::mutants::Mutant;
+use super::membership::partial_view::Neighbourhood;
 use super::{Counters, Engine, Life, cx};
 use crate::broadcast::flow::limit;
 use crate::broadcast::large;

@@ -3,8 +3,8 @@
 use alloc::format;
 use core::net::SocketAddr;
 
-use super::application_view::Warning;
-use super::mutants::Mutant;
+use super::application::view::Warning;
+use super::faults::mutants::Mutant;
 use super::{Engine, Inbound, Life, cx};
 use crate::config::Membership;
 use crate::cx::Cx;

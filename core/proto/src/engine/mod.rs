@@ -3,84 +3,53 @@
 //! Packets, timers and link changes arrive through [`Engine::handle`], which cannot fail. The application calls methods, which
 //! can. A protocol returns its conclusions, and the engine passes them directly to the others, without queues or internal events.
 //!
-//! | files | subject |
+//! | module | subject |
 //! |---|---|
 //! | `frames`, `tick` | dispatch of incoming frames and timers |
-//! | `joining`, `admit`, `join_by_name`, `address` | joining and admission |
-//! | `detection`, `suspicion_history` | failure detection, and its diagnostics |
-//! | `gossip`, `gossip_events` | sending and piggybacking updates, and reporting them to the application |
-//! | `news`, `credibility` | applying updates to the member table, and deciding which to trust |
-//! | `leave`, `forget` | graceful leave, and removal of departed members |
-//! | `membership` | full or partial membership |
-//! | `identity` | signed records and name ownership |
-//! | `relay` | members that cannot accept connections |
-//! | `metadata_lifetimes` | TTLs of local metadata |
-//! | `messaging`, `direct`, `query`, `stream` | messages, requests, queries and byte streams |
+//! | `membership` | joining, failure detection, gossip and leaving |
+//! | `messaging` | messages, requests, queries and byte streams |
 //! | `broadcast` | broadcasts |
-//! | `collections` | which members replicate a collection, and routing between them |
-//! | `agreement`, `voters` | locks, agreed keys and Raft membership |
-//! | `application_calls`, `application_view`, `ping_and_sync`, `pause` | the application's calls, views and events |
-//! | `about`, `overview`, `counters`, `loads` | statistics per member, for the cluster, and for every bounded table |
+//! | `consensus` | locks, agreed keys and Raft membership |
+//! | `replication` | which members replicate a collection or a log, and routing between them |
+//! | `application` | the application's calls, views and events |
+//! | `stats` | counters and other statistics |
+//! | `faults` | mutants and the imitation of memberlist, for tests |
 
-mod about;
-mod address;
-mod admit;
-mod agreement;
-mod application_calls;
-mod application_view;
+mod application;
 mod broadcast;
-mod collections;
-mod counters;
-mod credibility;
-mod detection;
-mod direct;
-mod forget;
+mod consensus;
+mod faults;
 mod frames;
-mod gossip;
-mod gossip_events;
-mod identity;
-mod join_by_name;
-mod joining;
-mod leave;
-mod loads;
-mod memberlist_mode;
 mod membership;
 mod messaging;
-mod metadata_lifetimes;
-mod mutants;
-mod news;
-mod overview;
-mod pause;
-mod ping_and_sync;
-mod query;
-mod relay;
-mod stream;
-mod suspicion_history;
+mod replication;
+mod stats;
 mod tick;
-mod voters;
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
-pub use agreement::Claim;
-use application_view::Views;
+use application::view::Views;
 use broadcast::Broadcasts;
 pub use broadcast::except;
-pub use counters::Counters;
-use detection::Detection;
-pub use direct::Sending;
-use forget::Departed;
-use gossip::Dissemination;
-use joining::Joining;
-pub use loads::Load;
-use messaging::Messaging;
+pub use consensus::Claim;
+use faults::mutants;
 #[cfg(feature = "testing")]
-pub use mutants::Mutant;
-pub use ping_and_sync::{Exchanged, exchanged, round_trip};
-pub use query::{AnswerContent, Question};
-pub use stream::FIRST_ROOM;
-pub use suspicion_history::RememberedSuspicion;
+pub use faults::mutants::Mutant;
+use membership::detection::Detection;
+use membership::forget::Departed;
+use membership::gossip::Dissemination;
+use membership::joining::Joining;
+pub use membership::ping_and_sync::{Exchanged, exchanged, round_trip};
+pub use membership::suspicion_history::RememberedSuspicion;
+use membership::{identity, leave, metadata_ttl, partial_view, relay};
+use messaging::Messaging;
+pub use messaging::direct::Sending;
+pub use messaging::query::{AnswerContent, Question};
+pub use messaging::stream::FIRST_ROOM;
+pub use stats::counters::Counters;
+pub use stats::loads::Load;
 
 use crate::config::{Config, Detector};
 use crate::cx::Cx;
@@ -145,7 +114,7 @@ pub struct Engine {
 
     members: Members,
     entry_frames: EntryFrames,
-    lifetimes: metadata_lifetimes::Lifetimes,
+    lifetimes: metadata_ttl::Lifetimes,
     identities: identity::Identities,
     relays: relay::Relays,
     views: Views,
@@ -158,8 +127,8 @@ pub struct Engine {
 
     messaging: Messaging,
     broadcasts: Broadcasts,
-    agreement: agreement::Agreement,
-    open: collections::Open,
+    agreement: consensus::Agreement,
+    open: replication::Open,
     /// When collections next need to be woken.
     wake_at: Option<Instant>,
 
@@ -217,7 +186,7 @@ impl Engine {
             state: Entries(&[]),
         };
         let local = table::entry(&record, me.name.clone(), MemberState::Alive, now.mono);
-        let members = Members::new(local, (rng.next_u64(), rng.next_u64()), membership::table_max(&config));
+        let members = Members::new(local, (rng.next_u64(), rng.next_u64()), partial_view::table_max(&config));
         let mut engine = Engine {
             life: Life::New,
             paused: None,
@@ -234,8 +203,8 @@ impl Engine {
             departed: Departed::default(),
             messaging: Messaging::default(),
             broadcasts: Broadcasts::new(now.mono, me.run),
-            agreement: agreement::Agreement::new(&config, &me, now, &mut rng),
-            open: collections::Open::default(),
+            agreement: consensus::Agreement::new(&config, &me, now, &mut rng),
+            open: replication::Open::default(),
             wake_at: None,
             rules: Default::default(),
             #[cfg(feature = "testing")]

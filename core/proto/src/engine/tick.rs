@@ -1,7 +1,7 @@
 //! Timer handling.
 
-use super::application_view::Warning;
-use super::mutants::Mutant;
+use super::application::view::Warning;
+use super::faults::mutants::Mutant;
 use super::{Engine, Life, cx};
 use crate::cx::Cx;
 use crate::membership::anti_entropy::Due;

@@ -1,0 +1,253 @@
+//! One group per cluster: feeds the [arbiter](crate::consensus::arbiter) from the member table, acts on its verdict, and
+//! publishes this member's own [`Announcement`].
+//!
+//! A voter whose group loses is *suspended*, like a stopped process: it keeps its log and its vote, and handles no message. The
+//! member takes part in the winning group with a fresh voter. Raft stays safe if the abandoned group turns out to win after all,
+//! because the suspended voter then resumes with everything that it has promised.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::{Agreement, timing};
+use crate::consensus::arbiter::{Evidence, Seat, Sighting};
+use crate::consensus::group::Group;
+use crate::consensus::mutants::Mutant;
+use crate::engine::application::view::Warning;
+use crate::engine::{Engine, Life};
+use crate::id::{NodeName, Peer, RunId};
+use crate::membership::rumor::Aspect;
+use crate::membership::table::Entry;
+use crate::outbox::{Agreed, Outbox};
+use crate::time::Now;
+use crate::wire::announcement::{Announcement, Role, Status};
+use crate::wire::quorum::{Generation, Message, Roster};
+
+/// For how many election timeouts a group without a leader keeps its voters, although another group works: 10 s by default.
+/// Chosen: several failed elections, and the time that gossip needs to find the other voters after a partition.
+const PATIENCE: u32 = 20;
+
+/// How many suspended voters keep their logs. Chosen.
+const SUSPENDED_MAX: usize = 2;
+
+/// How many lineages are remembered in which this run has lost its log. Chosen.
+const FORSAKEN_MAX: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct Groups {
+    /// The other members that publish a roster, as of this version of what members publish.
+    announcers: (Vec<Peer>, u64),
+    suspended: Vec<Group>,
+    /// This run has voted in these lineages and no longer has the log, so it must count as crashed there.
+    forsaken: Vec<Generation>,
+    /// The generation of the active voter's log at the last review.
+    voted_in: Generation,
+    /// At the last review: this member's role, and whether another member belonged to a working group.
+    role: Role,
+    pub is_any_working: bool,
+    /// What this member has published.
+    published: Option<(Option<(Generation, u64)>, Status)>,
+}
+
+fn announcement(entry: &Entry) -> Option<Announcement> {
+    Announcement::read(entry.metadata.voters()?).ok()
+}
+
+fn names(seats: &[NodeName]) -> String {
+    seats.iter().map(|seat| &**seat).collect::<Vec<_>>().join(",")
+}
+
+impl Engine {
+    /// `None`: that run is no member, or belongs to a release that publishes no status.
+    pub(super) fn published_status(&self, run: RunId) -> Option<Status> {
+        announcement(self.members.get(self.members.find(run)?)?)?.status
+    }
+
+    /// Decides which group this member follows.
+    pub(in crate::engine) fn review_groups(&mut self, now: Now, events: &mut Vec<Agreed>, out: &mut Outbox) {
+        let before = self.roster().clone();
+        self.agreement.note_own_voter();
+        let (others, members) = (self.sightings(), &self.members);
+        let seat = |name: &NodeName| match members.find_name(name).and_then(|peer| members.get(peer)) {
+            Some(entry) if entry.run == members.local().run => Seat::Held,
+            Some(entry) if entry.is_live() => {
+                announcement(entry).and_then(|a| a.status).map_or(Seat::Legacy, |_| Seat::Held)
+            }
+            _ => Seat::Vacant,
+        };
+        let (patience, rules) = (timing(&self.config).election * PATIENCE, self.agreement.rules);
+        let evidence =
+            Evidence { now: now.mono, patience, role: self.agreement.role(), others: &others, seat: &seat, rules };
+        let verdict = self.agreement.arbiter.review(&evidence);
+        let roster = self.roster().clone();
+        let is_unrelated = !roster.group.is_related(before.group);
+        self.agreement.follow(&roster, events);
+        if roster != before {
+            events.push(Agreed::Voters);
+        }
+        self.find_holders(now.mono);
+        if roster != before && is_unrelated && before.group.exists() {
+            self.agreement.client.on_other_group(now.mono, roster.group.number, events);
+        }
+        verdict.rivals.into_iter().for_each(|rivals| self.agreement.client.on_rivals(now.mono, rivals, events));
+        (self.agreement.groups.role, self.agreement.groups.is_any_working) =
+            (self.agreement.role(), verdict.is_any_working);
+        self.counters.quorum_conflicts += verdict.new_rivals;
+        if verdict.new_rivals > 0 {
+            self.views.warn(now, Warning::Rival, || rival_warning(verdict.abandoned.as_ref(), &roster), out);
+        }
+        if roster != before && is_unrelated {
+            self.check_option(now, &roster, out);
+        }
+    }
+
+    fn sightings(&mut self) -> Vec<Sighting> {
+        if self.agreement.rules.lack(Mutant::FoundsBlindly)
+            && self.agreement.group.is_some()
+            && !self.roster().group.exists()
+        {
+            return Vec::new();
+        }
+        let (members, (announcers, version)) = (&self.members, &mut self.agreement.groups.announcers);
+        if core::mem::replace(version, members.rosters_version()) != members.rosters_version() {
+            let has_roster = |entry: &Entry| entry.metadata.voters().is_some_and(Announcement::has_roster);
+            let others = members.iter().filter(|&(peer, entry)| peer != members.me() && has_roster(entry));
+            *announcers = others.map(|(peer, _)| peer).collect();
+        }
+        let sighting = |entry: &Entry| {
+            let Announcement { roster, status } = announcement(entry)?;
+            Some(Sighting { roster: roster?, status, state: entry.status })
+        };
+        announcers.iter().filter_map(|&peer| sighting(members.get(peer)?)).collect()
+    }
+
+    /// Warns if this member has found a group with other voters than its option `quorum` names.
+    fn check_option(&mut self, now: Now, roster: &Roster, out: &mut Outbox) {
+        let configured: Vec<NodeName> = self.config.seats().collect();
+        if !configured.is_empty() && !roster.has_seats(&configured) {
+            self.counters.quorum_mismatches += 1;
+            let (option, voters) = (names(&configured), names(&roster.seats));
+            let text = || {
+                format!(
+                    "the option quorum = {option} conflicts with the cluster, whose voters are {voters}: this member uses those \
+                     voters. Set quorum = {voters}, or change the voters with set_voters"
+                )
+            };
+            self.views.warn(now, Warning::Quorum, text, out);
+        }
+    }
+
+    /// A member founds a group only after it has heard from its seeds, and only if it knows of no working one.
+    pub(super) fn may_found(&self) -> bool {
+        let has_joined = (self.joining.settled || self.joining.contacts.is_first_round_over())
+            && !self.joining.contacts.is_entering();
+        has_joined && !self.agreement.groups.is_any_working || self.agreement.rules.lack(Mutant::FoundsBlindly)
+    }
+
+    /// Puts this member's announcement into its metadata, if it has changed.
+    pub(in crate::engine) fn publish_announcement(&mut self, now: Now) {
+        let agreement = &mut self.agreement;
+        if agreement.is_unused() || matches!(self.life, Life::Silent) {
+            return;
+        }
+        if let Some(group) = &agreement.group {
+            agreement.arbiter.on_own_history(group.raft().group(), group.raft().last_reset(), group.grants());
+        }
+        let status = agreement.arbiter.status(now.mono, agreement.role());
+        let has_news = agreement.group.is_some() || status.abandoned.is_some();
+        let roster = Some(agreement.arbiter.roster()).filter(|roster| has_news && roster.group.exists());
+        let status = Status { process: agreement.process, ..roster.map_or_else(Status::default, |_| status) };
+        let published = Some((roster.map(|roster| (roster.group, roster.change)), status));
+        if core::mem::replace(&mut agreement.groups.published, published) == published {
+            return;
+        }
+        let (me, bytes) = (self.members.me(), Announcement { roster: roster.cloned(), status: Some(status) }.write());
+        if self.change(me, |entry| entry.metadata.set_voters(now.mono, &bytes)) == Some(true) {
+            self.spread(now, me, Aspect::Metadata);
+        }
+    }
+}
+
+fn rival_warning(abandoned: Option<&Roster>, followed: &Roster) -> String {
+    let voters = names(&followed.seats);
+    let what = match abandoned {
+        Some(loser) => format!(
+            "this member has left the group of the voters {} for that of {voters}. Its locks are lost, and the agreed keys are \
+             now those of the second group",
+            names(&loser.seats)
+        ),
+        None => format!("the group of the voters {voters} stays, and grants this member no lock for one lease"),
+    };
+    format!(
+        "two quorum groups have met, so a lock may have had two holders: {what}. Give all members the same option quorum, and \
+         seeds that reach the other voters"
+    )
+}
+
+impl Agreement {
+    /// This member's part in the group that it follows.
+    fn role(&self) -> Role {
+        let group = self.group.as_ref().filter(|group| group.raft().group() == self.arbiter.roster().group);
+        group.map_or(Role::Observer, |group| group.role())
+    }
+
+    /// Whether this member's own voter, or the time, may have changed the arbiter's verdict.
+    pub(in crate::engine) fn needs_review(&self, now: Now) -> bool {
+        self.has_changed_seats()
+            || self.role() != self.groups.role
+            || self.arbiter.deadline().is_some_and(|at| at <= now.mono)
+    }
+
+    fn note_own_voter(&mut self) {
+        let Some(raft) = self.group.as_ref().map(|group| group.raft()) else { return };
+        let (old, new) = (self.groups.voted_in, raft.group());
+        raft.roster().into_iter().for_each(|roster| self.arbiter.on_own_roster(roster));
+        if old.exists() && !old.is_related(new) {
+            self.groups.forsake(old);
+        }
+        self.groups.voted_in = new;
+    }
+
+    /// Makes the active voter one of that roster's lineage.
+    fn follow(&mut self, roster: &Roster, events: &mut Vec<Agreed>) {
+        let lineage = |group: &Group| group.raft().group();
+        let is_foreign = |group: &Group| lineage(group).exists() && !lineage(group).is_related(roster.group);
+        let resumed = self.groups.suspended.iter().position(|group| !is_foreign(group));
+        let resumed = resumed.map(|at| Box::new(self.groups.suspended.remove(at)));
+        if let Some(loser) = self.group.take_if(|group| is_foreign(group)) {
+            events.push(Agreed::SetAside {
+                generation: lineage(&loser).number,
+                entries: loser.machine().written().collect(),
+            });
+            if self.groups.suspended.len() == SUSPENDED_MAX {
+                let oldest = self.groups.suspended.remove(0);
+                self.groups.forsake(lineage(&oldest));
+            }
+            self.groups.suspended.push(*loser);
+            self.witnessed_versions = (u64::MAX, 0);
+        }
+        self.group = resumed.or(self.group.take());
+        self.groups.voted_in = self.group.as_deref().map(lineage).unwrap_or_default();
+        self.group.iter_mut().for_each(|group| group.on_roster(roster));
+    }
+
+    /// Whether the active voter may see this message. Raft would take any later generation for a descendant of its own.
+    pub(super) fn admits(&self, from: RunId, message: &Message) -> bool {
+        let raft = self.group.as_ref().map(|group| group.raft());
+        let (own, followed) = (raft.map(|raft| raft.group()).unwrap_or_default(), self.arbiter.roster().group);
+        let is_known = message.group.is_related(own) || message.group.is_related(followed);
+        let is_first = !message.group.exists() || !own.exists() && !followed.exists();
+        let is_forsaken = self.groups.forsaken.iter().any(|lineage| lineage.is_related(message.group));
+        (is_known || is_first || raft.is_some_and(|raft| raft.has_promised(from, message.term))) && !is_forsaken
+    }
+}
+
+impl Groups {
+    fn forsake(&mut self, lineage: Generation) {
+        if self.forsaken.len() == FORSAKEN_MAX {
+            self.forsaken.remove(0);
+        }
+        self.forsaken.push(lineage);
+    }
+}

@@ -1,0 +1,530 @@
+//! The quorum group: the only place where it meets the rest of the engine.
+//!
+//! The group needs two things of membership: which run holds a seat, and where that run is. What gossip thinks of a member's
+//! health does not matter to it. Its messages go straight to their receivers, in frames of their own, and never wait for the
+//! application.
+//!
+//! | file | |
+//! |---|---|
+//! | `groups` | which group this member follows |
+//! | `exits` | proof that a holder's process has exited |
+//! | `sequencers` | the locks and cuts of logs in total order |
+//! | `voters` | who holds the seats, and how the application changes them |
+
+mod exits;
+mod groups;
+mod sequencers;
+mod voters;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::format;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use self::groups::Groups;
+use self::sequencers::Sequencers;
+use self::voters::Reset;
+use super::application::view::Warning;
+use super::frames::Sender;
+use super::{Engine, Identity};
+use crate::config::{Config, Membership};
+use crate::consensus::arbiter::Arbiter;
+use crate::consensus::client::Client;
+use crate::consensus::group::{Cx as GroupCx, Group, Say};
+use crate::consensus::mutants::{Mutant, Rules};
+use crate::consensus::raft::Timing;
+use crate::error::{Code, Error, Result};
+use crate::id::{NodeName, RunId};
+use crate::outbox::{Agreed, Completion, Destination, Outbox, Via};
+use crate::rng::Rng;
+use crate::time::{Instant, Now, earliest};
+use crate::wire::agreement::{Act, Bytes, Entry, KEY_MAX, LIST_MAX, Reply, Request, WATCHES_MAX, WRITE_MAX, Write};
+use crate::wire::announcement::Process;
+use crate::wire::cursor::{Reader, Writer};
+use crate::wire::frame::Frame;
+use crate::wire::quorum::{Call, Memory, Message, Voter};
+
+/// The election timeout in heartbeats: a few may be lost, and a leader that is gone is missed soon. Chosen.
+const ELECTION: u32 = 5;
+
+/// The first second of 2025, in seconds since 1970.
+const FIRST_SECOND: u64 = 1_735_689_600;
+
+/// What this node knows of the quorum group, and its part in it.
+pub(super) struct Agreement {
+    /// Knows the group that this node follows, and its seats.
+    pub arbiter: Arbiter,
+    groups: Groups,
+    reset: Reset,
+    /// Only if this node has a seat, had one, or is about to get one.
+    pub group: Option<Box<Group>>,
+    pub client: Client,
+    sequencers: Sequencers,
+    /// The runs that hold the seats, and their addresses. They stay when the member table forgets them.
+    pub holders: Vec<(Voter, SocketAddr)>,
+    /// The versions of the member table, and of what members say of the seats, when the holders were looked up.
+    pub versions: (u64, u64),
+    /// The seats whose holders were looked up.
+    pub sought: Vec<NodeName>,
+    /// Where voters on this machine find this node's process.
+    process: Option<Process>,
+    /// The runs with a session whose processes the driver was asked to watch, and the versions of the sessions and of what members
+    /// publish when that was checked.
+    witnessed: BTreeSet<RunId>,
+    witnessed_versions: (u64, u64),
+    /// This node leaves, and has ended its claims.
+    is_retired: bool,
+    /// This node led the voters after the last turn.
+    leads: bool,
+    /// Who led them then, and since when.
+    pub leader: (Option<RunId>, Instant),
+    /// This run as a voter, and the lease that it would grant.
+    me: Voter,
+    lease: u32,
+    /// What the engine itself has to keep.
+    pub rules: Rules,
+}
+
+/// Options for claiming a key as a lock or a semaphore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// How many claims can hold the key at once: 1 for a lock, more for a semaphore.
+    pub permits: u32,
+    /// The waiting claim with the highest priority is granted first.
+    pub priority: u32,
+    /// Whether the claim queues if it cannot be granted immediately.
+    pub waits: bool,
+}
+
+impl Default for Claim {
+    fn default() -> Claim {
+        Claim { permits: 1, priority: 0, waits: true }
+    }
+}
+
+impl Agreement {
+    pub fn new(config: &Config, me: &Identity, now: Now, rng: &mut Rng) -> Agreement {
+        let mut agreement = Agreement {
+            arbiter: Arbiter::new(config.seats().collect()),
+            groups: Groups::default(),
+            reset: Reset::default(),
+            group: None,
+            client: Client::new(me.run, me.name.clone(), Rules::default()),
+            sequencers: Sequencers::default(),
+            holders: Vec::new(),
+            versions: (0, 0),
+            sought: Vec::new(),
+            process: None,
+            witnessed: BTreeSet::new(),
+            witnessed_versions: (0, 0),
+            is_retired: false,
+            leads: false,
+            leader: (None, now.mono),
+            me: Voter { seat: me.name.clone(), run: me.run, epoch: me.epoch, version: crate::wire::PROTOCOL_MAX },
+            lease: config.quorum_lease.as_millis() as u32,
+            rules: Rules::default(),
+        };
+        if agreement.arbiter.roster().seats.contains(&me.name) {
+            let (timing, mut none) = (timing(config), Vec::new());
+            agreement.join(&mut GroupCx { now: now.mono, clock: clock(now), rng, timing, out: &mut none });
+        }
+        agreement
+    }
+
+    /// Takes part in the group, if it does not yet. It votes when the others have agreed on that.
+    pub fn join(&mut self, cx: &mut GroupCx<'_>) -> &mut Group {
+        self.group.get_or_insert_with(|| {
+            let (roster, memory) = (self.arbiter.roster(), Memory { lease: self.lease, ..Memory::default() });
+            let mut group = Box::new(Group::new(cx, self.me.clone(), roster.seats.clone(), memory, self.rules));
+            group.on_roster(roster);
+            group.on_holders(cx.now, self.holders.iter().map(|(voter, _)| voter.clone()));
+            group
+        })
+    }
+
+    /// Another member is a voter in a group with a working majority.
+    pub fn is_any_working(&self) -> bool {
+        self.groups.is_any_working
+    }
+
+    /// Neither the options nor any member say who votes, and no reset is under way.
+    #[inline]
+    pub fn is_unused(&self) -> bool {
+        self.arbiter.roster().seats.is_empty() && self.group.is_none() && !matches!(self.reset, Reset::Asking { .. })
+    }
+
+    #[inline]
+    pub fn deadline(&self, config: &Config) -> Option<Instant> {
+        if self.is_unused() { None } else { self.next(config) }
+    }
+
+    /// Not inlined, so that [`Agreement::deadline`] is: most nodes have no voters.
+    #[inline(never)]
+    fn next(&self, config: &Config) -> Option<Instant> {
+        let timing = timing(config);
+        let group = self.group.as_ref().map(|group| group.deadline(timing));
+        earliest([group, self.client.deadline(timing.heartbeat), self.arbiter.deadline(), self.reset.deadline()])
+    }
+
+    pub fn address(&self, run: RunId) -> Option<SocketAddr> {
+        self.holders.iter().find(|(voter, _)| voter.run == run).map(|&(_, addr)| addr)
+    }
+}
+
+pub(super) fn timing(config: &Config) -> Timing {
+    Timing { heartbeat: config.quorum_heartbeat, election: config.quorum_heartbeat * ELECTION }
+}
+
+/// Seconds since 2025, for the numbers of generations.
+fn clock(now: Now) -> u32 {
+    u32::try_from((now.wall.0 / 1000).saturating_sub(FIRST_SECOND)).unwrap_or(u32::MAX)
+}
+
+impl Engine {
+    // --- what the application asks for ---
+
+    /// Claims a key. The result is the claim's number in each [`Agreed`] about it.
+    ///
+    /// `E_STATE` unless the node is a member, and if no seats are configured; `E_UNSUPPORTED` with `membership = partial`, or if
+    /// a voter is too old; `E_INVALID` for no permits; `E_TOO_BIG` for a key of more than 1 KiB; `E_LIMIT` for more than 1,024
+    /// claims of this node. Nothing was claimed then.
+    pub fn claim(&mut self, now: Now, key: &Bytes, claim: Claim, out: &mut Outbox) -> Result<u64> {
+        let Claim { permits, priority, waits } = claim;
+        if permits == 0 {
+            return Err(Error::new(Code::Invalid, "a claim with 0 permits: expected 1 or more; nothing was claimed"));
+        }
+        self.must_agree(&[key], &Act::Claim { key: key.clone(), permits, priority, waits })?;
+        if self.agreement.client.len() >= LIST_MAX {
+            return Err(Error::new(
+                Code::Limit,
+                format!("this node has {LIST_MAX} claims already; nothing was claimed"),
+            ));
+        }
+        Ok(self.agree(now, out, |agreement, cx, _| agreement.client.claim(cx.now, key, permits, priority, waits)))
+    }
+
+    /// Ends a claim. `Some`: an [`Agreed::Done`] with that number says when it is over for all. `None`: it held nothing.
+    pub fn release(&mut self, now: Now, claim: u64, out: &mut Outbox) -> Option<u64> {
+        self.agree(now, out, |agreement, cx, _| agreement.client.release(cx.now, claim))
+    }
+
+    /// Another process works under these claims until the returned time, the end of the lease. Nothing releases them earlier. One of
+    /// them has to be of [`DELEGATION_KEY`](crate::wire::agreement::DELEGATION_KEY). `E_LOST` unless all hold their keys.
+    pub fn delegate(&mut self, now: Now, claims: &[u64]) -> Result<Instant> {
+        let client = &mut self.agreement.client;
+        let until =
+            client.valid_until().filter(|_| claims.iter().all(|&claim| client.check(now.mono, claim).is_some()));
+        let until = until.ok_or_else(|| Error::new(Code::Lost, "the claim holds nothing; nothing changed"))?;
+        claims.iter().for_each(|&claim| client.delegate(claim, until));
+        Ok(until)
+    }
+
+    /// The other process has finished its work.
+    pub fn end_delegation(&mut self, claims: &[u64]) {
+        claims.iter().for_each(|&claim| self.agreement.client.delegate(claim, Instant::ZERO));
+    }
+
+    /// Gives the key that a claim holds to a member that waits for it. An [`Agreed::Done`] with the returned number follows.
+    /// `E_LOST` if the claim holds nothing; `E_BUSY` if it is being handed over already; `E_INVALID` for what is no name.
+    pub fn hand_over(&mut self, now: Now, claim: u64, to: &str, out: &mut Outbox) -> Result<u64> {
+        let to = NodeName::new(to)?;
+        if self.agreement.client.is_moving(claim) {
+            return Err(Error::new(Code::Busy, "the claim is being handed over already; nothing changed"));
+        }
+        let number = self.agree(now, out, |agreement, cx, _| agreement.client.hand_over(cx.now, claim, to));
+        number.ok_or_else(|| Error::new(Code::Lost, "the claim holds nothing; nothing changed"))
+    }
+
+    /// Writes keys, all or none. An [`Agreed::Done`] with the returned number follows. The errors are those of
+    /// [`Engine::claim`]; `E_TOO_BIG` if all keys and values have more than 16 KiB.
+    pub fn write_agreed(&mut self, now: Now, writes: Vec<Write>, out: &mut Outbox) -> Result<u64> {
+        let keys: Vec<&Bytes> = writes.iter().map(|write| &write.key).collect();
+        let size: usize = writes.iter().map(|w| w.key.len() + w.value.as_ref().map_or(0, |value| value.len())).sum();
+        if size > WRITE_MAX {
+            let text =
+                format!("{size} bytes in one write of agreed keys, expected at most {WRITE_MAX}; nothing was written");
+            return Err(Error::new(Code::TooBig, text));
+        }
+        self.must_agree(&keys, &Act::Write { writes: Vec::new() })?;
+        Ok(self.agree(now, out, |agreement, cx, _| agreement.client.write(cx.now, writes)))
+    }
+
+    /// Nobody waits for the end of that act any more. It may be done all the same.
+    pub fn forget_act(&mut self, number: u64) {
+        self.agreement.client.forget(number);
+    }
+
+    /// Keeps a copy of all keys with that prefix. Each change is an [`Agreed::Changed`]. `E_LIMIT` for more than 32 prefixes.
+    pub fn watch_agreed(&mut self, now: Now, prefix: &Bytes, out: &mut Outbox) -> Result<()> {
+        self.must_agree(&[prefix], &Act::Write { writes: Vec::new() })?;
+        if self.agreement.client.watches() >= WATCHES_MAX {
+            return Err(Error::new(
+                Code::Limit,
+                format!("{WATCHES_MAX} prefixes are watched already; nothing changed"),
+            ));
+        }
+        self.agree(now, out, |agreement, cx, _| agreement.client.watch(cx.now, prefix));
+        Ok(())
+    }
+
+    pub fn unwatch_agreed(&mut self, prefix: &Bytes) {
+        self.agreement.client.unwatch(prefix);
+    }
+
+    /// Brings the copies up to date. An [`Agreed::Current`] says that they contain everything that was agreed on before `now`.
+    pub fn refresh_agreed(&mut self, now: Now, out: &mut Outbox) {
+        self.agree(now, out, |agreement, cx, _| agreement.client.refresh(cx.now));
+    }
+
+    /// The watched keys with that prefix, as they were at some time.
+    pub fn agreed(&self, prefix: &Bytes) -> impl Iterator<Item = &Entry> {
+        self.agreement.client.entries(prefix)
+    }
+
+    /// The fence of a claim that is not known to be lost.
+    pub fn fence(&self, now: Now, claim: u64) -> Option<u64> {
+        self.agreement.client.check(now.mono, claim)
+    }
+
+    /// Until when this node's claims are valid, if it hears nothing more.
+    pub fn claims_valid_until(&self) -> Option<Instant> {
+        self.agreement.client.valid_until()
+    }
+
+    /// Whether a majority of the voters has answered this node a short while ago.
+    pub fn reaches_quorum(&self, now: Instant) -> bool {
+        self.agreement.client.reaches_quorum(now)
+    }
+
+    /// A call has got no answer in time. True: because no majority of the voters can be reached.
+    pub fn lacks_quorum(&mut self, now: Instant) -> bool {
+        let is_missing = !self.reaches_quorum(now);
+        self.counters.quorum_missing += u64::from(is_missing);
+        is_missing
+    }
+
+    /// Whether this node has a seat, is a voter by the agreement of the others, and has their state. A rolling deployment waits for
+    /// it before it restarts the next one.
+    pub fn is_ready_voter(&self) -> bool {
+        self.agreement.group.as_ref().is_some_and(|group| group.raft().is_ready())
+    }
+
+    pub(super) fn must_be_able_to_agree(&self) -> Result<()> {
+        if self.agreement.is_retired { self.must_stay() } else { self.must_be_member() }?;
+        if self.config.membership == Membership::Partial {
+            let text = "agreement needs a list of all members: set membership = full; nothing changed";
+            return Err(Error::new(Code::Unsupported, text));
+        }
+        Ok(())
+    }
+
+    /// From now on this engine breaks that rule of the `engine`.
+    #[cfg(feature = "testing")]
+    pub fn break_agreement(&mut self, mutant: Option<Mutant>) {
+        self.agreement.rules = Rules::without(mutant);
+        self.agreement.client.set_rules(self.agreement.rules);
+        self.agreement.group.iter_mut().for_each(|group| group.set_rules(self.agreement.rules));
+    }
+
+    fn must_agree(&self, keys: &[&Bytes], act: &Act) -> Result<()> {
+        self.must_be_able_to_agree()?;
+        if self.roster().seats.is_empty() {
+            let text =
+                "nobody can agree, because no member votes: set quorum = the names of one, three or five members";
+            return Err(Error::new(Code::State, text));
+        }
+        if let Some(key) = keys.iter().find(|key| key.len() > KEY_MAX) {
+            let text = format!("a key of {} bytes, expected at most {KEY_MAX}; nothing changed", key.len());
+            return Err(Error::new(Code::TooBig, text));
+        }
+        let commands = self.agreement.client.commands();
+        if commands > 0 && act.version() > commands {
+            let text = "a voter runs a version of bruit that does not know this yet; nothing changed";
+            return Err(Error::new(Code::Unsupported, text));
+        }
+        Ok(())
+    }
+
+    // --- what comes ---
+
+    /// A frame of the group. Its sender may be taken for dead, or be forgotten.
+    pub(super) fn on_agreement_frame(&mut self, now: Now, by: &Sender, frame: Frame<'_>, out: &mut Outbox) {
+        let name = self.members.find(by.run).and_then(|peer| self.members.get(peer)).map(|entry| &entry.name);
+        if self.agreement.rules.lack(Mutant::StandsInLine) && self.backlog() > 0 {
+            return;
+        }
+        // The seats may have changed, and this node may be the last to learn it.
+        let has_seat = name.is_some() || self.agreement.address(by.run).is_some();
+        let said = match frame {
+            Frame::Raft { body } if has_seat => Message::read(&mut Reader::new(body)).map(|m| m.map(Say::Raft)),
+            Frame::Agree { body } if name.is_some() => {
+                Request::read(&mut Reader::new(body)).map(|r| Some(Say::Request(r)))
+            }
+            Frame::Agreed { body } if has_seat => Reply::read(&mut Reader::new(body)).map(|r| Some(Say::Reply(r))),
+            _ => {
+                self.counters.unexpected += 1;
+                return;
+            }
+        };
+        match said {
+            Ok(Some(say)) => self.agree(now, out, |agreement, cx, events| agreement.on_say(cx, by.run, say, events)),
+            Ok(None) => self.counters.frames_unknown += 1,
+            Err(_) => self.counters.malformed += 1,
+        }
+    }
+
+    /// The loads of this node's part in the group.
+    pub(super) fn agreement_loads(&self) -> [(&'static str, usize, usize); 4] {
+        self.agreement.group.as_deref().map_or([("no voter", 0, 0); 4], Group::loads)
+    }
+
+    /// Called in each tick.
+    pub(super) fn agreement_tick(&mut self, now: Now, out: &mut Outbox) {
+        if self.agreement.deadline(&self.config).is_some_and(|at| at <= now.mono) {
+            self.agree(now, out, |agreement, cx, _| agreement.group.iter_mut().for_each(|group| group.tick(cx)));
+        }
+    }
+
+    // --- leaving ---
+
+    /// Invalidates this node's claims, releases them, and hands over if it leads the voters. With `is_working` the application may
+    /// still rely on the claims, so they are left to their lease.
+    pub(super) fn retire(&mut self, now: Now, is_working: bool, out: &mut Outbox) {
+        if self.agreement.is_unused() || core::mem::replace(&mut self.agreement.is_retired, true) {
+            return;
+        }
+        if is_working && self.agreement.client.holds_any() {
+            self.counters.claims_abandoned += 1;
+            let text = "a handler or job was still running when this node left or stopped. Its locks are invalid now, and other \
+                        members get them after quorum_lease. Give leave a longer timeout, or in a handler or job a timeout of 0";
+            self.views.warn(now, Warning::Claims, || text.into(), out);
+        }
+        self.agree(now, out, |agreement, cx, events| {
+            agreement.client.end_all(cx.now, !is_working, events);
+            agreement.group.iter_mut().for_each(|group| _ = group.hand_over(cx));
+        });
+    }
+
+    /// Whether a leave has to wait for the application before it calls [`Engine::retire`].
+    pub(super) fn has_claims(&self) -> bool {
+        !self.agreement.is_retired
+            && !self.agreement.client.is_empty()
+            && !self.agreement.rules.lack(Mutant::LeavesEarly)
+    }
+
+    /// Whether a leave still waits for [`Engine::retire`].
+    pub(super) fn is_retiring(&self) -> bool {
+        let leads = self.agreement.group.as_ref().is_some_and(|group| group.raft().is_handing_over());
+        leads || !self.agreement.client.is_idle()
+    }
+
+    // --- one turn of the group ---
+
+    pub(super) fn agree<T>(
+        &mut self,
+        now: Now,
+        out: &mut Outbox,
+        act: impl FnOnce(&mut Agreement, &mut GroupCx<'_>, &mut Vec<Agreed>) -> T,
+    ) -> T {
+        let (mut said, mut events) = (Vec::new(), Vec::new());
+        self.find_voters(now, &mut events, out);
+        let may_found = self.may_found();
+        let (agreement, me) = (&mut self.agreement, self.members.local().run);
+        agreement.group.iter_mut().for_each(|group| group.allow_founding(may_found));
+        let mut cx = GroupCx {
+            now: now.mono,
+            clock: clock(now),
+            rng: &mut self.rng,
+            timing: timing(&self.config),
+            out: &mut said,
+        };
+        if agreement.group.is_none() && agreement.arbiter.roster().seats.contains(&agreement.me.seat) {
+            agreement.join(&mut cx).allow_founding(may_found);
+        }
+        let result = act(agreement, &mut cx, &mut events);
+        let is_reset_refused = agreement.continue_reset(&mut cx, &mut events);
+        agreement.client.flush(&mut cx, &mut events);
+        // Messages of this node to itself are handled at once.
+        let (mut to_us, mut to_others) = (VecDeque::new(), Vec::new());
+        loop {
+            for (to, say) in cx.out.drain(..) {
+                if to == me { to_us.push_back(say) } else { to_others.push((to, say)) }
+            }
+            let Some(say) = to_us.pop_front() else { break };
+            agreement.on_say(&mut cx, me, say, &mut events);
+            agreement.client.flush(&mut cx, &mut events);
+        }
+        self.find_voters(now, &mut events, out);
+        self.witness_sessions(&mut events);
+        if is_reset_refused {
+            self.views.warn(
+                now,
+                Warning::Reset,
+                || format!("reset_voters was refused: {}", voters::MAJORITY_LIVES),
+                out,
+            );
+        }
+        self.count_agreed(now, &events);
+        events.iter().for_each(|event| out.wake |= self.agreement.sequencers.observe(event));
+        to_others.iter().for_each(|(to, say)| self.tell_voter(*to, say, out));
+        out.completions.extend(events.into_iter().map(Completion::Agreed));
+        result
+    }
+
+    fn count_agreed(&mut self, now: Now, events: &[Agreed]) {
+        let count = |is: fn(&Agreed) -> bool| events.iter().filter(|event| is(event)).count() as u64;
+        self.counters.claims_granted += count(|event| matches!(event, Agreed::Granted { .. }));
+        self.counters.claims_lost += count(|event| matches!(event, Agreed::Lost { .. }));
+        let leads = self.agreement.group.as_ref().is_some_and(|group| group.raft().is_informed_leader());
+        self.counters.quorum_leads += u64::from(leads && !self.agreement.leads);
+        self.agreement.leads = leads;
+        let leader = self.agreement.group.as_ref().and_then(|group| group.raft().leader());
+        if leader != self.agreement.leader.0 {
+            self.agreement.leader = (leader, now.mono);
+        }
+    }
+
+    fn tell_voter(&self, to: RunId, say: &Say, out: &mut Outbox) {
+        let is_new = matches!(say, Say::Raft(Message { call: Call::Exited { .. }, .. }));
+        let Some(to) = self.whereabouts(to).filter(|_| !is_new || self.published_status(to).is_some()) else { return };
+        let mut body = Vec::new();
+        let w = &mut Writer(&mut body);
+        match say {
+            Say::Raft(message) => {
+                message.write(w);
+                out.send(to, &Frame::Raft { body: &body });
+            }
+            Say::Request(request) => {
+                request.write(w);
+                out.send(to, &Frame::Agree { body: &body });
+            }
+            Say::Reply(reply) => {
+                reply.write(w);
+                out.send(to, &Frame::Agreed { body: &body });
+            }
+        }
+    }
+
+    fn whereabouts(&self, run: RunId) -> Option<Destination> {
+        let listed = self.members.find(run).and_then(|peer| self.members.get(peer)).map(|entry| entry.addr());
+        let addr = listed.or_else(|| self.agreement.address(run))?;
+        Some(Destination { addr, run: Some(run), via: Via::Datagram })
+    }
+}
+
+impl Agreement {
+    fn on_say(&mut self, cx: &mut GroupCx<'_>, from: RunId, say: Say, events: &mut Vec<Agreed>) {
+        if matches!(&say, Say::Raft(message) if !self.admits(from, message)) {
+            return;
+        }
+        match (say, &mut self.group) {
+            (Say::Reply(reply), _) if reply.client == self.client.run() => self.client.on_reply(cx.now, reply, events),
+            (Say::Reply(reply), Some(group)) => group.on_reply(cx, from, reply),
+            (Say::Request(request), Some(group)) => group.on_request(cx, from, request),
+            // Without a group yet, this node is about to get a seat.
+            (Say::Raft(message), _) => self.join(cx).on_message(cx, from, message),
+            (_, None) => {}
+        }
+    }
+}

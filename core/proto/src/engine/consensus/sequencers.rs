@@ -1,0 +1,163 @@
+//! Runs the requests of the logs' [sequencers](crate::log::sequencer) against the voters.
+//!
+//! The answers stay here, and set [`Outbox::wake`]. So a sequencer polls a [`Status`] outside the engine's lock, and no driver has
+//! to route completions to it. All releases use the same agreed keys: `lock/NAME` and `cut/NAME` under the name `bruit/log`.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::Claim;
+use crate::engine::Engine;
+use crate::log::sequencer::{Commit, Lock, Request, Status};
+use crate::outbox::{Agreed, Completion, Outbox};
+use crate::replication::version_vector::Writer;
+use crate::time::{Instant, Now};
+use crate::wire::agreement::{Answer, Bytes, Write};
+
+const LOCKS: &[u8] = b"\x09bruit/loglock/";
+const CUTS: &[u8] = b"\x09bruit/logcut/";
+
+/// The sequencers that have a claim, by the opening of their log.
+#[derive(Default)]
+pub(super) struct Sequencers(BTreeMap<Writer, Seat>);
+
+struct Seat {
+    /// `None` once the claim has ended.
+    claim: Option<u64>,
+    is_granted: bool,
+    /// It uses this node's copy of the cuts.
+    is_watching: bool,
+    /// Since when it has been waiting for that copy.
+    refreshing: Option<Instant>,
+    /// The number of its last write, and the result.
+    commit: Option<(u64, Commit)>,
+}
+
+impl Engine {
+    pub fn sequencer_status(&self, now: Now, opening: Writer, log: &str) -> Status {
+        let Some(seat) = self.agreement.sequencers.0.get(&opening) else { return Status::default() };
+        let lock = match seat.claim {
+            Some(claim) if self.fence(now, claim).is_some() => Lock::Held,
+            Some(_) if !seat.is_granted => Lock::Waiting,
+            _ => Lock::None,
+        };
+        let mut status =
+            Status { lock, commit: seat.commit.map_or(Commit::Failed, |(_, commit)| commit), ..Status::default() };
+        if seat.is_watching && seat.commit.is_none() {
+            let (prefix, key) = (Bytes::from(CUTS), key(CUTS, log));
+            let entry = self.agreed(&prefix).find(|entry| entry.key == key);
+            status.current = self.agreement.client.current(&prefix);
+            status.cut =
+                entry.map(|entry| (entry.version, entry.value.iter().flat_map(|(_, cut)| cut.to_vec()).collect()));
+        }
+        status
+    }
+
+    /// A request that fails shows in the next [`Engine::sequencer_status`]. One of a log that is no longer open is ignored.
+    pub fn sequencer_request(&mut self, now: Now, opening: Writer, log: &str, request: Request, out: &mut Outbox) {
+        let completions = out.completions.len();
+        match request {
+            Request::Claim if self.is_log_open(opening) => {
+                self.resign(now, opening, out);
+                if let Ok(claim) = self.claim(now, &key(LOCKS, log), Claim::default(), out) {
+                    let seat = Seat {
+                        claim: Some(claim),
+                        is_granted: false,
+                        is_watching: false,
+                        refreshing: None,
+                        commit: None,
+                    };
+                    self.agreement.sequencers.0.insert(opening, seat);
+                }
+            }
+            Request::Claim => {}
+            Request::Refresh => self.refresh_cuts(now, opening, out),
+            Request::Commit { cut, after } if self.agreement.sequencers.0.contains_key(&opening) => {
+                let write = Write { key: key(CUTS, log), expected: Some(after), value: Some(cut.into()) };
+                let commit =
+                    self.write_agreed(now, [write].into(), out).map_or((0, Commit::Failed), |n| (n, Commit::Pending));
+                self.agreement.sequencers.0.entry(opening).and_modify(|seat| seat.commit = Some(commit));
+            }
+            Request::Commit { .. } => {}
+            Request::Resign => self.resign(now, opening, out),
+        }
+        // A lone voter answers within the call, before the seat has the number of its request.
+        for completion in &out.completions[completions..] {
+            if let Completion::Agreed(event) = completion {
+                self.agreement.sequencers.observe(event);
+            }
+        }
+    }
+
+    fn refresh_cuts(&mut self, now: Now, opening: Writer, out: &mut Outbox) {
+        if !self.agreement.sequencers.0.contains_key(&opening) {
+            return;
+        }
+        let is_watching = self.agreement.sequencers.is_watching() || self.watch_agreed(now, &CUTS.into(), out).is_ok();
+        let seat = self.agreement.sequencers.0.get_mut(&opening).expect("it was found above");
+        (seat.is_watching, seat.refreshing) = (is_watching, Some(now.mono));
+        if let Some((number, _)) = seat.commit.take() {
+            self.forget_act(number);
+        }
+        self.refresh_agreed(now, out);
+    }
+
+    fn resign(&mut self, now: Now, opening: Writer, out: &mut Outbox) {
+        let Some(seat) = self.agreement.sequencers.0.remove(&opening) else { return };
+        seat.commit.into_iter().for_each(|(number, _)| self.forget_act(number));
+        if seat.is_watching && !self.agreement.sequencers.is_watching() {
+            self.unwatch_agreed(&CUTS.into());
+        }
+        seat.claim.into_iter().for_each(|claim| _ = self.release(now, claim, out));
+    }
+
+    /// Releases the locks of the logs that are no longer open.
+    pub(in crate::engine) fn resign_closed_logs(&mut self, now: Now, out: &mut Outbox) {
+        let openings = self.agreement.sequencers.0.keys().copied();
+        let closed: Vec<Writer> = openings.filter(|&opening| !self.is_log_open(opening)).collect();
+        closed.into_iter().for_each(|opening| self.resign(now, opening, out));
+    }
+}
+
+impl Sequencers {
+    /// Returns whether a sequencer is waiting for this event.
+    pub fn observe(&mut self, event: &Agreed) -> bool {
+        self.0.values_mut().fold(false, |is_awaited, seat| seat.observe(event) | is_awaited)
+    }
+
+    fn is_watching(&self) -> bool {
+        self.0.values().any(|seat| seat.is_watching)
+    }
+}
+
+impl Seat {
+    fn observe(&mut self, event: &Agreed) -> bool {
+        match *event {
+            Agreed::Granted { claim, .. } if self.claim == Some(claim) => self.is_granted = true,
+            Agreed::Refused { claim, .. } | Agreed::Lost { claim } | Agreed::Withdrawn { claim }
+                if self.claim == Some(claim) =>
+            {
+                self.claim = None;
+            }
+            Agreed::Done { number, answer } if self.commit == Some((number, Commit::Pending)) => {
+                let commit = if let Some(Answer::Written(version)) = answer {
+                    Commit::Written { version }
+                } else {
+                    Commit::Failed
+                };
+                self.commit = Some((number, commit));
+            }
+            Agreed::Current { ref prefix, since }
+                if **prefix == *CUTS && self.refreshing.is_some_and(|at| at <= since) =>
+            {
+                self.refreshing = None;
+            }
+            _ => return false,
+        }
+        true
+    }
+}
+
+fn key(prefix: &[u8], log: &str) -> Bytes {
+    [prefix, log.as_bytes()].concat().into()
+}

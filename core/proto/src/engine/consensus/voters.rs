@@ -1,0 +1,243 @@
+//! Who votes: the members that the option `quorum` names, until somebody changes that.
+//!
+//! The voters agree on each change, as on everything else. But all members have to know it: whom to ask, and, after a restart, that
+//! the option is out of date. So each member that votes or has voted publishes the seats in its metadata (`groups.rs`).
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::{Agreement, timing};
+use crate::config::SEATS_MAX;
+use crate::consensus::group::Cx;
+use crate::consensus::machine::write_voters;
+use crate::consensus::mutants::Mutant;
+use crate::engine::Engine;
+use crate::error::{Code, Error, Result};
+use crate::id::{NodeName, RunId};
+use crate::outbox::{Agreed, Outbox};
+use crate::time::{Instant, Now};
+use crate::wire::quorum::{Generation, Roster, Voter};
+
+/// For how many election timeouts a reset asks the voters: 2 s by default. Chosen: enough to try five voters, or for two elections.
+const ASKING: u32 = 4;
+
+/// For how many election timeouts it waits while gossip reports a working group that this node cannot reach: 15 s. Chosen:
+/// by then dead voters are suspected.
+const ASKING_MAX: u32 = 30;
+
+pub(super) const MAJORITY_LIVES: &str = "the voters still have a quorum; use set_voters instead; nothing changed";
+
+/// The application's last call of [`Engine::reset_voters`].
+#[derive(Debug, Default)]
+pub(super) enum Reset {
+    /// There was none, or it is done.
+    #[default]
+    Idle,
+    /// The voters have been asked `since` then. `next`: when their silence is judged.
+    Asking {
+        seats: Vec<NodeName>,
+        since: Instant,
+        next: Instant,
+    },
+    /// The new voters are founding a generation in the place of `replaced`.
+    Founding {
+        seats: Vec<NodeName>,
+        replaced: Generation,
+    },
+    Refused,
+}
+
+impl Reset {
+    pub fn deadline(&self) -> Option<Instant> {
+        match self {
+            Reset::Asking { next, .. } => Some(*next),
+            Reset::Idle | Reset::Founding { .. } | Reset::Refused => None,
+        }
+    }
+}
+
+impl Engine {
+    /// Changes who votes: these members, and no others. An [`Agreed::Done`] with the returned number follows when the voters know it.
+    /// The change is done when all newcomers are up to date, and [`Engine::roster`] has that number or a higher one.
+    ///
+    /// `E_INVALID` unless there are 1 to 9 different names; `E_NOT_FOUND` if a newcomer is no live member; and the errors of
+    /// [`Engine::claim`]. Nothing changed then.
+    pub fn set_voters(&mut self, now: Now, names: &[&str], out: &mut Outbox) -> Result<u64> {
+        let seats = self.seats(names)?;
+        let write = write_voters(&seats);
+        self.write_agreed(now, [write].into(), out)
+    }
+
+    /// Begins a new generation in which these members vote, this node among them. It is for the case that a majority of the voters is
+    /// lost for good. The old voters are asked first: if a majority answers, an [`Agreed::Voters`] follows and
+    /// [`Engine::reset_refusal`] says so. Otherwise all new voters have to agree, which is given up after a minute.
+    ///
+    /// `E_STATE` if the voters are known to work; `E_INVALID` and `E_NOT_FOUND` as for [`Engine::set_voters`], and `E_INVALID` if this node is
+    /// not among them. Nothing changed then.
+    pub fn reset_voters(&mut self, now: Now, names: &[&str], out: &mut Outbox) -> Result<()> {
+        self.must_be_able_to_agree()?;
+        let seats = self.seats(names)?;
+        if !seats.contains(&self.members.local().name) {
+            let text = "the new voters must include this node, which contacts the others; nothing changed";
+            return Err(Error::new(Code::Invalid, text));
+        }
+        let hears = self.agreement.group.as_ref().is_some_and(|group| group.raft().leader().is_some());
+        if hears || self.reaches_quorum(now.mono) {
+            return Err(Error::new(Code::State, MAJORITY_LIVES));
+        }
+        // A node that has just started may not have heard of the voters yet.
+        let is_alone = self.members.live_len() == 1 && self.joining.contacts.is_first_round_over();
+        let is_first = self.roster().seats.is_empty() && (self.joining.settled || is_alone);
+        let asks = !is_first && !self.agreement.rules.lack(Mutant::ResetsUnasked);
+        let next = now.mono + timing(&self.config).election * if asks { ASKING } else { 0 };
+        self.agreement.reset = Reset::Asking { seats, since: now.mono, next };
+        self.agree(now, out, |agreement, cx, _| asks.then(|| agreement.client.probe(cx.now)));
+        Ok(())
+    }
+
+    /// The caller of [`Engine::reset_voters`] waits no longer. If gossip reports a working majority, the reset is refused now.
+    pub fn end_reset_wait(&mut self) {
+        if matches!(self.agreement.reset, Reset::Asking { .. }) && self.agreement.is_any_working() {
+            self.agreement.reset = Reset::Refused;
+        }
+    }
+
+    /// `E_STATE` if a majority of the voters has answered since the last [`Engine::reset_voters`], which therefore changed nothing.
+    pub fn reset_refusal(&self) -> Option<Error> {
+        matches!(self.agreement.reset, Reset::Refused).then(|| Error::new(Code::State, MAJORITY_LIVES))
+    }
+
+    /// Who votes, as far as this node knows.
+    pub fn roster(&self) -> &Roster {
+        self.agreement.arbiter.roster()
+    }
+
+    fn seats(&self, names: &[&str]) -> Result<Vec<NodeName>> {
+        let mut seats: Vec<NodeName> = Vec::new();
+        for name in names {
+            let seat = NodeName::new(name)?;
+            if seats.contains(&seat) {
+                return Err(Error::new(Code::Invalid, format!("{name:?} is named twice as a voter; nothing changed")));
+            }
+            let entry = self.members.find_name(&seat).and_then(|peer| self.members.get(peer));
+            if !self.roster().seats.contains(&seat) && !entry.is_some_and(|entry| entry.is_live()) {
+                let text = format!("{name:?} cannot vote: no live member has that name; nothing changed");
+                return Err(Error::new(Code::NotFound, text));
+            }
+            seats.push(seat);
+        }
+        if !(1..=SEATS_MAX).contains(&seats.len()) {
+            let text = format!("{} voters: expected 1 to {SEATS_MAX}; nothing changed", seats.len());
+            return Err(Error::new(Code::Invalid, text));
+        }
+        Ok(seats)
+    }
+
+    /// Called in each turn: another run may hold a seat, or other seats count.
+    pub(in crate::engine) fn look_for_voters(&mut self, now: Now, out: &mut Outbox) {
+        if self.agreement.is_unused() && self.members.rosters_version() == 0 {
+            return;
+        }
+        let versions = (self.views.version, self.members.rosters_version());
+        if self.agreement.versions != versions || self.agreement.needs_review(now) {
+            self.agree(now, out, |_, _, _| ());
+            if self.agreement.rules.lack(Mutant::Gullible) {
+                let dead: Vec<RunId> = self.members.gone().map(|(_, entry)| entry.run).collect();
+                self.agree(now, out, |agreement, cx, _| {
+                    agreement.group.iter_mut().for_each(|group| dead.iter().for_each(|&run| group.on_exit(cx, run)));
+                });
+            }
+        }
+        self.publish_announcement(now);
+    }
+
+    /// Looks up who votes, and which runs hold the seats, if that may have changed.
+    pub(in crate::engine) fn find_voters(&mut self, now: Now, events: &mut Vec<Agreed>, out: &mut Outbox) {
+        let versions = (self.views.version, self.members.rosters_version());
+        if core::mem::replace(&mut self.agreement.versions, versions) != versions || self.agreement.needs_review(now) {
+            self.review_groups(now, events, out);
+        }
+    }
+
+    pub(in crate::engine) fn find_holders(&mut self, now: Instant) {
+        let agreement = &mut self.agreement;
+        let seats = agreement.seats();
+        agreement.holders.retain(|(voter, _)| seats.contains(&voter.seat));
+        for entry in seats.iter().filter_map(|seat| self.members.get(self.members.find_name(seat)?)) {
+            let (seat, version) = (entry.name.clone(), entry.protocol.into());
+            let voter = Voter { seat, run: entry.run, epoch: entry.epoch, version };
+            match agreement.holders.iter_mut().find(|(holder, _)| holder.seat == voter.seat) {
+                Some(known) if known.0.epoch <= voter.epoch => *known = (voter, entry.addr()),
+                Some(_) => {}
+                None => agreement.holders.push((voter, entry.addr())),
+            }
+        }
+        agreement.sought = seats;
+        agreement.tell_holders(now);
+    }
+}
+
+impl Agreement {
+    /// Begins the new generation once the old voters have been silent for long enough. True: the reset was refused just now.
+    pub fn continue_reset(&mut self, cx: &mut Cx<'_>, events: &mut Vec<Agreed>) -> bool {
+        let is_any_working = self.is_any_working() && !self.rules.lack(Mutant::ResetsUnasked);
+        if is_any_working {
+            // An order must not wait for the working group's next failure.
+            self.group.iter_mut().for_each(|group| group.cancel_order());
+        }
+        let roster = self.arbiter.roster();
+        let is_refused = match &mut self.reset {
+            Reset::Idle | Reset::Refused => false,
+            Reset::Asking { since, .. } if self.client.heard() >= Some(*since) => true,
+            Reset::Asking { next, .. } if cx.now < *next => false,
+            Reset::Asking { since, next, .. } if is_any_working => {
+                *next = cx.now + cx.timing.election;
+                *since + cx.timing.election * ASKING_MAX <= cx.now
+            }
+            Reset::Asking { seats, .. } => {
+                let seats = core::mem::take(seats);
+                self.reset = Reset::Founding { seats: seats.clone(), replaced: roster.group };
+                self.join(cx).begin_anew(cx, seats);
+                false
+            }
+            Reset::Founding { seats, replaced } if roster.group != *replaced && roster.has_seats(seats) => {
+                self.reset = Reset::Idle;
+                false
+            }
+            Reset::Founding { .. } => is_any_working,
+        };
+        if is_refused {
+            self.reset = Reset::Refused;
+            events.push(Agreed::Voters);
+        }
+        is_refused
+    }
+
+    /// All seats whose holders matter to this node.
+    fn seats(&self) -> Vec<NodeName> {
+        let mut seats = self.arbiter.roster().seats.clone();
+        for seat in self.group.iter().flat_map(|group| group.raft().seats()) {
+            if !seats.contains(seat) {
+                seats.push(seat.clone());
+            }
+        }
+        seats
+    }
+
+    /// The voters have changed the seats, or are about to.
+    pub fn has_changed_seats(&self) -> bool {
+        let Some(group) = &self.group else { return false };
+        let known = self.arbiter.roster();
+        let is_news =
+            |(of, change): (Generation, u64)| (of, change) > (known.group, known.change) || !of.is_related(known.group);
+        group.raft().roster_number().is_some_and(is_news)
+            || group.raft().seats().any(|seat| !self.sought.contains(seat))
+    }
+
+    fn tell_holders(&mut self, now: Instant) {
+        let Self { arbiter, group, client, holders, .. } = self;
+        let votes = |voter: &&Voter| arbiter.roster().seats.contains(&voter.seat);
+        client.on_voters(now, holders.iter().map(|(voter, _)| voter).filter(votes).map(|voter| voter.run));
+        group.iter_mut().for_each(|group| group.on_holders(now, holders.iter().map(|(voter, _)| voter.clone())));
+    }
+}

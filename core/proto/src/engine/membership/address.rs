@@ -1,0 +1,108 @@
+//! The address at which others reach this node.
+//! [`AdvertisedAddress`](crate::membership::join::advertised_address::AdvertisedAddress) decides what follows
+//! from their reports.
+
+use alloc::format;
+use core::iter;
+use core::net::{IpAddr, SocketAddr};
+
+use crate::engine::application::view::Warning;
+use crate::engine::frames::Sender;
+use crate::engine::{Engine, Life};
+use crate::membership::join::advertised_address::Finding;
+use crate::membership::rumor::{Aspect, Rumor};
+use crate::outbox::{Outbox, Via};
+use crate::time::Now;
+use crate::wire::frame::Frame;
+
+impl Engine {
+    /// The address that this node advertises to others.
+    pub fn address(&self) -> SocketAddr {
+        self.members.local().addr()
+    }
+
+    /// A peer reports the address at which it sees this node. True: the driver is asked for the addresses of this
+    /// machine, and the call under way goes on when it has answered. So the member that accepts this node lists the
+    /// right address from the beginning.
+    pub(in crate::engine) fn on_observed(
+        &mut self,
+        now: Now,
+        by: &Sender,
+        via: Via,
+        observed: SocketAddr,
+        out: &mut Outbox,
+    ) -> bool {
+        if !self.config.proxy.is_empty() {
+            // Peers see the proxy.
+            return false;
+        }
+        let (run, ours) = (self.members.local().run, self.members.local().addr());
+        if self.joining.advertised_address.has_moved() && observed.ip() == ours.ip() && by.home.is_some() {
+            // The member still lists the old address.
+            self.send_member(now, by.back, run, out);
+        }
+        if !self.config.advertise.is_empty() {
+            if observed.ip() != ours.ip() && !observed.ip().is_loopback() {
+                self.warn_of_address(now, observed, out);
+            }
+            return false;
+        }
+        // The port of an outgoing TCP connection says nothing.
+        let observed = if via == Via::Stream { SocketAddr::new(observed.ip(), 0) } else { observed };
+        let asks = self.joining.advertised_address.on_seen(now.mono, &self.config, ours, by.from.ip(), observed);
+        out.interfaces |= asks;
+        asks
+    }
+
+    /// The driver's answer: the addresses at which this node's sockets can be reached on this machine.
+    pub(in crate::engine) fn on_interfaces(&mut self, now: Now, here: &[IpAddr], out: &mut Outbox) {
+        let ours = self.members.local().addr();
+        if matches!(self.life, Life::Member) {
+            match self.joining.advertised_address.find(now.mono, &self.config, ours, here) {
+                Finding::Stay => {}
+                Finding::Unsure(observed) => self.warn_of_address(now, observed, out),
+                Finding::Move(addr) => {
+                    let me = self.members.me();
+                    // Only this node can change its address, and the new incarnation shows that this is newer.
+                    self.change(me, |e| {
+                        e.move_to(addr);
+                        e.incarnation = e.incarnation.next();
+                    });
+                    self.dissemination.rumors.stop(Rumor { about: me, aspect: Aspect::Status });
+                    self.announce(now);
+                }
+            }
+        }
+        self.contact_tick(now, out);
+    }
+
+    /// A ping or heartbeats arrived by datagram, so their sender reaches this node. If the sender is listed at another
+    /// address than it has, the answer tells it so, whether it is considered dead or alive. It does that by COOKIE,
+    /// which every version can read.
+    pub(in crate::engine) fn on_called(&mut self, now: Now, by: &Sender, out: &mut Outbox) {
+        if by.home.is_some() {
+            self.joining.advertised_address.on_reached(now.mono, self.members.local().addr(), by.from);
+        }
+        let listed = match by.home {
+            Some(home) => Some(home.addr),
+            None => self.members.find(by.run).and_then(|peer| self.members.get(peer)).map(|e| e.addr()),
+        };
+        let Some(listed) = listed.filter(|&listed| listed != by.from) else { return };
+        if listed.ip() != by.from.ip() {
+            let cookie = self.joining.cookies.cookie(now, by.from, by.run);
+            out.send(by.back, &Frame::Cookie { cookie, observed: by.from });
+        }
+        let is_elsewhere = (listed.ip(), listed.port()) != (by.from.ip(), by.from.port());
+        if is_elsewhere && self.joining.advertised_address.should_ask(now.mono, &self.config, by.run) {
+            // Or it was never at the listed address, and another member said so.
+            let runs = self.entry_frames.runs(iter::once(by.run));
+            out.send(by.back, &Frame::Want { runs });
+        }
+    }
+
+    fn warn_of_address(&mut self, now: Now, observed: SocketAddr, out: &mut Outbox) {
+        let ours = self.members.local().addr();
+        let text = || format!("other members see this node at {}, but it advertises {ours}", observed.ip());
+        self.views.warn(now, Warning::Address, text, out);
+    }
+}

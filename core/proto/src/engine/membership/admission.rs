@@ -1,0 +1,77 @@
+//! The application's decisions about joiners. [`admission`](crate::membership::admission) keeps the joiners that wait for
+//! one.
+
+use crate::engine::frames::{REFUSED_APPLICATION, Sender};
+use crate::engine::{Engine, Life};
+use crate::id::RunId;
+use crate::membership::admission::Decision;
+use crate::outbox::Outbox;
+use crate::time::Now;
+use crate::wire::frame::{COOKIE_LEN, Frame, Frames, Record};
+
+/// The reason that a joiner is given if the application gives none.
+const NO_REASON: &str = "refused by the application";
+
+impl Engine {
+    /// From now on (or no longer) the application decides about each joiner; [`Outbox::joiners`] has them. Joiners that
+    /// still wait when it stops to decide are accepted.
+    pub fn judge_joiners(&mut self, now: Now, judges: bool, out: &mut Outbox) {
+        for run in self.joining.admission.judge(judges) {
+            self.judged_joiner(now, run, Ok(()), out);
+        }
+    }
+
+    /// The application's verdict about one of [`Outbox::joiners`]. `Err` has the reason that the joiner is given.
+    pub fn judged_joiner(&mut self, now: Now, run: RunId, verdict: Result<(), &str>, out: &mut Outbox) {
+        if !matches!(self.life, Life::Member) {
+            return;
+        }
+        match verdict {
+            Ok(()) => {
+                // The joiner tries again, at the latest after the longest pause between calls to seeds.
+                let until = now.mono + self.config.seed_retry_max * 2;
+                let waiting = self.joining.admission.accept(run, until);
+                if let Some(waiting) = waiting.filter(|waiting| waiting.is_fresh(now.mono, self.config.join_timeout)) {
+                    let by = Sender { run, from: waiting.back.addr, back: waiting.back, home: None };
+                    if let Some(Frame::Join { record, seeks, .. }) = join_of(&waiting.join) {
+                        self.on_join(now, &by, record, seeks, out);
+                    }
+                }
+            }
+            Err(reason) => {
+                if let Some(waiting) = self.joining.admission.refuse(run) {
+                    self.counters.joins_refused += 1;
+                    let text = if reason.is_empty() { NO_REASON } else { reason };
+                    out.send(waiting.back, &Frame::Refused { reason: REFUSED_APPLICATION, text });
+                }
+            }
+        }
+        self.finish(now, out);
+    }
+
+    /// Whether a joiner may come in now. If not, the application is being asked about it, or it has to try again.
+    pub(in crate::engine) fn admits(
+        &mut self,
+        now: Now,
+        by: &Sender,
+        record: &Record<'_>,
+        seeks: Option<u32>,
+        out: &mut Outbox,
+    ) -> bool {
+        let join = Frame::Join { cookie: [0; COOKIE_LEN], record: *record, seeks };
+        match self.joining.admission.on_join(now.mono, by.run, by.back, join) {
+            Decision::Admitted => return true,
+            Decision::Ask => {
+                self.counters.joins_judged += 1;
+                out.joiners.push(self.views.joiner_snapshot(now, record));
+            }
+            Decision::Waits => {}
+            Decision::TooMany => self.counters.joins_unjudged += 1,
+        }
+        false
+    }
+}
+
+fn join_of(bytes: &[u8]) -> Option<Frame<'_>> {
+    Frames::parse(bytes).ok()?.next()
+}

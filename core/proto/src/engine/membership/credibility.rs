@@ -1,0 +1,124 @@
+//! Which claims of members about each other are believed.
+//!
+//! Members trust each other, and one of them may be faulty. So for every false claim about a live member there is an
+//! answer that overrides it, and the member learns of the claim soon enough to give that answer:
+//!
+//! | false claim | how the member overrides it |
+//! |---|---|
+//! | it is suspect, dead, forgotten, or has left | It raises its incarnation. A member that believes the claim tells it so in its answer to the next ping |
+//! | the same, in the highest possible incarnation | As above, because no single claim can move an incarnation by more than a little |
+//! | it is at another address | It sends its record to members that ping the wrong address, and then to all, in a higher incarnation |
+//! | its name belongs to another run | It waits whether that run answers, and takes a higher epoch |
+//! | its metadata is different | It finds that by comparing tables, and takes a higher version |
+//!
+//! With `membership = partial` a member's neighbours accept news about it only from the member itself.
+
+use super::updates::StatusNews;
+use crate::config::Membership;
+use crate::engine::frames::Sender;
+use crate::engine::{Engine, Life};
+use crate::id::{Epoch, Incarnation, RunId, Version};
+use crate::membership::rumor::Aspect;
+use crate::outbox::Outbox;
+use crate::time::Now;
+use crate::view::MemberState;
+use crate::wire::frame::Record;
+
+impl Engine {
+    /// Checks ALIVE, SUSPECT, DEAD and LEFT before they are applied.
+    pub(in crate::engine) fn check_status(
+        &mut self,
+        now: Now,
+        by: &Sender,
+        (run, status, incarnation, age): (RunId, MemberState, Incarnation, u64),
+        accusers: impl Iterator<Item = RunId>,
+        out: &mut Outbox,
+    ) {
+        let is_about_us = run == self.members.local().run;
+        if self.config.membership == Membership::Partial && by.run != run && !is_about_us {
+            self.counters.unexpected += 1;
+            return;
+        }
+        if is_about_us && incarnation > self.members.local().incarnation {
+            // A sender that invented an incarnation may have invented an address as well.
+            self.joining.advertised_address.on_false_claim();
+        }
+        // This node knows best whether it has left. The claim is refuted like a death.
+        let status = if is_about_us && status == MemberState::Left { MemberState::Dead } else { status };
+        let known = || self.known_incarnation(run);
+        let incarnation = match status {
+            // The member itself knows best that it leaves.
+            MemberState::Left if by.run == run => incarnation.credible(known()).max(known()),
+            _ if incarnation.is_credible() => incarnation,
+            MemberState::Alive => incarnation.credible_alive(known()),
+            MemberState::Suspect | MemberState::Dead | MemberState::Left => incarnation.credible(known()),
+        };
+        self.apply_status(now, by, StatusNews { run, status, incarnation, age }, accusers, out);
+    }
+
+    /// Checks a RECORD before it is applied.
+    pub(in crate::engine) fn check_record(&mut self, now: Now, by: &Sender, claimed: Record<'_>, out: &mut Outbox) {
+        let peer = self.members.find(claimed.run);
+        let listed = peer.and_then(|peer| self.members.get(peer));
+        // A run keeps its name. A record with another name is wrong.
+        if !self.may_hear(by, &claimed) || listed.is_some_and(|e| *e.name != *claimed.name) {
+            self.counters.unexpected += 1;
+            return;
+        }
+        let record = self.credible(claimed);
+        if record.run == self.members.local().run {
+            self.override_false_claims(now, &record);
+        }
+        self.apply_found_record(now, by, peer, record, out);
+        if record.run != by.run {
+            return;
+        }
+        let Some(entry) = self.members.find(by.run).and_then(|peer| self.members.get(peer)) else { return };
+        if record.incarnation < entry.incarnation {
+            // The member has not received what others say of it, perhaps because that goes to another address.
+            out.send(by.back, &self.entry_frames.status(now.mono, entry, core::iter::empty()));
+        }
+    }
+
+    /// Others may list what this node never said of itself.
+    fn override_false_claims(&mut self, now: Now, claimed: &Record<'_>) {
+        let me = self.members.local();
+        if claimed.incarnation > me.incarnation {
+            self.joining.advertised_address.on_false_claim();
+        }
+        if claimed.version > me.metadata.version() && matches!(self.life, Life::Member) {
+            let me = self.members.me();
+            // Not simply the next version: other members may have false metadata under that one, and would never notice.
+            let above = Version(claimed.version.0 + self.rng.below(1 << 16));
+            self.change(me, |e| e.metadata.raise_version_above(above));
+            self.views.invalidate();
+            self.spread(now, me, Aspect::Metadata);
+        }
+    }
+
+    /// 0 if the run is unknown, because every run begins with that.
+    pub(in crate::engine) fn known_incarnation(&self, run: RunId) -> Incarnation {
+        let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
+        entry.map_or(Incarnation(0), |e| e.incarnation)
+    }
+
+    pub(in crate::engine) fn known_version(&self, run: RunId) -> Version {
+        let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
+        entry.map_or(Version(0), |e| e.metadata.version())
+    }
+
+    /// The record with the epoch, incarnation and version that are possible.
+    pub(in crate::engine) fn credible<'a>(&self, record: Record<'a>) -> Record<'a> {
+        if record.epoch.is_credible() && record.incarnation.is_credible() && record.version.is_credible() {
+            return record;
+        }
+        let run = self.members.find(record.run).and_then(|peer| self.members.get(peer));
+        let name = self.members.find_name(record.name).and_then(|peer| self.members.get(peer));
+        Record {
+            epoch: record.epoch.credible(run.or(name).map_or(Epoch(0), |e| e.epoch)),
+            incarnation: record.incarnation.credible_alive(self.known_incarnation(record.run)),
+            version: record.version.credible(self.known_version(record.run)),
+            ..record
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Removes members from the list: those that have been dead or gone for long, and those that an application forgets.
+//!
+//! An application removes a dead member from the list of the whole cluster. The entry is removed here at once, and FORGET spreads like other news. [`forgotten`](crate::membership::forgotten)
+//! keeps the member off the list. A member that has not received the death yet learns of it by FORGET: it suspects the
+//! subject, declares it dead and forgets it, and the subject can still refute.
+
+use alloc::format;
+use alloc::vec::Vec;
+use core::iter;
+
+use super::updates::StatusNews;
+use crate::config::Membership;
+use crate::engine::Engine;
+use crate::engine::faults::mutants::Mutant;
+use crate::engine::frames::Sender;
+use crate::error::{Code, Error, Result};
+use crate::id::{Incarnation, Peer, RunId};
+use crate::membership::forgotten::{Forgotten, Mark, NoteResult};
+use crate::membership::rumor::{Aspect, Rumor};
+use crate::membership::table::Entry;
+use crate::outbox::{Destination, Outbox};
+use crate::time::{Duration, Instant, Now};
+use crate::view::{Event, EventKind, MemberState};
+use crate::wire::frame::Frame;
+
+/// The minimum interval between sweeps for expired entries.
+const FORGET_EVERY: Duration = Duration::from_millis(500);
+
+/// The state of removing dead and departed members from the table.
+#[derive(Default)]
+pub(in crate::engine) struct Departed {
+    /// When to next look for expired entries.
+    pub next_sweep: Option<Instant>,
+    /// Tombstones of the dead members that an application removed.
+    pub forgotten: Forgotten,
+}
+
+impl Engine {
+    /// Removes a member that is dead or has left from every member's list. With `membership = partial` only from this
+    /// node's list, because the others are independent of it. `E_NOT_FOUND` if no member has that name, `E_STATE` if
+    /// the member is alive or suspect.
+    pub fn forget(&mut self, now: Now, name: &str, out: &mut Outbox) -> Result<()> {
+        self.must_be_member()?;
+        let Some(peer) = self.members.find_name(name) else {
+            return Err(Error::new(Code::NotFound, format!("no member {name:?} is listed; nothing changed")));
+        };
+        let entry = self.members.get(peer).expect("the index knows whom the table lists");
+        let (run, incarnation, status) = (entry.run, entry.incarnation, entry.status);
+        let term = match status {
+            MemberState::Dead => self.config.forget_dead,
+            MemberState::Left => self.config.forget_left,
+            MemberState::Alive | MemberState::Suspect => {
+                let state = if status == MemberState::Alive { "alive" } else { "suspect, not dead yet" };
+                let text = format!(
+                    "{name:?} is {state}: only a member that is dead or has left can be forgotten; nothing changed"
+                );
+                return Err(Error::new(Code::State, text));
+            }
+        };
+        if self.config.membership == Membership::Full {
+            // A member that was away may still list it as alive, and is believed unless it was away for longer than
+            // this.
+            let left = term.max(self.out_of_touch(now));
+            self.mark_forgotten(now, run, incarnation, left);
+        }
+        self.remove_member(peer, out);
+        self.finish(now, out);
+        Ok(())
+    }
+
+    /// FORGET, from a member.
+    pub(in crate::engine) fn on_forget(
+        &mut self,
+        now: Now,
+        by: &Sender,
+        (run, incarnation): (RunId, Incarnation),
+        left: Duration,
+        out: &mut Outbox,
+    ) {
+        if by.home.is_none() || self.config.membership == Membership::Partial {
+            self.counters.unexpected += 1;
+            return;
+        }
+        let incarnation = incarnation.credible(self.known_incarnation(run));
+        let dead = StatusNews { run, status: MemberState::Dead, incarnation, age: 0 };
+        if run == self.members.local().run {
+            return self.apply_status(now, by, dead, iter::empty(), out);
+        }
+        let listed = self.members.find(run).and_then(|peer| Some((peer, self.members.get(peer)?)));
+        let listed = listed.map(|(peer, entry)| (peer, entry.status, entry.incarnation));
+        if listed.is_some_and(|(.., known)| known > incarnation) {
+            // The subject has refuted that death. The sender learns of it as of any other news.
+            return;
+        }
+        self.mark_forgotten(now, run, incarnation, left);
+        match listed {
+            Some((peer, MemberState::Dead | MemberState::Left, _)) => self.remove_member(peer, out),
+            // This node has missed the death. Once the member is dead here as well, the mark removes it from the list.
+            Some(_) => self.apply_status(now, by, dead, iter::empty(), out),
+            None => {}
+        }
+    }
+
+    fn mark_forgotten(&mut self, now: Now, run: RunId, incarnation: Incarnation, left: Duration) {
+        if let NoteResult::News { number, dropped } = self.departed.forgotten.note(now.mono, run, incarnation, left) {
+            self.counters.forgets += 1;
+            self.counters.forgets_dropped += u64::from(dropped);
+            self.dissemination.rumors.start(now.mono, &self.config, Rumor::of_forgotten(number));
+        }
+    }
+
+    /// A member compares its table with ours, or pulls it. It also gets some of the removals, which it may have missed.
+    pub(in crate::engine) fn send_removals(&mut self, now: Now, to: Destination, out: &mut Outbox) {
+        for mark in self.departed.forgotten.some(now.mono, &mut self.rng) {
+            out.send(to, &forget_frame(now, mark));
+        }
+    }
+
+    // --- the list of this node ---
+
+    pub(in crate::engine) fn forget_the_gone(&mut self, now: Now, out: &mut Outbox) {
+        if self.departed.next_sweep.is_none_or(|at| now.mono < at) {
+            return;
+        }
+        let term = |status| match status {
+            MemberState::Dead => Some(self.config.forget_dead),
+            MemberState::Left => Some(self.config.forget_left),
+            MemberState::Alive | MemberState::Suspect => None,
+        };
+        let is_marked = |e: &Entry| self.departed.forgotten.covers(now.mono, e.run, e.incarnation);
+        let end = |e: &Entry| if is_marked(e) { Some(now.mono) } else { Some(e.since + term(e.status)?) };
+        let ends = self.members.gone().filter_map(|(peer, e)| Some((peer, end(e)?)));
+        let (mut over, mut next): (Vec<Peer>, Option<Instant>) = Default::default();
+        for (peer, end) in ends.filter(|&(peer, _)| peer != self.members.me()) {
+            if end <= now.mono {
+                over.push(peer);
+            } else {
+                next = Some(next.map_or(end, |n| n.min(end)));
+            }
+        }
+        self.departed.next_sweep = next.map(|n| n.max(now.mono + FORGET_EVERY));
+        for peer in over {
+            self.remove_member(peer, out);
+        }
+    }
+
+    /// Frees a slot in a full table by evicting the member that has been gone the longest.
+    pub(in crate::engine) fn make_room(&mut self, out: &mut Outbox) -> bool {
+        let gone = self.members.oldest_gone();
+        gone.into_iter().for_each(|peer| self.remove_member(peer, out));
+        gone.is_some()
+    }
+
+    pub(in crate::engine) fn remove_member(&mut self, peer: Peer, out: &mut Outbox) {
+        let snapshot = self.snapshot(peer);
+        self.views.snapshots.forget(peer);
+        self.detection.stalls.forget(peer);
+        for aspect in Aspect::ALL {
+            self.dissemination.rumors.stop(Rumor { about: peer, aspect });
+        }
+        if let Some(entry) = self.members.remove(peer) {
+            self.messaging.lanes.forget(entry.run);
+            self.detection.probe.reliability.forget(entry.run);
+            if entry.status == MemberState::Dead {
+                let most = if self.is(Mutant::Hoarder) { usize::MAX } else { self.config.max_remembered };
+                self.joining.contacts.remember(entry.addr(), most);
+            }
+        }
+        self.views.invalidate();
+        let mut event = Event::new(EventKind::Forgotten, self.views.version);
+        event.member = snapshot;
+        out.events.push(event);
+    }
+}
+
+impl Departed {
+    /// Whether an unlisted run that is reported alive has a tombstone. If so, tells the sender.
+    pub(in crate::engine) fn is_forgotten(
+        &mut self,
+        now: Now,
+        by: &Sender,
+        run: RunId,
+        incarnation: Incarnation,
+        out: &mut Outbox,
+    ) -> bool {
+        let mark = self.forgotten.of(now.mono, run).filter(|mark| incarnation <= mark.incarnation);
+        let Some(mark) = mark else { return false };
+        if by.run == run {
+            // It is alive, and can refute.
+            out.send(by.back, &Frame::Dead { run, incarnation: mark.incarnation, age: 0 });
+        } else if let Some(home) = by.home {
+            out.send(home, &forget_frame(now, mark));
+        }
+        true
+    }
+
+    /// Schedules a sweep after a member died or left.
+    pub(in crate::engine) fn schedule_sweep(&mut self, now: Now) {
+        // It may have been dead for long when this node learned of it.
+        let soon = now.mono + FORGET_EVERY;
+        self.next_sweep = Some(self.next_sweep.map_or(soon, |at| at.min(soon)));
+    }
+}
+
+pub(in crate::engine) fn forget_frame(now: Now, mark: Mark) -> Frame<'static> {
+    let left = mark.until.since(now.mono);
+    Frame::Forget { run: mark.run, incarnation: mark.incarnation, left: left.as_secs() }
+}

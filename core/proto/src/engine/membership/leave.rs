@@ -1,0 +1,449 @@
+//! Leaving: the node finishes what it accepted before, and then tells the others.
+//!
+//! ```text
+//! MEMBER ──leave──▶ closing ──all is finished, or its time is over──▶ LEAVING ──enough members know──▶ silent
+//! ```
+//! For others a closing node is a member like any other: it acknowledges, answers pings and passes broadcasts on. It
+//! finishes
+//!
+//! - messages that members have not acknowledged yet, unless those members are gone;
+//! - the hand-over of its collections and logs, if the driver asks for that;
+//! - large broadcasts whose parts are not all sent;
+//! - requests that the application received before, and has yet to answer;
+//! - the end of its claims, and of its lead, in the quorum group. Claims stay valid while the application still works.
+//!
+//! It refuses new requests at once. A node without any of these is never closing. The farewell follows.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use crate::cx::Cx;
+use crate::engine::{Engine, Life, cx};
+use crate::error::{Code, Error, Result};
+use crate::id::RunId;
+use crate::membership::rumor::Aspect;
+use crate::membership::table::{DRAW_FEW, Entry};
+use crate::message::{Body, DATA_TOPIC};
+use crate::messaging::lanes::LaneItem;
+use crate::outbox::{Completion, Destination, Outbox, Via};
+use crate::time::{Duration, Instant, Now};
+use crate::view::{Event, EventKind, MemberState};
+use crate::wire::frame::{Frame, ItemKind};
+
+/// The longest time for closing, whatever the timeout is: an application may never answer a request, and a member may
+/// never take a message. Chosen.
+const CLOSING_MAX: Duration = Duration::from_secs(120);
+
+/// For how many unanswered requests a leave waits at most.
+pub(in crate::engine) const UNANSWERED_MAX: usize = 1 << 16;
+
+/// After how many rounds of a farewell a silence counts. With 20 % loss 0.6 % of the healthy members are silent for
+/// that long. LEFT has reached them all the same, by stream. Chosen.
+const FAREWELL_ROUNDS: u32 = 5;
+
+/// A farewell repeats unconfirmed broadcasts at 2 MB/s at most. On a narrow line more would only fill the queues. Chosen.
+const HANDED_EACH_MICROSECOND: u64 = 2;
+
+/// What has to be finished before this node leaves.
+#[derive(Debug, Default)]
+pub(in crate::engine) struct Leave {
+    closing: Option<Closing>,
+    /// Requests that the application has received and not answered, by the member that sent them and its number. Of a
+    /// query: until when answers count.
+    unanswered: BTreeMap<(RunId, u64), Option<Instant>>,
+    /// How many handlers and jobs of the application rely on this node's claims.
+    work: usize,
+    /// Members have not acknowledged all messages in time.
+    lost_messages: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Closing {
+    /// Messages and requests that are not finished by then are given up.
+    until: Instant,
+    /// The end of the farewell that follows.
+    end: Instant,
+}
+
+impl Engine {
+    /// Finishes what was accepted before, and then tells other members that this node leaves, until enough of them have
+    /// acknowledged that. [`Completion::LeaveDone`] follows, and then silence. What is not
+    /// finished after three quarters of `timeout` is given up and counted. `E_STATE` unless the node is a member.
+    pub fn leave(&mut self, now: Now, timeout: Duration, out: &mut Outbox) -> Result<()> {
+        self.resume(now)?;
+        let end = now.mono + timeout;
+        // There is always time for the farewell, so that members do not consider this node dead.
+        let farewell = (timeout / 4).min(self.config.probe_timeout_min * (FAREWELL_ROUNDS + 1));
+        let until = (end - farewell).min(now.mono + CLOSING_MAX);
+        self.leave.closing = Some(Closing { until, end });
+        self.finish(now, out);
+        Ok(())
+    }
+
+    /// The application begins something that relies on this node's claims. A leave keeps them until [`Engine::end_work`].
+    pub fn begin_work(&mut self) {
+        self.leave.work += 1;
+    }
+
+    pub fn end_work(&mut self, now: Now, out: &mut Outbox) {
+        self.leave.work = self.leave.work.saturating_sub(1);
+        if self.is_closing() {
+            self.finish(now, out);
+        }
+    }
+
+    /// Work that relies on the claims is about to block in a leave, which therefore cannot wait for it. Invalidates the claims
+    /// now, and leaves them to their lease.
+    pub fn abandon_claims(&mut self, now: Now, out: &mut Outbox) {
+        if matches!(self.life, Life::Member) && self.is_working_under_claims() {
+            self.retire(now, true, out);
+        }
+    }
+
+    /// The application will not answer the requests that it has, so a leave does not wait for that.
+    pub fn forgo_requests(&mut self) {
+        self.leave.unanswered.clear();
+    }
+
+    /// The node is about to stop without a farewell. Members that wait for its answers, or have byte streams with it,
+    /// are told once.
+    pub fn abort(&mut self, now: Now, out: &mut Outbox) {
+        if !matches!(self.life, Life::Member) {
+            return;
+        }
+        for ((run, id), until) in core::mem::take(&mut self.leave.unanswered) {
+            let kind = if until.is_some() { ItemKind::ANSWER } else { ItemKind::REPLY };
+            self.refuse_leaving(now, run, id, kind, "was stopped before it had answered", out);
+        }
+        self.abort_streams(now, out);
+        self.retire(now, self.leave.work > 0, out);
+        self.finish(now, out);
+    }
+
+    // --- what is allowed ---
+
+    /// Nothing new begins once the node leaves.
+    pub(in crate::engine) fn must_stay(&self) -> Result<()> {
+        match self.leave.closing {
+            Some(_) => Err(Error::new(Code::State, "the node is leaving; nothing changed")),
+            None => self.must_be_there(),
+        }
+    }
+
+    /// While a leave waits for the application, it may send messages and requests of its own.
+    pub(in crate::engine) fn must_be_member(&self) -> Result<()> {
+        if self.leave.closing.is_some() && !self.is_awaiting_application() {
+            self.must_stay()
+        } else {
+            self.must_be_there()
+        }
+    }
+
+    fn is_awaiting_application(&self) -> bool {
+        !self.leave.unanswered.is_empty() || self.is_working_under_claims()
+    }
+
+    /// Whether a handler or job is running while this node holds a lock.
+    pub fn is_working_under_claims(&self) -> bool {
+        self.leave.work > 0 && self.agreement.client.holds_any()
+    }
+
+    /// Answers are accepted until the farewell begins.
+    pub(in crate::engine) fn must_be_there(&self) -> Result<()> {
+        match self.life {
+            Life::Member => Ok(()),
+            Life::New => Err(Error::new(Code::State, "the node is not started; nothing changed")),
+            Life::Leaving { .. } | Life::Silent => Err(Error::new(Code::State, "the node has left; nothing changed")),
+        }
+    }
+
+    // --- requests ---
+
+    /// A member sends a request while this node leaves. True: it was told to ask another member.
+    pub(in crate::engine) fn refuse_if_leaving(&mut self, now: Now, run: RunId, id: u64, out: &mut Outbox) -> bool {
+        let leaves = self.must_stay().is_err();
+        if leaves {
+            self.refuse_leaving(now, run, id, ItemKind::REPLY, "is leaving; ask another member", out);
+        }
+        leaves
+    }
+
+    fn refuse_leaving(&mut self, now: Now, run: RunId, id: u64, kind: ItemKind, why: &str, out: &mut Outbox) {
+        let text = format!("{} {why}", self.members.local().name);
+        self.refuse(now, run, id, kind, (Code::Unreachable, &text), out);
+    }
+
+    /// Answers in the place of the application.
+    pub(in crate::engine) fn refuse(
+        &mut self,
+        now: Now,
+        run: RunId,
+        id: u64,
+        kind: ItemKind,
+        (code, text): (Code, &str),
+        out: &mut Outbox,
+    ) {
+        let Some(to) = self.home(run, Via::Datagram).filter(|_| run != self.members.local().run) else { return };
+        let (status, body) = ((code as i32).unsigned_abs(), Body::read("", text.as_bytes()));
+        self.send_if_room(now, to, LaneItem { kind, id, status, body }, out);
+    }
+
+    // --- closing ---
+
+    /// Whether the node has finished its leave, or has lost its name to another run.
+    pub fn has_left(&self) -> bool {
+        matches!(self.life, Life::Silent)
+    }
+
+    /// Whether the node is about to leave, and still finishes what it accepted before.
+    pub fn is_closing(&self) -> bool {
+        self.leave.closing.is_some()
+    }
+
+    /// Begins the farewell as soon as all is finished, or the time for that is over.
+    pub(in crate::engine) fn continue_closing(&mut self, now: Now, out: &mut Outbox) {
+        let Some(Closing { until, end }) = self.leave.closing else { return };
+        self.leave.unanswered.retain(|_, until| until.is_none_or(|until| now.mono < until));
+        let is_working = self.has_claims() && self.is_awaiting_application();
+        if !is_working || until <= now.mono {
+            self.retire(now, is_working, out);
+        }
+        let waits = is_working
+            || self.leave.unanswered() > 0
+            || !self.messaging.receipts.is_empty()
+            || self.messaging.lanes.has(is_owed);
+        let waits = waits || self.is_retiring() || self.broadcasts.tree.has_parts_to_send();
+        if now.mono < until && (waits || self.is_handing_over()) {
+            return;
+        }
+        let lost = self.messaging.lanes.count(is_owed);
+        self.leave.lost_messages = lost > 0;
+        self.counters.leave_messages_lost += lost as u64;
+        self.counters.leave_requests_failed += self.leave.unanswered() as u64;
+        self.leave.closing = None;
+        self.begin_farewell(now, end, out);
+    }
+
+    /// Nobody accepts connections at that address. A leave does not wait until that member acknowledges its messages.
+    pub(in crate::engine) fn give_up_refusing(&mut self, addr: SocketAddr, out: &mut Outbox) {
+        if self.leave.closing.is_some() {
+            let me = self.members.me();
+            let run = self.members.live().find(|&(peer, e)| peer != me && e.is_at(addr)).map(|(_, e)| e.run);
+            run.into_iter().for_each(|run| self.fail_messages(run, out));
+        }
+    }
+
+    /// From now on other members see that this node has left.
+    fn begin_farewell(&mut self, now: Now, end: Instant, out: &mut Outbox) {
+        let me = self.members.me();
+        self.change(me, |e| {
+            e.status = MemberState::Left;
+            e.since = now.mono;
+        });
+        self.views.invalidate();
+        let left = self.entry_frames.status(now.mono, self.members.local(), core::iter::empty());
+        for to in self.joining.contacts.joining() {
+            // By stream as well, because a datagram may overtake the JOIN that was sent before.
+            out.send(to, &left);
+            out.send(Destination { via: Via::Stream, ..to }, &left);
+        }
+        self.joining.contacts.abandon(out);
+        self.broadcasts.overlay.disband(cx!(self, now, out), &self.members);
+        self.life = Life::Leaving { until: end, again: now.mono, acknowledged: Vec::new() };
+        if self.unconfirmed_broadcasts(now, out).is_empty() {
+            self.spread(now, me, Aspect::Status);
+        }
+        self.tick(now, out);
+    }
+
+    // --- the farewell ---
+
+    /// Tells some members that this node leaves, other ones each time. From the third round on LEFT goes to more
+    /// members, and by stream as well, because datagrams may not get through.
+    pub(in crate::engine) fn farewell(&mut self, now: Now, out: &mut Outbox) {
+        let pace = self.config.probe_timeout_min;
+        let is_urgent = self.farewell_time(now) >= pace * 2;
+        let Life::Leaving { again, acknowledged, .. } = &mut self.life else { return };
+        if now.mono < *again {
+            return;
+        }
+        let mut to = [None; DRAW_FEW];
+        let mut n = 0;
+        self.members.draw(
+            &mut self.rng,
+            if is_urgent { DRAW_FEW } else { self.config.leave_fanout },
+            |e| acknowledged.contains(&e.run),
+            |_, e| {
+                to[n] = Some(e.to());
+                n += 1;
+            },
+        );
+        let (me, unconfirmed, mut handed) = (self.members.local().run, self.unconfirmed_broadcasts(now, out), 0);
+        for to in to.into_iter().flatten() {
+            let by_stream = Destination { via: Via::Stream, ..to };
+            if unconfirmed.is_empty() {
+                self.send_left(now, to, out);
+            }
+            if is_urgent || !unconfirmed.is_empty() {
+                handed += self.broadcasts.tree.hand_over(cx!(self, now, out), me, &unconfirmed, by_stream);
+                self.send_left(now, by_stream, out);
+            }
+        }
+        if let Life::Leaving { again, .. } = &mut self.life {
+            *again = now.mono + pace.max(Duration::from_micros(handed as u64 / HANDED_EACH_MICROSECOND));
+        }
+    }
+
+    /// Broadcasts of this node that no member is known to have. Members accept none from a node that has left, so LEFT
+    /// must not spread before them. It is sent only together with them, and the members that have both spread it.
+    pub(in crate::engine) fn unconfirmed_broadcasts(&mut self, now: Now, out: &mut Outbox) -> Vec<u64> {
+        let me = self.members.local().run;
+        self.broadcasts.tree.unconfirmed(cx!(self, now, out), me)
+    }
+
+    fn send_left(&mut self, now: Now, to: Destination, out: &mut Outbox) {
+        let left = self.entry_frames.status(now.mono, self.members.local(), core::iter::empty());
+        out.send(to, &left);
+        self.detection.probe.send_ping(cx!(self, now, out), &self.members, to);
+    }
+
+    /// The receiver of an answer may be leaving, too. It must not count this node among the members that stay.
+    pub(in crate::engine) fn add_left(&mut self, now: Now, i: usize, out: &mut Outbox) {
+        let (to, me) = (out.destination(i), self.members.local());
+        let is_known = to.run.and_then(|run| self.members.find(run)).is_some();
+        let has_it = |(other, frame): (Destination, Frame<'_>)| {
+            other == to && matches!(frame, Frame::Left { run, .. } if run == me.run)
+        };
+        if is_known
+            && !out.frames().any(has_it)
+            && self.broadcasts.tree.unconfirmed(cx!(self, now, out), me.run).is_empty()
+        {
+            out.try_append(i, &self.entry_frames.status(now.mono, me, core::iter::empty()));
+        }
+    }
+
+    /// How long this node has been leaving.
+    fn farewell_time(&self, now: Now) -> Duration {
+        now.mono.since(self.members.local().since)
+    }
+
+    pub(in crate::engine) fn on_farewell_answer(&mut self, run: RunId) {
+        if let Life::Leaving { acknowledged, .. } = &mut self.life {
+            if !acknowledged.contains(&run) {
+                acknowledged.push(run);
+            }
+        }
+    }
+
+    /// How many of the members that stay know that this node leaves, and how many such members there are. A member that
+    /// leaves as well counts on neither side: if two told only each other, all others would miss them.
+    fn farewell_count(&self) -> (usize, usize) {
+        let Life::Leaving { acknowledged, .. } = &self.life else { return (0, 0) };
+        let stays =
+            |run: &&RunId| self.members.find(**run).and_then(|p| self.members.get(p)).is_some_and(Entry::is_live);
+        (acknowledged.iter().filter(stays).count(), self.members.live_len())
+    }
+
+    /// Whether enough members know that this node leaves. If there are few, half of them are enough, because one may be
+    /// dead without being known to be.
+    fn is_farewell_known(&self) -> bool {
+        let (told, others) = self.farewell_count();
+        told >= self.config.leave_fanout.min(others.div_ceil(2))
+    }
+
+    /// Whether the silent members are gone, most likely. If a member that stays has answered, our link works, and that
+    /// member tells the others. If none has, the silent members must be no more than are known to be gone, or a single
+    /// one. If many are silent and few are gone, our own link is broken, and the farewell goes on until its time is
+    /// over.
+    fn is_rest_gone(&self, now: Now) -> bool {
+        let (told, others) = self.farewell_count();
+        let gone = self.members.gone().filter(|&(peer, _)| peer != self.members.me()).count();
+        self.farewell_time(now) >= self.config.probe_timeout_min * FAREWELL_ROUNDS
+            && (told > 0 || others <= gone.max(1))
+    }
+
+    pub(in crate::engine) fn end_farewell_if_over(&mut self, now: Now, out: &mut Outbox) {
+        let Life::Leaving { until, .. } = self.life else { return };
+        // A late tick must not find more than a punctual one would have.
+        let then = Now { mono: now.mono.min(until), ..now };
+        if self.is_farewell_known() || self.is_rest_gone(then) {
+            self.leave_done(true, out);
+        } else if until <= now.mono {
+            self.leave_done(false, out);
+        }
+    }
+
+    /// Ends the farewell before its time.
+    pub(in crate::engine) fn end_farewell(&mut self, out: &mut Outbox) {
+        if matches!(self.life, Life::Leaving { .. }) {
+            self.leave_done(self.is_farewell_known(), out);
+        } else if self.leave.stop_closing() {
+            self.leave_done(false, out);
+        }
+    }
+
+    fn leave_done(&mut self, told: bool, out: &mut Outbox) {
+        let told = told && !self.leave.has_lost_messages() && !self.has_lost_writes();
+        self.life = Life::Silent;
+        self.on_left(out);
+        out.completions.push(Completion::LeaveDone { told });
+        let mut event = Event::new(EventKind::LeaveDone, self.views.version);
+        event.status = if told { 0 } else { Code::Timeout as i32 };
+        out.events.push(event);
+    }
+}
+
+impl Leave {
+    /// Tracks a request that was delivered to the application. `until` is a query's deadline.
+    pub(in crate::engine) fn note_request(&mut self, run: RunId, id: u64, until: Option<Instant>) {
+        if self.unanswered.len() < UNANSWERED_MAX {
+            self.unanswered.insert((run, id), until);
+        }
+    }
+
+    /// Stops tracking an answered request, unless the answer hit `E_BUSY` or `E_TOO_BIG` and may be retried.
+    pub(in crate::engine) fn note_answer(&mut self, run: RunId, id: u64, is_error: bool, given: &Result<()>) {
+        let comes_again = |e: &Error| matches!(e.code, Code::Busy | Code::TooBig);
+        if is_error || !given.as_ref().is_err_and(comes_again) {
+            self.unanswered.remove(&(run, id));
+        }
+    }
+
+    /// Stops tracking the requests of a run that is gone.
+    pub(in crate::engine) fn forget_requests_of(&mut self, run: RunId) {
+        let unanswered = &mut self.unanswered;
+        let theirs: Vec<(RunId, u64)> = unanswered.range((run, 0)..=(run, u64::MAX)).map(|(&key, _)| key).collect();
+        theirs.iter().for_each(|key| _ = unanswered.remove(key));
+    }
+
+    pub(in crate::engine) fn unanswered(&self) -> usize {
+        self.unanswered.len()
+    }
+
+    /// The name was lost to another run. Returns whether this node was closing.
+    pub(in crate::engine) fn stop_closing(&mut self) -> bool {
+        self.closing.take().is_some()
+    }
+
+    pub(in crate::engine) fn has_lost_messages(&self) -> bool {
+        self.lost_messages
+    }
+
+    pub(in crate::engine) fn deadline(&self) -> Option<Instant> {
+        self.closing.map(|closing| closing.until)
+    }
+}
+
+/// Whether a leave waits until this message is acknowledged. Requests of this node end with the leave. Refusals of
+/// requests hold up no leave, because more may follow at any time; nor does a message that only reports how far a
+/// reader has read. Messages between replicas are covered by their hand-over.
+fn is_owed(letter: &LaneItem) -> bool {
+    let refusal = (Code::Unreachable as i32).unsigned_abs();
+    match letter.kind {
+        ItemKind::REQUEST | ItemKind::HEARD | ItemKind::RELAY | ItemKind::STREAM_WINDOW => false,
+        ItemKind::REPLY | ItemKind::ANSWER => letter.status != refusal,
+        _ => !letter.body.is_under(DATA_TOPIC),
+    }
+}

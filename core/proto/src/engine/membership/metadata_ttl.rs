@@ -1,0 +1,88 @@
+//! Keys of this node's metadata that disappear unless the application renews them.
+//!
+//! Only the owner writes its metadata, so it also deletes what has expired, and the deletion spreads as every other change. The
+//! other members need no clock for it. If the owner dies first, its metadata goes with it.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::membership::metadata::METADATA_MAX;
+use crate::membership::rumor::Aspect;
+use crate::outbox::Outbox;
+use crate::time::{Duration, Instant, Now};
+
+/// When each of these keys expires. They are few: metadata has at most 1,024 keys.
+#[derive(Debug, Default)]
+pub(in crate::engine) struct Lifetimes {
+    ends: BTreeMap<String, Instant>,
+    /// The first of them. Drivers ask after each call.
+    next: Option<Instant>,
+}
+
+impl Lifetimes {
+    pub fn deadline(&self) -> Option<Instant> {
+        self.next
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut BTreeMap<String, Instant>)) {
+        change(&mut self.ends);
+        self.next = self.ends.values().copied().min();
+    }
+
+    /// The keys were written again, or deleted.
+    pub fn forget<'a>(&mut self, keys: impl Iterator<Item = &'a str>) {
+        if !self.ends.is_empty() {
+            self.change(|ends| keys.for_each(|key| _ = ends.remove(key)));
+        }
+    }
+}
+
+impl Engine {
+    /// As [`Engine::set_meta`]. The keys that get a value are deleted after `life`, unless they are written again before.
+    pub fn set_meta_for(
+        &mut self,
+        now: Now,
+        changes: &[(&str, Option<&[u8]>)],
+        life: Duration,
+        out: &mut Outbox,
+    ) -> Result<()> {
+        self.set_meta(now, changes, out)?;
+        let values = changes.iter().filter(|(_, value)| value.is_some());
+        self.lifetimes.change(|ends| ends.extend(values.map(|(key, _)| ((*key).into(), now.mono + life))));
+        Ok(())
+    }
+
+    /// How long ago this node learned of the value that a key of a member's metadata has. `None`: the member is not listed, or does
+    /// not have the key.
+    pub fn meta_age(&self, now: Instant, member: &str, key: &str) -> Option<Duration> {
+        let entry = self.members.get(self.members.find_name(member)?)?;
+        Some(now.since(entry.metadata.changed(key)?))
+    }
+
+    pub(in crate::engine) fn expire_metadata(&mut self, now: Now) {
+        if self.lifetimes.deadline().is_none_or(|at| at > now.mono) {
+            return;
+        }
+        let mut gone: Vec<String> = Vec::new();
+        self.lifetimes.change(|ends| {
+            ends.retain(|key, at| {
+                let is_over = *at <= now.mono;
+                if is_over {
+                    gone.push(key.clone());
+                }
+                !is_over
+            });
+        });
+        let changes: Vec<(&str, Option<&[u8]>)> = gone.iter().map(|key| (key.as_str(), None)).collect();
+        let me = self.members.me();
+        // To delete is always allowed, also if `meta_max` is lower than before.
+        let changed = self.change(me, |entry| entry.metadata.set(now.mono, &changes, METADATA_MAX));
+        if changed.expect("a node is always in its own table") == Ok(true) {
+            self.views.invalidate();
+            self.spread(now, me, Aspect::Metadata);
+        }
+    }
+}

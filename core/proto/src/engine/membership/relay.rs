@@ -1,0 +1,176 @@
+//! Members that nobody can connect to (`reachable = false`), because their network lets out a connection or two and
+//! nothing else. They are full members all the same: the members that they have links with pass packets on, to them and from
+//! them.
+//!
+//! ```text
+//! x (not reachable) ──link──▶ s          x names s in its record, as its relay
+//! y ── RELAY { x, packet } ──▶ s ── RELAYED { packet } ──▶ x
+//! x ── RELAY { y, packet } ──▶ s ── RELAYED { packet } ──▶ y
+//! ```
+//!
+//! The packet is sealed for its receiver, so a relay can drop it, and neither read nor change it. The driver seals it,
+//! wraps it up ([`Engine::relay_to`] names the relay), and opens what it gets ([`Outbox::relayed`]). To all protocols this
+//! looks like a link.
+//!
+//! Such a member keeps the links to its relays open. If it has fewer than two relays, it calls its seeds for more.
+
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use crate::cx::Cx;
+use crate::engine::frames::Sender;
+use crate::engine::{Engine, Life, cx};
+use crate::id::RunId;
+use crate::membership::rumor::{Aspect, Rumor};
+use crate::outbox::{Destination, Outbox, Via};
+use crate::time::{Duration, Instant, Now};
+use crate::view::MemberState;
+use crate::wire::extensions;
+use crate::wire::frame::{Frame, Record, Traits};
+
+/// How many relays a member names. With the statement of its identity they fit into a record. One is enough, and the second
+/// one is there when the first ends.
+pub const RELAYS_MAX: usize = 2;
+
+/// The longest pause between two pings to a relay. Chosen: the relay may have a shorter `link_idle` than this node.
+const KEEP_OPEN: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Default)]
+pub(in crate::engine) struct Relays {
+    /// Some member has relays.
+    is_any: bool,
+    /// The runs that this node has links with, and where it reaches them. The oldest link comes first.
+    linked: Vec<(RunId, SocketAddr)>,
+    /// This node's relays. Without any link the last ones stay, and it connects to them again.
+    own: Vec<(RunId, SocketAddr)>,
+    /// When the relays were pinged last, and whether one was lost since.
+    tended: Instant,
+    has_lost_one: bool,
+}
+
+impl Engine {
+    /// Nobody can connect to this node, and it has links with these runs now. The oldest link comes first.
+    pub fn set_links(&mut self, now: Now, linked: Vec<(RunId, SocketAddr)>, out: &mut Outbox) {
+        self.relays.has_lost_one |= self.relays.own.iter().any(|relay| !linked.contains(relay));
+        self.relays.linked = linked;
+        self.tend_relays(now, out);
+    }
+
+    pub(in crate::engine) fn relay_tick(&mut self, now: Now, out: &mut Outbox) {
+        if !self.config.reachable {
+            self.tend_relays(now, out);
+        }
+    }
+
+    /// Chooses the relays, keeps their links open, and looks for further ones.
+    #[cold]
+    fn tend_relays(&mut self, now: Now, out: &mut Outbox) {
+        // Tools have links too, and so may dead members. A seed is not listed before it has accepted this node.
+        let is_member = |run: RunId| {
+            self.home(run, Via::Stream).is_some() || self.joining.contacts.joining().any(|to| to.run == Some(run))
+        };
+        let members = self.relays.linked.iter().filter(|(run, _)| is_member(*run));
+        let relays: Vec<_> = members.copied().take(RELAYS_MAX).collect();
+        if !relays.is_empty() && relays != self.relays.own {
+            self.name_relays(now, &relays);
+        }
+        let pause = match self.relays.has_lost_one {
+            true => self.config.seed_retry_min,
+            false => KEEP_OPEN.min(self.config.link_idle / 3),
+        };
+        let has_joined = matches!(self.life, Life::Member) && self.members.live_len() > 1;
+        if !has_joined || self.is_paused() || now.mono < self.relays.tended + pause {
+            return;
+        }
+        (self.relays.tended, self.relays.has_lost_one) = (now.mono, false);
+        for &(run, addr) in &relays {
+            self.detection.probe.send_ping(
+                cx!(self, now, out),
+                &self.members,
+                Destination { addr, run: Some(run), via: Via::Stream },
+            );
+        }
+        if relays.len() < RELAYS_MAX {
+            self.joining.contacts.call_seeds(cx!(self, now, out));
+        }
+    }
+
+    /// Puts the relays into this node's record.
+    fn name_relays(&mut self, now: Now, relays: &[(RunId, SocketAddr)]) {
+        self.relays.own = relays.into();
+        let me = self.members.me();
+        self.change(me, |e| {
+            let traits = e.metadata.traits();
+            let mut extension = extensions::without(traits.extension, extensions::RELAYS);
+            extensions::push(&mut extension, extensions::RELAYS, |w| {
+                relays.iter().for_each(|(run, _)| w.0.extend_from_slice(&run.get().to_le_bytes()));
+            });
+            let (protocol_min, flags, max_message) = (traits.protocol_min, traits.flags, traits.max_message);
+            e.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &extension, proof: &[] });
+            e.incarnation = e.incarnation.next();
+        });
+        if matches!(self.life, Life::Member) {
+            self.dissemination.rumors.stop(Rumor { about: me, aspect: Aspect::Status });
+            self.announce(now);
+        }
+    }
+
+    /// Whether packets to some members take other ways than usual.
+    pub fn has_relays(&self) -> bool {
+        self.relays.is_any || !self.relays.own.is_empty()
+    }
+
+    /// Whether packets to that run always go by link, its own or a relay's.
+    pub fn goes_by_link(&self, run: RunId) -> bool {
+        !self.relays.own.is_empty() || self.relays_of(run).next().is_some()
+    }
+
+    /// The member that passes on packets to that run. `None`: they go there directly.
+    pub fn relay_to(&self, run: RunId) -> Option<Destination> {
+        let (me, own) = (self.members.local().run, &self.relays.own);
+        if let Some(&(relay, addr)) = own.iter().min_by_key(|(relay, _)| self.status_of(*relay)) {
+            let is_near = own.iter().any(|(relay, _)| *relay == run);
+            return (!is_near).then_some(Destination { addr, run: Some(relay), via: Via::Stream });
+        }
+        if self.relays_of(run).any(|relay| relay == me) {
+            return None;
+        }
+        let live = self.relays_of(run).filter_map(|relay| Some((relay, self.home(relay, Via::Stream)?)));
+        live.min_by_key(|(relay, _)| self.status_of(*relay)).map(|(_, home)| home)
+    }
+
+    /// Of two relays the first one is used, unless it is suspected.
+    fn status_of(&self, run: RunId) -> MemberState {
+        self.members.find(run).and_then(|peer| self.members.get(peer)).map_or(MemberState::Suspect, |e| e.status)
+    }
+
+    fn relays_of(&self, run: RunId) -> impl Iterator<Item = RunId> {
+        let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
+        entry.into_iter().flat_map(|entry| relays_of(&entry.metadata.traits()))
+    }
+
+    /// A member asks this one to pass a packet on.
+    pub(in crate::engine) fn pass_on(&mut self, by: &Sender, to: RunId, packet: &[u8], out: &mut Outbox) {
+        // Only a member that has relays itself needs two. Otherwise made-up relays could send a packet in circles.
+        let goes_on = self.relay_to(to).is_none() || self.relays_of(by.run).next().is_some();
+        match self.home(to, Via::Stream).filter(|_| by.home.is_some() && goes_on) {
+            Some(to) => {
+                self.counters.packets_relayed += 1;
+                out.send(to, &Frame::Relayed { packet });
+            }
+            None => self.counters.packets_unrelayed += 1,
+        }
+    }
+}
+
+impl Relays {
+    /// Notes whether a listed member has relays.
+    pub(in crate::engine) fn note(&mut self, record: &Record<'_>) {
+        self.is_any |= relays_of(&record.traits).next().is_some();
+    }
+}
+
+fn relays_of<'a>(traits: &Traits<'a>) -> impl Iterator<Item = RunId> + use<'a> {
+    let runs = extensions::find(traits.extension, extensions::RELAYS).unwrap_or_default();
+    runs.as_chunks().0.iter().take(RELAYS_MAX).filter_map(|run| RunId::new(u64::from_le_bytes(*run)))
+}

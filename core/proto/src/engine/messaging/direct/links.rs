@@ -1,0 +1,118 @@
+//! Links that no longer reach their member: which members are pinged to find out, which links are closed, and what the
+//! application is told.
+
+use alloc::format;
+use core::net::SocketAddr;
+
+use crate::cx::Cx;
+use crate::engine::{Engine, cx};
+use crate::id::RunId;
+use crate::membership::probe::dead_link::{Pings, Verdict};
+use crate::outbox::{Destination, Outbox, Packet, Via};
+use crate::time::Now;
+use crate::wire::envelope::HEADER;
+use crate::wire::frame::Frame;
+
+impl Engine {
+    /// How many links were found that no longer reach their member.
+    pub fn dead_links(&self) -> u64 {
+        self.detection.probe.dead_links.found
+    }
+
+    /// Watches the links on which this turn sends something. The first frame of each packet decides: if answers were
+    /// watched as well, there would always be one more. Pings are watched if no datagram reaches the member.
+    pub(in crate::engine) fn watch_links(&mut self, now: Now, out: &mut Outbox) {
+        let new = out.ridden..out.len();
+        for Packet { to, buf } in &out.packets()[new] {
+            let has_streams_only = to.run.map_or(self.config.has_streams_only(), |run| self.is_by_stream_only(run));
+            // Most packets are datagrams.
+            if (to.via != Via::Stream && !has_streams_only) || self.imitates_memberlist() {
+                continue;
+            }
+            let is_watched = buf
+                .get(HEADER)
+                .is_some_and(|&kind| Frame::is_precious(kind) || (has_streams_only && Frame::is_ping(kind)));
+            if let Some(run) = to.run.filter(|_| is_watched) {
+                self.detection.probe.dead_links.on_sent(now.mono, run, || self.members.find(run).is_some());
+            }
+        }
+    }
+
+    /// Nobody accepts connections at that address.
+    pub(in crate::engine) fn on_connection_refused(&mut self, now: Now, addr: SocketAddr, out: &mut Outbox) {
+        let run = self.members.live().find(|(_, entry)| entry.is_at(addr)).map(|(_, entry)| entry.run);
+        let Some(run) = run else { return };
+        self.detection.probe.dead_links.on_refused(run);
+        if self.is_by_stream_only(run) {
+            // The report stands for the one that a datagram would have caused: no ping arrives there.
+            self.detection.probe.on_unreachable(cx!(self, now, out), &self.members, addr);
+        }
+    }
+
+    /// Whether all packets between this node and that run go by stream.
+    pub(in crate::engine) fn is_by_stream_only(&self, run: RunId) -> bool {
+        self.config.has_streams_only() || !self.members.takes_datagrams(run)
+    }
+
+    /// Sends everything by stream to members that no datagram reaches. This is the last step of a turn, because gossip
+    /// puts news into datagrams only.
+    pub(in crate::engine) fn avoid_datagrams(&self, out: &mut Outbox) {
+        for packet in out.packets().iter_mut().filter(|packet| packet.to.via == Via::Datagram) {
+            if packet.to.run.is_some_and(|run| !self.members.takes_datagrams(run)) {
+                packet.to.via = Via::Stream;
+            }
+        }
+    }
+
+    /// Called once per tick, after everything else in the turn, because it closes links.
+    pub(in crate::engine) fn judge_links(&mut self, now: Now, out: &mut Outbox) {
+        let patience = self.config.link_timeout;
+        while let Some(verdict) =
+            self.detection.probe.dead_links.on_tick(now.mono, patience, |run| self.messaging.lanes.is_stuck(run))
+        {
+            match verdict {
+                Verdict::Ping(run) => self.ask_both_ways(now, run, out),
+                Verdict::Dead(run) => out.hang_up.push(run),
+                Verdict::Blocked { run, refused } => {
+                    // If the connection was refused, there is no link to close.
+                    out.hang_up.extend((!refused).then_some(run));
+                    self.warn_of_blocked_streams(now, run, refused, out);
+                }
+            }
+        }
+    }
+
+    fn ask_both_ways(&mut self, now: Now, run: RunId, out: &mut Outbox) {
+        let Some(to) = self.home(run, Via::Datagram) else { return self.detection.probe.dead_links.forget(run) };
+        let has_streams_only = self.is_by_stream_only(run);
+        let mut ask = |via| {
+            self.detection.probe.send_numbered_ping(cx!(self, now, out), &self.members, Destination { via, ..to })
+        };
+        let by_stream = ask(Via::Stream);
+        let by_datagram = (!has_streams_only).then(|| ask(Via::Datagram));
+        self.detection.probe.dead_links.on_pinged(
+            now.mono,
+            run,
+            Pings { by_stream, by_datagram },
+            self.config.link_timeout,
+        );
+    }
+
+    /// The counterpart of the warning that datagrams are blocked.
+    fn warn_of_blocked_streams(&mut self, now: Now, run: RunId, refused: bool, out: &mut Outbox) {
+        let Some(entry) = self.members.find(run).and_then(|peer| self.members.get(peer)) else { return };
+        let (name, addr) = (entry.name.clone(), entry.addr());
+        if self.is_by_stream_only(run) {
+            return;
+        }
+        let text = || match refused {
+            true => format!(
+                "{name} answers by UDP and not by TCP: connections to {addr} are refused; open and publish that port for TCP too"
+            ),
+            false => format!(
+                "{name} answers by UDP and not by TCP: data sent to {addr} gets no response; check for a firewall or proxy"
+            ),
+        };
+        self.views.warn_of(now, run, text, out);
+    }
+}
