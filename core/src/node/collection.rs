@@ -18,15 +18,14 @@ use bruit_os::lock::Mutex;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::batch::{Operation, Write};
 use bruit_proto::crdt::blob::Blob;
-use bruit_proto::crdt::entries::{Entry, Value};
+pub use bruit_proto::crdt::entry_view::{DataEntry, EntryView};
 use bruit_proto::crdt::exchange::Exchange;
-use bruit_proto::crdt::replica::{Item, Kind, Replica};
+use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::crdt::text::order::Edit;
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::id::NodeName;
 use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::Copies;
-use bruit_proto::time::{Duration, Instant};
+use bruit_proto::time::Duration;
 pub use text::SharedText;
 
 /// A replicated map, set or counter (a CRDT). It closes when its last handle is closed or dropped.
@@ -96,51 +95,6 @@ impl Handle {
         self.caller().stop_all();
         self.node.callbacks.remove_watches(self.id().0);
         self.node.replicas.collections.close(&self.node, &self.opened)
-    }
-}
-
-/// A copy of one entry of a collection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DataEntry {
-    pub key: Blob,
-    /// `None` for counters and set elements.
-    pub value: Option<Blob>,
-    /// The value of a counter.
-    pub number: i64,
-    /// The value's version, which is the same on all members. Later writes have higher versions.
-    pub version: u64,
-    /// The member that wrote the value, if known. For a counter, one of the members that added to it.
-    pub member: Option<NodeName>,
-    pub is_own: bool,
-}
-
-/// A borrowed entry, passed to the closure of [`Collection::read`].
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct EntryView<'a> {
-    pub key: &'a Blob,
-    /// See [`DataEntry`] for the meaning of the fields.
-    pub value: Option<&'a Blob>,
-    pub number: i64,
-    pub version: u64,
-    pub member: Option<&'a NodeName>,
-    pub is_own: bool,
-}
-
-impl From<EntryView<'_>> for DataEntry {
-    fn from(view: EntryView<'_>) -> DataEntry {
-        let EntryView { key, value, number, version, member, is_own } = view;
-        let (key, value, member) = (key.clone(), value.cloned(), member.cloned());
-        DataEntry { key, value, number, version, member, is_own }
-    }
-}
-
-impl DataEntry {
-    pub fn view(&self) -> EntryView<'_> {
-        let DataEntry { key, value, number, version, member, is_own } = self;
-        let (value, member) = (value.as_ref(), member.as_ref());
-        EntryView { key, value, number: *number, version: *version, member, is_own: *is_own }
     }
 }
 
@@ -347,8 +301,8 @@ impl Collection {
     pub fn read<T>(&self, key: &[u8], f: impl FnOnce(EntryView<'_>) -> T) -> Result<Option<T>> {
         let Handle { node, opened, .. } = &*self.0;
         node.check()?;
-        self.must_have_keys()?;
-        Ok(opened.read(|replica| look(replica, replica.entries().get(key)?, clock::mono).map(f)))
+        self.kind().check_keys()?;
+        Ok(opened.read(|replica| replica.view(replica.entries().get(key)?, clock::mono).map(f)))
     }
 
     /// Returns a snapshot of the entries whose keys start with `prefix`, in key order.
@@ -361,11 +315,11 @@ impl Collection {
     pub fn read_all<T>(&self, prefix: &[u8], mut f: impl FnMut(EntryView<'_>) -> T) -> Result<Vec<T>> {
         let Handle { node, opened, .. } = &*self.0;
         node.check()?;
-        self.must_have_keys()?;
+        self.kind().check_keys()?;
         let now = clock::mono();
         Ok(opened.read(|replica| {
             let entries = replica.entries().with_prefix(prefix);
-            entries.filter_map(|entry| look(replica, entry, || now).map(&mut f)).collect()
+            entries.filter_map(|entry| replica.view(entry, || now).map(&mut f)).collect()
         }))
     }
 
@@ -373,17 +327,9 @@ impl Collection {
     pub fn siblings(&self, key: &[u8]) -> Result<Vec<DataEntry>> {
         let Handle { node, opened, .. } = &*self.0;
         node.check()?;
-        self.must_have_keys()?;
+        self.kind().check_keys()?;
         let now = clock::mono();
-        Ok(opened.read(|replica| replica.siblings(now, key).into_iter().map(|item| entry(replica, item)).collect()))
-    }
-
-    fn must_have_keys(&self) -> Result<()> {
-        if self.kind() != Kind::Text {
-            return Ok(());
-        }
-        let text = "a text has no keys: expected a map, set or counter";
-        Err(Error::new(Code::Unsupported, text))
+        Ok(opened.read(|replica| replica.siblings(now, key).into_iter().map(|item| replica.data_entry(item)).collect()))
     }
 
     /// Returns the number of keys, which may include keys that have just expired.
@@ -512,7 +458,7 @@ impl WatchReader {
             Note::Key(key) => {
                 let read = |replica: &Replica| {
                     let entry = replica.entries().get(&key)?;
-                    look(replica, entry, clock::mono).map(DataEntry::from)
+                    replica.view(entry, clock::mono).map(DataEntry::from)
                 };
                 self.opened.read(read).map_or(Change::Gone(key.clone()), Change::Put)
             }
@@ -597,26 +543,4 @@ impl Watch {
     pub fn position(&self) -> Position {
         Position(self.0.source.position.load(Acquire))
     }
-}
-
-/// Returns the entry as readers see it, or `None` if it has expired. Reading the clock costs more than the lookup, so
-/// it is read only for values with a TTL.
-fn look<'a>(replica: &'a Replica, entry: &'a Entry, now: impl FnOnce() -> Instant) -> Option<EntryView<'a>> {
-    let now = if entry.expires() { now() } else { Instant::ZERO };
-    let newest = entry.newest(now)?;
-    let value = if let Value::Bytes(bytes) = &newest.value { Some(bytes) } else { None };
-    let writer = newest.dot.writer;
-    let (member, is_own) = (replica.name(writer), writer == replica.writer());
-    let number = if now > Instant::ZERO { entry.number_at(now) } else { entry.number() };
-    Some(EntryView { key: &entry.key, value, number, version: newest.stamp.0, member, is_own })
-}
-
-fn entry(replica: &Replica, item: Item) -> DataEntry {
-    let Item { key, value, stamp, writer } = item;
-    let (value, number) = match value {
-        Value::Bytes(bytes) => (Some(bytes), 0),
-        Value::Number(number) => (None, number),
-    };
-    let member = replica.name(writer).cloned();
-    DataEntry { key, value, number, version: stamp.0, member, is_own: writer == replica.writer() }
 }

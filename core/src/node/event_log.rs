@@ -24,7 +24,7 @@ use bruit_proto::executor::logs::{self, LogLock};
 use bruit_proto::id::NodeName;
 use bruit_proto::log::access::Access;
 use bruit_proto::log::causality::compare;
-pub use bruit_proto::log::reader::{LogEvent, LogNews};
+pub use bruit_proto::log::reader::{LogEvent, LogNews, Place};
 use bruit_proto::log::replica::Log;
 use bruit_proto::log::store::{Store, StoreError};
 use bruit_proto::replication::partners::Choice;
@@ -89,23 +89,6 @@ impl Handle {
         self.caller().stop_all();
         self.node.callbacks.remove_watches(self.id().0);
         self.node.replicas.logs.close(&self.node, &self.log)
-    }
-}
-
-/// A reader's offset. It is specific to this member's replica, except with `one_order` (total order), where it is the
-/// event's sequence number on all members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place(pub(super) u64);
-
-impl From<Place> for u64 {
-    fn from(place: Place) -> u64 {
-        place.0
-    }
-}
-
-impl From<u64> for Place {
-    fn from(number: u64) -> Place {
-        Place(number)
     }
 }
 
@@ -292,7 +275,7 @@ impl EventLog {
     pub fn place(&self, reader: &str) -> Result<Option<Place>> {
         self.0.check()?;
         check_reader(reader)?;
-        Ok(logs::place(&*self.0.log, reader).map_err(|e| io(&e))?.map(Place))
+        Ok(logs::place(&*self.0.log, reader).map_err(|e| io(&e))?.map(Place::from))
     }
 
     /// Commits a named reader's offset: the place after the last event that it has processed.
@@ -303,7 +286,7 @@ impl EventLog {
         // The handle may be closing, and wait for the handler that calls this.
         check_running(&self.0.node)?;
         check_reader(reader)?;
-        self.0.log.lock(|log| log.set_place(reader, place.0))
+        self.0.log.lock(|log| log.set_place(reader, place.into()))
     }
 
     /// Like [`EventLog::read`], but calls a handler with each event and the offset after it. [`Node::unsubscribe`] and

@@ -38,9 +38,9 @@ use bruit_os::{clock, spawn};
 use bruit_proto::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::engine::Engine;
-use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::error::Result;
 use bruit_proto::executor::closing::{self, HandOvers};
-use bruit_proto::executor::opening::{Opening, Tuning};
+use bruit_proto::executor::opening::{Opening, Tuning, check_name};
 use bruit_proto::executor::{self, Counter, Host, Open, SessionLock, Wake};
 use bruit_proto::id::NodeName;
 use bruit_proto::outbox::Outbox;
@@ -291,10 +291,7 @@ pub(super) fn check_running(node: &Shared) -> Result<()> {
 /// `what`: "collection" or "log".
 fn check_opening(node: &Shared, what: &str, name: &str) -> Result<()> {
     node.check()?;
-    if !NodeName::is_valid(name) {
-        let text = format!("{what} name {name:?}: expected 1 to 255 bytes without control characters");
-        return Err(Error::new(Code::Invalid, text));
-    }
+    check_name(what, name)?;
     check_running(node)
 }
 

@@ -59,6 +59,7 @@ impl Directory {
     }
 
     /// An existing directory that the caller has locked, and keeps locked while it changes files.
+    #[doc(hidden)]
     pub fn of_owner(path: PathBuf) -> Directory {
         Directory { path, lock: Lock(Arc::new(RwLock::new(Some(None)))) }
     }

@@ -2,7 +2,7 @@
 //!
 //! | module | |
 //! |---|---|
-//! | [`replica`] | one member's copy, and reading it |
+//! | [`replica`], [`entry_view`] | one member's copy, and reading it |
 //! | [`write`](mod@write), [`batch`], [`quota`] | local writes, atomic batches, and their size limits |
 //! | [`apply`] | the deltas of other members |
 //! | [`anti_entropy`], [`exchange`] | finding and fetching what a replica lacks: periodically, and on request |
@@ -18,6 +18,7 @@ pub mod batch;
 pub mod blob;
 pub mod clock;
 pub mod entries;
+pub mod entry_view;
 pub mod journal;
 pub mod knowledge;
 pub mod messages;

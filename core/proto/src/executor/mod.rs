@@ -1,6 +1,6 @@
 //! Executes the [sessions](crate::session) of a member's collections and logs.
 //!
-//! This is the only driver of shared data: the runtime and the simulator both call it. It takes a session's lock for one step,
+//! This is the only driver of shared data: the runtime, the simulator and the endpoint all call it. It takes a session's lock for one step,
 //! releases it, and then carries out that step's actions on the engine or the store. So a read never waits for the engine, the
 //! engine never waits for a session, and storage runs outside both locks.
 //!

@@ -31,7 +31,7 @@ use crate::replication::store_names;
 use crate::replication::version_vector::Writer;
 use crate::session::batching::Policy;
 use crate::session::log::LogSession;
-use crate::session::{Home, Session};
+use crate::session::{Home, Phase, Session};
 use crate::storage::files::Files;
 use crate::time::{Duration, nanos};
 
@@ -108,6 +108,14 @@ impl Opening<'_> {
     }
 }
 
+/// `E_INVALID` unless `name` can name a collection or a log. `what`: "collection" or "log".
+pub fn check_name(what: &str, name: &str) -> Result<()> {
+    if NodeName::is_valid(name) {
+        return Ok(());
+    }
+    Err(Error::new(Code::Invalid, format!("{what} name {name:?}: expected 1 to 255 bytes without control characters")))
+}
+
 fn warn_of_unreadable_set(host: &impl Host, label: &str) {
     host.warn(format!("{label}: the stored replica set is unreadable; this node will relearn it from other members"));
 }
@@ -128,6 +136,28 @@ pub fn collection_id(kind: Kind, name: &str, window: Duration) -> CollectionId {
 /// Counters with different windows are distinct, even under one name. No name has a line break.
 fn full_name(name: &str, window: Duration) -> String {
     if window.is_zero() { name.into() } else { format!("{name}\n{} ns", nanos(window)) }
+}
+
+/// The sliding window that a collection's own options ask for. `E_INVALID` unless it is zero or the collection is a counter.
+pub fn window(kind: Kind, options: Option<&Config>) -> Result<Duration> {
+    let window = options.map_or(Duration::ZERO, |options| options.window);
+    if window.is_zero() || kind == Kind::Counter {
+        return Ok(window);
+    }
+    let text = format!("window = {window:?}: expected 0, because a {} has no window", kind.name());
+    Err(Error::new(Code::Invalid, text))
+}
+
+/// `E_STATE` if the application has the name open as another kind.
+pub fn check_kind(host: &impl Host, (kind, window): (Kind, Duration), name: &str) -> Result<()> {
+    for collection in host.collections() {
+        let (other, phase) = collection.lock(|session| (session.replica.settings().kind, session.phase()));
+        if other != kind && phase != Phase::Lingering && collection.id() == collection_id(other, name, window) {
+            let text = format!("{name:?} is open here as a {}, not as a {}", other.name(), kind.name());
+            return Err(Error::new(Code::State, text));
+        }
+    }
+    Ok(())
 }
 
 /// An empty collection in memory. The engine does not know of it yet.

@@ -20,6 +20,7 @@
 //! | [`record`] | what stands at each position of a log |
 //! | [`index`] | where which events are |
 //! | [`store`] | what a store of records promises |
+//! | [`memory`] | the records of a store in memory |
 //! | [`mutants`] | faults that tests plant, to show that they notice them |
 
 pub mod access;
@@ -28,6 +29,7 @@ pub mod causality;
 pub mod census;
 pub mod fetch;
 pub mod index;
+pub mod memory;
 pub mod messages;
 pub mod mutants;
 pub mod pages;

@@ -74,6 +74,23 @@ pub enum LogNews {
     Gap(Option<u64>),
 }
 
+/// A reader's offset. It is specific to this member's replica, except with `one_order` (total order), where it is the
+/// event's sequence number on all members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place(u64);
+
+impl From<Place> for u64 {
+    fn from(place: Place) -> u64 {
+        place.0
+    }
+}
+
+impl From<u64> for Place {
+    fn from(number: u64) -> Place {
+        Place(number)
+    }
+}
+
 /// The committed part of a log at one moment.
 #[derive(Clone, Debug)]
 pub struct Extent {

@@ -48,7 +48,7 @@ impl Cursor {
         if let Some((LogNews::Gap(_), _)) = next {
             self.report_gap();
         }
-        Ok(next.map(|(news, place)| (news, Place(place))))
+        Ok(next.map(|(news, place)| (news, Place::from(place))))
     }
 
     fn fill(&mut self) -> Result<()> {
@@ -178,6 +178,6 @@ impl LogReader {
 
     /// Returns the offset after everything read so far.
     pub fn place(&self) -> Place {
-        Place(self.0.source.cursor.lock().reader.place())
+        Place::from(self.0.source.cursor.lock().reader.place())
     }
 }

@@ -16,14 +16,14 @@ use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::engine::Engine;
-use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::error::Result;
 use bruit_proto::executor::collections::{self, CollectionLock};
-use bruit_proto::executor::opening::{collection_id, open_collection};
+use bruit_proto::executor::opening::{check_kind, collection_id, open_collection, window};
 use bruit_proto::executor::{Open, SessionLock, closing};
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::session::Phase;
-use bruit_proto::time::{Duration, Instant};
+use bruit_proto::time::Instant;
 
 #[derive(Default)]
 pub(in crate::node) struct Collections {
@@ -63,11 +63,7 @@ impl Collections {
         options: Option<&Config>,
     ) -> Result<Arc<OpenCollection>> {
         check_opening(node, "collection", name)?;
-        let window = options.map_or(Duration::ZERO, |options| options.window);
-        if !window.is_zero() && kind != Kind::Counter {
-            let text = format!("window = {window:?}: expected 0, because a {} has no window", kind.name());
-            return Err(Error::new(Code::Invalid, text));
-        }
+        let window = window(kind, options)?;
         let (host, id) = (Member(node), collection_id(kind, name, window));
         let _opening = self.opening.lock();
         closing::make_way(&host, id, &self.all().into_iter().map(Open::Collection).collect::<Vec<_>>());
@@ -76,12 +72,7 @@ impl Collections {
             collection.handles.fetch_add(1, AcqRel);
             return Ok(collection.clone());
         }
-        if let Some(other) =
-            open.iter().find(|other| other.name == name && other.window == window && !other.is_lingering())
-        {
-            let text = format!("{name:?} is open here as a {}, not as a {}", other.kind.name(), kind.name());
-            return Err(Error::new(Code::State, text));
-        }
+        check_kind(&host, (kind, window), name)?;
         let config = node.config.lock().clone();
         let opening = opening(node, name, &config, options)?;
         node.warn_of_ignored_data_dir(name, options);
