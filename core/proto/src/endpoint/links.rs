@@ -111,7 +111,7 @@ impl Links {
         known.min_by_key(|(_, link)| order(&link.end)).map(|(&id, _)| id)
     }
 
-    /// The connection without a valid record to close so that there is room for one more from this address.
+    /// The unauthenticated connection to evict in favour of a new one from this address.
     fn stranger_beyond(&self, from: IpAddr) -> Option<LinkId> {
         let strangers = self.all.iter().filter(|(_, link)| matches!(link.end.stage, Stage::Stranger { .. }));
         let strangers: Vec<(LinkId, IpAddr)> = strangers.map(|(&id, link)| (id, link.end.peer.ip())).collect();
@@ -161,7 +161,7 @@ impl Endpoint {
             if is_foreign {
                 return false;
             }
-            // A packet without an addressed run may be a replay, so it does not prove who has the other end.
+            // A packet without an addressed run may be a replay, so it does not authenticate the peer.
             if !stranger {
                 owner = Some(run);
             }
@@ -197,7 +197,7 @@ impl Endpoint {
         if pushed.is_err() || is_foreign {
             self.close_link(link);
         }
-        self.make_room(self.links.limits.links);
+        self.evict_beyond(self.links.limits.links);
         self.finish(now);
     }
 
@@ -263,7 +263,7 @@ impl Endpoint {
         }
     }
 
-    fn make_room(&mut self, most: usize) {
+    fn evict_beyond(&mut self, most: usize) {
         if let Some(id) = self.links.beyond(most) {
             self.close_link(id);
         }
@@ -296,7 +296,7 @@ impl Endpoint {
         // Another run has this address now.
         let old = self.links.all.iter().find(|(_, link)| link.end.peer == to.addr).map(|(&id, _)| id);
         old.into_iter().for_each(|id| self.close_link(id));
-        self.make_room(self.links.limits.links.max(1) - 1);
+        self.evict_beyond(self.links.limits.links.max(1) - 1);
         let until = now + self.links.limits.timeout;
         let link = self.add_link(now, to.addr, Stage::Connecting { until });
         self.transmits.queue.push_back(Transmit::Connect { link, to: to.addr });

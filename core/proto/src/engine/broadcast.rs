@@ -34,7 +34,7 @@ pub fn except(body: &Body, names: &[&str]) -> Result<Body> {
     if !names.is_empty() {
         Except(Texts(&texts)).write(&mut terms);
     }
-    // There is room for a request for receipts as well.
+    // This leaves space for a receipt request.
     if terms.len() > TERMS_MAX - 64 {
         let text = alloc::format!("{} excluded members: expected at most 16 KiB of names in total", names.len());
         return Err(Error::new(Code::TooBig, text));
@@ -88,7 +88,7 @@ impl Engine {
         self.must_be_member()?;
         bodies.iter().try_for_each(|body| self.check_broadcast_size(body))?;
         let Some((last, others)) = bodies.split_last() else { return Ok(Vec::new()) };
-        // The last one must still find room when the others are on their way.
+        // The last one must still fit while the others are in flight.
         let at_once = others.iter().filter(|body| !large::is_large(body));
         let (before, most) = (at_once.map(Body::len).sum::<usize>(), limit(&self.config));
         if before >= most {
@@ -282,7 +282,7 @@ impl Engine {
         &mut self,
         now: Now,
         by: &Sender,
-        home: Destination,
+        route: Destination,
         frame: Frame<'_>,
         out: &mut Outbox,
     ) {
@@ -293,7 +293,7 @@ impl Engine {
         if self.config.broadcast == Broadcast::Tree || frame.is_of_overlay() {
             self.wake_overlay_for(now, &frame, out);
         }
-        let (from, stream) = (by.run, Destination { via: Via::Stream, ..home });
+        let (from, stream) = (by.run, Destination { via: Via::Stream, ..route });
         let (cx, members) = (cx!(self, now, out), &self.members);
         let change = match frame {
             Frame::OverlayJoin => self.broadcasts.overlay.on_join(cx, members, from),
@@ -445,7 +445,8 @@ impl Engine {
         if self.broadcasts.tree.compares(cx!(self, now, out), &self.members) {
             // A neighbour, or any member: parts of an overlay without a link between them have members in common.
             let one = self.rng.index(2 * self.broadcasts.overlay.neighbours().len());
-            let neighbour = self.broadcasts.overlay.neighbours().get(one).and_then(|&run| self.home(run, Via::Stream));
+            let neighbour =
+                self.broadcasts.overlay.neighbours().get(one).and_then(|&run| self.route_to(run, Via::Stream));
             let by_lot = neighbour.is_none();
             let to = neighbour.or_else(|| self.draw_one());
             to.into_iter().for_each(|to| self.broadcasts.tree.tell(cx!(self, now, out), to, true, !by_lot));
@@ -465,20 +466,20 @@ impl Engine {
         out.events.push(event.text(alloc::format!("{of} {} to {}", lost.first, lost.last)));
     }
 
-    /// Delivers broadcasts as far as the application has room. If a broadcast of this node was refused, it may be tried
-    /// again once there is some room.
+    /// Delivers broadcasts while the application's inbox has capacity. If a broadcast of this node was refused, it may be tried
+    /// again once there is credit.
     #[inline]
     pub(super) fn deliver_broadcasts(&mut self, now: Now, out: &mut Outbox) {
         if self.broadcasts.tree.has_deliveries() {
             self.deliver_waiting(now, out);
         }
         if self.broadcasts.broadcaster_waits || self.broadcasts.collections_wait || self.broadcasts.large_waits {
-            self.report_room(now, out);
+            self.report_credit(now, out);
         }
     }
 
-    /// Tells those that wait for room for a broadcast, if there is some.
-    fn report_room(&mut self, now: Now, out: &mut Outbox) {
+    /// Notifies callers whose broadcast was refused, once there is credit.
+    fn report_credit(&mut self, now: Now, out: &mut Outbox) {
         if (self.broadcasts.broadcaster_waits || self.broadcasts.collections_wait)
             && !self.is_busy(now, limit(&self.config) / 2)
         {

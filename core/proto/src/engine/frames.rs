@@ -46,9 +46,9 @@ pub(super) struct Sender {
     pub from: SocketAddr,
     /// Where the answer to the packet goes: back the way it came.
     pub back: Destination,
-    /// Where more than the answer may go: to the address that the member proved when it joined. `None` if the sender is
-    /// no live member.
-    pub home: Option<Destination>,
+    /// The address that the member proved when it joined, which may get more than the direct answer. `None` unless the sender
+    /// is a live member.
+    pub route: Option<Destination>,
 }
 
 /// How much one packet can make this node send. The answer that exceeds `bytes` is still sent, and no further one: the
@@ -123,7 +123,7 @@ impl Engine {
         self.counters.frames_unknown += u64::from(frames);
         self.counters.fields_unknown += u64::from(fields);
         let back = Destination { addr: packet.from, run: Some(packet.run), via: packet.via };
-        let sender = Sender { run: packet.run, from: packet.from, back, home: self.note_arrival(now, &packet) };
+        let sender = Sender { run: packet.run, from: packet.from, back, route: self.note_arrival(now, &packet) };
         let mut pinged = false;
         let mut allowance =
             Allowance { bytes: out.bytes() + self.config.sync_packets * self.config.max_datagram, scans: SCANS_MAX };
@@ -135,7 +135,7 @@ impl Engine {
             if matches!(frame, Frame::Ping { .. } | Frame::Heartbeats { .. }) {
                 // A stranger gets an answer to one ping. The answers to many short ones would be larger than the
                 // packet.
-                if pinged && sender.home.is_none() {
+                if pinged && sender.route.is_none() {
                     self.counters.unexpected += 1;
                     return;
                 }
@@ -149,8 +149,8 @@ impl Engine {
             if packet.via == Via::Datagram {
                 self.on_called(now, &sender, out);
             }
-            // Most pings come alone and from live members, who need nothing more. With a ping may come that its sender leaves.
-            if first.len() > 1 || sender.home.is_none() || self.config.membership == Membership::Partial {
+            // Most pings arrive alone and from live members, and need no further work. Another frame may be the sender's LEFT.
+            if first.len() > 1 || sender.route.is_none() || self.config.membership == Membership::Partial {
                 self.answer_unlisted(now, &sender, out);
             }
         }
@@ -172,7 +172,7 @@ impl Engine {
     }
 
     /// Where to send to a live member.
-    pub(super) fn home(&self, run: RunId, via: Via) -> Option<Destination> {
+    pub(super) fn route_to(&self, run: RunId, via: Via) -> Option<Destination> {
         let entry = self.members.get(self.members.find(run)?)?;
         entry.is_live().then_some(Destination { addr: entry.addr(), run: Some(run), via })
     }
@@ -226,7 +226,7 @@ impl Engine {
             }
             Frame::Ack { seq, beat, fingerprint } => self.on_ack(now, by, via, seq, beat, fingerprint, out),
             Frame::PingReq { seq, target, addr } => {
-                if by.home.is_none() {
+                if by.route.is_none() {
                     self.counters.unexpected += 1;
                     return;
                 }
@@ -242,11 +242,11 @@ impl Engine {
 
             // Heartbeats.
             Frame::Heartbeats { idle, fingerprint, beats } => {
-                let Some(home) = by.home else { return };
+                let Some(route) = by.route else { return };
                 self.on_contact(now, out);
                 self.detection.heartbeats.on_idle(now.mono, idle);
                 beats.iter().for_each(|(run, count)| self.on_heartbeat(now, run, count, allowance, out));
-                self.dissemination.anti_entropy.on_fingerprint(cx!(self, now, out), &self.members, home, fingerprint);
+                self.dissemination.anti_entropy.on_fingerprint(cx!(self, now, out), &self.members, route, fingerprint);
             }
 
             // News of members.
@@ -278,14 +278,14 @@ impl Engine {
             }
 
             // Messages.
-            Frame::Message { topic, data } if by.home.is_some() => self.on_message(now, by, topic, data, out),
-            Frame::Item(item) if by.home.is_some() => self.on_item(now, by, item, out),
-            Frame::Topic { hold, topic } if by.home.is_some() => self.on_topic(now, by, hold, topic, out),
-            Frame::ItemAck { lane, series, upto, room } => {
+            Frame::Message { topic, data } if by.route.is_some() => self.on_message(now, by, topic, data, out),
+            Frame::Item(item) if by.route.is_some() => self.on_item(now, by, item, out),
+            Frame::Topic { hold, topic } if by.route.is_some() => self.on_topic(now, by, hold, topic, out),
+            Frame::ItemAck { lane, series, upto, room: credit } => {
                 // The answer goes to the member's listed address, whichever way its packet came.
-                let home = self.members.find(by.run).and_then(|p| self.members.get(p)).filter(|e| e.is_live());
-                if let Some(home) = home.map(|e| e.to()) {
-                    self.on_item_ack(now, home, (lane, series, upto, room), out);
+                let route = self.members.find(by.run).and_then(|p| self.members.get(p)).filter(|e| e.is_live());
+                if let Some(route) = route.map(|e| e.to()) {
+                    self.on_item_ack(now, route, (lane, series, upto, credit), out);
                 }
             }
 
@@ -294,9 +294,9 @@ impl Engine {
                 self.on_agreement_frame(now, by, *frame, out);
             }
 
-            // Members that nobody can connect to.
+            // Outbound-only members.
             Frame::Relay { to, packet } => self.pass_on(by, to, packet, out),
-            Frame::Relayed { packet } if by.home.is_some() => out.relayed.push(packet.into()),
+            Frame::Relayed { packet } if by.route.is_some() => out.relayed.push(packet.into()),
 
             // Tools connect, because a datagram may be lost.
             Frame::Tool { body } if via == Via::Stream => {
@@ -320,35 +320,35 @@ impl Engine {
             | Frame::Prune { .. }
             | Frame::Idontwant { .. }
             | Frame::Vector { .. }
-            | Frame::Gone { .. } => match by.home {
+            | Frame::Gone { .. } => match by.route {
                 None => self.on_frame_of_unlisted(now, by, *frame, out),
-                Some(home) => self.on_broadcast_frame(now, by, home, *frame, out),
+                Some(route) => self.on_broadcast_frame(now, by, route, *frame, out),
             },
 
             // These get answers that are larger than themselves. Only members get one, at their listed address.
-            frame => match by.home {
+            frame => match by.route {
                 None => self.counters.unexpected += 1,
                 Some(_) if !allowance.has(out) => self.counters.answers_cut += 1,
-                Some(home) => self.answer(now, by, home, frame, out),
+                Some(route) => self.answer(now, by, route, frame, out),
             },
         }
     }
 
-    fn answer(&mut self, now: Now, by: &Sender, home: Destination, frame: Frame<'_>, out: &mut Outbox) {
+    fn answer(&mut self, now: Now, by: &Sender, route: Destination, frame: Frame<'_>, out: &mut Outbox) {
         if let Frame::Graft(_) = frame {
-            return self.on_broadcast_frame(now, by, home, frame, out);
+            return self.on_broadcast_frame(now, by, route, frame, out);
         }
         if let Frame::Kept { body } = frame {
-            return self.on_kept(now, home, body, out);
+            return self.on_kept(now, route, body, out);
         }
         let (cx, members, entry_frames) = (cx!(self, now, out), &self.members, &mut self.entry_frames);
         match frame {
             Frame::Digest { sums } => {
-                self.dissemination.anti_entropy.on_digest(cx, members, entry_frames, home, sums);
-                self.send_removals(now, home, out);
+                self.dissemination.anti_entropy.on_digest(cx, members, entry_frames, route, sums);
+                self.send_removals(now, route, out);
             }
             Frame::Summary { bits, bucket, entries } => {
-                self.dissemination.anti_entropy.on_summary(cx, members, entry_frames, home, bits, bucket, entries);
+                self.dissemination.anti_entropy.on_summary(cx, members, entry_frames, route, bits, bucket, entries);
             }
             Frame::Want { runs } => {
                 let most = out.bytes() + self.config.sync_packets * self.config.max_datagram;
@@ -356,18 +356,18 @@ impl Engine {
                     if out.bytes() > most {
                         return;
                     }
-                    self.send_member(now, home, run, out);
+                    self.send_member(now, route, run, out);
                 }
             }
             Frame::TablePull { cursor } => {
                 self.counters.table_pulls += 1;
-                self.dissemination.anti_entropy.on_table_pull(cx, members, entry_frames, home, cursor);
+                self.dissemination.anti_entropy.on_table_pull(cx, members, entry_frames, route, cursor);
                 if cursor == 0 {
-                    self.send_removals(now, home, out);
+                    self.send_removals(now, route, out);
                 }
             }
             Frame::TableNext { cursor } => {
-                if let Some(run) = home.run {
+                if let Some(run) = route.run {
                     self.joining.contacts.on_table_next(cx, members, run, cursor);
                 }
                 self.contact_tick(now, out);
@@ -376,7 +376,7 @@ impl Engine {
                 if let Some(entry) = members.find(run).and_then(|p| members.get(p)) {
                     if entry.metadata.version() > have && !entry.metadata.is_declined() {
                         self.counters.state_pulls += 1;
-                        cx.out.send(home, &entry_frames.metadata(entry, have));
+                        cx.out.send(route, &entry_frames.metadata(entry, have));
                     }
                 }
             }
@@ -608,7 +608,7 @@ impl Engine {
             return;
         };
         let itself = (entry.run == by.run).then_some(Destination { via: by.back.via, ..entry.to() });
-        let Some(to) = by.home.or(itself) else { return };
+        let Some(to) = by.route.or(itself) else { return };
         self.counters.accused_back += 1;
         out.send(to, &self.entry_frames.status(now.mono, entry, core::iter::empty()));
     }
@@ -637,7 +637,7 @@ impl Engine {
 
     /// Asks the member that reported a change for the metadata that is missing here.
     pub(super) fn pull_metadata(&mut self, now: Now, by: &Sender, peer: Peer, out: &mut Outbox) {
-        let Some(from) = by.home else { return };
+        let Some(from) = by.route else { return };
         let Some(entry) = self.members.get(peer) else { return };
         if self.dissemination.pulls.get(&peer).is_some_and(|&until| now.mono < until) {
             return;

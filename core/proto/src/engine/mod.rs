@@ -298,7 +298,7 @@ impl Engine {
             self.dissemination.rumors.deadline().filter(|_| runs && self.members.live_len() > 1),
             self.dissemination.anti_entropy.deadline(&self.members).filter(|_| runs),
             self.joining.contacts.deadline(&self.members),
-            self.dissemination.crowd.deadline(),
+            self.dissemination.join_burst.deadline(),
             self.messaging.deadline(),
             self.broadcasts.deadline(&self.config),
             self.membership_deadline(),

@@ -39,7 +39,7 @@ impl Engine {
         }
         self.broadcast_tick(now, out);
         self.membership_tick(now, out);
-        self.introduce_crowd(now, out);
+        self.introduce_joiners(now, out);
         self.relay_tick(now, out);
         self.contact_tick(now, out);
         self.direct_tick(now, out);

@@ -78,7 +78,7 @@ impl Snapshots {
         }
         let snapshot = Arc::new(snapshot_of(entry, relation, &self.no_meta));
         if self.are_kept {
-            self.make_room(slot + 1);
+            self.reserve(slot + 1);
             self.kept[slot] = Some(snapshot.clone());
         }
         snapshot
@@ -86,10 +86,10 @@ impl Snapshots {
 
     fn keep(&mut self, slots: usize) {
         self.are_kept = true;
-        self.make_room(slots);
+        self.reserve(slots);
     }
 
-    fn make_room(&mut self, slots: usize) {
+    fn reserve(&mut self, slots: usize) {
         if self.kept.len() < slots {
             self.kept.reserve_exact((slots - self.kept.len()).max(self.kept.len() / 8));
             self.kept.resize(slots, None);

@@ -9,7 +9,7 @@
 //! | `groups` | which group this member follows |
 //! | `exits` | proof that a holder's process has exited |
 //! | `sequencers` | the locks and cuts of logs in total order |
-//! | `voters` | who holds the seats, and how the application changes them |
+//! | `voters` | the Raft configuration, and how the application changes it |
 
 mod exits;
 mod groups;
@@ -77,7 +77,7 @@ pub(super) struct Agreement {
     is_retired: bool,
     /// This node led the voters after the last turn.
     leads: bool,
-    /// Who led them then, and since when.
+    /// The leader after that turn, and when it became the leader.
     pub leader: (Option<RunId>, Instant),
     /// This run as a voter, and the lease that it would grant.
     me: Voter,
@@ -148,7 +148,7 @@ impl Agreement {
         self.groups.is_any_working
     }
 
-    /// Neither the options nor any member say who votes, and no reset is under way.
+    /// Neither the options nor any member name voters, and no reset is under way.
     #[inline]
     pub fn is_unused(&self) -> bool {
         self.arbiter.roster().seats.is_empty() && self.group.is_none() && !matches!(self.reset, Reset::Asking { .. })
@@ -250,7 +250,7 @@ impl Engine {
         Ok(self.agree(now, out, |agreement, cx, _| agreement.client.write(cx.now, writes)))
     }
 
-    /// Nobody waits for the end of that act any more. It may be done all the same.
+    /// Stops tracking the result of an act. The act may still be applied.
     pub fn forget_act(&mut self, number: u64) {
         self.agreement.client.forget(number);
     }

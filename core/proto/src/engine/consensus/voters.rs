@@ -1,7 +1,7 @@
-//! Who votes: the members that the option `quorum` names, until somebody changes that.
+//! The Raft configuration: the members that the option `quorum` names, until the application changes them.
 //!
-//! The voters agree on each change, as on everything else. But all members have to know it: whom to ask, and, after a restart, that
-//! the option is out of date. So each member that votes or has voted publishes the seats in its metadata (`groups.rs`).
+//! The voters commit each change through their log. All other members need it too, to address their requests and to override an
+//! outdated option after a restart. So each present or past voter publishes the seats in its metadata (`groups.rs`).
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -57,7 +57,7 @@ impl Reset {
 }
 
 impl Engine {
-    /// Changes who votes: these members, and no others. An [`Agreed::Done`] with the returned number follows when the voters know it.
+    /// Replaces the voters with these members. An [`Agreed::Done`] with the returned number follows when the voters know it.
     /// The change is done when all newcomers are up to date, and [`Engine::roster`] has that number or a higher one.
     ///
     /// `E_INVALID` unless there are 1 to 9 different names; `E_NOT_FOUND` if a newcomer is no live member; and the errors of
@@ -107,7 +107,7 @@ impl Engine {
         matches!(self.agreement.reset, Reset::Refused).then(|| Error::new(Code::State, MAJORITY_LIVES))
     }
 
-    /// Who votes, as far as this node knows.
+    /// The voters, as far as this node knows.
     pub fn roster(&self) -> &Roster {
         self.agreement.arbiter.roster()
     }
@@ -151,7 +151,7 @@ impl Engine {
         self.publish_announcement(now);
     }
 
-    /// Looks up who votes, and which runs hold the seats, if that may have changed.
+    /// Looks up the seats and the runs that hold them, if they may have changed.
     pub(in crate::engine) fn find_voters(&mut self, now: Now, events: &mut Vec<Agreed>, out: &mut Outbox) {
         let versions = (self.views.version, self.members.rosters_version());
         if core::mem::replace(&mut self.agreement.versions, versions) != versions || self.agreement.needs_review(now) {

@@ -37,7 +37,7 @@ impl Engine {
             return false;
         }
         let (run, ours) = (self.members.local().run, self.members.local().addr());
-        if self.joining.advertised_address.has_moved() && observed.ip() == ours.ip() && by.home.is_some() {
+        if self.joining.advertised_address.has_moved() && observed.ip() == ours.ip() && by.route.is_some() {
             // The member still lists the old address.
             self.send_member(now, by.back, run, out);
         }
@@ -80,11 +80,11 @@ impl Engine {
     /// address than it has, the answer tells it so, whether it is considered dead or alive. It does that by COOKIE,
     /// which every version can read.
     pub(in crate::engine) fn on_called(&mut self, now: Now, by: &Sender, out: &mut Outbox) {
-        if by.home.is_some() {
+        if by.route.is_some() {
             self.joining.advertised_address.on_reached(now.mono, self.members.local().addr(), by.from);
         }
-        let listed = match by.home {
-            Some(home) => Some(home.addr),
+        let listed = match by.route {
+            Some(route) => Some(route.addr),
             None => self.members.find(by.run).and_then(|peer| self.members.get(peer)).map(|e| e.addr()),
         };
         let Some(listed) = listed.filter(|&listed| listed != by.from) else { return };

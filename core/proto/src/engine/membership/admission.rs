@@ -32,7 +32,7 @@ impl Engine {
                 let until = now.mono + self.config.seed_retry_max * 2;
                 let waiting = self.joining.admission.accept(run, until);
                 if let Some(waiting) = waiting.filter(|waiting| waiting.is_fresh(now.mono, self.config.join_timeout)) {
-                    let by = Sender { run, from: waiting.back.addr, back: waiting.back, home: None };
+                    let by = Sender { run, from: waiting.back.addr, back: waiting.back, route: None };
                     if let Some(Frame::Join { record, seeks, .. }) = join_of(&waiting.join) {
                         self.on_join(now, &by, record, seeks, out);
                     }

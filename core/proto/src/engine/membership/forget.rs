@@ -77,7 +77,7 @@ impl Engine {
         left: Duration,
         out: &mut Outbox,
     ) {
-        if by.home.is_none() || self.config.membership == Membership::Partial {
+        if by.route.is_none() || self.config.membership == Membership::Partial {
             self.counters.unexpected += 1;
             return;
         }
@@ -145,7 +145,7 @@ impl Engine {
     }
 
     /// Frees a slot in a full table by evicting the member that has been gone the longest.
-    pub(in crate::engine) fn make_room(&mut self, out: &mut Outbox) -> bool {
+    pub(in crate::engine) fn evict_departed(&mut self, out: &mut Outbox) -> bool {
         let gone = self.members.oldest_gone();
         gone.into_iter().for_each(|peer| self.remove_member(peer, out));
         gone.is_some()
@@ -188,8 +188,8 @@ impl Departed {
         if by.run == run {
             // It is alive, and can refute.
             out.send(by.back, &Frame::Dead { run, incarnation: mark.incarnation, age: 0 });
-        } else if let Some(home) = by.home {
-            out.send(home, &forget_frame(now, mark));
+        } else if let Some(route) = by.route {
+            out.send(route, &forget_frame(now, mark));
         }
         true
     }

@@ -28,7 +28,7 @@ pub(in crate::engine) struct Dissemination {
     pub rumors: Rumors,
     pub anti_entropy: AntiEntropy,
     pub partners: GossipPartners,
-    pub crowd: Crowd,
+    pub join_burst: Crowd,
     /// Members that died recently, and when. They still receive gossip.
     pub recent_deaths: VecDeque<(Instant, Peer)>,
     /// Outstanding metadata pulls, each with the earliest time for a retry.
@@ -66,14 +66,17 @@ impl Engine {
         self.report_round(first, out);
     }
 
-    /// Sends each joiner of a [`crowd`](crate::membership::join_burst) the records of those that came after it.
-    pub(in crate::engine) fn introduce_crowd(&mut self, now: Now, out: &mut Outbox) {
-        let joiners =
-            self.dissemination.crowd.on_deadline(now.mono).filter(|_| !self.is_paused() && !self.imitates_memberlist());
+    /// Sends each joiner of a [join burst](crate::membership::join_burst) the records of those that came after it.
+    pub(in crate::engine) fn introduce_joiners(&mut self, now: Now, out: &mut Outbox) {
+        let joiners = self
+            .dissemination
+            .join_burst
+            .on_deadline(now.mono)
+            .filter(|_| !self.is_paused() && !self.imitates_memberlist());
         let Some(joiners) = joiners else { return };
         let mut bytes = Vec::new();
         for (at, &joiner) in joiners.iter().enumerate() {
-            let Some(to) = self.home(joiner, Via::Datagram).filter(|_| !out.is_half_full()) else { continue };
+            let Some(to) = self.route_to(joiner, Via::Datagram).filter(|_| !out.is_half_full()) else { continue };
             let later = joiners[at + 1..].iter().filter_map(|&run| self.members.get(self.members.find(run)?));
             for entry in later.filter(|entry| entry.is_live()) {
                 let record = Frame::Record(self.entry_frames.record(now.mono, &self.config, entry));
@@ -131,7 +134,7 @@ impl Engine {
             }
             let Some(entry) = members.get(rumor.about) else { return AddResult::Outdated };
             if rumor.about == peer && (config.buddy || !is_accused(entry.status)) {
-                // If no third member is live, nobody is left to tell.
+                // Without a live third member, the rumor has no receiver.
                 return if live == 2 { AddResult::Outdated } else { AddResult::NotForReceiver };
             }
             let fits = match rumor.aspect {
@@ -162,7 +165,7 @@ impl Dissemination {
             rumors: Rumors::default(),
             anti_entropy: AntiEntropy::new(now, config.sync_interval, config.membership),
             partners: GossipPartners::default(),
-            crowd: Crowd::default(),
+            join_burst: Crowd::default(),
             recent_deaths: VecDeque::new(),
             pulls: BTreeMap::new(),
             is_observed: false,

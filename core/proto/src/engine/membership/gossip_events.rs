@@ -49,7 +49,7 @@ impl Engine {
         let failed: Vec<Check> =
             self.messaging.checks.extract_if(.., |check| !self.messaging.requests.is_open(check.id)).collect();
         for check in failed.iter().filter(|check| check.is_exchange()) {
-            let gone = self.home(check.run, crate::outbox::Via::Datagram).is_none();
+            let gone = self.route_to(check.run, crate::outbox::Via::Datagram).is_none();
             let error = match gone {
                 true => Error::new(Code::Unreachable, "the member is dead or has left"),
                 false => Error::new(Code::Timeout, "no answer in time"),

@@ -1,9 +1,9 @@
 //! A member with an identity signs what it says about itself: its record, its metadata, and that it leaves. Members with
-//! identities believe these only with the signature, whoever passes them on. [`wire::identity`](crate::wire::identity) has the
+//! identities accept these only with the signature, also from a third member. [`wire::identity`](crate::wire::identity) has the
 //! bytes.
 //!
 //! The first identity that a member has seen with a name keeps it, as long as the member is listed: also while it is dead. So
-//! nobody else can take the name, and nobody can declare a member's run over by inventing another one.
+//! no other identity can take the name, or end a member's run by inventing a later one.
 //!
 //! The driver checks the signatures of records, without the engine's lock. Signing, and checking the other two, happen under
 //! the lock, because only the table knows whether they are news and what they cover. That is once for each change.
@@ -211,7 +211,7 @@ impl Engine {
             && back.run == Some(record.run)
             && let Some(later) = self.members.get(by)
         {
-            // The sender may learn of the later run in no other way: nobody gossips the record of a dead member.
+            // The sender may have no other way to learn of the later run, because dead members' records are not gossiped.
             let later = self.entry_frames.record(now.mono, &self.config, later);
             out.send(back, &Frame::Record(Record { state: Entries(&[]), ..later }));
         }

@@ -185,9 +185,9 @@ impl Engine {
         (code, text): (Code, &str),
         out: &mut Outbox,
     ) {
-        let Some(to) = self.home(run, Via::Datagram).filter(|_| run != self.members.local().run) else { return };
+        let Some(to) = self.route_to(run, Via::Datagram).filter(|_| run != self.members.local().run) else { return };
         let (status, body) = ((code as i32).unsigned_abs(), Body::read("", text.as_bytes()));
-        self.send_if_room(now, to, LaneItem { kind, id, status, body }, out);
+        self.try_send_item(now, to, LaneItem { kind, id, status, body }, out);
     }
 
     // --- closing ---
@@ -226,7 +226,7 @@ impl Engine {
         self.begin_farewell(now, end, out);
     }
 
-    /// Nobody accepts connections at that address. A leave does not wait until that member acknowledges its messages.
+    /// The address refuses connections, so a leave stops waiting for that member's acknowledgements.
     pub(in crate::engine) fn give_up_refusing(&mut self, addr: SocketAddr, out: &mut Outbox) {
         if self.leave.closing.is_some() {
             let me = self.members.me();
@@ -439,11 +439,11 @@ impl Leave {
 /// Whether a leave waits until this message is acknowledged. Requests of this node end with the leave. Refusals of
 /// requests hold up no leave, because more may follow at any time; nor does a message that only reports how far a
 /// reader has read. Messages between replicas are covered by their hand-over.
-fn is_owed(letter: &LaneItem) -> bool {
+fn is_owed(lane_item: &LaneItem) -> bool {
     let refusal = (Code::Unreachable as i32).unsigned_abs();
-    match letter.kind {
+    match lane_item.kind {
         ItemKind::REQUEST | ItemKind::HEARD | ItemKind::RELAY | ItemKind::STREAM_WINDOW => false,
-        ItemKind::REPLY | ItemKind::ANSWER => letter.status != refusal,
-        _ => !letter.body.is_under(DATA_TOPIC),
+        ItemKind::REPLY | ItemKind::ANSWER => lane_item.status != refusal,
+        _ => !lane_item.body.is_under(DATA_TOPIC),
     }
 }

@@ -6,14 +6,14 @@
 //! | the table lists | all members | this node, its neighbours, recent neighbours, and members that died recently |
 //! | its bound | `max_members` | [`KNOWN_MAX`] |
 //! | a member is listed because of | a RECORD from any member | being a neighbour: NEIGHBOR and its reply carry the sender's record |
-//! | a joiner | is listed, and rumors announce it | becomes a neighbour, or is sent on to other members. Nobody else learns of it |
+//! | a joiner | is listed, and rumors announce it | becomes a neighbour, or is sent on to other members. No other member learns of it |
 //! | news | rumors, about all members | about this node only, to its neighbours, by stream |
 //! | missed news is found by | comparing fingerprints of the tables | the record that NEIGHBOR carries again with each shuffle |
 //! | dead members are found by | one probe per period, and a suspicion that spreads to all | pings to the neighbours ([`Keepalive`]), each a whole probe with relays and stream |
 //! | then | all members agree that it is dead | this node considers it dead, and looks for another neighbour |
 //! | a member comes back by | refuting, in a higher incarnation | sending a packet to this node |
 //! | PING and ACK carry | the cluster's beat, and the fingerprint of the table | root and beat of the island ([`ComponentRoot`]) |
-//! | partitions heal by | calls to dead members and seeds, after which the tables are merged | the same calls. If the roots differ, each side makes room for a link |
+//! | partitions heal by | calls to dead members and seeds, after which the tables are merged | the same calls. If the roots differ, each side frees a slot for a link |
 //! | the overlay | sleeps until something is broadcast | is always awake, and is the whole membership |
 //!
 //! Both have the same way to let a stranger in, the same sealing, lanes, requests, shuffles, trees and repair. A
@@ -113,10 +113,10 @@ impl Engine {
         (theirs != ours).then(|| format!("membership = {}, here {}", name(theirs), name(ours)))
     }
 
-    /// Whether there is room for a member with a new name.
+    /// Whether the table can take a member with a new name.
     pub(in crate::engine) fn has_place(&mut self, out: &mut Outbox) -> bool {
         match self.config.membership {
-            Membership::Full => !self.members.is_full() || self.make_room(out),
+            Membership::Full => !self.members.is_full() || self.evict_departed(out),
             Membership::Partial => true,
         }
     }
@@ -133,11 +133,11 @@ impl Engine {
     ) {
         match self.config.membership {
             Membership::Full => {
-                let joiner = Sender { home: Some(by.back), ..*by };
+                let joiner = Sender { route: Some(by.back), ..*by };
                 self.apply_record(now, &joiner, record, out);
                 if let Some(peer) = self.members.find(record.run) {
                     self.on_member_up(now, peer, true, out);
-                    self.dissemination.crowd.on_join(now.mono, &self.config, record.run);
+                    self.dissemination.join_burst.on_join(now.mono, &self.config, record.run);
                 }
                 let (live, fingerprint) = (self.members.live_len() as u64, self.members.fingerprint());
                 out.send(by.back, &Frame::Welcome { known_epoch: known, live, fingerprint });
@@ -189,7 +189,7 @@ impl Engine {
     }
 
     /// Compares our island's root with the contact's. If they differ, the two islands have no link yet, and each side
-    /// makes room for one.
+    /// frees a slot for one.
     fn compare_islands(&mut self, now: Now, by: &Sender, root: u64, out: &mut Outbox) {
         let same = self.component_root().get() == root || self.broadcasts.overlay.neighbours().is_empty();
         self.joining.contacts.on_roots_compared(same);
@@ -226,7 +226,7 @@ impl Engine {
         match self.config.membership {
             Membership::Full => true,
             Membership::Partial if *record.name == *self.members.local().name => true,
-            Membership::Partial => by.run == record.run && by.home.is_some(),
+            Membership::Partial => by.run == record.run && by.route.is_some(),
         }
     }
 
@@ -294,10 +294,10 @@ impl Engine {
     }
 
     fn candidate<'a>(&self, by: &Sender, record: Option<Record<'a>>) -> Option<Candidate<'a>> {
-        let back = Destination { via: Via::Stream, ..by.home.unwrap_or(by.back) };
+        let back = Destination { via: Via::Stream, ..by.route.unwrap_or(by.back) };
         match self.config.membership {
             Membership::Full => {
-                Some(Candidate { node: Contact { run: by.run, addr: by.home?.addr }, back, record: None })
+                Some(Candidate { node: Contact { run: by.run, addr: by.route?.addr }, back, record: None })
             }
             Membership::Partial => {
                 let record = record.filter(|record| record.run == by.run)?;
@@ -317,7 +317,7 @@ impl Engine {
     ) {
         let Some(record) = record else { return self.relink(now, change, None, out) };
         self.relink(now, change, Some((by, record)), out);
-        if change.up.is_none() && by.home.is_some() && self.may_be_listed(&record) {
+        if change.up.is_none() && by.route.is_some() && self.may_be_listed(&record) {
             // Each shuffle brings the record again, with everything that has changed in it.
             self.apply_record(now, by, record, out);
         }
@@ -325,11 +325,11 @@ impl Engine {
 
     /// A neighbour is listed as long as it is one.
     pub(in crate::engine) fn list_neighbour(&mut self, now: Now, by: &Sender, record: Record<'_>, out: &mut Outbox) {
-        let home = Destination { addr: record.addr, run: Some(record.run), via: by.back.via };
+        let route = Destination { addr: record.addr, run: Some(record.run), via: by.back.via };
         let peer = self.members.find(record.run);
         match peer.filter(|&peer| self.members.get(peer).is_some_and(|e| !e.is_live())) {
             Some(peer) => self.revive(now, peer, out),
-            None => self.apply_record(now, &Sender { home: Some(home), ..*by }, record, out),
+            None => self.apply_record(now, &Sender { route: Some(route), ..*by }, record, out),
         }
         self.broadcasts.neighbourhood.acquaintances.retain(|&(_, run)| run != record.run);
         self.broadcasts.neighbourhood.keepalive.watch(now.mono, record.run, self.config.probe_interval);
@@ -413,11 +413,11 @@ impl Engine {
         if self.config.membership == Membership::Partial {
             self.on_root(now, by, beat, word);
             // A node that is no member cannot use them, and any node may send a ping.
-            return by.home.map_or((0, 0), |_| self.own_root(now));
+            return by.route.map_or((0, 0), |_| self.own_root(now));
         }
         if !short_ping::is_short(beat, word) {
             self.detection.probe.on_beat(now.mono, beat);
-            if by.home.is_some() {
+            if by.route.is_some() {
                 self.dissemination.anti_entropy.note(now.mono, &self.members, by.run, word);
             }
         } else if self.detection.probe.agrees_with(now.mono, &self.config, &self.members, beat) {
@@ -426,7 +426,7 @@ impl Engine {
         }
         // A stranger gets the shortest ACK: together with the question that follows it must not be larger than the
         // ping.
-        match by.home {
+        match by.route {
             Some(_) => (self.detection.probe.beat(now.mono), self.members.fingerprint()),
             None => (0, 0),
         }
@@ -434,10 +434,10 @@ impl Engine {
 
     /// Takes beat and fingerprint of an ACK that the pinged member itself has sent.
     pub(in crate::engine) fn on_ack_fields(&mut self, now: Now, by: &Sender, beat: u64, word: u64, out: &mut Outbox) {
-        let Some(home) = by.home else { return };
+        let Some(route) = by.route else { return };
         match self.config.membership {
             Membership::Full => {
-                self.dissemination.anti_entropy.on_fingerprint(cx!(self, now, out), &self.members, home, word)
+                self.dissemination.anti_entropy.on_fingerprint(cx!(self, now, out), &self.members, route, word)
             }
             Membership::Partial => self.on_root(now, by, beat, word),
         }
@@ -487,9 +487,9 @@ impl Engine {
             self.counters.unexpected += 1;
             return;
         }
-        if let Some(home) = self.home(by.run, by.back.via) {
+        if let Some(route) = self.route_to(by.run, by.back.via) {
             // An earlier frame of this packet has made it a member.
-            return self.on_broadcast_frame(now, &Sender { home: Some(home), ..*by }, home, frame, out);
+            return self.on_broadcast_frame(now, &Sender { route: Some(route), ..*by }, route, frame, out);
         }
         match frame {
             Frame::Neighbor { urgent, record } => self.on_neighbor(now, by, urgent, record, out),

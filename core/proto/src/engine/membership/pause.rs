@@ -9,7 +9,7 @@
 //! | | heartbeats, because others take a silent member for dead |
 //! | | all that the application sends and receives; locks and elections |
 //!
-//! To itself the node then looks as if it had not run in that time: nobody is to blame for a silence (`stalled`).
+//! The node treats the pause like a stall (`stalled`), and suspects no member for its silence during that time.
 
 use crate::engine::Engine;
 use crate::error::Result;

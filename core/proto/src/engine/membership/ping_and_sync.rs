@@ -169,7 +169,7 @@ impl Engine {
         let check = self.messaging.checks[at];
         if let Kind::Sync { round, before, is_asked } = check.kind
             && round < ROUNDS
-            && let Some(to) = self.home(by, if is_asked { Via::Stream } else { Via::Datagram })
+            && let Some(to) = self.route_to(by, if is_asked { Via::Stream } else { Via::Datagram })
         {
             if is_asked {
                 // What is missing is requested now, and so arrives before the next ACK.

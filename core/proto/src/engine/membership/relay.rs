@@ -1,6 +1,5 @@
-//! Members that nobody can connect to (`reachable = false`), because their network lets out a connection or two and
-//! nothing else. They are full members all the same: the members that they have links with pass packets on, to them and from
-//! them.
+//! Relaying for outbound-only members (`reachable = false`), whose network allows only a few outgoing connections. They are full
+//! members: the peers at the other end of their links forward packets in both directions.
 //!
 //! ```text
 //! x (not reachable) ──link──▶ s          x names s in its record, as its relay
@@ -49,7 +48,7 @@ pub(in crate::engine) struct Relays {
 }
 
 impl Engine {
-    /// Nobody can connect to this node, and it has links with these runs now. The oldest link comes first.
+    /// Sets the runs with which this outbound-only node has links. The oldest link comes first.
     pub fn set_links(&mut self, now: Now, linked: Vec<(RunId, SocketAddr)>, out: &mut Outbox) {
         self.relays.has_lost_one |= self.relays.own.iter().any(|relay| !linked.contains(relay));
         self.relays.linked = linked;
@@ -67,7 +66,7 @@ impl Engine {
     fn tend_relays(&mut self, now: Now, out: &mut Outbox) {
         // Tools have links too, and so may dead members. A seed is not listed before it has accepted this node.
         let is_member = |run: RunId| {
-            self.home(run, Via::Stream).is_some() || self.joining.contacts.joining().any(|to| to.run == Some(run))
+            self.route_to(run, Via::Stream).is_some() || self.joining.contacts.joining().any(|to| to.run == Some(run))
         };
         let members = self.relays.linked.iter().filter(|(run, _)| is_member(*run));
         let relays: Vec<_> = members.copied().take(RELAYS_MAX).collect();
@@ -135,8 +134,8 @@ impl Engine {
         if self.relays_of(run).any(|relay| relay == me) {
             return None;
         }
-        let live = self.relays_of(run).filter_map(|relay| Some((relay, self.home(relay, Via::Stream)?)));
-        live.min_by_key(|(relay, _)| self.status_of(*relay)).map(|(_, home)| home)
+        let live = self.relays_of(run).filter_map(|relay| Some((relay, self.route_to(relay, Via::Stream)?)));
+        live.min_by_key(|(relay, _)| self.status_of(*relay)).map(|(_, route)| route)
     }
 
     /// Of two relays the first one is used, unless it is suspected.
@@ -151,9 +150,9 @@ impl Engine {
 
     /// A member asks this one to pass a packet on.
     pub(in crate::engine) fn pass_on(&mut self, by: &Sender, to: RunId, packet: &[u8], out: &mut Outbox) {
-        // Only a member that has relays itself needs two. Otherwise made-up relays could send a packet in circles.
+        // Only a member that has relays itself needs two. Otherwise forged relays could form a routing loop.
         let goes_on = self.relay_to(to).is_none() || self.relays_of(by.run).next().is_some();
-        match self.home(to, Via::Stream).filter(|_| by.home.is_some() && goes_on) {
+        match self.route_to(to, Via::Stream).filter(|_| by.route.is_some() && goes_on) {
             Some(to) => {
                 self.counters.packets_relayed += 1;
                 out.send(to, &Frame::Relayed { packet });

@@ -91,7 +91,7 @@ impl Engine {
     }
 
     fn add_member(&mut self, now: Now, by: &Sender, record: Record<'_>, out: &mut Outbox) {
-        if self.members.is_full() && !self.make_room(out) {
+        if self.members.is_full() && !self.evict_departed(out) {
             self.counters.members_full += 1;
             return;
         }
@@ -230,7 +230,7 @@ impl Engine {
         }
         let Some(peer) = self.members.find(news.run) else {
             // An unknown run that is dead or has left does not matter. If it is alive, this node asks for its record.
-            let asks = news.status == MemberState::Alive && (by.home.is_some() || by.run == news.run);
+            let asks = news.status == MemberState::Alive && (by.route.is_some() || by.run == news.run);
             if asks && !self.departed.is_forgotten(now, by, news.run, news.incarnation, out) {
                 let runs = self.entry_frames.runs(iter::once(news.run));
                 out.send(by.back, &Frame::Want { runs });
@@ -418,7 +418,7 @@ impl Engine {
         }
     }
 
-    /// This node receives packets again. What it sent during the silence may have reached nobody, and it has missed the
+    /// This node receives packets again. What it sent during the silence may have been lost, and it has missed the
     /// answers.
     pub(in crate::engine) fn ping_next_suspects(&mut self, now: Now, out: &mut Outbox) {
         let suspects: Vec<Peer> = self.detection.suspicions.soonest().take(REMINDED_MAX).collect();

@@ -43,14 +43,14 @@ impl Engine {
     ///
     /// `E_NOT_FOUND` for an unknown name, `E_UNREACHABLE` if the member is dead or has left, `E_TOO_BIG` above
     /// `max_message`, `E_BUSY` if `send_queue` is full, or `inbox_bytes` for messages to this node itself.
-    /// [`Completion::Writable`] reports when there is room again. After an error nothing was sent.
+    /// [`Completion::Writable`] reports when the queue has capacity again. After an error nothing was sent.
     pub fn send(&mut self, now: Now, to: &str, body: Body, how: Sending, out: &mut Outbox) -> Result<Option<u64>> {
         let (peer, to) = self.listed_receiver(to, &body)?;
         let receipt = if how == Sending::Receipt { Some(self.messaging.new_receipt()?) } else { None };
         let id = receipt.unwrap_or(0);
         let run = to.run.ok_or_else(|| Error::new(Code::NotFound, "no such member; nothing was sent"))?;
         if run == self.members.local().run {
-            self.must_have_room_for_us(now, run, body.topic())?;
+            self.check_local_credit(now, run, body.topic())?;
             self.deliver(now, run, (Manner::Reliable, id), body, out);
         } else if how == Sending::BestEffort && body.len() + AROUND <= self.config.max_datagram {
             out.send(to, &Frame::Message { topic: body.topic(), data: body.data() });
@@ -91,7 +91,7 @@ impl Engine {
         let is_to_us = run == self.members.local().run;
         if is_to_us {
             self.must_stay()?;
-            self.must_have_room_for_us(now, run, body.topic())?;
+            self.check_local_credit(now, run, body.topic())?;
         }
         let id = self.messaging.requests.ask(run, timeout.map(|timeout| now.mono + timeout));
         if is_to_us {
@@ -99,8 +99,8 @@ impl Engine {
             self.deliver(now, run, (Manner::Request { id }, 0), body, out);
             return Ok(id);
         }
-        let letter = LaneItem { kind: ItemKind::REQUEST, id, status: 0, body };
-        if let Err(e) = self.queue_message(now, to, letter, out) {
+        let lane_item = LaneItem { kind: ItemKind::REQUEST, id, status: 0, body };
+        if let Err(e) = self.queue_message(now, to, lane_item, out) {
             self.messaging.requests.end(id, None);
             return Err(e);
         }
@@ -162,8 +162,8 @@ impl Engine {
             self.counters.items_refused += 1;
             return;
         }
-        let (room, mut arrived) = (self.messaging.room(&self.config), core::mem::take(&mut self.messaging.arrived));
-        match self.messaging.lanes.on_item(cx!(self, now, out), by.run, by.back.via, item, room, &mut arrived) {
+        let (credit, mut arrived) = (self.messaging.credit(&self.config), core::mem::take(&mut self.messaging.arrived));
+        match self.messaging.lanes.on_item(cx!(self, now, out), by.run, by.back.via, item, credit, &mut arrived) {
             Fate::Taken => {}
             Fate::Copy => self.counters.items_seen += 1,
             Fate::Refused => self.counters.items_refused += 1,
@@ -195,15 +195,15 @@ impl Engine {
     pub(in crate::engine) fn on_item_ack(
         &mut self,
         now: Now,
-        home: Destination,
+        route: Destination,
         ack: (Lane, u64, u64, u64),
         out: &mut Outbox,
     ) {
-        let (lane, series, upto, room) = ack;
-        home.run.into_iter().for_each(|run| self.detection.probe.dead_links.on_frame(run));
-        let roomy = self.messaging.lanes.on_ack(cx!(self, now, out), home, lane, series, upto, room);
-        let Some(run) = home.run else { return };
-        if roomy && self.messaging.refused.remove(&run) {
+        let (lane, series, upto, credit) = ack;
+        route.run.into_iter().for_each(|run| self.detection.probe.dead_links.on_frame(run));
+        let is_writable = self.messaging.lanes.on_ack(cx!(self, now, out), route, lane, series, upto, credit);
+        let Some(run) = route.run else { return };
+        if is_writable && self.messaging.refused.remove(&run) {
             self.report_writable(run, out);
         }
     }
@@ -241,8 +241,8 @@ impl Engine {
     /// Sends the acknowledgements and retransmissions that are due.
     pub(in crate::engine) fn lane_tick(&mut self, now: Now, out: &mut Outbox) {
         if self.messaging.lanes.deadline().is_some_and(|at| at <= now.mono) {
-            let room = self.messaging.room(&self.config);
-            self.messaging.lanes.on_deadline(cx!(self, now, out), &self.members, room);
+            let credit = self.messaging.credit(&self.config);
+            self.messaging.lanes.on_deadline(cx!(self, now, out), &self.members, credit);
         }
     }
 
@@ -250,7 +250,7 @@ impl Engine {
         self.messaging.lanes.on_severed(cx!(self, now, out), run);
     }
 
-    /// That run is over, or considered so. Everybody who waits for it is told.
+    /// Fails all calls that wait for a run that has ended or was declared dead.
     pub(in crate::engine) fn on_run_gone(&mut self, run: RunId, out: &mut Outbox) {
         self.fail_messages(run, out);
         self.leave.forget_requests_of(run);
@@ -260,7 +260,7 @@ impl Engine {
         self.messaging.stop_waiting_for(run, out);
         self.end_streams(run, out);
         if self.messaging.refused.remove(&run) {
-            // A caller that waits for room then learns that the member is gone.
+            // A caller that waits for queue capacity then learns that the member is gone.
             self.report_writable(run, out);
         }
     }
@@ -314,11 +314,11 @@ impl Engine {
         &mut self,
         now: Now,
         to: Destination,
-        letter: LaneItem,
+        lane_item: LaneItem,
         out: &mut Outbox,
     ) -> Result<()> {
-        let room = self.messaging.room(&self.config);
-        let Err(full) = self.messaging.lanes.push(cx!(self, now, out), to, letter, room) else { return Ok(()) };
+        let credit = self.messaging.credit(&self.config);
+        let Err(full) = self.messaging.lanes.push(cx!(self, now, out), to, lane_item, credit) else { return Ok(()) };
         self.messaging.refused.extend(to.run);
         self.counters.messages_refused += 1;
         let most = self.config.send_queue;

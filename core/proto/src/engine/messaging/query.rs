@@ -148,20 +148,21 @@ impl Engine {
         let gone = || Error::new(Code::Unreachable, "the requester is dead or has left");
         let to = self.members.find(run).and_then(|peer| self.members.get(peer)).filter(|e| e.is_live());
         let to = to.ok_or_else(gone)?.to();
-        let letter = LaneItem { kind: ItemKind::ANSWER, id: query.id, status, body };
-        self.queue_message(now, to, letter.clone(), out)?;
-        self.send_copies(now, run, query.relay, &letter, out);
+        let lane_item = LaneItem { kind: ItemKind::ANSWER, id: query.id, status, body };
+        self.queue_message(now, to, lane_item.clone(), out)?;
+        self.send_copies(now, run, query.relay, &lane_item, out);
         Ok(())
     }
 
     /// Sends copies through random other members. They may reach the receiver although this node cannot.
-    fn send_copies(&mut self, now: Now, to: RunId, copies: u32, letter: &LaneItem, out: &mut Outbox) {
+    fn send_copies(&mut self, now: Now, to: RunId, copies: u32, lane_item: &LaneItem, out: &mut Outbox) {
         if copies == 0 {
             return;
         }
-        let mut data = Vec::with_capacity(RELAY_OVERHEAD + letter.body.len());
-        Relayed { to, by: self.members.local().run, kind: letter.kind, data: letter.body.data() }.write(&mut data);
-        let copy = LaneItem { kind: ItemKind::RELAY, body: Body::read("", &data), ..letter.clone() };
+        let mut data = Vec::with_capacity(RELAY_OVERHEAD + lane_item.body.len());
+        Relayed { to, by: self.members.local().run, kind: lane_item.kind, data: lane_item.body.data() }
+            .write(&mut data);
+        let copy = LaneItem { kind: ItemKind::RELAY, body: Body::read("", &data), ..lane_item.clone() };
         let mut relays = [None; COPIES_MAX as usize];
         let mut n = 0;
         self.members.draw(
@@ -174,22 +175,22 @@ impl Engine {
             },
         );
         for relay in relays.into_iter().flatten() {
-            self.send_if_room(now, relay, copy.clone(), out);
+            self.try_send_item(now, relay, copy.clone(), out);
         }
     }
 
-    /// Sends a message for which no caller here waits. If there is no room for it, it is counted and not sent.
-    pub(in crate::engine) fn send_if_room(
+    /// Sends a message for which no caller here waits. If the queue is full, it is counted and dropped.
+    pub(in crate::engine) fn try_send_item(
         &mut self,
         now: Now,
         to: Destination,
-        letter: LaneItem,
+        lane_item: LaneItem,
         out: &mut Outbox,
     ) -> bool {
-        let room = self.messaging.room(&self.config);
-        let has_room = self.messaging.lanes.push(cx!(self, now, out), to, letter, room).is_ok();
-        self.counters.answers_unsent += u64::from(!has_room);
-        has_room
+        let credit = self.messaging.credit(&self.config);
+        let is_queued = self.messaging.lanes.push(cx!(self, now, out), to, lane_item, credit).is_ok();
+        self.counters.answers_unsent += u64::from(!is_queued);
+        is_queued
     }
 
     // --- what arrives ---
@@ -235,9 +236,9 @@ impl Engine {
         }
         let entry = self.members.find(run).and_then(|peer| self.members.get(peer)).filter(|e| e.is_live());
         let Some(to) = entry.map(Entry::to) else { return };
-        let letter = LaneItem { kind: ItemKind::HEARD, id: query.id, status: 0, body: Body::read("", &[]) };
-        self.send_if_room(now, to, letter.clone(), out);
-        self.send_copies(now, run, query.relay, &letter, out);
+        let lane_item = LaneItem { kind: ItemKind::HEARD, id: query.id, status: 0, body: Body::read("", &[]) };
+        self.try_send_item(now, to, lane_item.clone(), out);
+        self.send_copies(now, run, query.relay, &lane_item, out);
     }
 
     pub(in crate::engine) fn on_answer(&mut self, by: RunId, id: u64, status: u32, body: Body, out: &mut Outbox) {
@@ -321,8 +322,8 @@ impl Engine {
             *refused += 1;
             return;
         };
-        let letter = LaneItem { kind: ItemKind::RELAY, id, status, body };
-        if self.send_if_room(now, to, letter, out) {
+        let lane_item = LaneItem { kind: ItemKind::RELAY, id, status, body };
+        if self.try_send_item(now, to, lane_item, out) {
             self.counters.answers_relayed += 1;
         }
     }

@@ -316,8 +316,8 @@ impl Engine {
     fn flush_stream(&mut self, now: Now, id: StreamId, out: &mut Outbox) {
         let to = self.members.find(id.run).and_then(|peer| self.members.get(peer)).filter(|e| e.is_live());
         if let Some(to) = to.map(|e| e.to()) {
-            let room = self.messaging.room(&self.config);
-            self.messaging.lanes.flush(cx!(self, now, out), to, room);
+            let credit = self.messaging.credit(&self.config);
+            self.messaging.lanes.flush(cx!(self, now, out), to, credit);
         }
     }
 }

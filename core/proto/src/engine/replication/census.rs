@@ -127,7 +127,9 @@ impl Engine {
     /// Passes a message on to the replicas, unless it is a question for the member table.
     pub(in crate::engine) fn on_data(&mut self, now: Now, delivery: Delivery, out: &mut Outbox) {
         let Some((id, rest)) = messages::asks_for_list(delivery.body.data()) else { return out.data.push(delivery) };
-        let Some(to) = self.home(delivery.run, Via::Datagram).filter(|_| self.must_be_there().is_ok()) else { return };
+        let Some(to) = self.route_to(delivery.run, Via::Datagram).filter(|_| self.must_be_there().is_ok()) else {
+            return;
+        };
         let replicas = self.members.iter().filter(|(_, entry)| !entry.has_left()).filter_map(|(_, entry)| {
             let (_, writer) = entry.metadata.collections().find(|(open, _)| *open == id)?;
             Some(Record::new(&self.listed(entry), writer))
@@ -141,11 +143,11 @@ impl Engine {
             set: replicas.take(SEATS_MAX).collect(),
         };
         let bytes = ack_messages::append(messages::listed(id), &testimony);
-        let letter = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, &bytes) };
-        self.send_if_room(now, to, letter, out);
+        let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, &bytes) };
+        self.try_send_item(now, to, lane_item, out);
     }
 
-    /// Nobody accepts connections at that address, so a hand-over does not wait for a replica there. It stays in the replica set.
+    /// The address refuses connections, so a hand-over does not wait for a replica there. It stays in the replica set.
     pub(in crate::engine) fn note_refusing_replica(&mut self, now: Now, addr: SocketAddr) {
         let is_there = |entry: &Entry| !entry.has_left() && entry.is_at(addr) && entry.metadata.is_replica();
         for (_, entry) in self.members.iter().filter(|(_, entry)| is_there(entry)) {

@@ -1,8 +1,8 @@
-//! What collections need of the engine: who has them open, a way for their messages, and a wake-up.
+//! What collections and logs need from the engine: the list of their replicas, transport for their messages, and a timer.
 //!
-//! The engine does not look into collections. Their messages have a topic of their own. They never wait for the application
-//! and never take its room, and [`Outbox::data`] has those that arrive. Which collections a member has open is part of its
-//! metadata, under a key that applications do not see: so all members know it, and it goes when the member is forgotten.
+//! The engine does not interpret their messages, which have a reserved topic, bypass the application's flow control, and arrive in
+//! [`Outbox::data`]. Each member lists what it has open under a hidden metadata key. So the list reaches all members, and disappears
+//! when the member is forgotten.
 
 mod census;
 
@@ -101,19 +101,19 @@ impl Engine {
     }
 
     /// Sends what a replica has to say to others. What cannot be sent now is dropped: the replica repeats it.
-    pub fn send_data(&mut self, now: Now, letters: &[Outgoing], out: &mut Outbox) {
-        if letters.is_empty() || self.must_be_there().is_err() {
+    pub fn send_data(&mut self, now: Now, outgoing: &[Outgoing], out: &mut Outbox) {
+        if outgoing.is_empty() || self.must_be_there().is_err() {
             return;
         }
-        for Outgoing { to, bytes, may_be_lost } in letters {
-            let Some(home) = self.home(*to, Via::Datagram) else { continue };
+        for Outgoing { to, bytes, may_be_lost } in outgoing {
+            let Some(route) = self.route_to(*to, Via::Datagram) else { continue };
             if *may_be_lost {
-                out.send(home, &Frame::Message { topic: DATA_TOPIC, data: bytes });
+                out.send(route, &Frame::Message { topic: DATA_TOPIC, data: bytes });
                 continue;
             }
-            let letter = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, bytes) };
-            let room = self.messaging.room(&self.config);
-            let _ = self.messaging.lanes.push(cx!(self, now, out), home, letter, room);
+            let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, bytes) };
+            let credit = self.messaging.credit(&self.config);
+            let _ = self.messaging.lanes.push(cx!(self, now, out), route, lane_item, credit);
         }
         self.finish(now, out);
     }

@@ -68,7 +68,7 @@ impl Engine {
             ("members with another table", dissenters, dissenters_max),
             ("name conflicts", self.joining.name_conflicts.len(), CONFLICTS_MAX),
             ("joiners that wait for a verdict", self.joining.admission.len(), JOINERS_MAX),
-            ("joiners of a crowd", self.dissemination.crowd.load(), CROWD_MAX + 1),
+            ("joiners of a crowd", self.dissemination.join_burst.load(), CROWD_MAX + 1),
             ("pulls of metadata", self.dissemination.pulls.len(), PULLS_MAX),
             ("calls", calls, CALLS_MAX),
             ("remembered addresses", remembered, self.config.max_remembered),

@@ -25,17 +25,17 @@ impl Engine {
         let most = self.config.inbox_bytes;
         let free = self.messaging.unread.read(read, most);
         self.broadcasts.tree.consumed(read.weight.broadcasts);
-        let room = self.messaging.room(&self.config);
-        self.messaging.lanes.on_room(cx!(self, now, out), room);
+        let credit = self.messaging.credit(&self.config);
+        self.messaging.lanes.on_room(cx!(self, now, out), credit);
         let me = self.members.local().run;
-        let mut is_roomy_here = self.messaging.unread.room(most) >= most / 2;
+        let mut has_local_credit = self.messaging.unread.room(most) >= most / 2;
         for (topic, holders) in free {
             for run in holders {
-                is_roomy_here |= run == me;
+                has_local_credit |= run == me;
                 self.send_hold(run, Hold::Free, &topic, out);
             }
         }
-        if is_roomy_here && self.messaging.refused.remove(&me) {
+        if has_local_credit && self.messaging.refused.remove(&me) {
             self.report_writable(me, out);
         }
         self.finish(now, out);
@@ -65,7 +65,7 @@ impl Engine {
 
     fn send_hold(&mut self, run: RunId, hold: Hold, topic: &str, out: &mut Outbox) {
         if run != self.members.local().run {
-            let to = self.home(run, Via::Stream);
+            let to = self.route_to(run, Via::Stream);
             to.into_iter().for_each(|to| out.send(to, &Frame::Topic { hold, topic }));
         }
     }
@@ -74,8 +74,9 @@ impl Engine {
         match hold {
             Hold::Held => self.messaging.lanes.hold(cx!(self, now, out), by.run, topic),
             Hold::Free => {
-                let Some(home) = self.home(by.run, Via::Datagram) else { return };
-                if self.messaging.lanes.free(cx!(self, now, out), home, topic) && self.messaging.refused.remove(&by.run)
+                let Some(route) = self.route_to(by.run, Via::Datagram) else { return };
+                if self.messaging.lanes.free(cx!(self, now, out), route, topic)
+                    && self.messaging.refused.remove(&by.run)
                 {
                     self.report_writable(by.run, out);
                 }
@@ -108,7 +109,7 @@ impl Engine {
 
     /// An error if this node's application is behind. Messages of a node to itself wait for no acknowledgement, so they
     /// are bounded here.
-    pub(super) fn must_have_room_for_us(&mut self, now: Now, run: RunId, topic: &str) -> Result<()> {
+    pub(super) fn check_local_credit(&mut self, now: Now, run: RunId, topic: &str) -> Result<()> {
         let most = self.config.inbox_bytes;
         let behind = self.messaging.unread.behind(topic, most);
         if behind.is_none() && self.messaging.unread.room(most) > 0 {
@@ -136,7 +137,7 @@ impl Engine {
 
 impl Messaging {
     /// The credit to grant per lane.
-    pub(in crate::engine) fn room(&self, config: &Config) -> Room {
+    pub(in crate::engine) fn credit(&self, config: &Config) -> Room {
         let (most, window) = (config.inbox_bytes, config.lane_window);
         let messages = self.unread.room(most).min(window) as u64;
         Room { messages, answers: self.unread.room_for_answers(most).min(window) as u64 }

@@ -38,7 +38,7 @@ impl Engine {
         }
     }
 
-    /// Nobody accepts connections at that address.
+    /// The address has refused a connection.
     pub(in crate::engine) fn on_connection_refused(&mut self, now: Now, addr: SocketAddr, out: &mut Outbox) {
         let run = self.members.live().find(|(_, entry)| entry.is_at(addr)).map(|(_, entry)| entry.run);
         let Some(run) = run else { return };
@@ -83,7 +83,7 @@ impl Engine {
     }
 
     fn ask_both_ways(&mut self, now: Now, run: RunId, out: &mut Outbox) {
-        let Some(to) = self.home(run, Via::Datagram) else { return self.detection.probe.dead_links.forget(run) };
+        let Some(to) = self.route_to(run, Via::Datagram) else { return self.detection.probe.dead_links.forget(run) };
         let has_streams_only = self.is_by_stream_only(run);
         let mut ask = |via| {
             self.detection.probe.send_numbered_ping(cx!(self, now, out), &self.members, Destination { via, ..to })

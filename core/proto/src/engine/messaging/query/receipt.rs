@@ -104,8 +104,8 @@ impl Engine {
         let Some(to): Option<Destination> = sender.map(|e| e.to()) else {
             return self.messaging.queries.receipts.try_again(now.mono, self.config.probe_interval, receipt);
         };
-        let letter = LaneItem { kind: ItemKind::HEARD, id, status, body: Body::read("", &[]) };
-        self.send_if_room(now, to, letter, out);
+        let lane_item = LaneItem { kind: ItemKind::HEARD, id, status, body: Body::read("", &[]) };
+        self.try_send_item(now, to, lane_item, out);
     }
 
     // --- at the sender ---
