@@ -171,14 +171,19 @@ pub mod time {
 /// # Ok::<(), bruit::Error>(())
 /// ```
 pub mod sans_io {
-    pub use bruit_core::endpoint::{Endpoint, EndpointEvent, IncomingMessage, LinkId, Transmit};
+    pub use bruit_core::endpoint::{
+        DataEvent, Endpoint, EndpointEvent, IncomingMessage, LinkId, LogCursor, ReplicaId, Transmit,
+    };
     pub use bruit_core::time::{Now, Wall};
 }
 
-/// Storage backends for event logs: in memory, on disk, or your own [`Store`](store::Store).
+/// Storage backends for event logs: in memory, on disk, or your own [`Store`](store::Store). A sans-I/O endpoint keeps its
+/// collections in a [`Directory`](store::Directory), or in your own [`Files`](store::Files).
 pub mod store {
     pub use bruit_core::log::store::{Found, Store, StoreError, Stored};
+    pub use bruit_core::runtime::store::directory::Directory;
     pub use bruit_core::runtime::store::{check, memory, segments};
+    pub use bruit_core::storage::files::{File, Files};
 }
 
 #[cfg(feature = "json")]
@@ -202,6 +207,8 @@ mod pages {
     mod languages {}
     #[doc = include_str!("../../docs/guides/membership.md")]
     mod membership {}
+    #[doc = include_str!("../../docs/guides/sans-io.md")]
+    mod sans_io {}
     #[cfg(feature = "futures-io")]
     #[doc = include_str!("../../docs/guides/streams.md")]
     mod streams {}

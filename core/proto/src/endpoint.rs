@@ -13,12 +13,14 @@
 //! ```
 //!
 //! This file handles time, datagrams and the engine's output. `links` has the byte streams, `calls` the
-//! application's operations, and `events` the events.
+//! application's operations, `events` the events, and `data` the collections and logs.
 
 mod calls;
+mod data;
 mod events;
 mod links;
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::ToString;
@@ -30,6 +32,8 @@ use core::net::{IpAddr, SocketAddr};
 
 use ::ring::hmac;
 
+use self::data::Data;
+pub use self::data::{DataEvent, LogCursor, ReplicaId};
 use self::events::Unread;
 pub use self::events::{EndpointEvent, IncomingMessage};
 pub use self::links::LinkId;
@@ -46,8 +50,7 @@ use crate::wire::envelope::{Envelope, HEADER, Keyring, Limits, Opened, Reject, R
 /// repeat them. Chosen: far more than one call produces.
 const DATAGRAMS_MAX: usize = 4096;
 
-/// The shortest time between two ticks. If a tick does not change the deadline, that is a bug, and must not use a whole
-/// processor.
+/// The shortest time between two ticks, so that a deadline that fails to advance cannot cause a busy loop.
 const SOONEST: Duration = Duration::from_micros(200);
 
 /// An I/O operation that your program must perform for the endpoint.
@@ -78,6 +81,8 @@ pub struct Endpoint {
     links: Links,
     transmits: Transmits,
     unread: Unread,
+    /// `None` unless the endpoint comes from [`Endpoint::with_data`].
+    data: Option<Box<Data>>,
     /// When the engine wants its next tick, and when that was decided.
     tick_at: Option<Instant>,
     tick_set: Instant,
@@ -118,7 +123,16 @@ impl Endpoint {
     /// The configuration must have a name, and its seeds must be IP addresses with ports. Options for sockets, files,
     /// threads and compression have no effect. Returns the errors of [`Config::validate`], `E_INVALID` if the name or
     /// port is missing, and `E_ADDRESS` if a seed is a host name.
+    ///
+    /// To open collections or logs, use [`Endpoint::with_data`] instead.
     pub fn new(config: &Config, address: SocketAddr, now: Now, seed: [u8; 32]) -> Result<Endpoint> {
+        let (mut endpoint, _) = Endpoint::unstarted(config, address, now, seed)?;
+        endpoint.call(now, |engine, out| engine.start(now, out));
+        Ok(endpoint)
+    }
+
+    /// Also returns the random seed for collections and logs.
+    fn unstarted(config: &Config, address: SocketAddr, now: Now, seed: [u8; 32]) -> Result<(Endpoint, u64)> {
         let mut config = config.clone();
         if config.name.is_empty() {
             return Err(Error::new(Code::Invalid, "name is empty: an endpoint needs an explicit name"));
@@ -136,7 +150,7 @@ impl Endpoint {
                 format!("seed {name:?}: expected an IP address with a port, because an endpoint resolves no names");
             return Err(Error::new(Code::Address, text));
         }
-        // Others cannot know that this address is not the right one, and the endpoint does not unpack.
+        // Validate the address that other members will use. An endpoint does not decompress.
         (config.bind, config.advertise, config.compress_min) = (address.to_string(), address.to_string(), 0);
         config.validate()?;
 
@@ -147,8 +161,8 @@ impl Endpoint {
             [what.as_bytes(), &now.wall.0.to_le_bytes(), name.as_bytes()].iter().for_each(|part| hash.update(part));
             hash.sign().as_ref().try_into().expect("SHA-256 has 32 bytes")
         };
-        let run = u64::from_le_bytes(*random("run").first_chunk().expect("32 bytes"));
-        let run = RunId::new(run.max(1)).expect("at least one");
+        let number = |what: &str| u64::from_le_bytes(*random(what).first_chunk().expect("32 bytes"));
+        let run = RunId::new(number("run").max(1)).expect("at least one");
         let limits = Limits { max_sessions: config.max_sessions, derive_rate: config.derive_rate };
         let mut envelope = Envelope::new(&config.cluster, &[], run, random("envelope"), limits);
         let (keys, plaintext) = (config.take_keys(), config.plaintext);
@@ -156,7 +170,7 @@ impl Endpoint {
 
         let me = Identity { name: name.clone(), epoch: Epoch::at(now.wall.0), run, address };
         let config = Arc::new(config);
-        let mut endpoint = Endpoint {
+        let endpoint = Endpoint {
             engine: Engine::new(config.clone(), me, now, random("engine")),
             sessions: envelope.sessions(),
             envelope,
@@ -165,13 +179,13 @@ impl Endpoint {
             links: Links::new(&config),
             transmits: Transmits::default(),
             unread: Unread::new(config.inbox_capacity),
+            data: None,
             tick_at: None,
             tick_set: now.mono,
             rejected: [0; Reject::ALL.len()],
             config,
         };
-        endpoint.call(now, |engine, out| engine.start(now, out));
-        Ok(endpoint)
+        Ok((endpoint, number("data")))
     }
 
     /// Handles a received datagram. It is decrypted in place, which overwrites the buffer. A corrupt, forged or foreign
@@ -188,7 +202,7 @@ impl Endpoint {
         }
         self.replies.note(run, from, reply, stranger);
         self.packet(now, Inbound { from, run, stranger, via: Via::Datagram, frames });
-        // No packet of the engine has carried these.
+        // Send the handshakes that were not piggybacked on the engine's packets.
         for (run, addr, handshake) in self.replies.rest() {
             let mut bytes = vec![0; HEADER];
             self.envelope.seal_with(handshake, Some(run), &mut bytes);
@@ -202,7 +216,7 @@ impl Endpoint {
     /// meantime, and does not blame other members for the delay.
     pub fn handle_timeout(&mut self, now: Now) {
         if let Some(at) = self.tick_at.filter(|at| *at <= now.mono) {
-            // A deadline that had passed already when it was set says nothing about this program.
+            // A deadline that was already overdue when it was set does not indicate a stall.
             let late = now.mono.since(at.max(self.tick_set));
             let has_stalled = late > self.config.stall_threshold;
             self.tick_at = None;
@@ -214,6 +228,9 @@ impl Endpoint {
             });
             self.tick_at = self.tick_at.map(|at| at.max(now.mono + SOONEST));
         }
+        if self.data.as_mut().is_some_and(|data| data.on_timeout(now.mono)) {
+            self.turn(now, |_, _| {});
+        }
         self.close_idle_links(now.mono);
         self.finish(now);
     }
@@ -221,7 +238,7 @@ impl Endpoint {
     /// Returns when to call [`handle_timeout`](Endpoint::handle_timeout). Any other call can change the deadline.
     /// `None` means that the endpoint has left and needs no more calls.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        earliest([self.tick_at, self.links.deadline()])
+        earliest([self.tick_at, self.links.deadline(), self.data.as_ref().and_then(|data| data.deadline())])
     }
 
     /// Returns the next I/O operation. Call it until it returns `None`.
@@ -245,7 +262,7 @@ impl Endpoint {
 
     // --- the engine ---
 
-    /// A call of the application.
+    /// Runs one of the application's calls.
     fn call<T>(&mut self, now: Now, f: impl FnOnce(&mut Engine, &mut Outbox) -> T) -> T {
         let value = self.turn(now, f);
         self.finish(now);
@@ -264,13 +281,22 @@ impl Endpoint {
         }
     }
 
-    /// One turn of the engine, and what follows from it.
+    /// Runs one turn of the engine.
     fn turn<T>(&mut self, now: Now, f: impl FnOnce(&mut Engine, &mut Outbox) -> T) -> T {
         self.out.clear();
         let value = f(&mut self.engine, &mut self.out);
+        self.end_turn(now);
+        value
+    }
+
+    /// Acts on the engine's output.
+    fn end_turn(&mut self, now: Now) {
         for seed in core::mem::take(&mut self.out.resolve) {
             let addrs: Vec<SocketAddr> = self.engine.seeds()[seed].parse().into_iter().collect();
             self.engine.handle(now, Input::Resolved { seed, addrs: &addrs }, &mut self.out);
+        }
+        if let Some(data) = &mut self.data {
+            data.end_turn(&mut self.engine, now, &mut self.out, &mut self.unread);
         }
         self.take_news(now);
         self.take_packets(now.mono);
@@ -281,10 +307,9 @@ impl Endpoint {
                 (self.tick_at, self.tick_set) = (at, now.mono);
             }
         }
-        value
     }
 
-    /// Seals datagrams. Packets for links wait until the call ends, because only then it is known who has which link.
+    /// Seals datagrams. Packets for links wait until the call ends, when the link to each member is known.
     fn take_packets(&mut self, now: Instant) {
         for packet in self.out.packets() {
             let (to, mut bytes) = (packet.to, core::mem::take(&mut packet.buf));
@@ -292,13 +317,13 @@ impl Endpoint {
                 self.links.outgoing.push(Packet { to, buf: bytes });
                 continue;
             }
-            let room = self.config.max_datagram.saturating_sub(bytes.len() + TAG);
+            let space = self.config.max_datagram.saturating_sub(bytes.len() + TAG);
             let handshake = match to.run {
-                Some(run) => self.replies.take(run, room),
+                Some(run) => self.replies.take(run, space),
                 None => self.envelope.hello(now),
             };
             self.envelope.seal_with(handshake, to.run, &mut bytes);
-            // After 2^48 packets there are no bytes.
+            // The envelope refuses to seal more than 2^48 packets.
             if !bytes.is_empty() {
                 self.transmits.datagram(to.addr, bytes);
             }

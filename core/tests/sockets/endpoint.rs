@@ -1,5 +1,7 @@
 //! A member that its program drives: in virtual time with lost datagrams, and on sockets beside a real node.
 
+mod data;
+
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -16,6 +18,8 @@ use bruit_core::time::{Duration, Instant, Now, Wall};
 use bruit_core::view::{EventKind, MemberState};
 
 const SECOND: Duration = Duration::from_secs(1);
+
+type Constructor = dyn Fn(&Config, SocketAddr, Now, [u8; 32]) -> bruit_core::Result<Endpoint>;
 
 /// Endpoints in virtual time. Datagrams take a millisecond, and links take no time.
 struct Net {
@@ -72,10 +76,14 @@ impl Net {
         self.start_with(config(name, &[]))
     }
 
-    fn start_with(&mut self, mut config: Config) -> usize {
+    fn start_with(&mut self, config: Config) -> usize {
+        self.start_by(config, &Endpoint::new)
+    }
+
+    fn start_by(&mut self, mut config: Config, new: &Constructor) -> usize {
         let i = self.places.len();
         config.seeds.extend((i > 0).then(|| address(0).to_string()));
-        let endpoint = Endpoint::new(&config, address(i), self.now(), [i as u8; 32]).unwrap();
+        let endpoint = new(&config, address(i), self.now(), [i as u8; 32]).unwrap();
         self.places.push(Place { endpoint: Some(endpoint), events: Vec::new() });
         i
     }
@@ -116,7 +124,7 @@ impl Net {
                 return;
             }
             let timeouts = self.places.iter().filter_map(|place| place.endpoint.as_ref()?.poll_timeout());
-            let next = timeouts.chain(self.datagrams.keys().map(|&(at, _)| at)).min().expect("somebody waits");
+            let next = timeouts.chain(self.datagrams.keys().map(|&(at, _)| at)).min().expect("a timer is set");
             self.mono = self.mono.max(next);
             assert!(self.mono < end, "not within a minute: {what}");
             let now = self.now();
@@ -457,14 +465,14 @@ struct Driven {
 }
 
 impl Driven {
-    fn start(name: &str, seed: &str) -> Driven {
+    fn start(name: &str, seed: &str, new: &Constructor) -> Driven {
         let (addr, began) = (free_address(), std::time::Instant::now());
         let (udp, listener) = (UdpSocket::bind(addr).unwrap(), TcpListener::bind(addr).unwrap());
         udp.set_nonblocking(true).unwrap();
         listener.set_nonblocking(true).unwrap();
         let mut config = config(name, &[seed]);
         calm(&mut config);
-        let endpoint = Endpoint::new(&config, addr, at(began), [3; 32]).unwrap();
+        let endpoint = new(&config, addr, at(began), [3; 32]).unwrap();
         Driven { endpoint, began, udp, listener, streams: BTreeMap::new(), events: Vec::new() }
     }
 
@@ -546,7 +554,7 @@ fn an_endpoint_and_a_node_are_members_of_one_cluster() {
     let heard = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let hears = heard.clone();
     node.node.on_message("*", Box::new(move |message| hears.lock().unwrap().push(message.data().to_vec()))).unwrap();
-    let mut driven = Driven::start("driven", &node.address());
+    let mut driven = Driven::start("driven", &node.address(), &Endpoint::new);
     driven.until("they find each other", |driven| {
         let view = driven.endpoint.members(at(driven.began));
         node.alive() == 2 && view.live().count() == 2

@@ -67,7 +67,13 @@ impl Endpoint {
     /// Leaves gracefully: finishes the work already accepted and notifies the other members. Keep driving the endpoint
     /// until the `LEAVE_DONE` event, which follows within `timeout`. If you stop without leaving, the others declare
     /// this member dead.
+    ///
+    /// The endpoint first hands its collections and logs over to other replicas, and flushes them before `LEAVE_DONE`. If writes
+    /// may be lost, a `WARNING` event says why. If their hand-over timed out, `LEAVE_DONE` also has the status `E_TIMEOUT`.
     pub fn leave(&mut self, now: Now, timeout: Duration) -> Result<()> {
-        self.call(now, |engine, out| engine.leave(now, timeout, out))
+        match &mut self.data {
+            None => self.call(now, |engine, out| engine.leave(now, timeout, out)),
+            Some(data) => data.leave(now.mono, timeout).map(|()| self.call(now, |_, _| {})),
+        }
     }
 }

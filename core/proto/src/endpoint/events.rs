@@ -1,9 +1,9 @@
-//! What an endpoint reports to the application: cluster events, messages and replies.
+//! What an endpoint reports to the application: cluster events, messages, replies and changes of data.
 
 use alloc::collections::VecDeque;
 use alloc::format;
 
-use super::Endpoint;
+use super::{DataEvent, Endpoint, ReplicaId};
 use crate::error::{Code, Result};
 use crate::id::{NodeName, RunId};
 use crate::message::{Body, Delivery, Manner, Read};
@@ -23,6 +23,17 @@ pub enum EndpointEvent {
     Reply {
         request: u64,
         reply: Result<Body>,
+    },
+    /// A notification about a collection or a log.
+    Data {
+        replica: ReplicaId,
+        event: DataEvent,
+    },
+    /// A wait has ended. `wait` is the ID that [`Endpoint::wait`] returned. `E_TIMEOUT`: too few members have acknowledged the write
+    /// so far, and replication continues. `E_CANCELED`: the replica was closed, or the endpoint has left.
+    Confirmed {
+        wait: u64,
+        result: Result<()>,
     },
 }
 
@@ -67,11 +78,11 @@ impl Unread {
         Unread { events: VecDeque::new(), max, dropped: 0 }
     }
 
-    fn add(&mut self, event: EndpointEvent) {
+    pub(super) fn add(&mut self, event: EndpointEvent) {
         let is_limited = match &event {
             EndpointEvent::Cluster(_) => true,
             EndpointEvent::Message(message) => message.manner() == Manner::BestEffort,
-            EndpointEvent::Reply { .. } => false,
+            EndpointEvent::Reply { .. } | EndpointEvent::Data { .. } | EndpointEvent::Confirmed { .. } => false,
         };
         if is_limited && self.events.len() >= self.max {
             self.dropped += 1;
@@ -90,7 +101,9 @@ impl Endpoint {
         let Some(event) = self.unread.events.pop_front() else {
             let count = core::mem::take(&mut self.unread.dropped);
             let overflow = || Event { count, ..Event::new(EventKind::Overflow, self.engine.view_version()) };
-            return (count > 0).then(|| EndpointEvent::Cluster(overflow()));
+            return (count > 0)
+                .then(|| EndpointEvent::Cluster(overflow()))
+                .or_else(|| self.data.as_mut()?.poll_event());
         };
         if let EndpointEvent::Message(message) = &event {
             let read = Read::from(&message.0);
@@ -99,12 +112,12 @@ impl Endpoint {
         Some(event)
     }
 
-    /// Takes what the engine has for the program.
+    /// Queues the engine's events, messages and replies for the application.
     pub(super) fn take_news(&mut self, now: Now) {
         self.answer_about_keys(now);
         self.refuse_streams(now);
         for event in self.out.events.drain(..) {
-            // Sessions of members stay when others are dropped.
+            // The envelope never evicts the sessions of members.
             event.runs().for_each(|(run, is_member)| self.sessions.set_member(now.mono, run, is_member));
             self.unread.add(EndpointEvent::Cluster(event));
         }
@@ -112,14 +125,14 @@ impl Endpoint {
             self.unread.add(EndpointEvent::Message(IncomingMessage(message)));
         }
         for completion in self.out.completions.drain(..) {
-            // The others are events as well, or belong to calls that an endpoint does not have.
+            // Other completions are also reported as events, or belong to calls that an endpoint lacks.
             if let Completion::Replied { id, answer } = completion {
                 self.unread.add(EndpointEvent::Reply { request: id, reply: answer });
             }
         }
     }
 
-    /// Members send the new keys of the cluster to each other. The program does not see these queries.
+    /// Answers the queries that rotate the cluster keys. The application does not see them.
     fn answer_about_keys(&mut self, now: Now) {
         while let Some(place) = self.out.messages.iter().position(|message| message.body.is_under(KEYS_TOPIC)) {
             let message = self.out.messages.remove(place);
@@ -129,7 +142,7 @@ impl Endpoint {
                 self.envelope.adopt_keys(ring);
             }
             let answer = self.envelope.answer_about_keys();
-            // An error says that the member that asked is gone.
+            // This fails only if the querying member is gone.
             let _ = self.engine.answer_query(now, message.run, query, Ok(&answer), &mut self.out);
         }
     }

@@ -1,0 +1,266 @@
+//! Collections and logs on an endpoint. The [executor](crate::executor) makes all decisions, as it does for a node.
+//!
+//! | file | |
+//! |---|---|
+//! | `calls` | the application's operations |
+//! | `host` | the executor's view of one turn of the endpoint |
+//! | `events`, `waits` | unread notifications, and waits for acknowledgements |
+//! | `memory` | the default store of a log |
+//!
+//! This file schedules the work that a node does on threads: the workers, flushes, the reaper and the hand-over.
+//!
+//! Every function that calls the generic executor is `#[inline]`, and the rest of the endpoint reaches [`work`] only through a
+//! pointer. So only programs that call [`Endpoint::with_data`] compile the executor a second time.
+
+mod calls;
+mod events;
+mod host;
+mod memory;
+mod waits;
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+pub use self::calls::LogCursor;
+pub use self::events::DataEvent;
+use self::host::{OpenReplica, Replicas, Turn};
+use self::waits::Waits;
+use super::events::Unread;
+use super::{Endpoint, EndpointEvent, SOONEST};
+use crate::config::Config;
+use crate::crdt::messages;
+use crate::engine::Engine;
+use crate::error::{Code, Error, Result};
+use crate::executor::{Host, closing, collections, logs};
+use crate::message::Delivery;
+use crate::outbox::Outbox;
+use crate::replication::store_names;
+use crate::rng::Rng;
+use crate::storage::StoreError;
+use crate::storage::files::Files;
+use crate::time::{Duration, Instant, Now, earliest};
+use crate::view::{Event, EventKind};
+
+/// Identifies a collection or a log that an endpoint has opened. An endpoint never reuses an ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ReplicaId(u64);
+
+pub(super) struct Data {
+    replicas: Replicas,
+    state: State,
+    work: fn(&mut State, &Turn<'_>),
+    /// As of the end of the last turn.
+    deadline: Option<Instant>,
+}
+
+/// What the executor does not see.
+struct State {
+    config: Arc<Config>,
+    files: Option<Arc<dyn Files>>,
+    rng: Rng,
+    stage: Stage,
+    /// The replicas that the application has not closed.
+    open: BTreeMap<ReplicaId, OpenReplica>,
+    last_id: u64,
+    waits: Waits,
+    arrived: Vec<Delivery>,
+    /// The last [`Engine::replicas_version`] for which the workers have run.
+    members_version: Option<u64>,
+    /// The workers run at the end of this turn.
+    is_due: bool,
+    /// Keeps [`SOONEST`] between two timeouts.
+    not_before: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Running,
+    /// The application has called `leave`. Unsent writes wait for credit `until` then, and the leave must be over at `end`.
+    Draining {
+        until: Instant,
+        end: Instant,
+    },
+    Leaving,
+    /// The member has left, and everything is flushed.
+    Stopped,
+}
+
+impl Endpoint {
+    /// Like [`Endpoint::new`], for a member that can open collections and logs. From its start it tells members that open one who
+    /// else has it, which majority acknowledgements depend on.
+    ///
+    /// `files` is the directory for the journals of collections, like a node's `data_dir`. With `None` they live in memory. The
+    /// endpoint writes and syncs these files inside your calls. Returns `E_IO` if it cannot list the directory.
+    #[inline]
+    pub fn with_data(
+        config: &Config,
+        address: SocketAddr,
+        now: Now,
+        seed: [u8; 32],
+        files: Option<Arc<dyn Files>>,
+    ) -> Result<Endpoint> {
+        let (mut endpoint, random) = Endpoint::unstarted(config, address, now, seed)?;
+        endpoint.engine.offer_replica_lists();
+        for name in files.as_ref().map_or(Ok(Vec::new()), |files| files.names()).map_err(io)? {
+            store_names::key_of_entry(&name).into_iter().for_each(|key| endpoint.engine.set_stored(key, true));
+        }
+        let state = State {
+            config: endpoint.config.clone(),
+            files,
+            rng: Rng::new(random),
+            stage: Stage::Running,
+            open: BTreeMap::new(),
+            last_id: 0,
+            waits: Waits::default(),
+            arrived: Vec::new(),
+            members_version: None,
+            is_due: false,
+            not_before: now.mono,
+        };
+        endpoint.data =
+            Some(Box::new(Data { replicas: Replicas::new(config.inbox_bytes), state, work, deadline: None }));
+        endpoint.call(now, |engine, out| engine.start(now, out));
+        Ok(endpoint)
+    }
+}
+
+impl Data {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    fn next_deadline(&self) -> Option<Instant> {
+        let drained_by = match self.state.stage {
+            Stage::Stopped => return None,
+            Stage::Draining { until, .. } => Some(until),
+            Stage::Running | Stage::Leaving => None,
+        };
+        let pending = self.replicas.pending.lock();
+        let next = earliest([pending.work_at, pending.flush_at, self.state.waits.deadline(), drained_by]);
+        next.map(|at| at.max(self.state.not_before))
+    }
+
+    /// Returns whether the deadline has passed. A turn must follow then.
+    pub(super) fn on_timeout(&mut self, now: Instant) -> bool {
+        let is_due = self.deadline().is_some_and(|at| at <= now);
+        if is_due {
+            (self.state.is_due, self.state.not_before) = (true, now + SOONEST);
+        }
+        is_due
+    }
+
+    /// A turn must follow. As on a node, unsent writes get half of the timeout.
+    pub(super) fn leave(&mut self, now: Instant, timeout: Duration) -> Result<()> {
+        self.state.check_running()?;
+        self.state.stage = Stage::Draining { until: now + timeout / 2, end: now + timeout };
+        Ok(())
+    }
+
+    /// Runs the workers if this turn has brought them work, and queues the completed waits and the warnings.
+    pub(super) fn end_turn(&mut self, engine: &mut Engine, now: Now, out: &mut Outbox, unread: &mut Unread) {
+        let Data { replicas, state, work, .. } = self;
+        if state.stage != Stage::Stopped {
+            let retries = matches!(state.stage, Stage::Draining { .. }) || replicas.pending.lock().awaits_credit;
+            if state.take_input(engine, out) || retries || engine.has_left() {
+                work(state, &Turn::new(replicas, engine, now, out));
+                // The workers' own calls can bring more work.
+                if state.take_input(engine, out) {
+                    replicas.pending.lock().work_by(Some(now.mono));
+                }
+            }
+        }
+        let (confirmed, warnings) = replicas.pending.lock().take_results();
+        state.waits.settle(now.mono, &confirmed).for_each(|event| unread.add(event));
+        for text in warnings {
+            unread.add(EndpointEvent::Cluster(Event::new(EventKind::Warning, engine.view_version()).text(text)));
+        }
+        self.deadline = self.next_deadline();
+    }
+
+    pub(super) fn poll_event(&mut self) -> Option<EndpointEvent> {
+        let (replica, event) = self.replicas.pending.lock().notifications.pop()?;
+        Some(EndpointEvent::Data { replica, event })
+    }
+}
+
+impl State {
+    /// Takes the engine's messages for replicas. Returns whether the workers must run.
+    fn take_input(&mut self, engine: &Engine, out: &mut Outbox) -> bool {
+        self.arrived.append(&mut out.data);
+        let version = engine.replicas_version();
+        let has_new_members = core::mem::replace(&mut self.members_version, version) != version;
+        core::mem::take(&mut self.is_due) | core::mem::take(&mut out.wake) | has_new_members | !self.arrived.is_empty()
+    }
+
+    fn check_running(&self) -> Result<()> {
+        match self.stage {
+            Stage::Running => Ok(()),
+            Stage::Stopped => Err(Error::new(Code::State, "the node has left; nothing changed")),
+            _ => Err(Error::new(Code::State, "the node is leaving; nothing changed")),
+        }
+    }
+}
+
+#[inline]
+fn work(state: &mut State, host: &Turn<'_>) {
+    host.pending().begin_work();
+    let has_begun_leave = try_leave(state, host);
+    let is_for_log = |delivery: &Delivery| messages::collection(delivery.body.data()).is_some_and(|id| host.is_log(id));
+    let (for_logs, for_collections): (Vec<_>, Vec<_>) = state.arrived.drain(..).partition(is_for_log);
+    collections::work(host, &for_collections);
+    let next = logs::work(host, for_logs);
+    host.pending().work_by(next);
+    if has_begun_leave {
+        host.hand_overs().begin(host);
+    }
+    let is_flush_due = host.pending().flush_at.take_if(|at| *at <= host.now().mono).is_some();
+    if is_flush_due {
+        flush(host, false);
+    }
+    closing::finished(host).iter().flatten().for_each(|closed| closing::reap(host, closed));
+    if !host.is_in_cluster() {
+        stop(state, host);
+    }
+}
+
+/// Begins the engine's leave once the unsent writes are out, or their time is over. Returns whether it has begun just now.
+#[inline]
+fn try_leave(state: &mut State, host: &Turn<'_>) -> bool {
+    let (Stage::Draining { until, end }, now) = (state.stage, host.now().mono) else { return false };
+    if !closing::drain_all(host, until.since(now)) && now < until {
+        return false;
+    }
+    state.stage = Stage::Leaving;
+    let leave = |engine: &mut Engine, now: Now, out: &mut Outbox| {
+        host.hand_overs().hold_leave(engine);
+        // It fails only if another run has taken the member's name meanwhile.
+        if engine.leave(now, end.since(now.mono), out).is_err() {
+            let done = Event::new(EventKind::LeaveDone, engine.view_version());
+            out.events.push(Event { status: Code::Timeout as i32, ..done });
+        }
+    };
+    host.call(leave).is_ok()
+}
+
+/// The executor reports each failure as a warning.
+#[inline]
+fn flush(host: &Turn<'_>, is_last: bool) {
+    host.collections().iter().for_each(|collection| _ = collections::flush(host, &**collection, is_last));
+}
+
+#[inline]
+fn stop(state: &mut State, host: &Turn<'_>) {
+    state.stage = Stage::Stopped;
+    host.hand_overs().end(host);
+    collections::stop(host);
+    flush(host, true);
+    logs::stop(host);
+    state.waits.cancel(None, "the node has left during the wait");
+}
+
+fn io(StoreError(text): StoreError) -> Error {
+    Error::new(Code::Io, text)
+}

@@ -1,0 +1,73 @@
+//! The application's waits for acknowledgements. Each ends with exactly one event: confirmed, timed out or canceled.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use super::ReplicaId;
+use super::host::OpenReplica;
+use crate::endpoint::EndpointEvent;
+use crate::error::{Code, Error, Result};
+use crate::executor::SessionLock;
+use crate::replication::peers::Copies;
+use crate::time::Instant;
+
+/// A replica, and its session's number for the wait.
+type Key = (ReplicaId, u64);
+
+#[derive(Default)]
+pub(super) struct Waits {
+    waiting: BTreeMap<Key, (u64, Wait)>,
+    timeouts: BTreeSet<(Instant, Key)>,
+    ended: Vec<EndpointEvent>,
+    last_id: u64,
+}
+
+pub(super) struct Wait {
+    pub open: OpenReplica,
+    pub write: u64,
+    pub copies: Copies,
+    pub until: Instant,
+}
+
+impl Waits {
+    /// Returns the application's ID for the wait. Without a `key` the write is confirmed already.
+    pub fn add(&mut self, key: Option<Key>, wait: Wait) -> u64 {
+        self.last_id += 1;
+        match key {
+            None => self.ended.push(EndpointEvent::Confirmed { wait: self.last_id, result: Ok(()) }),
+            Some(key) => {
+                self.timeouts.insert((wait.until, key));
+                self.waiting.insert(key, (self.last_id, wait));
+            }
+        }
+        self.last_id
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.timeouts.first().map(|&(at, _)| at)
+    }
+
+    /// Ends the confirmed waits and the expired ones, and returns the events of all that have ended.
+    pub fn settle(&mut self, now: Instant, confirmed: &[Key]) -> impl Iterator<Item = EndpointEvent> {
+        confirmed.iter().for_each(|&key| self.end(key, &|_| Ok(())));
+        while let Some(&(_, key)) = self.timeouts.first().filter(|&&(at, _)| at <= now) {
+            self.end(key, &|wait| Err(wait.open.session(|session| session.unconfirmed(wait.write, wait.copies))));
+        }
+        self.ended.drain(..)
+    }
+
+    /// Cancels the waits of one replica, or of all.
+    pub fn cancel(&mut self, replica: Option<ReplicaId>, why: &str) {
+        let keys: Vec<Key> =
+            self.waiting.keys().copied().filter(|key| replica.is_none_or(|one| one == key.0)).collect();
+        keys.into_iter().for_each(|key| self.end(key, &|_| Err(Error::new(Code::Canceled, why))));
+    }
+
+    /// Ignores the keys of other waits, such as a sequencer's.
+    fn end(&mut self, key: Key, result: &dyn Fn(&Wait) -> Result<()>) {
+        let Some((id, wait)) = self.waiting.remove(&key) else { return };
+        self.timeouts.remove(&(wait.until, key));
+        wait.open.session(|session| session.stop_waiting(key.1));
+        self.ended.push(EndpointEvent::Confirmed { wait: id, result: result(&wait) });
+    }
+}
