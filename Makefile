@@ -206,7 +206,9 @@ test-python: $(VENV)/wheel $(VENV)/tested-with
 # The C programs of earlier versions run in tests/compat.rs.
 test-compat: $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'Python tests of earlier versions'
-	$(PYTEST) -c python/pyproject.toml tests/compat/0.1/python/tests
+	$(PYTEST) -c python/pyproject.toml tests/compat/0.1/python/tests -k 'not descriptors_do_not_add_up'
+	@# It counts descriptors exactly, and under load a late probe makes a node open a connection.
+	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0.1/python/tests -k descriptors_do_not_add_up
 	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0.1/python/tests/typed_sample.py
 	$(PYTEST) -c python/pyproject.toml tests/compat/0d3d937/python/tests
 	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0d3d937/python/tests/typed_sample.py
