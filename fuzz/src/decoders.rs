@@ -16,10 +16,10 @@ use bruit_core::view::{MetaValue, meta_value};
 use bruit_core::wire::agreement::{Command, Entry, Reply, Request};
 use bruit_core::wire::cursor::{Read, Reader, Writer};
 use bruit_core::wire::envelope::{ENVELOPE_MAX, Keyring, sender_of};
+use bruit_core::wire::fragments::Fragment;
 use bruit_core::wire::frame::{Frame, Frames, StateEntry, SummaryEntry};
+use bruit_core::wire::history::{Kept, broadcasts};
 use bruit_core::wire::identity::{Identity, Verifier};
-use bruit_core::wire::kept::{Kept, broadcasts};
-use bruit_core::wire::pieces::Piece;
 use bruit_core::wire::query_terms::{Confirm, Except, Relayed, Terms};
 use bruit_core::wire::quorum::{Message, Roster, read_seats};
 use bruit_core::wire::tools::{Item, Tool};
@@ -126,10 +126,10 @@ fn kept(bytes: &[u8]) {
 }
 
 fn pieces(bytes: &[u8]) {
-    let Ok(piece) = Piece::read(bytes) else { return };
+    let Ok(piece) = Fragment::read(bytes) else { return };
     let mut written = Vec::new();
     piece.write(&mut Writer(&mut written));
-    assert_eq!(Piece::read(&written), Ok(piece));
+    assert_eq!(Fragment::read(&written), Ok(piece));
 }
 
 fn extensions(bytes: &[u8]) {

@@ -9,7 +9,7 @@ use bruit_proto::wire::frame::{
     Beats, Contact, Contacts, EXTENSION_MAX, Entries, Frame, Gossip, Graft, Hold, Ihave, Item, ItemKind, Lane, Marks,
     Record, Runs, Spans, StateEntry, SummaryEntry, Traits, Way,
 };
-use bruit_proto::wire::kept::Kept;
+use bruit_proto::wire::history::Kept;
 use bruit_proto::wire::query_terms::{Terms, Texts};
 use bruit_proto::wire::quorum::{self, Call, Configuration, Generation, Index, Payload, Position, Term, Voter};
 use bruit_proto::wire::tools::Tool;

@@ -28,7 +28,7 @@ use crate::outbox::{Destination, Via};
 use crate::time::{Duration, Instant, Now, Wall};
 use crate::wire::cursor::Writer;
 use crate::wire::frame::{Frame, Gossip, Way};
-use crate::wire::kept::{self, Kept, Place};
+use crate::wire::history::{Kept, Place, broadcasts};
 use crate::wire::query_terms::{Except, Terms};
 
 /// How many members have to answer. One alone may have missed something, or have a smaller window.
@@ -359,7 +359,7 @@ impl Plumtree {
         let Some(question) = search.open.take_if(is_it) else { return false };
         let is_last = next <= question.after;
         search.complete += usize::from(is_last);
-        for gossip in kept::broadcasts(page) {
+        for gossip in broadcasts(page) {
             history.add(cx, question.to, &gossip);
         }
         match is_last {

@@ -1,4 +1,4 @@
-//! Large broadcasts travel in [pieces](crate::wire::pieces): first an announcement, and then parts of [`PART`] bytes. Small
+//! Large broadcasts travel in [pieces](crate::wire::fragments): first an announcement, and then parts of [`PART`] bytes. Small
 //! broadcasts pass between the parts, so none waits for a large one.
 //!
 //! For the tree each piece is a broadcast like any other: with a sequence, kept for members that missed it, and repaired.
@@ -31,8 +31,8 @@ use crate::membership::table::Members;
 use crate::message::{Body, DATA_TOPIC, Delivery, Manner};
 use crate::time::{Duration, Instant};
 use crate::wire::cursor::Writer;
+use crate::wire::fragments::{Fragment, Part};
 use crate::wire::frame::Way;
-use crate::wire::pieces::{Part, Piece};
 use crate::wire::query_terms::{Except, Terms};
 
 /// The topic of the pieces.
@@ -127,15 +127,15 @@ pub fn incomplete_bytes_max(config: &Config) -> usize {
 
 /// The topic under which applications get a broadcast. A part has none of its own.
 pub(super) fn topic_of(body: &Body) -> &str {
-    match body.is_under(TOPIC).then(|| Piece::read(body.data())) {
-        Some(Ok(Piece::Announcement { topic, .. })) => topic,
+    match body.is_under(TOPIC).then(|| Fragment::read(body.data())) {
+        Some(Ok(Fragment::Announcement { topic, .. })) => topic,
         _ => body.topic(),
     }
 }
 
 fn part_of(body: &Body) -> Option<Part<'_>> {
-    match body.is_under(TOPIC).then(|| Piece::read(body.data())) {
-        Some(Ok(Piece::Part(part))) => Some(part),
+    match body.is_under(TOPIC).then(|| Fragment::read(body.data())) {
+        Some(Ok(Fragment::Part(part))) => Some(part),
         _ => None,
     }
 }
@@ -163,7 +163,7 @@ fn in_order<'a>(parts: impl Iterator<Item = (usize, &'a [u8])>, len: usize) -> O
     (end == len).then_some(all)
 }
 
-fn piece(terms: &[u8], piece: Piece<'_>) -> Body {
+fn piece(terms: &[u8], piece: Fragment<'_>) -> Body {
     let mut data = Vec::new();
     piece.write(&mut Writer(&mut data));
     Body::asking(TOPIC, terms, &data)
@@ -264,7 +264,7 @@ impl Plumtree {
         whole: Body,
         ordered: bool,
     ) -> Delivery {
-        let announcement = Piece::Announcement { len: whole.data().len(), topic: whole.topic() };
+        let announcement = Fragment::Announcement { len: whole.data().len(), topic: whole.topic() };
         let after = ordered.then_some(whole.topic());
         let mut delivery = self.send_own(cx, members, piece(whole.terms(), announcement), after);
         if let Manner::Broadcast { seq } = delivery.manner {
@@ -285,7 +285,7 @@ impl Plumtree {
             let (data, at) = (next.body.data(), next.sent);
             let end = data.len().min(at + PART);
             let part = Part { of: next.seq, len: data.len(), at, bytes: &data[at..end] };
-            let (part, is_last) = (piece(&[], Piece::Part(part)), end == data.len());
+            let (part, is_last) = (piece(&[], Fragment::Part(part)), end == data.len());
             next.sent = end;
             if is_last {
                 self.large.outgoing.pop_front();
@@ -309,11 +309,11 @@ impl Plumtree {
         (kept, way): (KeptBroadcast, Way),
     ) {
         let body = kept.body.clone();
-        match Piece::read(body.data()) {
-            Ok(Piece::Announcement { len, topic }) => {
+        match Fragment::read(body.data()) {
+            Ok(Fragment::Announcement { len, topic }) => {
                 self.on_announcement(cx, members, (run, seq), (len, topic), delivery, (kept, way));
             }
-            Ok(Piece::Part(part)) => {
+            Ok(Fragment::Part(part)) => {
                 self.pass_on(cx, run, seq, way, kept);
                 self.on_part(cx, (run, seq), part, &body);
             }
@@ -525,15 +525,15 @@ impl Plumtree {
         if !body.is_under(TOPIC) {
             return Some(body.clone());
         }
-        let Ok(Piece::Announcement { len, topic }) = Piece::read(body.data()) else { return None };
+        let Ok(Fragment::Announcement { len, topic }) = Fragment::read(body.data()) else { return None };
         let (parts, _) = self.kept_parts(id, len);
         Body::joining(topic, body.terms(), &in_order(parts.into_iter(), len)?)
     }
 
     /// Whether further parts of a broadcast are most likely on their way, because one was sent a short while ago.
     pub(super) fn is_arriving(&self, now: Instant, id: (RunId, u64), body: &Body) -> bool {
-        let announcement = body.is_under(TOPIC).then(|| Piece::read(body.data()));
-        let Some(Ok(Piece::Announcement { len, .. })) = announcement else { return false };
+        let announcement = body.is_under(TOPIC).then(|| Fragment::read(body.data()));
+        let Some(Ok(Fragment::Announcement { len, .. })) = announcement else { return false };
         let (parts, last) = self.kept_parts(id, len);
         last.is_some_and(|at| now.since(at) < ARRIVAL) && in_order(parts.into_iter(), len).is_none()
     }

@@ -9,7 +9,7 @@ use core::ops::Bound::{Included, Unbounded};
 use crate::id::RunId;
 use crate::message::Body;
 use crate::time::{Duration, Instant};
-use crate::wire::kept::Place;
+use crate::wire::history::Place;
 
 /// How many bytes a broadcast costs besides its content: its place, its entry in the order, and its allocation.
 const OVERHEAD: usize = size_of::<Option<KeptBroadcast>>() + size_of::<(Instant, RunId, u64)>() + 16;

@@ -25,10 +25,10 @@
 //! Each grant has a *fence*: a number that only grows, also over generations. A resource that refuses lower ones than it has seen
 //! is safe from a holder that was stopped and does not know yet that it has lost.
 
-pub mod arbiter;
 pub mod client;
 pub mod group;
 mod leases;
 pub mod machine;
 pub mod mutants;
 pub mod raft;
+pub mod split_brain;

@@ -51,7 +51,7 @@
 //! | 60 | IDONTWANT | the sender has received a large broadcast: do not send it | origin (8 B) · sequence |
 //! | 61 | VECTOR | the highest sequence that the sender has of each origin | flags · marks |
 //! | 62 | GONE | answers GRAFT: the sender will send no more of the requested broadcasts up to this one | origin (8 B) · sequence · 0 if it no longer keeps them, 1 if they are older than the receiver's run · with 1, age of the last one in ms |
-//! | 63 | KEPT | asks a member for the broadcasts that it still keeps, and answers that | a [`Kept`](super::kept::Kept) |
+//! | 63 | KEPT | asks a member for the broadcasts that it still keeps, and answers that | a [`Kept`](super::history::Kept) |
 //! | 64 | RAFT | between the voters of a quorum group: one of Raft's calls, or its answer | a [`Message`](super::quorum::Message) |
 //! | 65 | AGREE | a member asks the leader of the quorum group, through any voter | a [`Request`](super::agreement::Request) |
 //! | 66 | AGREED | what the voters have agreed on; answers AGREE, and comes unasked | a [`Reply`](super::agreement::Reply) |

@@ -7,8 +7,8 @@ use bruit_proto::outbox::Completion;
 use bruit_proto::time::Duration;
 use bruit_proto::view::{Event, EventKind};
 use bruit_proto::wire::cursor::Writer;
+use bruit_proto::wire::fragments::{Fragment, Part};
 use bruit_proto::wire::frame::{Frame, Gossip, Way};
-use bruit_proto::wire::pieces::{Part, Piece};
 use bruit_sim::{Judges, Loss, Network, World};
 
 const MIB: usize = 1 << 20;
@@ -379,7 +379,7 @@ fn forged_pieces_are_bounded() {
     world.broadcast(nodes[2], "", b"first").unwrap();
     world.run_for(secs(2));
     let origin = world.run_id(nodes[2]);
-    let forged = |seq: u64, piece: Option<Piece<'_>>| {
+    let forged = |seq: u64, piece: Option<Fragment<'_>>| {
         let (mut data, mut bytes) = (vec![9; usize::from(piece.is_none())], Vec::new());
         piece.into_iter().for_each(|piece| piece.write(&mut Writer(&mut data)));
         let (topic, data) = ("bruit/large", &data[..]);
@@ -390,10 +390,11 @@ fn forged_pieces_are_bounded() {
     };
     let bytes = &[7; 32 << 10][..];
     for seq in 2..2000 {
-        let part = |of: u64, at: usize| Some(Piece::Part(Part { of, len: 4 * MIB, at: at % 127 * bytes.len(), bytes }));
+        let part =
+            |of: u64, at: usize| Some(Fragment::Part(Part { of, len: 4 * MIB, at: at % 127 * bytes.len(), bytes }));
         let piece = match seq % 5 {
             0 => None,
-            1 => Some(Piece::Announcement { len: 4 * MIB, topic: "news" }),
+            1 => Some(Fragment::Announcement { len: 4 * MIB, topic: "news" }),
             2 => part(seq - 1, 1),
             3 => part(seq + 1, 1),
             _ => part(100_000 + seq / 1000, seq as usize),

@@ -7,7 +7,7 @@ use bruit_proto::config::Config;
 use bruit_proto::message::{Delivery, Listener, Manner, ToAll, ValidationResult};
 use bruit_proto::time::Duration;
 use bruit_proto::wire::frame::Frame;
-use bruit_proto::wire::kept::Kept;
+use bruit_proto::wire::history::Kept;
 use bruit_sim::{Loss, Network, World};
 
 const LISTENER: Listener = Listener::new(NonZeroU64::MIN);

@@ -28,7 +28,7 @@
 //!
 //! **Lineage.** A generation is a descendant of the one whose log the founder has, or that an order replaces. If no seat has a log,
 //! nothing shows that the last group is gone, so the new one begins a lineage of its own, and the
-//! [arbiter](super::super::arbiter) decides between them if they ever meet.
+//! [arbiter](super::super::split_brain) decides between them if they ever meet.
 //!
 //! **A failed founding does no harm.** A run that agreed has done no more than enter a new term, as after a failed election. If
 //! the founder crashes later, those that have its state elect a leader as usual, or else all begin again.

@@ -1,4 +1,4 @@
-//! One group per cluster: feeds the [arbiter](crate::consensus::arbiter) from the member table, acts on its verdict, and
+//! One group per cluster: feeds the [arbiter](crate::consensus::split_brain) from the member table, acts on its verdict, and
 //! publishes this member's own [`Announcement`].
 //!
 //! A voter whose group loses is *suspended*, like a stopped process: it keeps its log and its vote, and handles no message. The
@@ -11,9 +11,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Agreement, timing};
-use crate::consensus::arbiter::{Evidence, Seat, Sighting};
 use crate::consensus::group::Group;
 use crate::consensus::mutants::Mutant;
+use crate::consensus::split_brain::{Evidence, Seat, Sighting};
 use crate::engine::application::view::Warning;
 use crate::engine::{Engine, Life};
 use crate::id::{NodeName, Peer, RunId};

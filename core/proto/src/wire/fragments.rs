@@ -18,7 +18,7 @@ pub const LARGE_MAX: usize = 4 << 20;
 pub const PART_MIN: usize = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Piece<'a> {
+pub enum Fragment<'a> {
     Announcement { len: usize, topic: &'a str },
     Part(Part<'a>),
 }
@@ -34,15 +34,15 @@ pub struct Part<'a> {
     pub bytes: &'a [u8],
 }
 
-impl<'a> Piece<'a> {
+impl<'a> Fragment<'a> {
     pub fn write(&self, w: &mut Writer<'_>) {
         match *self {
-            Piece::Announcement { len, topic } => {
+            Fragment::Announcement { len, topic } => {
                 w.byte(0);
                 w.varint(len as u64);
                 w.text(topic);
             }
-            Piece::Part(Part { of, len, at, bytes }) => {
+            Fragment::Part(Part { of, len, at, bytes }) => {
                 w.byte(1);
                 w.varint(of);
                 w.varint(len as u64);
@@ -53,19 +53,19 @@ impl<'a> Piece<'a> {
     }
 
     /// `Malformed` also for a piece of a later version, and for lengths that cannot be.
-    pub fn read(bytes: &'a [u8]) -> Read<Piece<'a>> {
+    pub fn read(bytes: &'a [u8]) -> Read<Fragment<'a>> {
         let r = &mut Reader::new(bytes);
         let piece = match r.byte()? {
-            0 => Piece::Announcement { len: r.short()? as usize, topic: r.text()? },
+            0 => Fragment::Announcement { len: r.short()? as usize, topic: r.text()? },
             1 => {
                 let (of, len, at) = (r.counter()?, r.short()? as usize, r.short()? as usize);
-                Piece::Part(Part { of, len, at, bytes: r.bytes()? })
+                Fragment::Part(Part { of, len, at, bytes: r.bytes()? })
             }
             _ => return Err(Malformed),
         };
         let is_possible = match piece {
-            Piece::Announcement { len, topic } => (1..=LARGE_MAX).contains(&len) && is_topic(topic),
-            Piece::Part(Part { of, len, at, bytes }) => {
+            Fragment::Announcement { len, topic } => (1..=LARGE_MAX).contains(&len) && is_topic(topic),
+            Fragment::Part(Part { of, len, at, bytes }) => {
                 let end = at.saturating_add(bytes.len());
                 let is_enough = bytes.len() >= PART_MIN || end == len && !bytes.is_empty();
                 of > 0 && len <= LARGE_MAX && end <= len && is_enough
@@ -81,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    fn written(piece: &Piece<'_>) -> Vec<u8> {
+    fn written(piece: &Fragment<'_>) -> Vec<u8> {
         let mut buf = Vec::new();
         piece.write(&mut Writer(&mut buf));
         buf
@@ -91,12 +91,12 @@ mod tests {
     fn pieces_are_read_as_they_were_written() {
         let bytes = &[7; PART_MIN][..];
         for piece in [
-            Piece::Announcement { len: 1, topic: "" },
-            Piece::Announcement { len: LARGE_MAX, topic: "news" },
-            Piece::Part(Part { of: 1, len: LARGE_MAX, at: LARGE_MAX - PART_MIN, bytes }),
-            Piece::Part(Part { of: 1 << 40, len: 10, at: 9, bytes: &bytes[..1] }),
+            Fragment::Announcement { len: 1, topic: "" },
+            Fragment::Announcement { len: LARGE_MAX, topic: "news" },
+            Fragment::Part(Part { of: 1, len: LARGE_MAX, at: LARGE_MAX - PART_MIN, bytes }),
+            Fragment::Part(Part { of: 1 << 40, len: 10, at: 9, bytes: &bytes[..1] }),
         ] {
-            assert_eq!(Piece::read(&written(&piece)), Ok(piece));
+            assert_eq!(Fragment::read(&written(&piece)), Ok(piece));
         }
     }
 
@@ -105,18 +105,18 @@ mod tests {
         let bytes = &[7; PART_MIN][..];
         let part = Part { of: 1, len: 2 * PART_MIN, at: 0, bytes };
         for (what, bad) in [
-            ("a broadcast that is too large", Piece::Announcement { len: LARGE_MAX + 1, topic: "" }),
-            ("an empty one", Piece::Announcement { len: 0, topic: "" }),
-            ("a topic with a line in it", Piece::Announcement { len: 1, topic: "a\nb" }),
-            ("a part of nothing", Piece::Part(Part { of: 0, ..part })),
-            ("a part beyond the end", Piece::Part(Part { at: PART_MIN + 1, ..part })),
-            ("a short part that is not the last", Piece::Part(Part { bytes: &bytes[1..], ..part })),
-            ("an empty part", Piece::Part(Part { at: 2 * PART_MIN, bytes: &[], ..part })),
-            ("a part of a broadcast that is too large", Piece::Part(Part { len: LARGE_MAX + 1, ..part })),
+            ("a broadcast that is too large", Fragment::Announcement { len: LARGE_MAX + 1, topic: "" }),
+            ("an empty one", Fragment::Announcement { len: 0, topic: "" }),
+            ("a topic with a line in it", Fragment::Announcement { len: 1, topic: "a\nb" }),
+            ("a part of nothing", Fragment::Part(Part { of: 0, ..part })),
+            ("a part beyond the end", Fragment::Part(Part { at: PART_MIN + 1, ..part })),
+            ("a short part that is not the last", Fragment::Part(Part { bytes: &bytes[1..], ..part })),
+            ("an empty part", Fragment::Part(Part { at: 2 * PART_MIN, bytes: &[], ..part })),
+            ("a part of a broadcast that is too large", Fragment::Part(Part { len: LARGE_MAX + 1, ..part })),
         ] {
-            assert_eq!(Piece::read(&written(&bad)), Err(Malformed), "{what}");
+            assert_eq!(Fragment::read(&written(&bad)), Err(Malformed), "{what}");
         }
-        assert_eq!(Piece::read(&[2, 1, 1]), Err(Malformed), "of a later version");
-        assert_eq!(Piece::read(&[]), Err(Malformed));
+        assert_eq!(Fragment::read(&[2, 1, 1]), Err(Malformed), "of a later version");
+        assert_eq!(Fragment::read(&[]), Err(Malformed));
     }
 }
