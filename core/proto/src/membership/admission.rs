@@ -1,13 +1,13 @@
-//! Joiners that the application judges before they are accepted.
+//! Admission control: the application approves or refuses each joiner.
 //!
 //! ```text
-//!   JOIN ──► kept, and the application is asked ──► accepted: as if its JOIN arrived now
-//!             │                                └──► refused: it is told the reason
-//!             └ it sends JOIN again meanwhile: the latest one is kept
+//!   JOIN ──► held, and the application is asked ──► accepted: handled as if the JOIN arrived now
+//!             │                                └──► refused: the joiner gets the reason
+//!             └ a retransmitted JOIN replaces the held one
 //! ```
 //!
-//! While [`JOINERS_MAX`] wait, further joiners get no answer. They try again by themselves, as after a lost packet. If
-//! an accepted joiner has given up meanwhile, it is let in when it tries again.
+//! While [`JOINERS_MAX`] joiners are pending, further ones get no reply and retry as they would after packet loss. An
+//! accepted joiner that has timed out in the meantime is admitted on its next attempt.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -17,15 +17,15 @@ use crate::outbox::Destination;
 use crate::time::{Duration, Instant};
 use crate::wire::frame::{Entries, Frame};
 
-/// How many joiners are kept at most: those that wait for a verdict, and those that were accepted a short while ago.
+/// The maximum number of tracked joiners, pending or recently accepted.
 pub const JOINERS_MAX: usize = 256;
 
-/// A longer JOIN is kept without its metadata, which is pulled later.
+/// A larger JOIN is held without its metadata, which is pulled later.
 const JOIN_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub struct Admission {
-    /// The application judges joiners.
+    /// Whether the application approves joiners.
     judges: bool,
     joiners: BTreeMap<RunId, Joiner>,
 }
@@ -33,11 +33,11 @@ pub struct Admission {
 #[derive(Debug)]
 enum Joiner {
     Waits(WaitingJoin),
-    /// Until then it need not be judged again.
+    /// The approval is valid until this time.
     Accepted(Instant),
 }
 
-/// The last JOIN of a joiner.
+/// A joiner's most recent JOIN.
 #[derive(Debug)]
 pub struct WaitingJoin {
     pub back: Destination,
@@ -46,7 +46,7 @@ pub struct WaitingJoin {
 }
 
 impl WaitingJoin {
-    /// Whether the joiner still waits for an answer to it.
+    /// Whether the joiner is still waiting for a reply.
     pub fn is_fresh(&self, now: Instant, patience: Duration) -> bool {
         now.since(self.arrived) < patience
     }
@@ -54,17 +54,17 @@ impl WaitingJoin {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// The joiner may come in.
+    /// The joiner is admitted.
     Admitted,
-    /// The application has to be asked about it now.
+    /// The caller must ask the application now.
     Ask,
     Waits,
-    /// Too many joiners wait.
+    /// Too many joiners are pending.
     TooMany,
 }
 
 impl Admission {
-    /// A joiner has sent JOIN.
+    /// Handles a JOIN.
     pub fn on_join(&mut self, now: Instant, run: RunId, back: Destination, join: Frame<'_>) -> Decision {
         if !self.judges {
             return Decision::Admitted;
@@ -81,7 +81,7 @@ impl Admission {
         decision
     }
 
-    /// The application has accepted the joiner. `until`: how long that counts. Returns its JOIN, if it waits.
+    /// Records an approval that is valid until `until`. Returns the joiner's pending JOIN, if any.
     pub fn accept(&mut self, run: RunId, until: Instant) -> Option<WaitingJoin> {
         if !self.joiners.contains_key(&run) {
             return None;
@@ -92,7 +92,7 @@ impl Admission {
         }
     }
 
-    /// The application has refused the joiner. Returns its JOIN, if it waits.
+    /// Records a refusal. Returns the joiner's pending JOIN, if any.
     pub fn refuse(&mut self, run: RunId) -> Option<WaitingJoin> {
         match self.joiners.remove(&run) {
             Some(Joiner::Waits(held)) => Some(held),
@@ -100,7 +100,7 @@ impl Admission {
         }
     }
 
-    /// Sets whether the application judges joiners. If it stops, returns those that still wait.
+    /// Turns admission control on or off. Turning it off returns the joiners that are still pending.
     pub fn judge(&mut self, judges: bool) -> Vec<RunId> {
         self.judges = judges;
         if judges {
@@ -118,7 +118,7 @@ impl Admission {
         self.joiners.is_empty()
     }
 
-    /// Joiners that wait keep their place. Of the accepted ones, the oldest is dropped.
+    /// Evicts the oldest accepted joiner. Pending joiners are never evicted.
     fn make_room(&mut self) -> bool {
         let until = |(&run, joiner): (&RunId, &Joiner)| match joiner {
             Joiner::Accepted(until) => Some((*until, run)),

@@ -1,18 +1,18 @@
-//! Anti-entropy over the live members: it finds and repairs what rumors have missed.
+//! Anti-entropy for the live members: finds and repairs updates that rumors missed.
 //!
-//! PING and ACK carry the fingerprint of the sender's live table (8 bytes), or in a quiet cluster a short hash of it. If two
-//! are equal, nothing else is sent. If they differ, and no news under way explains that:
+//! PING and ACK carry the 8-byte fingerprint of the sender's live table or, in a quiet cluster, a short hash of it. If
+//! the fingerprints match, nothing else is sent. If they differ and no update in flight explains the difference:
 //!
 //! ```text
 //!   A ── DIGEST: sums of 2^b buckets ──► B     B compares them with its own
 //!   A ◄─ SUMMARY of each unequal bucket ─ B     (run, incarnation, metadata version) of B's members in it
-//!   A ── WANT what B has newer ─────────► B     and at once: RECORD, DEAD, LEFT where A knows better
+//!   A ── WANT what B has newer ─────────► B     along with RECORD, DEAD, LEFT where A is newer
 //!   A ◄─ RECORD … ─────────────────────── B
 //! ```
 //!
-//! So the cost depends on how many members differ, and not on the size of the table. When a burst of news has died
-//! down, each member also compares fingerprints with one other, without waiting for its next probe. A new member
-//! differs in everything, so it pulls the table part by part (TABLE_PULL). The receiver sets the pace.
+//! The cost therefore scales with the number of differing members, not with the size of the table. After a burst of
+//! updates, each member also compares fingerprints with one peer instead of waiting for its next probe. A new member
+//! differs in everything, so it pulls the table page by page (TABLE_PULL), at its own pace.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -27,16 +27,16 @@ use crate::time::{Duration, Instant};
 use crate::view::MemberState;
 use crate::wire::frame::{BUCKET_BITS_MAX, Entries, Frame, SUMMARY_MAX, SummaryEntry};
 
-/// After how many gossip intervals of uninterrupted news fingerprints are compared all the same.
+/// Fingerprints are compared after this many gossip intervals of continuous updates, even without a lull.
 const RESTLESS: u32 = 10;
 
-/// How many members a bucket should have.
+/// The target number of members per bucket.
 const BUCKET_AIM: usize = 8;
 
-/// How many members with other tables are remembered. Chosen: enough to tell a split from a straggler.
+/// The maximum number of tracked members whose tables differ. Not derived: enough to tell a split from a straggler.
 const DISSENTERS_MAX: usize = 256;
 
-/// How long they are remembered. Chosen: with the usual options, some dozens of members report their fingerprints in this time.
+/// How long they are tracked. Not derived: with default options, a few dozen members report a fingerprint in this time.
 const DISSENT: Duration = Duration::from_secs(30);
 
 impl SummaryEntry {
@@ -44,7 +44,7 @@ impl SummaryEntry {
         SummaryEntry { run: e.run, epoch: e.epoch, incarnation: e.incarnation, version: e.metadata.version() }
     }
 
-    /// Whether it is ahead of what another node knows of the same run, in any field.
+    /// Whether any field is newer than in `other`, which describes the same run.
     fn surpasses(&self, other: &SummaryEntry) -> bool {
         self.epoch > other.epoch || self.incarnation > other.incarnation || self.version > other.version
     }
@@ -52,35 +52,34 @@ impl SummaryEntry {
 
 #[derive(Debug)]
 pub struct AntiEntropy {
-    /// False with `membership = partial`: then there is nothing to compare.
+    /// False with `membership = partial`, where tables are not comparable.
     lists_all: bool,
-    /// The last known fingerprint of this node's table, and since when it has it.
+    /// The last observed fingerprint of the local table, and when it changed.
     seen: u64,
     changed: Instant,
-    /// The first change since the last comparison. In a cluster that never rests, the comparison does not wait for a
-    /// pause.
+    /// The first change since the last comparison. Bounds the wait for a lull under constant churn.
     restless: Option<Instant>,
-    /// When to compare fingerprints after news.
+    /// When to compare fingerprints after an update.
     compare: Option<Instant>,
     compared: Option<Instant>,
-    /// The next difference counts although there is news, because there always is.
+    /// Act on the next mismatch even though updates are in flight, because they never stop.
     overdue: bool,
-    /// When to exchange digests, whatever the fingerprints are.
+    /// When to exchange digests regardless of fingerprints.
     periodic: Instant,
     asked: Option<Instant>,
-    /// The member with which this node began its last exchange.
+    /// The peer of the last exchange that this node initiated.
     pub partner: Option<Destination>,
-    /// How many members this node knew better than the one that it compared with.
+    /// The number of records sent because the peer's were missing or stale.
     pub told: u64,
-    /// Members whose tables differ from this node's, with their fingerprints and when these arrived. Emptied when this node's
-    /// table changes, because then nothing is known of them.
+    /// Members whose tables differ from ours, with each fingerprint and its arrival time. Cleared when the local table
+    /// changes, which invalidates the comparisons.
     dissenters: BTreeMap<RunId, (u64, Instant)>,
 }
 
-/// What is due.
+/// The action that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// Ping a member, to see whether the fingerprints agree.
+    /// Ping a member to compare fingerprints.
     Compare,
     /// Exchange digests with a member.
     Exchange,
@@ -109,7 +108,7 @@ impl AntiEntropy {
         self.changed
     }
 
-    /// Whether the table differs from that of the last [`Self::on_change`]. Asked at the end of every turn.
+    /// Whether the table has changed since the last [`Self::on_change`]. Polled at the end of every turn.
     #[inline]
     pub fn has_changed(&self, members: &Members) -> bool {
         self.seen != members.fingerprint() && self.lists_all
@@ -120,7 +119,7 @@ impl AntiEntropy {
         self.changed = cx.now.mono;
         self.dissenters.clear();
         if members.live_len() < 2 {
-            // Without other members there is nothing to compare. Nothing counts as overdue when the first one joins.
+            // A lone node has nothing to compare. Reset, so that nothing is overdue when the first peer joins.
             (self.restless, self.compare) = (None, None);
             return;
         }
@@ -132,7 +131,7 @@ impl AntiEntropy {
         self.compare = (cx.config.sync_on_mismatch && cx.config.anti_entropy).then_some(compare);
     }
 
-    /// An exchange is due now, however long ago the last one was.
+    /// Makes an exchange due now, however recent the last one was.
     pub fn hurry(&mut self, now: Instant) {
         self.periodic = self.periodic.min(now);
     }
@@ -157,7 +156,7 @@ impl AntiEntropy {
         }
         if self.periodic <= now {
             let interval = cx.config.sync_interval;
-            // A quarter of jitter. Otherwise nodes that started together would always exchange at the same time.
+            // Up to 25 % of jitter keeps nodes that started together from exchanging in lockstep.
             let jitter = cx.rng.below(crate::time::nanos(interval) / 4 + 1);
             self.periodic = now + interval - Duration::from_nanos(jitter);
             return cx.config.anti_entropy.then_some(Due::Exchange);
@@ -165,23 +164,22 @@ impl AntiEntropy {
         None
     }
 
-    /// How many different tables there are, as far as this node knows: its own, and those of members that have reported another
-    /// one lately.
+    /// The number of distinct tables known to this node: its own, plus those that members reported recently.
     pub fn views(&self) -> usize {
         1 + self.dissenters.values().map(|&(fingerprint, _)| fingerprint).collect::<BTreeSet<_>>().len()
     }
 
-    /// Whether that member has reported another table lately.
+    /// Whether the member recently reported a different table.
     pub fn dissents(&self, run: RunId) -> bool {
         self.dissenters.contains_key(&run)
     }
 
-    /// How many members have reported another table lately, and how many are remembered at most.
+    /// The number of members that recently reported a different table, and the limit.
     pub fn load(&self) -> (usize, usize) {
         (self.dissenters.len(), DISSENTERS_MAX)
     }
 
-    /// Notes the fingerprint of a member's table. 0: it has sent none.
+    /// Records a member's fingerprint. 0 means that it sent none.
     pub fn note(&mut self, now: Instant, members: &Members, run: RunId, theirs: u64) {
         if !self.dissenters.is_empty() {
             self.dissenters.retain(|&other, &mut (_, at)| other != run && now.since(at) < DISSENT);
@@ -192,7 +190,7 @@ impl AntiEntropy {
         }
     }
 
-    /// A member's fingerprint arrived with its ACK.
+    /// Handles the fingerprint in an ACK.
     pub fn on_fingerprint(&mut self, cx: &mut Cx<'_>, members: &Members, from: Destination, theirs: u64) {
         let now = cx.now.mono;
         from.run.into_iter().for_each(|run| self.note(now, members, run, theirs));
@@ -218,8 +216,8 @@ impl AntiEntropy {
         cx.out.send(with, &Frame::Digest { sums: &bytes[..4 * n] });
     }
 
-    /// Answers with this node's members of each unequal bucket, beginning with a random one, within the byte budget.
-    /// The next exchange finds the rest.
+    /// Replies with a summary of each differing bucket, starting at a random one, until the byte budget is spent. The
+    /// next exchange finds the rest.
     pub fn on_digest(
         &mut self,
         cx: &mut Cx<'_>,
@@ -250,8 +248,8 @@ impl AntiEntropy {
         }
     }
 
-    /// The other node's members of one bucket. This node asks for what the other knows better, and sends what it knows
-    /// better itself.
+    /// Handles the peer's summary of one bucket: requests the entries that are newer there, and sends those that are
+    /// newer here.
     #[allow(clippy::too_many_arguments)] // A frame's fields, not a design.
     pub fn on_summary(
         &mut self,
@@ -293,7 +291,7 @@ impl AntiEntropy {
         }
     }
 
-    /// A new member pulls the table: sends records from its cursor on, and then the next cursor.
+    /// Serves a new member's table pull: sends records starting at `cursor`, followed by the next cursor.
     pub fn on_table_pull(
         &self,
         cx: &mut Cx<'_>,

@@ -1,23 +1,23 @@
-//! The component root shows whether two nodes are still connected, if every node knows only its neighbours. Such nodes
-//! cannot count who is missing. But they can agree on the smallest run id among all nodes that they are connected with.
+//! Partition detection for partial views. A node that knows only its neighbours cannot count missing members, but the
+//! nodes of a connected component can agree on its smallest run id.
 //!
-//! Each node tells its neighbours the smallest run id that it has learned of, the *root*, and that root's latest beat.
-//! Only the root itself raises its beat. So the beat of a root that is gone, or beyond a cut, stops rising, and after a
-//! while the others drop that root. Connected nodes name the same root. If two nodes name different ones for longer
-//! than news takes to spread, they are on two islands. (IEEE 802.1D finds its root bridge, and limits its age, in the
-//! same way, though there are no ports to choose here.)
+//! Each node tells its neighbours the smallest run id that it knows, the *root*, and that root's latest heartbeat
+//! (`beat`). Only the root advances its beat, so the beat of a dead or partitioned root stalls, and the other nodes
+//! eventually drop that root. Connected nodes converge on one root. Two nodes that disagree for longer than the
+//! propagation time are in different components. IEEE 802.1D elects and ages out its root bridge the same way, but
+//! there are no ports to choose here.
 
 use alloc::collections::VecDeque;
 
 use crate::id::RunId;
 use crate::time::{Duration, Instant};
 
-/// After how many intervals without a new beat a root is dropped. Beats arrive one interval apart, however far they
-/// have to go. The number is not derived, except that it has to be a multiple of the interval.
+/// A root is dropped after this many intervals without a new beat. Beats arrive one interval apart at any distance, so
+/// the timeout must be a multiple of the interval. The factor is not derived.
 const PATIENCE: u32 = 20;
 
-/// How many dropped roots are remembered. A dropped root could only be accepted again if more of them ended within the
-/// time that news takes to spread.
+/// The number of dropped roots to remember. One could be re-adopted only if more roots than this died within the
+/// propagation time.
 const DROPPED_MAX: usize = 16;
 
 #[derive(Debug)]
@@ -26,8 +26,8 @@ pub struct ComponentRoot {
     root: RunId,
     beat: u64,
     last_beat: Instant,
-    /// The dropped roots and their last beats, the latest last. Other nodes may still report them for a while, and if
-    /// several roots are gone, one after the other.
+    /// Dropped roots and their final beats, oldest first. Other nodes may keep reporting them for a while, one after
+    /// another if several roots died.
     dropped: VecDeque<(RunId, u64)>,
 }
 
@@ -40,7 +40,7 @@ impl ComponentRoot {
         self.root
     }
 
-    /// Root and beat, as they are sent to neighbours.
+    /// The root and beat to send to neighbours.
     pub fn root_and_beat(&mut self, now: Instant, interval: Duration) -> (RunId, u64) {
         if self.root != self.me && now.since(self.last_beat) > interval * PATIENCE {
             self.dropped.retain(|&(dropped, _)| dropped != self.root);
@@ -51,13 +51,13 @@ impl ComponentRoot {
             (self.root, self.beat) = (self.me, 0);
         }
         if self.root == self.me {
-            // Any number that only grows will do.
+            // Any monotonic number will do.
             self.beat = self.beat.max(now.as_nanos() / 1_000_000);
         }
         (self.root, self.beat)
     }
 
-    /// The root and beat of a neighbour.
+    /// Merges a neighbour's root and beat.
     pub fn on_root(&mut self, now: Instant, root: RunId, beat: u64) {
         let is_dropped = self.dropped.iter().any(|&(dropped, last)| root == dropped && beat <= last);
         if root != self.me && !is_dropped && (root < self.root || root == self.root && beat > self.beat) {

@@ -1,4 +1,4 @@
-//! Puts entries of the member table into frames.
+//! Encodes member table entries as frames.
 
 use alloc::vec::Vec;
 
@@ -10,18 +10,17 @@ use crate::view::MemberState;
 use crate::wire::envelope::OVERHEAD;
 use crate::wire::frame::{EXTENSION_MAX, Entries, Frame, Record, Runs};
 
-/// How many bytes the fields of a record take at most, besides name and metadata: run, epoch, incarnation, address,
-/// versions, traits, age, lengths.
+/// The maximum size of a record's fields other than name and metadata: run, epoch, incarnation, address, versions,
+/// traits, age and lengths.
 const RECORD_FIELDS: usize = 120 + EXTENSION_MAX;
 
-/// Memory for the variable parts of a frame, kept between calls, and the age of this node's own knowledge.
+/// A reusable buffer for the variable-length parts of a frame, and the staleness of the local table.
 #[derive(Debug)]
 pub struct EntryFrames {
     scratch: Vec<u8>,
-    /// When a member last answered this node. Until then the others kept this node's table up to date. Since then the
-    /// table ages.
+    /// When a member last answered this node. Gossip kept the table current until then, and it has been aging since.
     contact: Instant,
-    /// The last time in which this node was out of touch for longer than a death takes: from, to.
+    /// The start and end of the last period in which this node was isolated for longer than failure detection takes.
     lapse: (Instant, Instant),
 }
 
@@ -30,12 +29,12 @@ impl EntryFrames {
         EntryFrames { scratch: Vec::new(), contact: now, lapse: (now, now) }
     }
 
-    /// For how long no member has answered.
+    /// The time since any member last answered.
     pub fn quiet(&self, now: Instant) -> Duration {
         now.since(self.contact)
     }
 
-    /// A member has answered. `long`: this node was out of touch before.
+    /// Records an answer from a member. `long` means that it ends a period of isolation.
     pub fn touch(&mut self, now: Instant, long: bool) {
         if long {
             self.lapse = (self.contact, now);
@@ -43,19 +42,19 @@ impl EntryFrames {
         self.contact = now;
     }
 
-    /// How old the knowledge is that a member is alive. While in touch, this node would have learned of its death.
+    /// The age of the evidence that a member is alive. While connected, this node would have heard of its death.
     fn age(&self, now: Instant, entry: &Entry) -> u64 {
         let known = if entry.is_silent_since(self.lapse.1) { self.lapse.0 } else { self.contact };
         now.since(known).as_secs()
     }
 
-    /// A member, with all that this node knows of it: see [`record`].
+    /// The member's full record; see [`record`].
     pub fn record<'a>(&'a mut self, now: Instant, config: &Config, entry: &'a Entry) -> Record<'a> {
         let age = self.age(now, entry);
         record(&mut self.scratch, config, entry, age)
     }
 
-    /// The status of a member.
+    /// The frame that reports a member's state.
     pub fn status<'a>(&'a mut self, now: Instant, entry: &Entry, accusers: impl Iterator<Item = RunId>) -> Frame<'a> {
         let (run, incarnation, age) = (entry.run, entry.incarnation, now.since(entry.since).as_secs());
         match entry.status {
@@ -73,14 +72,14 @@ impl EntryFrames {
         }
     }
 
-    /// The part of a member's metadata that a replica at version `have` lacks.
+    /// The metadata delta for a replica at version `have`.
     pub fn metadata<'a>(&'a mut self, entry: &Entry, have: Version) -> Frame<'a> {
         let reset = entry.metadata.delta(have, &mut self.scratch);
         let (run, to) = (entry.run, entry.metadata.version());
         Frame::State { run, base: have, to, reset, entries: Entries(&self.scratch) }
     }
 
-    /// The last change of a member's metadata. If it is large, only the new version.
+    /// The latest change to a member's metadata, or only the new version if the change is large.
     pub fn metadata_news<'a>(&'a mut self, config: &Config, entry: &Entry) -> Frame<'a> {
         let (run, base, to) = (entry.run, entry.metadata.base(), entry.metadata.version());
         let reset = entry.metadata.delta(base, &mut self.scratch);
@@ -107,7 +106,7 @@ pub fn record<'a>(scratch: &'a mut Vec<u8>, config: &Config, entry: &'a Entry, a
     scratch.clear();
     if entry.metadata.size() <= config.meta_inline {
         entry.metadata.delta(Version(0), scratch);
-        // Despite many tiny keys, or tiny datagrams, the record must fit into a datagram with its other fields.
+        // The whole record must fit in a datagram, even with many tiny keys or a tiny `max_datagram`.
         let room = config.max_datagram.saturating_sub(OVERHEAD + NAME_MAX + RECORD_FIELDS);
         if scratch.len() > room.min(2 * config.meta_inline) {
             scratch.clear();

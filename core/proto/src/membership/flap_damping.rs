@@ -1,23 +1,23 @@
-//! Flap damping: a member that repeatedly dies and comes back stays away until its own link has been good for a while.
+//! Flap damping: a member that repeatedly dies and recovers stays dead until its link has been stable for a while.
 //!
-//! A member may be behind a link that loses most packets, or that works for twenty seconds and fails for twenty. It
-//! refutes every suspicion, and comes back after every death, and each time all others report it dead and alive again.
-//! Only the member itself can refute, and only it knows the results of its own probes. So it decides by itself, with
-//! the penalties of RFC 2439 (route flap damping, §4):
+//! Consider a member whose link drops most packets, or alternates between twenty seconds up and twenty down. It refutes
+//! every suspicion and recovers from every death, and each time all other members report it dead and then alive. Only
+//! the member itself can refute, and only it sees the results of its own probes, so it damps itself, using the
+//! penalties of RFC 2439 §4 (route flap damping):
 //!
 //! ```text
 //! penalty   + 1 for each reported death while its own probes fail and others live; halves every flap_half_life
-//! hold      above SUPPRESS: it refutes nothing, accuses nobody, and goes on probing
+//! hold      above SUPPRESS: it refutes nothing, accuses no member, and keeps probing
 //!           while held, failed probes keep the penalty up
 //! return    below REUSE: it refutes again
 //! ```
 //!
-//! The first death costs nothing, so a member that was paused, or cut off with its whole rack, is back at once. If its
-//! probes are answered it is not at fault, however often others declare it dead.
+//! The first death is free, so a member that was paused, or partitioned with its whole rack, returns immediately. A
+//! member whose probes succeed is never penalized, however often others declare it dead.
 //!
-//! A link can also be too bad to be useful and still good enough to survive: with four packets of five lost, each
-//! suspicion is refuted in time. Such a member is accused far more often than the others on average, and it receives
-//! news of both. It then treats the next accusation like a death. If all links are bad, no member stands out.
+//! A link can also be too lossy to be useful yet good enough to survive: at 80 % loss, every suspicion is still refuted
+//! in time. Such a member is accused far more often than the average member, and gossip gives it both rates. It then
+//! treats the next accusation as a death. If all links are bad, no member is an outlier.
 
 use crate::config::Config;
 use crate::time::{Duration, Instant, nanos};
@@ -27,17 +27,16 @@ const DEATH: f64 = 1.0;
 const SUPPRESS: f64 = 1.5;
 /// RFC 2439 §4.2: the reuse threshold is half the cutoff.
 const REUSE: f64 = 0.75;
-/// RFC 2439 §4.2's ceiling: no member stays away for more than two half-lives once its link is good.
+/// The ceiling of RFC 2439 §4.2: once its link recovers, a member is suppressed for at most two half-lives.
 const CEILING: f64 = 3.0;
-/// How many accusations, halved every half-life, are more than bad luck. If the average is a quarter of this, one of
-/// 200,000 members gets so many by chance. With a link that loses four packets of five it takes about ten periods.
+/// The decayed count of accusations that is too high to be bad luck. With an average of a quarter of this, one member
+/// in 200,000 reaches it by chance. At 80 % loss it takes about ten periods.
 const ACCUSATIONS: f64 = 16.0;
-/// One death is enough to count, unless others die as well: when a partition heals, half of all members are called
-/// dead.
+/// A single death counts, unless other members die too: when a partition heals, half of all members are reported dead.
 const DEATHS: f64 = 1.0;
-/// How much a single piece of news about another member counts at most, because an incarnation can be invented.
+/// Caps the weight of a single update about another member, because an incarnation can be forged.
 const AT_ONCE: u64 = 16;
-/// How many times the average of the others is no coincidence.
+/// A member is an outlier above this multiple of the other members' average.
 const OUTLIER: f64 = 4.0;
 
 #[derive(Debug, Default)]
@@ -49,7 +48,7 @@ pub struct Damping {
     held: bool,
 }
 
-/// A sum that halves every half-life.
+/// An exponentially decaying sum.
 #[derive(Clone, Copy, Debug, Default)]
 struct Score {
     value: f64,
@@ -70,17 +69,17 @@ impl Score {
     }
 }
 
-/// What to do about an accusation.
+/// The response to an accusation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Response {
     Refute,
-    /// Do not refute: for a while this node is better considered dead. `first`: that begins now.
+    /// Do not refute: this node is better considered dead for a while. `first` means that suppression starts now.
     Hold {
         first: bool,
     },
 }
 
-/// What this node is accused of.
+/// The state that another member reports for this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accusation {
     Suspect,
@@ -88,21 +87,21 @@ pub enum Accusation {
 }
 
 impl Damping {
-    /// Whether this node refutes nothing at present. Then it should not accuse others either.
+    /// Whether this node is suppressed. If so, it must neither refute nor accuse.
     pub fn is_held(&self, now: Instant, config: &Config) -> bool {
         let half_life = config.flap_half_life;
-        // The penalty also has to be checked here, because no further accusation may arrive.
+        // Check the penalty here too, because another accusation may never arrive.
         self.held && !half_life.is_zero() && self.penalty.get(now, half_life) > REUSE
     }
 
-    /// Another member has died, or has refuted `accusations` times: its incarnation has grown by that.
+    /// Records that another member died, or refuted `accusations` times, as shown by the increase of its incarnation.
     pub fn on_others(&mut self, now: Instant, config: &Config, accusations: u64) {
         if accusations > 0 && !config.flap_half_life.is_zero() {
             self.others.add(now, config.flap_half_life, accusations.min(AT_ONCE) as f64);
         }
     }
 
-    /// Most of the latest probes of this node failed.
+    /// Records that most of this node's recent probes failed.
     pub fn on_failing(&mut self, now: Instant, config: &Config) {
         if self.held {
             let penalty = self.penalty.get(now, config.flap_half_life).max(SUPPRESS);
@@ -110,8 +109,8 @@ impl Damping {
         }
     }
 
-    /// This node is accused in its present incarnation. `failing`: most of its latest probes failed. `live`: how many
-    /// members are live, this node included.
+    /// Handles an accusation against this node's current incarnation. `failing` means that most of its recent probes
+    /// failed. `live` counts the live members, including this node.
     pub fn on_accused(
         &mut self,
         now: Instant,
@@ -205,8 +204,8 @@ mod tests {
         }
     }
 
-    /// A join may make others list the node as alive again, and no accusation ever follows. From then on it would
-    /// accuse nobody.
+    /// A join can make peers list the node as alive again with no accusation to follow. It would then never accuse
+    /// another member.
     #[test]
     fn a_held_node_accuses_again_when_its_time_is_over_even_if_nobody_accuses_it() {
         let mut d = Damping::default();

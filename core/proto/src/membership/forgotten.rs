@@ -1,17 +1,17 @@
-//! Members that an application removed from the list before their time. They stay off every member's list.
+//! Tombstones for members that an application removed early. They keep those members off every member's list.
 //!
-//! The entry of the dead member is removed at once. A *mark* takes its place: its run, and the incarnation in which it
-//! was dead. The mark spreads as news (FORGET), and overrides other news as DEAD does:
+//! The dead member's entry is removed immediately and replaced by a *mark*: its run, and the incarnation in which it
+//! died. The mark is gossiped (FORGET) and overrides other updates as DEAD does:
 //!
-//! | news about that run | with a mark in incarnation i |
+//! | update about that run | with a mark at incarnation i |
 //! |---|---|
-//! | alive, in an incarnation ≤ i | The run is not listed. The sender gets the mark, and the run itself is told that it is dead |
-//! | alive, in an incarnation > i | The run has refuted its death: it is listed, and the mark is removed |
-//! | another run of the same name | The mark does not apply |
+//! | alive, incarnation ≤ i | The run is not listed. The sender gets the mark, and the run itself gets DEAD |
+//! | alive, incarnation > i | The run has refuted its death: it is listed, and the mark is removed |
+//! | another run with the same name | The mark does not apply |
 //!
-//! So a member that was away, and still lists the dead one, cannot bring it back. A member that compares its table with
-//! ours also gets marks, in case the news has missed it. A mark lasts as long as any member may still list the dead one
-//! by itself: the rest of `forget_dead` or `forget_left`.
+//! A member that was offline and still lists the dead one therefore cannot resurrect it. Anti-entropy also carries
+//! marks, in case the rumor missed a member. A mark lasts as long as any member could still list the dead one: the
+//! remainder of `forget_dead` or `forget_left`.
 
 use alloc::collections::BTreeMap;
 
@@ -19,14 +19,14 @@ use crate::id::{Incarnation, RunId};
 use crate::rng::Rng;
 use crate::time::{Duration, Instant};
 
-/// How many marks are kept. If there are more, the latest are. Members that missed a dropped one list its subject until
-/// its time is over.
+/// The maximum number of marks; the oldest are evicted. A member that missed an evicted mark lists its subject until
+/// the entry expires.
 pub const MARKS_MAX: usize = 1024;
 
-/// How many marks one answer carries: they fit into a datagram.
+/// The number of marks per reply, chosen to fit in a datagram.
 pub const SENT_MAX: usize = 32;
 
-/// The longest time for which a peer can make this node keep a mark. No configuration keeps dead members longer.
+/// Caps the lifetime that a peer can give a mark. No configuration retains dead members for longer.
 const LONGEST: Duration = Duration::from_secs(720 * 60 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct Mark {
 /// The result of adding a mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoteResult {
-    /// The mark is new. `number` is for the rumor about it. `dropped`: the oldest one was dropped for it.
+    /// The mark is new. `number` identifies it in rumors, and `dropped` means that it evicted the oldest mark.
     News {
         number: u32,
         dropped: bool,
@@ -49,7 +49,7 @@ pub enum NoteResult {
 
 #[derive(Debug, Default)]
 pub struct Forgotten {
-    /// By number, so the oldest comes first.
+    /// Keyed by number, so the oldest is first.
     marks: BTreeMap<u32, Mark>,
     numbers: BTreeMap<RunId, u32>,
     next: u32,
@@ -75,7 +75,7 @@ impl Forgotten {
         NoteResult::News { number, dropped }
     }
 
-    /// Whether news of that run in that incarnation is about the run that was removed from the list.
+    /// Whether a mark overrides updates about this run and incarnation.
     pub fn covers(&self, now: Instant, run: RunId, incarnation: Incarnation) -> bool {
         self.of(now, run).is_some_and(|mark| incarnation <= mark.incarnation)
     }
@@ -92,14 +92,14 @@ impl Forgotten {
         self.marks.values().filter(move |mark| now < mark.until).map(|mark| mark.run)
     }
 
-    /// The run is alive after all.
+    /// Removes the mark of a run that turned out to be alive.
     pub fn clear(&mut self, run: RunId) {
         if let Some(number) = self.numbers.remove(&run) {
             self.marks.remove(&number);
         }
     }
 
-    /// Some marks to send. If there are many, consecutive ones from a random one on.
+    /// The marks to send: all of them or, if there are too many, a consecutive range from a random start.
     pub fn some<'a>(&'a self, now: Instant, rng: &mut Rng) -> impl Iterator<Item = Mark> + 'a {
         let first = if self.marks.len() > SENT_MAX { rng.index(self.marks.len()) } else { 0 };
         let all = self.marks.values().copied();

@@ -1,10 +1,10 @@
-//! Which members gossip goes to, and with which one this node compares its list: the option `gossip_order`.
+//! Peer selection for gossip and anti-entropy: the option `gossip_order`.
 //!
-//! Random members are best for nearly all clusters: news then spreads fastest, and nothing has to be remembered. The other
-//! choices remember something for each member, and only while they are set.
+//! Random selection suits nearly all clusters: it spreads updates fastest and is stateless. The other policies keep
+//! per-member state, but only while they are selected.
 //!
-//! `oldest` chooses the member whose last turn is the longest ago. With `reliable`, a member that misses pings has to wait
-//! for more rounds than the others: up to eleven times as long if it never answers. So no member is left out.
+//! `oldest` picks the least recently chosen member. With `reliable`, a member that misses pings waits more rounds than
+//! the others, up to eleven times as many if it never answers. No member starves.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,22 +14,22 @@ use crate::id::{Peer, RunId};
 use crate::membership::table::{Entry, Members};
 use crate::rng::Rng;
 
-/// Of more members than this, a random part is looked at. So a choice takes no longer in a large cluster.
+/// Larger clusters are sampled, which bounds the cost of a selection.
 const CANDIDATES_MAX: usize = 256;
 
-/// A member waits for two more rounds for each time that its score is lower by this much. Less does not count, because
-/// one lost packet says little.
+/// A member waits two extra rounds for each full step by which its score has dropped. Smaller drops are ignored,
+/// because a single lost packet means little.
 const SCORE_STEP: u32 = 20;
 const SCORE_MAX: u32 = 100;
 
 #[derive(Debug, Default)]
 pub struct GossipPartners {
-    /// How far the last one was from this node on the ring.
+    /// The ring distance from this node to the last member chosen.
     steps: usize,
-    /// When each member was chosen last, as a number of choices.
+    /// The turn in which each member was last chosen.
     turns: BTreeMap<RunId, u64>,
     turn: u64,
-    /// Kept for its memory.
+    /// A reusable buffer.
     candidates: Vec<Candidate>,
 }
 
@@ -37,13 +37,14 @@ pub struct GossipPartners {
 struct Candidate {
     peer: Peer,
     run: RunId,
-    /// The turn in which the member should be chosen again.
+    /// The turn in which the member is next due.
     due: u64,
     lot: u64,
 }
 
 impl GossipPartners {
-    /// Chooses up to `k` different live members, never this node. `score`: how reliably a member answers, up to 100.
+    /// Chooses up to `k` distinct live members other than this node. `score` gives a member's reliability, from 0 to
+    /// 100.
     pub fn choose(
         &mut self,
         rng: &mut Rng,
@@ -53,7 +54,7 @@ impl GossipPartners {
         score: impl Fn(RunId) -> u32,
         mut each: impl FnMut(&Entry),
     ) {
-        // A node that leaves is no live member itself.
+        // A leaving node is not itself live.
         let others = members.live_len().saturating_sub(1);
         match how {
             GossipOrder::Any => {
@@ -86,7 +87,7 @@ impl GossipPartners {
             self.turns.retain(|&run, _| members.find(run).is_some());
         }
         self.candidates.clear();
-        // The ring is in the order of hashes, so a part of it is as good as a random choice.
+        // The ring is in hash order, so any segment of it is a random sample.
         let first = if others > CANDIDATES_MAX { rng.index(others) } else { 0 };
         for at in 0..others.min(CANDIDATES_MAX) {
             let place = members.ahead((first + at) % others + 1);

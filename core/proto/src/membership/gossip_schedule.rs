@@ -1,25 +1,24 @@
-//! When gossip leaves: new information soon, and earlier information again each `gossip_interval`, a few times.
+//! Gossip timing: new information is sent promptly, then retransmitted a few times, once per `gossip_interval`.
 //!
-//! New information leaves at once if nothing has left recently. Otherwise it leaves `gossip_flush` after the last
-//! round, so that a burst leaves together. Each round uses up one interval, and a round may be at most one interval in
-//! advance. So rounds come that often in a storm, and no more often. When a cluster starts, many new members arrive
-//! together, and nobody can work with a member that is not listed. For them rounds may be up to five intervals in
-//! advance.
+//! An update is sent immediately if no round ran recently. Otherwise it waits until `gossip_flush` after the last
+//! round, which batches bursts. Each round consumes one interval, and rounds may run at most one interval ahead of
+//! schedule, so a storm of updates causes one round per interval. At cluster startup many members arrive together, and
+//! an application cannot use a member until it is listed, so rounds for new members may run up to five intervals ahead.
 //!
-//! The interval adapts if `gossip_interval_max` allows it, as in paularlott/gossip. A round that is late by more than
-//! an interval shows that this process is overloaded, and makes the interval 1.25 times as long as the delay. A round
-//! that is late by less than 0.8 intervals brings the interval half-way back. There the delay is that of the gossip
-//! loop itself, and here that of the driver, whatever kept it busy.
+//! If `gossip_interval_max` allows, the interval adapts as in paularlott/gossip. A round that is more than an interval
+//! late indicates overload, and sets the interval to 1.25 times the delay. A round that is less than 0.8 intervals late
+//! halves the excess. That library measures the delay of its gossip loop; bruit measures that of the driver, whatever
+//! kept it busy.
 
 use crate::config::Config;
 #[cfg(feature = "testing")]
 use crate::time::nanos;
 use crate::time::{Duration, Instant};
 
-/// How many intervals a round may be in advance, and how many for new members. With 5 instead of 1, 200 members that
-/// join at once through one list each other after 0.41 s instead of 0.64 (simulated), with as many packets.
-/// With thousands the round is too early for most of them: 2,000 take 0.6 s instead of 0.2
-/// if nothing delays them, and 0.9 s with 8.
+/// How many intervals ahead of schedule a round may run, normally and for new members. With 5 instead of 1, 200 members
+/// that join simultaneously through one seed converge in 0.41 s instead of 0.64 s (simulated), with the same number of
+/// packets. With thousands of joiners the round is too early for most: 2,000 take 0.6 s instead of 0.2 s if nothing
+/// delays them, and 0.9 s with 8.
 const AHEAD: u32 = 1;
 const AHEAD_FOR_NEWCOMERS: u32 = 5;
 
@@ -28,19 +27,19 @@ pub struct GossipSchedule {
     due: Option<Instant>,
     last: Option<Instant>,
     paid: Instant,
-    /// How much longer than `gossip_interval` the interval is while rounds are late.
+    /// The time added to `gossip_interval` while rounds run late.
     extra: Duration,
     #[cfg(feature = "testing")]
     clock: Option<Duration>,
 }
 
 impl GossipSchedule {
-    /// There is new information.
+    /// Schedules a round for new information.
     pub fn on_news(&mut self, now: Instant, config: &Config) {
         self.bring_forward(now, config, AHEAD);
     }
 
-    /// There is a new member.
+    /// Schedules a round for a new member.
     pub fn on_new_member(&mut self, now: Instant, config: &Config) {
         self.bring_forward(now, config, AHEAD_FOR_NEWCOMERS);
     }
@@ -52,7 +51,7 @@ impl GossipSchedule {
         self.due = Some(self.due.map_or(at, |due| due.min(at)));
     }
 
-    /// There is nothing left to send.
+    /// Cancels the next round, because nothing is left to send.
     pub fn stop(&mut self) {
         self.due = None;
     }
@@ -61,7 +60,7 @@ impl GossipSchedule {
         self.due
     }
 
-    /// Whether a round is due. Sets the time of the next one.
+    /// Returns whether a round is due and, if so, schedules the next.
     pub fn is_due(&mut self, now: Instant, config: &Config) -> bool {
         let Some(due) = self.due.filter(|&due| due <= now) else { return false };
         self.adapt(now.since(due), config);
@@ -86,7 +85,7 @@ impl GossipSchedule {
         self.extra = self.extra.min(room);
     }
 
-    /// For the simulator (`engine/memberlist_mode.rs`): from now on rounds leave only at the ticks of a clock.
+    /// For the simulator's memberlist mode: sends rounds only on the ticks of a fixed clock.
     #[cfg(feature = "testing")]
     pub fn by_the_clock(&mut self, phase: Duration) {
         self.clock = Some(phase);

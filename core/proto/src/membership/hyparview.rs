@@ -1,37 +1,37 @@
-//! The overlay: each member has a few neighbours, and the links between neighbours connect all members.
+//! The HyParView overlay: each member links to a few neighbours, and those links connect the cluster.
 //!
-//! HyParView (Leitão, Pereira, Rodrigues, DSN 2007). The *active view* has the neighbours. Links are symmetric. So all
-//! members have equally many, and every member has neighbours that send to it. The *passive view* is a random sample of
-//! the other members. Shuffles keep it fresh, and a lost neighbour is replaced from it at once.
+//! See Leitão, Pereira and Rodrigues, DSN 2007. The *active view* holds the neighbours. Links are symmetric, so all
+//! members have the same degree, and every member has neighbours that send to it. The *passive view* is a random sample
+//! of the other members. Shuffles keep it fresh, and it immediately supplies the replacement for a lost neighbour.
 //!
 //! ```text
-//!   A ── OVERLAY_JOIN ──► B           A has no neighbour: B accepts it, and drops another one if it must
-//!        B ── FORWARD_JOIN ──► …      to all of B's neighbours, and then on a random walk; the member at its end accepts A, too
-//!   A ── NEIGHBOR ──► C               A lacks a neighbour: C accepts if it has room, or if A has no other neighbour
-//!   A ◄─ NEIGHBOR_REPLY ── C          no: A asks another member
-//!   A ── DISCONNECT ──► D             D had to make room for another member, which the frame names
+//!   A ── OVERLAY_JOIN ──► B           A has no neighbour: B accepts it, evicting another if necessary
+//!        B ── FORWARD_JOIN ──► …      to all of B's neighbours, then on a random walk whose last member also accepts A
+//!   A ── NEIGHBOR ──► C               A lacks a neighbour: C accepts if it has a free slot, or if A has no neighbour
+//!   A ◄─ NEIGHBOR_REPLY ── C          if refused, A asks another member
+//!   A ── DISCONNECT ──► D             D was evicted for another member, which the frame names
 //!   A ── SHUFFLE ──► … ── SHUFFLE_REPLY ──► A
 //! ```
 //!
-//! With `membership = full` the overlay sleeps until it is needed. The first broadcast wakes it, and each of these
-//! frames wakes its receiver. Small broadcasts travel without links meanwhile (`plumtree/ring.rs`), and then members wake one
-//! after another. A cluster without broadcasts has no overlay, and no cost for one.
+//! With `membership = full` the overlay starts lazily. The first broadcast wakes it, and each of these frames wakes its
+//! receiver. Meanwhile small broadcasts travel without links (`broadcast/ring.rs`), and members wake one after another.
+//! A cluster that never broadcasts pays nothing for an overlay.
 //!
-//! Departures. A neighbour that is dropped for a newcomer is told which one that is, because the newcomer has room. So
-//! one link becomes two, and nobody has fewer neighbours than before. The others are possible because there is a member
-//! table behind the views:
+//! Departures from the paper: an evicted neighbour is told which newcomer replaced it, because the newcomer has free
+//! slots. One link thus becomes two, and no member's degree drops. The other departures rely on the member table behind
+//! the views:
 //!
-//! - A neighbour that the table loses is dropped at once.
-//! - A new neighbour is drawn from the table and not from the passive view. So any loss is survived, and links do not
-//!   stay nearby.
-//! - The member that accepted a newcomer into the cluster also becomes its neighbour, without a further frame.
-//! - Every other member asks the newcomer with a chance of 1 in n. That also links the two sides of a healed partition,
-//!   which would never try if the views of both are full.
+//! - A neighbour that the table loses is dropped immediately.
+//! - New neighbours are drawn from the table instead of the passive view, so the overlay survives any loss and links do
+//!   not cluster.
+//! - The member that admitted a joiner to the cluster becomes its neighbour without an extra frame.
+//! - Every other member contacts the joiner with probability 1/n. This also reconnects the sides of a healed partition,
+//!   which would never try if their views were full.
 //!
-//! With `membership = partial` there is nothing but the views ([`reach`] and [`Hyparview::others`] make the
-//! difference), and NEIGHBOR and its reply carry the record of their sender. A contact with a full view drops nobody
-//! for a newcomer. It sends the newcomer's request on as many walks as fill half of its view, because each brings two
-//! links. It also tells the newcomer about other members ([`Hyparview::admit`]).
+//! With `membership = partial` there are only the views ([`reach`] and [`Hyparview::others`] hide the difference), and
+//! NEIGHBOR and its reply carry the sender's record. A contact with a full view evicts no neighbour for a joiner. It
+//! forwards the request on enough walks to fill half of the joiner's view, since each walk yields two links, and sends
+//! the joiner a sample of other members ([`Hyparview::admit`]).
 
 use alloc::vec::Vec;
 
@@ -44,33 +44,31 @@ use crate::outbox::{Destination, Via};
 use crate::time::{Duration, Instant, nanos};
 use crate::wire::frame::{Contact, Contacts, Frame, Record};
 
-/// ARWL and PRWL of §5.1: how many steps a FORWARD_JOIN makes, and how many are left when it enters a passive view.
+/// ARWL and PRWL of §5.1: the length of a FORWARD_JOIN's walk, and the remaining TTL at which it enters a passive view.
 const ACTIVE_WALK: u32 = 6;
 const PASSIVE_WALK: u32 = 3;
 
-/// k_a and k_p of §5.1: how many nodes a SHUFFLE takes from either view, besides its sender.
+/// k_a and k_p of §5.1: the number of nodes from each view in a SHUFFLE, not counting its sender.
 const SHUFFLED_ACTIVE: usize = 3;
 const SHUFFLED_PASSIVE: usize = 4;
 
-/// The highest number of neighbours that a configuration may ask for.
+/// The largest configurable active view.
 pub const NEIGHBOURS_MAX: usize = 16;
 
-/// How many NEIGHBORs wait for a reply at once.
+/// The maximum number of outstanding NEIGHBOR requests.
 pub const ASKED_MAX: usize = 64;
 
-/// How many refusals in a row lead to a pause. After long pauses fewer do. That is enough if one member in ten has
-/// room.
+/// This many consecutive refusals trigger a backoff, or fewer once the backoff is long. Enough if one member in ten has
+/// a free slot.
 const REFUSALS: u32 = 30;
 
-/// How many members are remembered that could not be reached or had no room, so that they are not asked again at once.
-/// The number is not derived.
+/// The number of unreachable or full members to remember, so that they are not retried immediately. Not derived.
 const FAILED_MAX: usize = 64;
 
-/// The longest pause between two walks of a member that lacks a single neighbour, in shuffles. The number is not
-/// derived.
+/// The longest backoff, in shuffle intervals, between the walks of a member that lacks one neighbour. Not derived.
 const WALK_PAUSE_MAX: u32 = 64;
 
-/// How an input has changed the active view.
+/// A change to the active view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Change {
     pub up: Option<RunId>,
@@ -81,16 +79,16 @@ pub struct Change {
 struct PendingNeighbor {
     node: Contact,
     until: Instant,
-    /// If the member accepts, another neighbour is dropped for it.
+    /// If the member accepts, evict another neighbour for it.
     insists: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Doubt {
     run: RunId,
-    /// Until when the neighbour can show that it is there.
+    /// The deadline for the neighbour to respond.
     until: Instant,
-    /// When the neighbour may be asked again, and whether its link has ended again since it was asked.
+    /// When the neighbour may next be checked, and whether its link has closed again since the last check.
     next: Instant,
     again: bool,
 }
@@ -100,24 +98,24 @@ pub struct Hyparview {
     awake: bool,
     active: Vec<RunId>,
     passive: Vec<Contact>,
-    /// NEIGHBORs without a reply.
+    /// Outstanding NEIGHBOR requests.
     asked: Vec<PendingNeighbor>,
-    /// Neighbours whose link has ended, or that were asked whether they are there.
+    /// Neighbours with a closed link or a pending liveness check.
     doubted: Vec<Doubt>,
     failed: Vec<RunId>,
-    /// The contacts of the last SHUFFLE. They make room for the ones that come back.
+    /// The contacts sent in the last SHUFFLE, which are evicted first for those in the reply.
     shuffled: Vec<Contact>,
-    /// Until when one further neighbour is accepted although the view is full: this node looks for a link to another
-    /// part of the cluster.
+    /// Until this time, accept one more neighbour even with a full view, because this node needs a link to another part
+    /// of the cluster.
     open: Option<Instant>,
-    /// When to look for neighbours again. Refusals make the pauses longer.
+    /// When to look for neighbours again. Refusals increase the backoff.
     fill: Option<Instant>,
     pause: Duration,
     refusals: u32,
     shuffle: Option<Instant>,
-    /// When the next walk may begin if only one neighbour is missing, and the pause before it.
+    /// When the next walk may start if only one neighbour is missing, and the current backoff.
     walk: (Instant, Duration),
-    /// No member was left to ask.
+    /// The last search ran out of candidates.
     is_stuck: bool,
     scratch: Vec<u8>,
 }
@@ -144,14 +142,14 @@ impl Hyparview {
         self.passive_view().map(|node| node.run)
     }
 
-    /// How many neighbours there are, how many nodes in the passive view, and how many open questions.
+    /// The sizes of the active and passive views, and the number of outstanding requests.
     pub fn load(&self) -> (usize, usize, usize) {
         (self.active.len(), self.passive.len(), self.asked.len() + self.doubted.len())
     }
 
-    /// This node needs neighbours, or (`called`) another one has asked it to be one. Returns whether the overlay was
-    /// asleep. §4.3: the first member joins by a contact, which is a random one here. The others were asked by a
-    /// member, and look for more at once.
+    /// Starts the overlay, because this node needs neighbours or, if `called`, a peer asked it to be one. Returns
+    /// whether the overlay was asleep. §4.3: the first member joins through a contact, here a random one. Members that
+    /// were called look for more neighbours immediately.
     pub fn wake(&mut self, cx: &mut Cx<'_>, members: &Members, called: bool) -> bool {
         if self.awake {
             return false;
@@ -171,7 +169,7 @@ impl Hyparview {
         asked.chain(doubted).chain(self.fill).chain(self.shuffle).min()
     }
 
-    /// Does what is due. To be called until it returns `None`. Returns a neighbour that is dropped.
+    /// Runs expired timers, and returns a dropped neighbour. Call it until it returns `None`.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<RunId> {
         let now = cx.now.mono;
         while let Some(at) = self.asked.iter().position(|asked| asked.until <= now) {
@@ -196,8 +194,8 @@ impl Hyparview {
 
     // --- joining ---
 
-    /// OVERLAY_JOIN. §4.3: the joiner is accepted in any case, and its walks begin at all other neighbours. `joiner` is
-    /// a live member.
+    /// Handles OVERLAY_JOIN from a live member. §4.3: the joiner is always accepted, and a walk starts at every other
+    /// neighbour.
     pub fn on_join(&mut self, cx: &mut Cx<'_>, members: &Members, joiner: RunId) -> Change {
         let Some(node) = listed(members, joiner) else { return Change::default() };
         for &run in self.active.iter().filter(|run| **run != joiner) {
@@ -208,8 +206,8 @@ impl Hyparview {
         self.take_and_tell(cx, members, node)
     }
 
-    /// A joiner was accepted that looks for `seeks` neighbours. Departure from §4.3, where it becomes a neighbour in
-    /// any case: a thousand joiners at once would push each other out. A node with a full view sends it on.
+    /// Connects an admitted joiner that wants `seeks` neighbours. A node with a full view only forwards the request.
+    /// Departure from §4.3, which always accepts the joiner: a thousand simultaneous joiners would evict each other.
     pub fn admit(&mut self, cx: &mut Cx<'_>, members: &Members, node: Contact, seeks: u32) -> Change {
         if node.run == members.local().run || self.is_neighbour(node.run) {
             return Change::default();
@@ -226,7 +224,7 @@ impl Hyparview {
             false => Change::default(),
         };
         seeks = seeks.saturating_sub(usize::from(change.up.is_some()));
-        // Each walk brings two links: to the member at its end, and to the one that this member drops.
+        // Each walk yields two links: to its last member, and to the neighbour that this member evicts.
         for to in ours.iter().filter_map(|&run| datagram(members, run)).take(seeks.div_ceil(2)) {
             cx.out.send(to, &Frame::ForwardJoin { ttl: ACTIVE_WALK, node });
         }
@@ -239,29 +237,29 @@ impl Hyparview {
         change
     }
 
-    /// One further link is wanted, although there may be enough.
+    /// Accepts one more link until `until`, even if the view is full.
     pub fn open_up(&mut self, until: Instant) {
         self.open = Some(until);
     }
 
-    /// Whether there was no member left to ask since the last call, and fewer than half of the places are taken.
+    /// Whether a search ran out of candidates since the last call, with the view less than half full.
     pub fn was_stuck(&mut self, config: &Config) -> bool {
         core::mem::take(&mut self.is_stuck) && self.active.len() < config.active_view.div_ceil(2)
     }
 
-    /// How many further neighbours this node would accept.
+    /// The number of additional neighbours that this node would accept.
     pub fn seeks(&self, now: Instant, config: &Config) -> u32 {
         let open = self.open.is_some_and(|until| now < until);
         (config.active_view.saturating_sub(self.active.len()) as u32).max(open.into())
     }
 
-    /// A node is known from elsewhere, and may become a neighbour.
+    /// Adds a candidate neighbour that was discovered elsewhere.
     pub fn suggest(&mut self, cx: &mut Cx<'_>, members: &Members, node: Contact) {
         self.remember(cx, members, node);
         self.fill_soon(cx);
     }
 
-    /// FORWARD_JOIN. §4.3, Algorithm 1.
+    /// Handles FORWARD_JOIN (§4.3, Algorithm 1).
     pub fn on_forward_join(
         &mut self,
         cx: &mut Cx<'_>,
@@ -279,9 +277,8 @@ impl Hyparview {
         let next = self.pick(cx, |run| run != from && run != joiner);
         let goes_on = ttl > 0 && (is_ours || !self.has_room(cx) || ttl > PASSIVE_WALK);
         match next.and_then(|next| datagram(members, next)) {
-            // Departure: in the second half of its way the walk ends at a member with room. In the first half it would
-            // end at members that joined just before, and have room because they are new. Then links would stay local
-            // while the cluster grows.
+            // Departure: in its second half, the walk ends at any member with a free slot. In the first half it would
+            // end at recent joiners, whose views are still empty, and links would cluster as the overlay grows.
             Some(next) if goes_on && self.active.len() > 1 => {
                 if ttl == PASSIVE_WALK {
                     self.remember(cx, members, node);
@@ -289,8 +286,8 @@ impl Hyparview {
                 cx.out.send(next, &Frame::ForwardJoin { ttl: ttl.min(ACTIVE_WALK) - 1, node });
                 Change::default()
             }
-            // Departure: the joiner is asked first. When many join at once, it may have found other neighbours
-            // meanwhile, and then none of ours should be dropped for it.
+            // Departure: ask the joiner first. In a burst of joins it may have found other neighbours by now, and then
+            // none of ours should be evicted for it.
             _ if is_ours => Change::default(),
             _ => {
                 self.ask(cx, members, node, false, true);
@@ -299,7 +296,7 @@ impl Hyparview {
         }
     }
 
-    /// A member is newly listed, or alive again. `by_us`: this node has accepted it.
+    /// Handles a new or recovered member. `by_us` means that this node admitted it.
     pub fn on_member(&mut self, cx: &mut Cx<'_>, members: &Members, run: RunId, by_us: bool) -> Change {
         if !self.awake || self.is_neighbour(run) {
             return Change::default();
@@ -316,7 +313,7 @@ impl Hyparview {
         Change::default()
     }
 
-    /// Makes the node a neighbour at once, and tells it so. It cannot refuse.
+    /// Makes the node a neighbour and notifies it. It cannot refuse.
     fn take_and_tell(&mut self, cx: &mut Cx<'_>, members: &Members, node: Contact) -> Change {
         let change = self.take(cx, members, node);
         if let (Some(_), Some(to)) = (change.up, reach(cx, members, node)) {
@@ -327,7 +324,7 @@ impl Hyparview {
 
     // --- neighbours ---
 
-    /// NEIGHBOR. `back`: where the answer goes.
+    /// Handles NEIGHBOR. The reply goes to `back`.
     pub fn on_neighbor(
         &mut self,
         cx: &mut Cx<'_>,
@@ -348,7 +345,7 @@ impl Hyparview {
         change
     }
 
-    /// Answers NEIGHBOR.
+    /// Replies to NEIGHBOR.
     pub fn answer(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination, accepted: bool) {
         let record = own_record(&mut self.scratch, cx, members);
         cx.out.send(to, &Frame::NeighborReply { accepted, record });
@@ -362,7 +359,7 @@ impl Hyparview {
             if accepted {
                 return Change::default();
             }
-            // Two conversations have crossed: neither side has the other as a neighbour.
+            // Two handshakes crossed, so both sides drop the link.
             self.send_disconnect(cx, members, node, None);
             return self.lose(cx, from);
         }
@@ -376,12 +373,12 @@ impl Hyparview {
         if asked.is_some_and(|asked| asked.insists || self.has_room(cx)) {
             return self.take(cx, members, node);
         }
-        // Other members answered first, or this node asked too long ago, or has dropped the member since.
+        // Other members replied first, the request timed out, or this node has dropped the member since.
         self.send_disconnect(cx, members, node, None);
         Change::default()
     }
 
-    /// DISCONNECT. `instead`: the member that has this node's place now, and most likely has room.
+    /// Handles DISCONNECT. `instead` is the member that replaced this node, which probably has a free slot.
     pub fn on_disconnect(
         &mut self,
         cx: &mut Cx<'_>,
@@ -400,8 +397,7 @@ impl Hyparview {
         change
     }
 
-    /// A member sends to this node as to a neighbour. If it is none it is told so, because it has missed our
-    /// DISCONNECT.
+    /// Handles a frame that only neighbours send. Any other sender has missed our DISCONNECT, so it gets another.
     pub fn on_neighbour_frame(&mut self, cx: &mut Cx<'_>, members: &Members, from: RunId) {
         if self.is_neighbour(from) {
             self.trust(from);
@@ -410,28 +406,28 @@ impl Hyparview {
         }
     }
 
-    /// The member is there.
+    /// Records a sign of life from the member.
     pub fn on_sign(&mut self, from: RunId) {
         self.trust(from);
     }
 
-    /// A member is gone: it is dead, has left, or was replaced by its next run.
+    /// Removes a member that died, left, or was replaced by a new run.
     pub fn on_gone(&mut self, cx: &mut Cx<'_>, run: RunId) -> Change {
         self.passive.retain(|node| node.run != run);
         self.asked.retain(|asked| asked.node.run != run);
         self.lose(cx, run)
     }
 
-    /// The link to a neighbour has ended: it was idle, or is broken. The neighbour has some time to show that it is
-    /// there. The caller sends the question, because it has more to ask. `false`: the member is no neighbour, or was
-    /// asked just before.
+    /// Handles a neighbour's link closing, whether idle or broken, and gives the neighbour a deadline to respond. The
+    /// caller sends the request, because it has more to ask. Returns `false` if the member is not a neighbour or a
+    /// check is already pending.
     pub fn on_severed(&mut self, cx: &mut Cx<'_>, run: RunId) -> bool {
         if !self.is_neighbour(run) {
             return false;
         }
         let now = cx.now.mono;
         if let Some(doubt) = self.doubted.iter_mut().find(|doubt| doubt.run == run) {
-            // The link ends whenever something is sent on it. So the questions must not follow each end at once.
+            // The link closes whenever it is used, so checking after every close would loop.
             doubt.again = true;
             return false;
         }
@@ -444,7 +440,7 @@ impl Hyparview {
         true
     }
 
-    /// The next neighbour whose link has ended again, and that may be asked again.
+    /// Returns the next neighbour whose link closed again and that is due for another check.
     pub fn asks_again(&mut self, cx: &mut Cx<'_>) -> Option<RunId> {
         let now = cx.now.mono;
         let doubt = self.doubted.iter_mut().find(|doubt| doubt.again && doubt.next <= now)?;
@@ -452,7 +448,7 @@ impl Hyparview {
         Some(doubt.run)
     }
 
-    /// Nobody accepts connections at that address, which some of these members may have.
+    /// Handles a refused connection to `addr`, which may belong to a neighbour or a candidate.
     pub fn on_unreachable(&mut self, cx: &mut Cx<'_>, members: &Members, addr: core::net::SocketAddr) -> Change {
         let is_there = |run: RunId| members.find(run).and_then(|p| members.get(p)).is_some_and(|e| e.is_at(addr));
         if let Some(at) = self.asked.iter().position(|asked| asked.node.addr == addr || is_there(asked.node.run)) {
@@ -469,7 +465,7 @@ impl Hyparview {
         }
     }
 
-    /// This node leaves.
+    /// Disconnects all neighbours, because this node is leaving.
     pub fn disband(&mut self, cx: &mut Cx<'_>, members: &Members) {
         for run in core::mem::take(&mut self.active) {
             listed(members, run).into_iter().for_each(|node| self.send_disconnect(cx, members, node, None));
@@ -503,7 +499,7 @@ impl Hyparview {
         let Some(at) = self.active.iter().position(|&r| r == run) else { return Change::default() };
         self.active.swap_remove(at);
         self.doubted.retain(|doubt| doubt.run != run);
-        // §4.4: a lost neighbour is replaced at once.
+        // §4.4: replace a lost neighbour immediately.
         self.fill_soon(cx);
         self.fill = Some(cx.now.mono);
         Change { up: None, down: Some(run) }
@@ -515,7 +511,7 @@ impl Hyparview {
         }
     }
 
-    /// Asks a node to be a neighbour, or whether it still considers itself one.
+    /// Asks a node to become a neighbour, or to confirm that it still is one.
     fn send_neighbor(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination, urgent: bool) {
         let record = own_record(&mut self.scratch, cx, members);
         cx.out.send(to, &Frame::Neighbor { urgent, record });
@@ -531,13 +527,13 @@ impl Hyparview {
 
     // --- looking for neighbours ---
 
-    /// How many neighbours are missing.
+    /// The number of missing neighbours.
     fn missing(&self, cx: &Cx<'_>, members: &Members) -> usize {
         let aim = cx.config.active_view.min(self.others(cx, members));
         aim.saturating_sub(self.active.len())
     }
 
-    /// How many neighbours are possible.
+    /// The number of potential neighbours.
     fn others(&self, cx: &Cx<'_>, members: &Members) -> usize {
         match cx.config.membership {
             Membership::Full => members.live_len() - 1,
@@ -545,7 +541,7 @@ impl Hyparview {
         }
     }
 
-    /// Something has changed, so it may soon be worth looking for neighbours again.
+    /// Schedules a search for neighbours, because something changed.
     fn fill_soon(&mut self, cx: &Cx<'_>) {
         if self.awake {
             let soon = cx.now.mono + self.pause;
@@ -560,8 +556,9 @@ impl Hyparview {
         if wanted == 0 {
             return;
         }
-        // §4.4: only a member without any neighbour may press. Departure: so may, now and then, a member that lacks two
-        // and finds none with room. The last two members that lack some may be neighbours already.
+        // §4.4: only a member without neighbours sends high-priority requests. Departure: so, occasionally, does a
+        // member that lacks two and finds no free slot, because the last two members with free slots may already be
+        // neighbours.
         let nobody = self.active.is_empty();
         let mut presses = nobody || missing > 1 && self.pause >= cx.config.gossip_interval;
         for _ in 0..wanted {
@@ -574,21 +571,21 @@ impl Hyparview {
         }
         let few = self.pause >= cx.config.gossip_interval * 10;
         if self.refusals >= if few { 2 } else { REFUSALS } || self.asked.is_empty() {
-            // If the views of all others are full, no neighbour can be found, and this node must not ask for ever.
+            // If all other views are full, the search cannot succeed, so back off.
             self.refusals = 0;
             let least = cx.config.gossip_flush.max(Duration::from_millis(1));
             self.pause = (self.pause * 2).clamp(least, cx.config.shuffle_interval.max(least));
-            // Members that did not answer, or had no room, are tried again then.
+            // After the backoff, retry the members that were silent or full.
             self.failed.clear();
             self.walk(cx, members);
         }
         self.fill = Some(cx.now.mono + self.pause.max(patience(cx)));
     }
 
-    /// No known member has room. Departure: if there is no table with further members, this node sends a FORWARD_JOIN
-    /// about itself, like a new one. The walk ends at a member with room. Otherwise another member lacks a neighbour
-    /// afterwards, and starts a walk in turn. Two members that lack one meet soon. A single one never does, so each
-    /// member starts walks less and less often.
+    /// Called when no known member has a free slot. Departure: without a full member table, this node sends a
+    /// FORWARD_JOIN for itself, like a joiner. The walk ends at a member with a free slot, or else evicts a member that
+    /// then starts its own walk. Two members that each lack a neighbour soon meet. A single one never finds a match, so
+    /// walks back off.
     fn walk(&mut self, cx: &mut Cx<'_>, members: &Members) {
         let is_free = self.missing(cx, members) > 1 || self.walk.0 <= cx.now.mono;
         if is_free && self.others(cx, members) == usize::MAX {
@@ -601,8 +598,8 @@ impl Hyparview {
         }
     }
 
-    /// Asks the neighbours whether they are there, and still consider themselves neighbours. That also keeps the links
-    /// open.
+    /// Asks each neighbour to confirm that it is alive and still a neighbour. This doubles as a keepalive for the
+    /// links.
     fn check_neighbours(&mut self, cx: &mut Cx<'_>, members: &Members) {
         for at in 0..self.active.len() {
             let run = self.active[at];
@@ -614,7 +611,7 @@ impl Hyparview {
     }
 
     fn ask(&mut self, cx: &mut Cx<'_>, members: &Members, node: Contact, urgent: bool, insists: bool) {
-        // A flood of FORWARD_JOINs costs the joiners their links, and this node no memory.
+        // A flood of FORWARD_JOINs costs the joiners their links, but does not grow this node's memory.
         let is_asked = self.asked.iter().any(|asked| asked.node.run == node.run);
         if let Some(to) = reach(cx, members, node).filter(|_| !is_asked && self.asked.len() < ASKED_MAX) {
             self.asked.push(PendingNeighbor { node, until: cx.now.mono + patience(cx), insists });
@@ -622,8 +619,8 @@ impl Hyparview {
         }
     }
 
-    /// A member from the table. Departure: contacts from shuffles are nearby, and links to them would close triangles.
-    /// Only if the table does not list all members the passive view comes first.
+    /// Draws a candidate from the member table. Departure: shuffled contacts are close by in the overlay, so links to
+    /// them would form triangles. The passive view has priority only with `membership = partial`.
     fn candidate(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<Contact> {
         let this = &*self;
         let fits = |node: &Contact| !this.is_busy_with(node.run) && reach(cx, members, *node).is_some();
@@ -675,7 +672,7 @@ impl Hyparview {
             return;
         }
         while self.passive.len() >= most {
-            // §4.5: contacts that were sent to the other side are dropped first.
+            // §4.5: first evict the contacts that were sent to the peer.
             let given = self.passive.iter().position(|other| self.shuffled.iter().any(|given| given.run == other.run));
             let at = given.unwrap_or_else(|| cx.rng.index(self.passive.len()));
             self.passive.swap_remove(at);
@@ -683,8 +680,8 @@ impl Hyparview {
         self.passive.push(node);
     }
 
-    /// §4.5: a part of both views goes on a random walk. Departure: another SHUFFLE goes directly to a random member.
-    /// That keeps parts of an overlay from drifting apart, and wakes members that have slept through everything.
+    /// §4.5: sends a sample of both views on a random walk. Departure: a second SHUFFLE goes directly to a random
+    /// member, which keeps parts of the overlay from drifting apart and wakes members that are still asleep.
     fn shuffle(&mut self, cx: &mut Cx<'_>, members: &Members) {
         if self.others(cx, members) <= cx.config.active_view {
             return;
@@ -727,7 +724,7 @@ impl Hyparview {
             cx.out.send(next, &Frame::Shuffle { ttl: ttl.min(ACTIVE_WALK) - 1, node, contacts });
             return;
         }
-        // As many contacts as arrived.
+        // Reply with as many contacts as arrived.
         let mut ours = self.passive.clone();
         cx.rng.shuffle(&mut ours);
         ours.truncate(contacts.iter().count());
@@ -751,7 +748,7 @@ impl Hyparview {
         }
         self.shuffled.clear();
         if self.others(cx, members) == usize::MAX && self.awake && self.missing(cx, members) > 0 {
-            // Members with room soon contact a new one, so it need not ask.
+            // Members with free slots will soon contact a joiner, so it need not ask.
             let wait = if self.active.is_empty() { patience(cx) } else { self.pause };
             let at = cx.now.mono + wait;
             self.fill = Some(self.fill.map_or(at, |fill| fill.min(at)));
@@ -759,12 +756,12 @@ impl Hyparview {
     }
 }
 
-/// For how long a neighbour, or a possible one, may be silent before it counts as gone.
+/// The timeout after which a silent neighbour or candidate is dropped.
 fn patience(cx: &Cx<'_>) -> Duration {
     cx.config.probe_timeout + cx.config.probe_indirect_timeout
 }
 
-/// A quarter more or less, so that nodes that woke together do not always shuffle together.
+/// Adds ±25 % of jitter, so that nodes that woke together do not shuffle in lockstep.
 fn jittered(cx: &mut Cx<'_>, time: Duration) -> Duration {
     let quarter = nanos(time) / 4;
     Duration::from_nanos(nanos(time) - quarter + cx.rng.below(2 * quarter + 1))
@@ -782,13 +779,13 @@ fn datagram(members: &Members, run: RunId) -> Option<Destination> {
     entry(members, run).map(Entry::to)
 }
 
-/// By the link that broadcasts use, so that no frame overtakes one.
+/// Addresses the link that carries broadcasts, so that no frame overtakes a broadcast.
 fn stream(members: &Members, run: RunId) -> Option<Destination> {
     datagram(members, run).map(|to| Destination { via: Via::Stream, ..to })
 }
 
-/// The same for a node that may be no neighbour yet. With a table of all members, the node must be listed, and is
-/// reached at its listed address.
+/// Like [`stream`], for a node that may not be a neighbour yet. With a full member table the node must be listed, and
+/// its listed address is used.
 fn reach(cx: &Cx<'_>, members: &Members, node: Contact) -> Option<Destination> {
     match cx.config.membership {
         Membership::Full => stream(members, node.run),
@@ -796,7 +793,7 @@ fn reach(cx: &Cx<'_>, members: &Members, node: Contact) -> Option<Destination> {
     }
 }
 
-/// This node's own record, for nodes that do not list it yet.
+/// The local record, for peers that do not list this node yet.
 fn own_record<'a>(scratch: &'a mut Vec<u8>, cx: &Cx<'_>, members: &'a Members) -> Option<Record<'a>> {
     match cx.config.membership {
         Membership::Full => None,

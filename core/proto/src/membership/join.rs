@@ -1,23 +1,23 @@
-//! Joining a cluster, and healing partitions: calls to seeds, to the contacts of a join, and to members that were lost.
+//! Joining and partition healing: contacts seeds, the addresses given to a join, and lost members.
 //!
-//! A call to an address whose run is unknown is a handshake of two round trips. For the first one the called node
-//! stores nothing, and its cookie proves that this node receives packets at its address. The second one makes this node
-//! a member:
+//! A *call* is the handshake with an address whose run is unknown. It takes two round trips. In the first, the peer
+//! stays stateless and returns a cookie, which proves that this node can receive packets at its address. The second
+//! makes this node a member:
 //!
 //! ```text
-//!   Hello ── HELLO ──► ◄── COOKIE ── Knock ── JOIN ──► ◄── WELCOME ── Pull ── TABLE_PULL ──► ◄── RECORD … TABLE_NEXT
-//!     └──────────────────── REFUSED, or nothing until the call gives up ────────────────┘
+//!   Hello ── HELLO ──► ◄── COOKIE ── Join ── JOIN ──► ◄── WELCOME ── Pull ── TABLE_PULL ──► ◄── RECORD … TABLE_NEXT
+//!     └──────────────────── REFUSED, or silence until the call times out ────────────────┘
 //! ```
 //!
-//! Seeds are called in parallel at the start. While this node is alone it calls them again for ever, less and less
-//! often, and resolves their names each time. A healthy node also calls one address now and then: a seed that is no
-//! live member, a dead member, or the address of a forgotten member. So every partition heals, even if each side has
-//! forgotten the other (memberlist's issue 222 shows what happens otherwise). A node that no member has answered for
-//! longer than a death takes also calls members that it lists as live, because other nodes may have their addresses by
-//! now.
+//! At startup all seeds are called in parallel. While this node is alone, it retries them indefinitely with exponential
+//! backoff, resolving their names each time. A healthy node also calls one address periodically: a seed that is not a
+//! live member, a dead member, or the address of a forgotten member. Every partition therefore heals, even after both
+//! sides have forgotten each other (memberlist's issue 222 shows the alternative). A node that has been isolated for
+//! longer than failure detection takes also calls members that it lists as live, because their addresses may have been
+//! reused.
 //!
-//! A join ends when the member table of the contact is applied. A node that has seeds and stays alone reports what it
-//! knows of each ([`Contacts::seed_warning`]), because a packet with a wrong key or label gets no answer.
+//! A join completes when the contact's member table has been applied. A packet with the wrong key or label gets no
+//! reply, so a node that has seeds but stays alone reports the status of each ([`Contacts::seed_warning`]).
 
 pub mod advertised_address;
 pub mod seed_count;
@@ -40,19 +40,19 @@ use crate::time::{Duration, Instant, earliest, nanos};
 use crate::view::{Event, EventKind, MemberState};
 use crate::wire::frame::COOKIE_LEN;
 
-/// How many calls run at once. In a join of more addresses, the further ones count as not answering.
+/// The maximum number of concurrent calls. A join treats any further addresses as unresponsive.
 pub const CALLS_MAX: usize = 1024;
 
-/// How many times the pause between calls to a healthy cluster doubles. Then a thousand members with one seed call it
-/// twice a second (`heal_interval` of 30 s). The number is not derived.
+/// The maximum number of times that the healing interval doubles in a healthy cluster. At the limit, a thousand members
+/// call their one seed twice a second (with a `heal_interval` of 30 s). Not derived.
 const CALM_MAX: u32 = 4;
 
-/// The pause after the first warning about seeds. Each further pause is four times as long, up to the longest. Chosen
-/// by feel: the log of the last hour has one, and a day has about thirty.
+/// The delay after the first seed warning. Each later delay is four times as long, up to the maximum. Not derived: any
+/// hour of the log contains a warning, and a day about thirty.
 const COMPLAIN_AGAIN: Duration = Duration::from_secs(60);
 const COMPLAIN_RARELY: Duration = Duration::from_secs(60 * 60);
 
-/// How many seeds a warning names.
+/// The maximum number of seeds that a warning names.
 const NAMED_MAX: usize = 4;
 
 #[derive(Debug)]
@@ -60,28 +60,28 @@ pub struct Contacts {
     calls: Vec<Call>,
     joins: Vec<Join>,
     seeds: Vec<Seed>,
-    /// Seeds without an address, and why: the driver's words for a warning.
+    /// Unresolved seeds, each with the driver's explanation for the warning.
     causes: Vec<(String, String)>,
-    /// Seeds that a new configuration added while this node runs, and when. The next tick calls them.
+    /// Seeds added by a reconfiguration, and when. The next tick calls them.
     added: Option<(Instant, Vec<usize>)>,
-    /// Addresses of members that died and were forgotten, the oldest first.
+    /// The addresses of dead members that were forgotten, oldest first.
     remembered: VecDeque<SocketAddr>,
     retry: Option<Instant>,
     backoff: Duration,
     heal: Instant,
-    /// How many calls in a row found no other part of the cluster. The pauses between them double.
+    /// The number of consecutive calls that found no other partition. Each doubles the healing interval.
     calm: u32,
     heal_turn: u32,
     /// Members that this node lists as live may be gone.
     doubts: bool,
-    /// How soon to call after a loss of neighbours.
+    /// The delay before a call after losing neighbours.
     hurry: Duration,
     hurried: Option<Instant>,
-    /// Only joins of the application call other nodes.
+    /// Automatic calls are paused: only the application's joins contact other nodes.
     rests: bool,
     next_join: u64,
     applied: bool,
-    /// When to report that no seed accepts this node, and how long to wait after that.
+    /// When to warn that no seed admits this node, and the delay before the following warning.
     complain: Option<Instant>,
     complain_again: Duration,
 }
@@ -93,7 +93,7 @@ struct Call {
     tries: u32,
     again: Instant,
     until: Instant,
-    /// The joins that wait for this call, and for which of their names.
+    /// The joins waiting for this call, each with the index of its name.
     joins: Vec<(u64, usize)>,
 }
 
@@ -104,8 +104,8 @@ enum Stage {
         run: RunId,
         cookie: [u8; COOKIE_LEN],
     },
-    /// `live`: how many members the other node lists. `again`: the first pull brought fewer, so this one goes by
-    /// stream.
+    /// `live` is the number of members that the peer lists. `again` means that the first pull delivered fewer, so this
+    /// one uses a stream.
     Pull {
         run: RunId,
         cursor: u32,
@@ -114,7 +114,7 @@ enum Stage {
     },
 }
 
-/// An application's join, and which of its names have answered.
+/// A join requested by the application, with the progress of each name.
 #[derive(Debug)]
 struct Join {
     id: u64,
@@ -123,41 +123,40 @@ struct Join {
     refused: Option<String>,
 }
 
-/// A contact of a join, which may have several addresses.
+/// One name in a join. It may resolve to several addresses.
 #[derive(Clone, Copy, Debug, Default)]
 struct JoinContact {
-    /// How many calls are still open, and one more while further addresses may follow.
+    /// The number of calls in progress, plus one while more addresses may follow.
     open: usize,
-    /// A node at one of the addresses has accepted this node.
+    /// A node at one of the addresses has admitted this node.
     answered: bool,
-    /// The member table of that node is applied.
+    /// That node's member table has been applied.
     is_listed: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Seed {
     failed: bool,
-    /// The name is being resolved, for a call to its addresses. If that takes longer than this, the seed counts as
-    /// failed. A later answer is used all the same.
+    /// The deadline for resolving the name. After it the seed counts as failed, but a late result is still used.
     resolving: Option<Instant>,
-    /// The first of its addresses that was called.
+    /// The first address that was called.
     addr: Option<SocketAddr>,
     silence: Silence,
     reach: seed_count::Reach,
 }
 
-/// What is known of a seed that has not accepted this node.
+/// Why a seed has not admitted this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Silence {
-    /// It was not called, or has accepted or refused this node.
+    /// The seed has not been called, or has admitted or refused this node.
     #[default]
     None,
     Unresolved,
-    /// The system reports that no process listens there.
+    /// The OS reports that nothing listens at the address.
     Closed,
-    /// No answer at all.
+    /// The seed did not reply.
     Silent,
-    /// It has answered, and neither accepted nor refused this node.
+    /// The seed replied, but neither admitted nor refused this node.
     Undecided,
 }
 
@@ -201,7 +200,7 @@ impl Contacts {
         }
     }
 
-    /// Asks for the addresses of all seeds. Called at the start, and again while this node is alone.
+    /// Requests the addresses of all seeds. Runs at startup, and repeatedly while this node is alone.
     pub fn call_seeds(&mut self, cx: &mut Cx<'_>) {
         self.added = None;
         for (i, seed) in self.seeds.iter_mut().enumerate() {
@@ -215,8 +214,8 @@ impl Contacts {
         self.backoff = (self.backoff * 2).min(cx.config.seed_retry_max);
     }
 
-    /// The configuration has other seeds now. Seeds that it had before keep their state, and the next tick calls the
-    /// new ones. It also calls a seed whose name is being resolved, because the answer may arrive for its old number.
+    /// Applies a new seed list. Existing seeds keep their state, and the next tick calls the new ones. It also calls
+    /// seeds that are being resolved, because the pending result may refer to an old index.
     pub fn change_seeds(&mut self, now: Instant, old: &[String], new: &[String]) {
         let state = |name: &String| old.iter().position(|o| o == name).map(|i| self.seeds[i].clone());
         let known: Vec<Option<Seed>> =
@@ -227,7 +226,7 @@ impl Contacts {
         self.added = (!added.is_empty()).then_some((now, added));
     }
 
-    /// Why a seed has no address. The warning about a node that is alone quotes it.
+    /// Records why a seed has no address, for [`Contacts::seed_warning`].
     pub fn explain(&mut self, seed: &str, cause: String) {
         match self.causes.iter_mut().find(|(name, _)| name == seed) {
             Some(known) => known.1 = cause,
@@ -235,7 +234,8 @@ impl Contacts {
         }
     }
 
-    /// The addresses of a seed. None: its name does not resolve. Further addresses may follow.
+    /// Handles a seed's resolved addresses. An empty list means that the name does not resolve. More addresses may
+    /// follow.
     pub fn on_resolved(&mut self, cx: &mut Cx<'_>, members: &Members, seed: usize, addrs: &[SocketAddr]) {
         let Some(entry) = self.seeds.get_mut(seed) else { return };
         if entry.resolving.take().is_none() && addrs.is_empty() {
@@ -244,7 +244,7 @@ impl Contacts {
         entry.reach.on_resolved(cx.config, members, addrs);
         let mut called = None;
         for &addr in addrs {
-            // A node that nobody can connect to gets its relays by these calls.
+            // A node that accepts no connections finds its relays through these calls.
             let seeks_link = !cx.config.reachable && !members.local().is_at(addr);
             if (seeks_link || !self.needs_no_call(members, addr)) && self.call(cx, addr, None) {
                 called = called.or(Some(addr));
@@ -254,21 +254,21 @@ impl Contacts {
         seed.failed |= called.is_none();
         seed.addr = called;
         match called {
-            // The result of the last call holds until this one ends.
+            // Keep the result of the previous call until this one ends.
             Some(_) => {}
             None if addrs.is_empty() => seed.silence = Silence::Unresolved,
             None => seed.silence = Silence::None,
         }
     }
 
-    /// With `membership = partial` most calls to a seed are unnecessary. If the seed turns out to be on the same
-    /// island, this node waits longer before the next call. Otherwise it calls again soon.
+    /// With `membership = partial`, most calls to a seed are unnecessary. Backs off if the seed is in the same
+    /// component, and otherwise resets the backoff.
     pub fn on_roots_compared(&mut self, same: bool) {
         self.calm = if same { (self.calm + 1).min(CALM_MAX) } else { 0 };
     }
 
-    /// A neighbour was lost. If no other one takes its place, the next call has to be soon, unless that was tried just
-    /// now.
+    /// Resets the backoff after losing a neighbour, so that the next call comes soon if no replacement is found. Recent
+    /// attempts still count.
     pub fn on_neighbour_lost(&mut self, now: Instant, config: &Config) {
         self.calm = 0;
         if self.hurried.is_none_or(|at| at + self.hurry * 4 < now) {
@@ -276,7 +276,7 @@ impl Contacts {
         }
     }
 
-    /// `doubts`: no member has answered this node for so long that the listed ones may be gone.
+    /// Sets whether this node has been isolated for so long that the listed members may be gone.
     pub fn set_doubts(&mut self, now: Instant, config: &Config, doubts: bool) {
         if doubts && !self.doubts {
             self.calm = 0;
@@ -285,17 +285,17 @@ impl Contacts {
         self.doubts = doubts;
     }
 
-    /// While it rests, this node calls neither seeds nor lost members by itself.
+    /// Pauses or resumes automatic calls to seeds and lost members.
     pub fn let_rest(&mut self, rests: bool) {
         self.rests = rests;
     }
 
-    /// Whether no call is needed, because the address belongs to a member that is in touch with this node.
+    /// Whether the address belongs to a member that is already in contact with this node.
     fn needs_no_call(&self, members: &Members, addr: SocketAddr) -> bool {
         if self.doubts { members.local().is_at(addr) } else { members.is_at(addr) }
     }
 
-    /// This node has too few neighbours, and no candidate is left: calls now, and then less and less often.
+    /// Brings the next call forward, with backoff, because this node has too few neighbours and no candidates.
     pub fn hurry(&mut self, now: Instant, config: &Config) {
         if self.heal > now + self.hurry {
             self.heal = now + self.hurry;
@@ -304,12 +304,12 @@ impl Contacts {
         }
     }
 
-    /// Whether the whole table of another member has arrived.
+    /// Whether this node has received another member's complete table.
     pub fn has_table(&self) -> bool {
         self.applied
     }
 
-    /// Whether the first view is as complete as possible: the table of a seed is applied, or every seed has failed
+    /// Whether the initial view is as complete as it can be: a seed's table has been applied, or every seed has failed
     /// once.
     pub fn is_first_round_over(&self) -> bool {
         self.applied || (self.has_every_seed_failed() && self.calls.is_empty())
@@ -319,13 +319,13 @@ impl Contacts {
         self.seeds.iter().all(|s| s.failed)
     }
 
-    /// Calls the addresses of each name in parallel. [`Completion::Joined`] ends the join.
+    /// Calls the addresses of each name in parallel. The join ends with [`Completion::Joined`].
     pub fn join(&mut self, cx: &mut Cx<'_>, members: &Members, names: &[Vec<SocketAddr>]) -> u64 {
         self.join_also(cx, members, names, 0)
     }
 
-    /// Like [`Contacts::join`], with `sought` further names whose addresses [`Contacts::on_found`] brings later. They
-    /// have the numbers behind the known ones, which do not wait for them.
+    /// Like [`Contacts::join`], with `sought` additional names whose addresses arrive later through
+    /// [`Contacts::on_found`]. They are numbered after the resolved names, which do not wait for them.
     pub fn join_also(&mut self, cx: &mut Cx<'_>, members: &Members, names: &[Vec<SocketAddr>], sought: usize) -> u64 {
         let id = self.next_join;
         self.next_join += 1;
@@ -349,7 +349,7 @@ impl Contacts {
         }
     }
 
-    /// Addresses of the name with that number, for which a join waits. If the join is over, they are a new one.
+    /// Supplies addresses for a name that a join is waiting for. If that join has ended, starts a new one.
     pub fn on_found(
         &mut self,
         cx: &mut Cx<'_>,
@@ -372,12 +372,12 @@ impl Contacts {
         self.end_joins(cx);
     }
 
-    /// The result so far of a join that has not ended.
+    /// The interim result of a join in progress.
     pub fn outcome(&self, join: u64) -> Option<Completion> {
         self.joins.iter().find(|j| j.id == join).map(Join::outcome)
     }
 
-    /// Calls an address, unless a call to it is under way. False: there is no room for a further call.
+    /// Calls an address, unless a call to it is in progress. Returns `false` if [`CALLS_MAX`] is reached.
     pub fn call(&mut self, cx: &mut Cx<'_>, addr: SocketAddr, join: Option<(u64, usize)>) -> bool {
         if let Some(call) = self.calls.iter_mut().find(|c| c.addr == addr && !matches!(c.stage, Stage::Pull { .. })) {
             call.joins.extend(join);
@@ -392,7 +392,7 @@ impl Contacts {
         true
     }
 
-    /// The called node does not know this one, and makes it prove its address.
+    /// Handles COOKIE: the peer does not know this node, and wants proof of its address.
     pub fn on_cookie(&mut self, now: Instant, from: SocketAddr, run: RunId, cookie: [u8; COOKIE_LEN]) {
         if let Some(call) = self.calls.iter_mut().find(|c| c.addr == from && matches!(c.stage, Stage::Hello)) {
             call.stage = Stage::Knock { run, cookie };
@@ -400,12 +400,13 @@ impl Contacts {
         }
     }
 
-    /// Whether an application waits for a join through that run, which this node has asked to accept it.
+    /// Whether an application's join is waiting for this run to answer a JOIN.
     pub fn is_awaited(&self, run: RunId) -> bool {
         self.calls.iter().any(|c| matches!(c.stage, Stage::Knock { run: r, .. } if r == run) && !c.joins.is_empty())
     }
 
-    /// WELCOME. `pull`: its table is worth pulling, and lists that many members. Returns whether this node had called.
+    /// Handles WELCOME. `pull` is the peer's member count, if its table is worth pulling. Returns whether a call
+    /// matched.
     pub fn on_welcome(&mut self, cx: &mut Cx<'_>, run: RunId, pull: Option<usize>) -> bool {
         let mine = |c: &Call| matches!(c.stage, Stage::Knock { run: r, .. } if r == run);
         let Some(i) = self.calls.iter().position(mine) else { return false };
@@ -427,12 +428,12 @@ impl Contacts {
         true
     }
 
-    /// A part of the table has arrived. 0: it was the last one.
+    /// Handles the end of a table page. A cursor of 0 marks the last page.
     pub fn on_table_next(&mut self, cx: &mut Cx<'_>, members: &Members, from: RunId, cursor: u32) {
         let mine = |c: &Call| matches!(c.stage, Stage::Pull { run, cursor: c, .. } if run == from && (cursor == 0 || c < cursor));
         let Some(i) = self.calls.iter().position(mine) else { return };
         let Stage::Pull { live, again, .. } = self.calls[i].stage else { return };
-        // Some records were lost on their way.
+        // Some records were lost in transit.
         let lacks_some = cursor == 0 && members.live_len() < live && !again;
         if cursor == 0 && !lacks_some {
             self.end_pull(i);
@@ -448,7 +449,7 @@ impl Contacts {
         self.end_joins(cx);
     }
 
-    /// The table is applied, or it had nothing new.
+    /// Completes a call whose table has been applied or had nothing new.
     fn end_pull(&mut self, i: usize) {
         self.names_of(i, |name| {
             name.open -= 1;
@@ -458,19 +459,19 @@ impl Contacts {
         self.applied = true;
     }
 
-    /// Changes the contacts of all joins that wait for a call.
+    /// Applies `change` to every name that is waiting for the call.
     fn names_of(&mut self, call: usize, mut change: impl FnMut(&mut JoinContact)) {
         for &(id, name) in &self.calls[call].joins {
             self.joins.iter_mut().filter(|j| j.id == id).for_each(|j| change(&mut j.names[name]));
         }
     }
 
-    /// Whether a member has accepted this node, and its table is on its way.
+    /// Whether this node has been admitted and is still pulling its first table.
     pub fn is_entering(&self) -> bool {
         !self.applied && self.calls.iter().any(|c| matches!(c.stage, Stage::Pull { .. }))
     }
 
-    /// REFUSED. Returns whether this node had called.
+    /// Handles REFUSED. Returns whether a call matched.
     pub fn on_refused(&mut self, cx: &mut Cx<'_>, from: SocketAddr, run: RunId, text: &str) -> bool {
         let mine = |c: &Call| match c.stage {
             Stage::Hello => c.addr == from,
@@ -488,7 +489,7 @@ impl Contacts {
         true
     }
 
-    /// The nodes that this node has asked to accept it. They may have done so, with the answer still on its way.
+    /// The nodes that this node has sent JOIN to. They may have admitted it already, with the reply still in flight.
     pub fn joining(&self) -> impl Iterator<Item = Destination> + '_ {
         self.calls.iter().filter_map(|call| match call.stage {
             Stage::Knock { run, .. } => Some(Destination { addr: call.addr, run: Some(run), via: Via::Datagram }),
@@ -496,15 +497,15 @@ impl Contacts {
         })
     }
 
-    /// This node leaves: all joins end.
+    /// Ends all joins, because this node is leaving.
     pub fn abandon(&mut self, out: &mut Outbox) {
         self.calls.clear();
         out.completions.extend(self.joins.drain(..).map(|join| join.outcome()));
     }
 
-    /// The system reports that no process listens there.
+    /// Handles the OS's report that nothing listens at `addr`.
     pub fn on_unreachable(&mut self, cx: &mut Cx<'_>, addr: SocketAddr, via: Via) {
-        // UDP alone may be blocked. A refused connection ends the call, or a report for both.
+        // UDP alone may be blocked, so only a refused connection ends the call.
         let dead = |c: &Call| c.addr == addr && matches!(c.stage, Stage::Hello) && (via == Via::Stream || c.tries < 2);
         if via == Via::Stream {
             if let Some(i) = self.calls.iter().position(dead) {
@@ -516,7 +517,7 @@ impl Contacts {
         }
     }
 
-    /// A member was forgotten. Its address is remembered.
+    /// Remembers the address of a forgotten member.
     pub fn remember(&mut self, addr: SocketAddr, max: usize) {
         if max == 0 || self.remembered.contains(&addr) {
             return;
@@ -527,7 +528,7 @@ impl Contacts {
         self.remembered.push_back(addr);
     }
 
-    /// How many calls are under way, and how many addresses are remembered.
+    /// The number of calls in progress, and of remembered addresses.
     pub fn load(&self) -> (usize, usize) {
         (self.calls.len(), self.remembered.len())
     }
@@ -549,7 +550,7 @@ impl Contacts {
         earliest([next, retry, complain])
     }
 
-    /// To be called until it returns `None`.
+    /// Runs expired timers, and returns a frame to send. Call it until it returns `None`.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<CallFrame> {
         let now = cx.now.mono;
         while let Some(i) = self.calls.iter().position(|c| c.until <= now) {
@@ -570,9 +571,10 @@ impl Contacts {
         let i = self.calls.iter().position(|c| c.again <= now)?;
         let call = &mut self.calls[i];
         call.tries += 1;
-        // First at the pace of probes, then at half of it: each stage must get through a network that loses a third.
+        // Retry after one probe timeout, then after two: each stage must survive a loss rate of one third.
         call.again = now + cx.config.probe_timeout * call.tries.min(2);
-        // Every second try goes by stream, in case datagrams are dropped. If some were lost, the first one does.
+        // Every second attempt uses a stream, in case datagrams are dropped. After records were lost, the first one
+        // does.
         let by_stream = call.tries.is_multiple_of(2) != matches!(call.stage, Stage::Pull { again: true, .. });
         let via = if by_stream { Via::Stream } else { Via::Datagram };
         let addr = call.addr;
@@ -583,7 +585,7 @@ impl Contacts {
         })
     }
 
-    /// Calls seeds, and members that may be lost.
+    /// Makes the automatic calls to seeds and lost members that are due.
     fn call_by_time(&mut self, cx: &mut Cx<'_>, members: &Members) {
         let now = cx.now.mono;
         if members.live_len() < 2 && !self.seeds.is_empty() && self.retry.is_some_and(|at| at <= now) {
@@ -597,8 +599,8 @@ impl Contacts {
         }
     }
 
-    /// The warning of a node that is alone: what it knows of its seeds. `names`: the seeds in the configuration. `None`
-    /// if it is too early, or too early to repeat it, or if no seed is silent.
+    /// The warning for a node that is alone, with the status of its seeds. `names` are the configured seeds. Returns
+    /// `None` if the warning is not due or no seed is silent.
     pub fn seed_warning(&mut self, now: Instant, members: &Members, names: &[String]) -> Option<String> {
         if self.rests {
             return None;
@@ -620,7 +622,7 @@ impl Contacts {
         for (seed, name) in mute.iter().take(NAMED_MAX) {
             let is_other_family = seed.addr.is_some_and(|addr| addr.is_ipv4() != ours.is_ipv4() && !is_stand_in(addr));
             match seed.silence {
-                // A refused connection may only mean that there is no route to that address family.
+                // A refused connection may only mean that there is no route for that address family.
                 Silence::Silent | Silence::Closed if is_other_family => said.push(of_other_family(name, ours)),
                 Silence::Silent => silent.push(name.as_str()),
                 Silence::Closed => said.push(format!("no process listens at {name}")),
@@ -642,7 +644,7 @@ impl Contacts {
         (!said.is_empty()).then(|| format!("this node is alone: {}", said.join("; ")))
     }
 
-    /// Calls one address. Three kinds take turns: a seed, a dead member (or a doubted one), and a forgotten one.
+    /// Calls one address, rotating between a seed, a dead or doubtful member, and a forgotten member.
     fn heal(&mut self, cx: &mut Cx<'_>, members: &Members) {
         let interval = nanos(cx.config.heal_interval) << self.calm;
         self.heal = cx.now.mono + Duration::from_nanos(interval - cx.rng.below(interval / 4 + 1));
@@ -670,7 +672,7 @@ impl Contacts {
         }
     }
 
-    /// Ends a call that brought no table.
+    /// Ends a call that produced no table.
     fn end_call(&mut self, i: usize, silence: Silence) {
         self.names_of(i, |name| name.open -= 1);
         let addr = self.calls.swap_remove(i).addr;
@@ -703,8 +705,8 @@ impl Contacts {
 }
 
 impl Join {
-    /// The result so far. A node that was accepted is a member, even if the member table did not arrive in time: gossip
-    /// fills it.
+    /// The result so far. An admitted node is a member even if the table did not arrive in time, because gossip fills
+    /// it in.
     fn outcome(&self) -> Completion {
         let answered = self.names.iter().filter(|name| name.answered).count();
         let refused = self.refused.clone().filter(|_| answered == 0);
@@ -712,18 +714,18 @@ impl Join {
     }
 }
 
-/// There may be no route from one address family to the other.
+/// The diagnosis for a silent peer in the other address family, to which there may be no route.
 pub fn of_other_family(at: &str, ours: SocketAddr) -> String {
     let (theirs, own) = if ours.is_ipv4() { ("IPv6", "IPv4") } else { ("IPv4", "IPv6") };
     format!("no answer from {at} (an {theirs} address; this node has the {own} address {ours})")
 }
 
-/// What a missing answer may mean. A packet with another key or label gets none.
+/// The diagnosis for a silent peer. A packet with the wrong key or label gets no reply.
 pub fn unanswered(at: &str) -> String {
     format!("no answer from {at} (no member runs there, or its cluster label or keys differ)")
 }
 
-/// A random one of them.
+/// Picks an address uniformly, by reservoir sampling.
 fn pick(rng: &mut Rng, addrs: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
     let mut picked = None;
     for (i, addr) in addrs.enumerate() {

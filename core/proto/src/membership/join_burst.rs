@@ -1,8 +1,9 @@
-//! Nodes that join through the same member at nearly the same time.
+//! Introduces nodes that join through the same member at nearly the same time.
 //!
-//! A joiner pulls the table, so it lists those that came before it. Rumors bring the later ones. But each round of rumors misses some
-//! members, and in one crowd of eight a joiner waits for the next `gossip_interval`. The member that accepted them knows what each
-//! lacks. So it sends each joiner the records of the later ones, as soon as no further node has joined for half a `gossip_flush`.
+//! A joiner pulls the table, so it lists the earlier joiners. It learns of later ones from rumors, but each round
+//! misses some members, and in one burst in eight a joiner has to wait for the next `gossip_interval`. The admitting
+//! member knows what each joiner lacks, so it sends each the records of the later ones once no node has joined for half
+//! a `gossip_flush`.
 
 use alloc::vec::Vec;
 
@@ -10,15 +11,15 @@ use crate::config::Config;
 use crate::id::RunId;
 use crate::time::Instant;
 
-/// Rumors reach fewer joiners than this in their first round.
+/// In smaller bursts, the first round of rumors reaches every joiner.
 const CROWD_MIN: usize = 8;
 
-/// The records for more joiners than this would exceed the usual `gossip_budget`. They are left to the rumors.
+/// The records for a larger burst would exceed the default `gossip_budget`, so they are left to rumors.
 pub const CROWD_MAX: usize = 100;
 
 #[derive(Debug, Default)]
 pub struct Crowd {
-    /// In the order in which they were accepted. At most one more than `CROWD_MAX`.
+    /// In order of admission. Holds at most `CROWD_MAX` + 1.
     joiners: Vec<RunId>,
     until: Option<Instant>,
 }
@@ -31,7 +32,7 @@ impl Crowd {
         self.until = Some(now + config.gossip_flush / 2);
     }
 
-    /// How many joiners are remembered.
+    /// The number of tracked joiners.
     pub fn load(&self) -> usize {
         self.joiners.len()
     }
@@ -40,7 +41,7 @@ impl Crowd {
         self.until
     }
 
-    /// The joiners in their order, if it is time to introduce them to each other.
+    /// Returns the joiners, in order, if it is time to introduce them to each other.
     pub fn on_deadline(&mut self, now: Instant) -> Option<Vec<RunId>> {
         self.until.take_if(|until| *until <= now)?;
         Some(core::mem::take(&mut self.joiners)).filter(|joiners| (CROWD_MIN..=CROWD_MAX).contains(&joiners.len()))

@@ -1,8 +1,7 @@
-//! Keepalive: a neighbour that has sent nothing for a `probe_interval` is pinged.
+//! Keepalive: pings a neighbour that has been silent for a `probe_interval`.
 //!
-//! It is for members to which this node has a link, and which it watches by itself. A ping of the neighbour is a sign
-//! of life as good as its answer. So if two nodes watch each other, one ping and its answer per interval serve both. An
-//! open connection proves nothing.
+//! This covers linked members that this node monitors directly. A neighbour's ping proves liveness as well as its ACK
+//! does, so one ping and one ACK per interval serve both ends. An open connection proves nothing.
 
 use alloc::vec::Vec;
 
@@ -26,7 +25,7 @@ impl Keepalive {
         self.watched.retain(|&(watched, _)| watched != run);
     }
 
-    /// The neighbour has sent a ping or an answer.
+    /// Records a ping or an ACK from the neighbour.
     pub fn on_sign(&mut self, now: Instant, run: RunId, interval: Duration) {
         if let Some((_, due)) = self.watched.iter_mut().find(|(watched, _)| *watched == run) {
             *due = now + interval;
@@ -37,7 +36,7 @@ impl Keepalive {
         self.watched.iter().map(|&(_, due)| due).min()
     }
 
-    /// To be called until it returns `None`. Returns a neighbour that has to be pinged now.
+    /// Returns a neighbour that is due for a ping. Call it until it returns `None`.
     pub fn on_deadline(&mut self, now: Instant, interval: Duration) -> Option<RunId> {
         let (run, due) = self.watched.iter_mut().find(|(_, due)| *due <= now)?;
         *due = now + interval;

@@ -1,13 +1,12 @@
-//! The metadata of one member: keys and values that only the member itself writes.
+//! A member's metadata: a key-value map with a single writer, the member itself.
 //!
-//! Every change takes the next version. So one number says what a replica knows, and the entries with higher versions
-//! are what it lacks. (Scuttlebutt §3: only the newest value of a key is kept, so a delta has no gaps.) A deleted key
-//! leaves a tombstone. If there are too many, the oldest are dropped, and `floor` remembers up to which version. A
-//! replica below the floor gets all metadata at once, and replaces its own. So no deleted key can come back; chitchat's
-//! issues 110 and 161 show what happens otherwise.
+//! Every change takes the next version, so one number describes a replica's state, and the entries with higher versions
+//! are its delta. (Scuttlebutt §3: only a key's newest value is kept, so a delta has no gaps.) Deleting a key leaves a
+//! tombstone. When there are too many, the oldest are dropped and `floor` records the highest dropped version. A
+//! replica below the floor receives the full map and replaces its own, so a deleted key cannot be resurrected (see
+//! chitchat's issues 110 and 161).
 //!
-//! The metadata belongs to one run of the member. If two runs have the same name, `engine/news.rs` (`on_other_run`)
-//! decides which one counts: the one with the higher epoch.
+//! Metadata belongs to one run. Of two runs with the same name, the engine keeps the one with the higher epoch.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -26,31 +25,30 @@ use crate::view::about::BothWays;
 use crate::wire::frame::{Entries, META_KEYS_MAX, StateEntry, Traits};
 use crate::wire::identity::Signature;
 
-/// How many bytes the keys and values of one member may take. More is refused from any peer, whatever our own
-/// `meta_max` says: if members differed in what they accept, their tables would never agree.
+/// The maximum total size of one member's keys and values. It applies to all peers regardless of the local `meta_max`,
+/// because tables would never converge if members had different limits.
 pub const METADATA_MAX: usize = 64 << 10;
 
-/// Under this key a member says which collections it has open: the number of each, and under which it writes there. Applications
-/// do not see the key, and it does not count for their limits.
+/// The key that lists a member's open collections, each with its id and the member's writer id. It is hidden from
+/// applications and does not count towards their limits.
 pub const COLLECTIONS_KEY: &str = "bruit/collections";
 
-/// Under this key a member publishes its part in consensus: an [`Announcement`](crate::wire::announcement::Announcement).
-/// Applications do not see the key either.
+/// The hidden key that holds a member's consensus [`Announcement`](crate::wire::announcement::Announcement).
 pub const VOTERS_KEY: &str = "bruit/voters";
 
-/// Under this key a member with an [identity](crate::wire::identity) signs all other keys. It is hidden too, and counts for no limit.
+/// The hidden key under which a member with an [identity](crate::wire::identity) signs all other keys. It counts
+/// towards no limit.
 const SIGNATURE_KEY: &str = "bruit/signature";
 
 const HIDDEN: [&str; 3] = [COLLECTIONS_KEY, VOTERS_KEY, SIGNATURE_KEY];
 
-/// How many collections a member can have open.
+/// The maximum number of collections that a member can have open.
 pub const COLLECTIONS_MAX: usize = 1024;
 
-/// How many bytes a key takes besides its text and value.
+/// The per-key memory overhead, in bytes.
 const KEY_WEIGHT: usize = 64;
 
-/// How many tombstones are kept. Beyond that the oldest are dropped, and replicas that are so far behind get all
-/// metadata.
+/// The maximum number of tombstones. The oldest are dropped, and replicas that missed them receive the full map.
 const TOMBSTONES_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default)]
@@ -58,11 +56,11 @@ pub struct Metadata {
     slots: BTreeMap<Arc<str>, Slot>,
     version: Version,
     floor: Version,
-    /// The version before the last change. A rumor carries what changed since then.
+    /// The version before the last change. A rumor carries the delta since this version.
     base: Version,
-    /// The memory of all slots.
+    /// The memory used by all slots.
     weight: usize,
-    /// There was no room for the metadata: only its version is known.
+    /// The metadata exceeded the table's quota, so only its version is known.
     is_declined: bool,
 }
 
@@ -74,8 +72,8 @@ struct Slot {
     since: Instant,
 }
 
-/// The metadata and the [`Traits`] of one member, and the messages that it exchanges with this node by datagram. Most
-/// members have none of these, and then this takes no memory.
+/// A member's metadata, [`Traits`] and datagram message counters. Most members have none of these, and then nothing is
+/// allocated.
 #[derive(Debug, Default)]
 pub struct SparseMetadata(Option<Box<Content>>);
 
@@ -114,7 +112,7 @@ impl SparseMetadata {
         if traits != self.traits() {
             let content = self.0.get_or_insert_default();
             (content.protocol_min, content.flags) = (traits.protocol_min, traits.flags);
-            // Members of an earlier version leave the proof out.
+            // Older versions omit the proof.
             if !traits.proof.is_empty() {
                 content.proof = traits.proof.into();
             }
@@ -122,7 +120,7 @@ impl SparseMetadata {
         }
     }
 
-    /// The signature with which the member has left. Empty if there is none.
+    /// The signature on the member's LEFT, or empty.
     pub fn farewell(&self) -> &[u8] {
         self.0.as_deref().and_then(|content| content.farewell.as_deref()).map_or(&[], |signature| signature)
     }
@@ -157,15 +155,15 @@ impl DerefMut for SparseMetadata {
 /// The result of applying a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyResult {
-    /// The replica has the new version now.
+    /// The replica advanced to the new version.
     Changed,
-    /// The replica had everything already.
+    /// The replica was already up to date.
     Known,
-    /// The delta begins above the replica's version: something is missing, and has to be pulled.
+    /// The delta starts above the replica's version, so the missing changes must be pulled.
     Gap,
     /// The metadata would exceed `METADATA_MAX` or `META_KEYS_MAX`.
     TooBig,
-    /// The owner has an identity, and has not signed the result.
+    /// The owner has an identity, but its signature does not cover the result.
     Forged,
 }
 
@@ -178,30 +176,31 @@ impl Metadata {
         self.base
     }
 
-    /// About how much memory the metadata takes.
+    /// The approximate memory use, in bytes.
     pub fn weight(&self) -> usize {
         self.weight
     }
 
-    /// Whether only the version is known. Then there is nothing to send.
+    /// Whether only the version is known, in which case there is nothing to send.
     pub fn is_declined(&self) -> bool {
         self.is_declined
     }
 
-    /// The version up to which the content is known. A pull asks for what comes after it.
+    /// The version up to which the content is known. A pull requests everything after it.
     pub fn have(&self) -> Version {
         if self.is_declined { Version(0) } else { self.version }
     }
 
-    /// Keeps only the version, so that tables agree all the same. The next change brings everything again.
+    /// Drops the content but keeps the version, so that tables still converge. The next change fetches the full map.
     pub fn decline(&mut self) {
         *self = Metadata { version: self.version, is_declined: true, ..Metadata::default() };
     }
 
-    /// The owner's write: all changes at once, each with a new version. `None` deletes a key. `E_TOO_BIG` if all keys
-    /// and values together would exceed `max` bytes, `E_INVALID` for a bad key. Then nothing changed.
+    /// Applies the owner's changes atomically, each with a new version. `None` deletes a key. Fails without changing
+    /// anything with `E_TOO_BIG` if the keys and values would exceed `max` bytes, or with `E_INVALID` for an invalid
+    /// key.
     pub fn set(&mut self, now: Instant, changes: &[(&str, Option<&[u8]>)], max: usize) -> Result<bool> {
-        // If a key changes several times, the last change counts.
+        // If a key appears several times, the last change wins.
         let changes: BTreeMap<&str, Option<&[u8]>> = changes.iter().copied().collect();
         for key in changes.keys() {
             check_meta_key(key)?;
@@ -234,7 +233,7 @@ impl Metadata {
         Ok(true)
     }
 
-    /// The owner has these collections open now. `E_LIMIT` for too many of them: nothing changed.
+    /// Publishes the owner's open collections. Fails with `E_LIMIT`, changing nothing, if there are too many.
     pub fn set_collections(&mut self, now: Instant, open: &[(CollectionId, Writer)]) -> Result<bool> {
         let value: Vec<u8> =
             open.iter().flat_map(|(id, writer)| [id.0, writer.get()]).flat_map(u64::to_le_bytes).collect();
@@ -257,25 +256,24 @@ impl Metadata {
         !self.slots.is_empty() && self.get(COLLECTIONS_KEY).is_some()
     }
 
-    /// The owner says who votes. False: it said so before, or there is no room.
+    /// Publishes the owner's roster of voters. Returns `false` if it is unchanged or does not fit.
     pub fn set_voters(&mut self, now: Instant, roster: &[u8]) -> bool {
         self.set(now, &[(VOTERS_KEY, Some(roster))], METADATA_MAX).unwrap_or(false)
     }
 
-    /// The voters that this member knows.
+    /// The roster of voters that this member publishes.
     pub fn voters(&self) -> Option<&[u8]> {
         if self.slots.is_empty() { None } else { self.get(VOTERS_KEY).map(|roster| &**roster) }
     }
 
-    /// Another member reports a later version than the owner ever had. The owner takes a higher one, and every replica
-    /// gets all metadata.
+    /// Jumps past a version that a peer reported but the owner never had. Every replica then receives the full map.
     pub fn raise_version_above(&mut self, version: Version) {
         self.base = self.version;
         self.version = version.next();
         self.floor = self.version;
     }
 
-    /// The owner signs its metadata, if it has changed. The signature becomes a part of that change.
+    /// Signs the owner's metadata if it has changed. The signature becomes part of that change.
     pub fn sign(&mut self, sign: impl FnOnce(&[u8]) -> Signature) {
         let signed = self.slots.get(SIGNATURE_KEY).filter(|_| self.signature().len() == size_of::<Signature>());
         if self.version == signed.map_or(Version(0), |slot| slot.version) {
@@ -287,12 +285,12 @@ impl Metadata {
         self.bury();
     }
 
-    /// Empty if there is none.
+    /// The signature, or empty.
     pub fn signature(&self) -> &[u8] {
         self.get(SIGNATURE_KEY).map_or(&[], |signature| signature)
     }
 
-    /// The bytes that the signature covers. Tombstones are not among them, because replicas keep different ones.
+    /// The bytes that the signature covers. Tombstones are excluded, because replicas retain different ones.
     pub fn signed_content(&self) -> Vec<u8> {
         let mut content = self.version.0.to_le_bytes().to_vec();
         for (key, slot) in self.slots.iter().filter(|(key, slot)| slot.value.is_some() && ***key != *SIGNATURE_KEY) {
@@ -301,7 +299,7 @@ impl Metadata {
         content
     }
 
-    /// A replica's write.
+    /// Applies a delta to a replica.
     pub fn apply(
         &mut self,
         now: Instant,
@@ -331,7 +329,7 @@ impl Metadata {
             self.floor = to;
         }
         for entry in news.values() {
-            // A whole map also brings the keys that have not changed.
+            // A full map includes unchanged keys, which keep their timestamps.
             let same = before.get(entry.key).filter(|slot| slot.value.as_deref() == entry.value);
             let since = same.map_or(now, |slot| slot.since);
             let slot = Slot { version: entry.version, value: entry.value.map(Into::into), since };
@@ -344,7 +342,8 @@ impl Metadata {
         ApplyResult::Changed
     }
 
-    /// Writes into `buf` what a replica at version `have` lacks. True: the replica must replace what it has.
+    /// Writes the delta for a replica at version `have` to `buf`. Returns `true` if it replaces the replica's whole
+    /// map.
     pub fn delta(&self, have: Version, buf: &mut Vec<u8>) -> bool {
         buf.clear();
         let reset = have < self.floor || have == Version(0);
@@ -356,7 +355,7 @@ impl Metadata {
         reset
     }
 
-    /// `key` alone asks whether the key exists. `key=value` also compares its value.
+    /// Matches a tag: `key` tests for the key's presence, and `key=value` also compares its value.
     pub fn has(&self, tag: &str) -> bool {
         match tag.split_once('=') {
             None => self.get(tag).is_some(),
@@ -369,12 +368,12 @@ impl Metadata {
         shown.filter_map(|(k, s)| Some((k.clone(), s.value.clone()?))).collect()
     }
 
-    /// When this node learned of the value that a key has.
+    /// When this node learned the key's current value.
     pub fn changed(&self, key: &str) -> Option<Instant> {
         self.slots.get(key).filter(|slot| slot.value.is_some() && !HIDDEN.contains(&key)).map(|slot| slot.since)
     }
 
-    /// How many bytes all keys and values have.
+    /// The total size of all keys and values, in bytes.
     pub fn size(&self) -> usize {
         self.sizes().sum()
     }
@@ -383,7 +382,7 @@ impl Metadata {
         self.slots.iter().filter_map(|(key, slot)| counted_size(key, slot.value.as_deref()))
     }
 
-    /// How many bytes and keys there would be after these changes.
+    /// The size in bytes and the number of keys after these changes.
     fn size_with<'a>(&self, changes: impl Iterator<Item = (&'a str, Option<&'a [u8]>)>) -> (usize, usize) {
         let (mut size, mut keys) = (self.size(), self.sizes().count());
         for (key, value) in changes {
@@ -403,7 +402,7 @@ impl Metadata {
         self.slots.get(key)?.value.as_ref()
     }
 
-    /// Called after each change.
+    /// Drops old tombstones and recomputes the weight. Runs after each change.
     fn bury(&mut self) {
         self.drop_old_tombstones();
         self.weight = self.size() + KEY_WEIGHT * self.slots.len();
@@ -421,7 +420,7 @@ impl Metadata {
     }
 }
 
-/// How many bytes a key counts for the limits. `None` for a tombstone and for the signature.
+/// The size that a key counts towards the limits, or `None` for a tombstone or the signature.
 fn counted_size(key: &str, value: Option<&[u8]>) -> Option<usize> {
     let value = value.filter(|value| value.len() != size_of::<Signature>() || key != SIGNATURE_KEY)?;
     Some(key.len() + value.len())

@@ -1,4 +1,4 @@
-//! Who is in the cluster: the member table, failure detection, and the gossip that keeps tables equal.
+//! Cluster membership: the member table, failure detection, and the gossip that makes tables converge.
 //!
 //! | | modules |
 //! |---|---|

@@ -1,16 +1,16 @@
-//! Conflicts between two runs with one name.
+//! Resolves conflicts between two runs with the same name.
 //!
-//! If a joiner's name is alive at another address, the holder gets as long as a probe takes to answer a ping. An answer
-//! refuses the joiner, and silence replaces the holder. The same ping is sent when this node learns of another run with
-//! *its own* name and a higher epoch. There an answer means that this node has lost the name. Nobody waits for that
-//! decision, so a slow holder gets as much time as a suspect: a name must not be lost because of load.
+//! If a joiner's name is alive at another address, its current holder is pinged and has the duration of a probe to
+//! answer. An answer refuses the joiner, and a timeout replaces the holder. The same ping is sent when this node learns
+//! of a run with *its own* name and a higher epoch; an answer then means that this node has lost the name. Nothing is
+//! waiting for that decision, so a slow holder gets as long as a suspect would: load must not cost a node its name.
 
 use alloc::vec::Vec;
 
 use crate::id::RunId;
 use crate::time::{Duration, Instant};
 
-/// How many conflicts are open at once. A further joiner has to wait for its next try.
+/// The maximum number of open conflicts. Further joiners must retry.
 pub const CONFLICTS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -21,13 +21,13 @@ struct Conflict {
     holder: RunId,
     answered: bool,
     decided: Instant,
-    /// Until when the result is remembered.
+    /// When the result expires.
     until: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HolderStatus {
-    /// Not pinged yet: ping the holder now.
+    /// The holder has not been pinged yet: ping it now.
     Ping,
     Waiting,
     Answered,
@@ -35,7 +35,7 @@ pub enum HolderStatus {
 }
 
 impl NameConflicts {
-    /// How many conflicts are open.
+    /// The number of open conflicts.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -59,7 +59,7 @@ impl NameConflicts {
         }
     }
 
-    /// This node did not run for `lost`, while others may have answered.
+    /// Extends the deadlines by `lost`, during which this node was stalled and may have missed answers.
     pub fn give_back(&mut self, lost: Duration) {
         for conflict in &mut self.0 {
             conflict.decided = conflict.decided + lost;
@@ -67,7 +67,7 @@ impl NameConflicts {
         }
     }
 
-    /// The run has answered a ping.
+    /// Records that the run answered a ping.
     pub fn on_answer(&mut self, run: RunId) {
         self.0.iter_mut().filter(|c| c.holder == run).for_each(|c| c.answered = true);
     }

@@ -1,27 +1,26 @@
 //! The φ accrual failure detector: suspicion as a number that grows with a member's silence.
 //!
-//! Hayashibara, Défago, Yared, Katayama 2004 (IS-RR-2004-010) §IV: the earlier intervals between a member's heartbeats
-//! show how likely the next one is still to arrive after a given silence.
+//! Hayashibara, Défago, Yared and Katayama 2004 (IS-RR-2004-010) §IV: a member's past heartbeat intervals give the
+//! probability that the next heartbeat still arrives after a given silence.
 //!
 //! ```text
-//! φ(t) = −log10 P(interval > t)          φ = 1: one such silence in ten is a mistake, φ = 8: one in 10⁸, if the model holds
+//! φ(t) = −log10 P(interval > t)          φ = 1: a false positive rate of 1 in 10; φ = 8: 1 in 10⁸, if the model holds
 //! ```
 //!
 //! | model | P(interval > t) | φ reaches Φ after | |
 //! |---|---|---|---|
 //! | normal | ½ erfc((t − μ) / σ√2) | μ + z(Φ) · σ, z(8) = 5.61 | the paper's: regular heartbeats, directly from their sender |
-//! | exponential | e^(−t/μ) | Φ · ln 10 · μ, 18.4 μ for Φ = 8 | Cassandra's: heartbeats that random members pass on |
+//! | exponential | e^(−t/μ) | Φ · ln 10 · μ, 18.4 μ for Φ = 8 | Cassandra's: heartbeats relayed by random members |
 //!
-//! Departures from the paper, because each of these went wrong in some implementation:
+//! Departures from the paper, each prompted by a bug in some implementation:
 //!
-//! - A sample counts as at most a cap. Otherwise an hour of outage would make the detector patient for a thousand
-//!   samples.
-//! - The deviation has a minimum. Otherwise regular arrivals would make it 0.
-//! - Until there are samples, an interval is assumed. Otherwise a member that is known only from others would live for
-//!   ever.
+//! - Samples are capped. Otherwise a one-hour outage would slow detection for the next thousand samples.
+//! - The deviation has a floor. Otherwise regular arrivals would drive it to 0.
+//! - An interval is assumed until there are samples. Otherwise a member known only second-hand would never be
+//!   suspected.
 //!
-//! In a double, 1 − P is 1 if z is above 8.3, so the logarithm of P is computed directly. Nothing evaluates φ as time
-//! passes: [`Arrivals::deadline`] gives the time at which φ will cross a threshold if no heartbeat arrives.
+//! In double precision 1 − P rounds to 1 for z above 8.3, so log P is computed directly. φ is never polled:
+//! [`Arrivals::deadline`] computes when it will cross a threshold if no heartbeat arrives.
 
 pub mod heartbeats;
 
@@ -31,15 +30,15 @@ use core::f64::consts::{FRAC_1_SQRT_2, LN_2, LN_10, LOG10_E};
 use crate::config::{Config, PhiModel};
 use crate::time::{Duration, Instant};
 
-/// Until there are this many samples, the assumed interval stands for the missing ones. Chosen by feel: the deviation
-/// of fewer samples says little.
+/// Below this many samples, the assumed interval fills in for the missing ones, because the deviation of a small sample
+/// is unreliable. Not derived.
 const ASSUMED: u64 = 8;
 
 /// The parameters of the model. Intervals are whole microseconds, at most 71 minutes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parameters {
     pub model: PhiModel,
-    /// How many samples are kept. With 0 nothing is learned.
+    /// The number of samples to keep. 0 disables learning.
     pub window: usize,
     first: u32,
     min_deviation: u32,
@@ -47,10 +46,9 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    /// A sample counts as at most `cap`. `first` is the assumed interval until there are samples, with a quarter of it
-    /// as deviation.
+    /// Samples are clamped to `cap`. Until there are samples, the mean is `first` and the deviation a quarter of that.
     pub fn new(model: PhiModel, window: usize, first: Duration, min_deviation: Duration, cap: Duration) -> Parameters {
-        // With a deviation of zero every silence would be too long.
+        // With zero deviation, any silence would cross the threshold.
         let min_deviation = micros(min_deviation).max(1);
         Parameters { model, window, first: micros(first), min_deviation, cap: micros(cap) }
     }
@@ -62,7 +60,7 @@ impl Parameters {
     }
 }
 
-/// A threshold of φ as a length of silence: a number of means plus a number of deviations.
+/// A threshold of φ expressed as a timeout: a multiple of the mean plus a multiple of the deviation.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Limit {
     means: f64,
@@ -73,20 +71,19 @@ impl Limit {
     pub fn new(model: PhiModel, threshold: f64) -> Limit {
         match model {
             PhiModel::Normal => Limit { means: 1.0, deviations: quantile(threshold) },
-            // The deviation of this model is its mean.
+            // In this model the deviation equals the mean.
             PhiModel::Exponential => Limit { means: 0.0, deviations: threshold * LN_10 },
         }
     }
 }
 
-/// The heartbeats of one member, as they arrived.
+/// The heartbeat history of one member.
 #[derive(Clone, Debug)]
 pub struct Arrivals {
-    /// The latest intervals, in microseconds. A ring once the window is full.
+    /// The latest intervals, in microseconds. A ring buffer once the window is full.
     samples: Vec<u32>,
     oldest: u32,
-    /// Over `samples`. These are whole numbers, so a sample that leaves is subtracted exactly, however many pass
-    /// through.
+    /// Running sums over `samples`. They are integers, so evicting a sample is exact and the sums never drift.
     sum: u64,
     squares: u128,
     /// The last heartbeat.
@@ -99,7 +96,7 @@ pub struct Arrivals {
 }
 
 impl Arrivals {
-    /// A member is there since `now`, as far as is known. Its silence begins.
+    /// Starts monitoring a member. Its silence is counted from `now`.
     pub fn new(now: Instant, parameters: &Parameters) -> Arrivals {
         let mut arrivals = Arrivals {
             samples: Vec::new(),
@@ -115,7 +112,7 @@ impl Arrivals {
         arrivals
     }
 
-    /// A heartbeat has arrived. `at` is never before the last one.
+    /// Records a heartbeat. `at` must not precede the previous one.
     #[inline]
     pub fn arrive(&mut self, at: Instant, parameters: &Parameters) {
         if let Some(before) = self.beat.replace(at) {
@@ -124,26 +121,26 @@ impl Arrivals {
         self.life = at;
     }
 
-    /// A sign of life that is no heartbeat: the silence begins anew, and no interval is learned.
+    /// Records a sign of life other than a heartbeat, which resets the silence but adds no sample.
     pub fn live(&mut self, at: Instant) {
         self.life = at;
     }
 
-    /// This node did not run for `lost` until `now`, and could receive nothing. That time does not count as silence.
+    /// Discounts a local stall of `lost` that ended at `now`, during which this node could receive nothing.
     pub fn give_back(&mut self, lost: Duration, now: Instant) {
         self.life = (self.life + lost).min(now);
         self.beat = self.beat.map(|at| (at + lost).min(now));
     }
 
-    /// How many samples there are.
+    /// The number of samples.
     pub fn samples(&self) -> usize {
         self.samples.len()
     }
 
-    /// How suspicious the silence is.
+    /// The current value of φ.
     #[inline]
     pub fn phi(&self, now: Instant, model: PhiModel) -> f64 {
-        // In plain numbers, because creating a Duration would take as long as the rest.
+        // Use plain numbers: constructing a Duration would cost as much as the rest.
         let silence = now.as_nanos().saturating_sub(self.life.as_nanos()) as f64 * 1e-3;
         match model {
             PhiModel::Normal => improbability((silence - self.mean) / self.deviation),
@@ -155,7 +152,7 @@ impl Arrivals {
     #[inline]
     pub fn deadline(&self, limit: Limit) -> Instant {
         let wait = self.mean * limit.means + self.deviation * limit.deviations;
-        // A cast of a number that is too large, or below zero, gives the nearest possible one.
+        // The cast saturates at both ends.
         Instant::from_nanos(self.life.as_nanos().saturating_add((wait * 1000.0) as u64))
     }
 
@@ -204,8 +201,7 @@ fn micros(time: Duration) -> u32 {
     u32::try_from(time.as_micros()).unwrap_or(u32::MAX)
 }
 
-/// −log10 of the normal distribution's tail beyond `z`: 0.301 at 0, and without an upper limit. The error is at most
-/// 1e-8.
+/// −log10 of the normal distribution's tail beyond `z`: 0.301 at 0, and unbounded above. The error is at most 1e-8.
 fn improbability(z: f64) -> f64 {
     if z < -5.6 {
         // The result is below 5e-9.
@@ -222,7 +218,7 @@ fn improbability(z: f64) -> f64 {
     (x * x - fit - libm::log(t) + LN_2) * LOG10_E
 }
 
-/// Evaluates pairs of pairs, so that the processor can compute both halves at the same time.
+/// Uses Estrin's scheme, so that the processor can evaluate both halves in parallel.
 fn polynomial(c: &[f64; 16], x: f64) -> f64 {
     let x2 = x * x;
     let x4 = x2 * x2;

@@ -1,8 +1,8 @@
-//! SWIM's failure detector, with Lifeguard's local health.
+//! SWIM's failure detector, with Lifeguard's local health awareness.
 //!
-//! Once a period each member pings one other. If no ACK arrives in time, k members are asked to ping the target too,
-//! and it is pinged once more by stream. If no ACK arrives at all, the target is silent. The engine decides what
-//! follows from that.
+//! Once per period, each member pings one other. If no ACK arrives in time, it asks k relays to ping the target, and
+//! also pings it over a stream. If there is still no ACK, the target is reported silent, and the engine decides what
+//! follows.
 //!
 //! ```text
 //!          ping              timeout: ping_req × k, stream ping          timeout
@@ -11,38 +11,42 @@
 //!                    └────────────► answered ◄───────────────────┘
 //! ```
 //!
-//! An ACK can also arrive after its probe has ended. [`Probe::on_ack`] recognises it (`late`), and `engine/frames.rs`
-//! (`on_ack`) decides what follows. If the member is suspected by then, it is pinged again. That ping tells the member
-//! of the suspicion, and its next ACK brings the refutation. The late ACK alone does not end the suspicion.
+//! An ACK can arrive after its probe has ended. [`Probe::on_ack`] flags it as `late`. If the member is suspected by
+//! then, the engine pings it again: the ping carries the suspicion, and the next ACK carries the refutation. A late ACK
+//! alone does not clear a suspicion.
 //!
-//! Departure from SWIM §4.3, where each member walks a shuffled list of its own. With `probe_order = permutation` the
-//! members agree on who probes whom, without talking. Nodes that list the same members arrange them on the same ring.
-//! PING and ACK carry a clock in milliseconds (`beat`), and each node adopts the greatest beat that it receives. The
-//! round is `beat` / period. In round r each member pings the one s places after itself, where s is a hash of r between
-//! 1 and n − 1. So every member is pinged exactly once a round. The moment within the round depends on the *target*, so
-//! its next ping follows exactly one period later. A crashed member misses its first ping after 0.5 periods on average,
-//! and after 1.0 at worst. With independent lists that takes 1.0 periods on average, and 4.6 at p99.
+//! # Probe order
 //!
-//! While news spreads, the member tables of two nodes can differ by a few entries. Then the two nodes also compute
-//! different places and a different s. In such a round some members are pinged twice, and some not at all. With
-//! independent lists this happens in every round: 37 % of the members are not pinged. With the ring it is 8 %, if half
-//! of all nodes list one member more than the others. In the next round s is different, so other members are affected.
+//! Departure from SWIM §4.3, where each member walks its own shuffled list. With `probe_order = permutation`, members
+//! agree on their targets without coordination. Nodes that list the same members arrange them on the same ring. PING
+//! and ACK carry a millisecond clock (`beat`), and each node adopts the highest beat that it receives. The round is
+//! `beat` / period. In round r, each member pings the member s places ahead of it, where s is a hash of r between 1 and
+//! n − 1, so every member is pinged exactly once per round. The phase within the round depends on the *target*, so its
+//! pings are exactly one period apart. A crashed member misses its first ping after 0.5 periods on average and 1.0 at
+//! worst. With independent lists that takes 1.0 periods on average and 4.6 at p99.
 //!
-//! (Rejected: sort the members by a hash of run id and round, and let each member ping the next one. Then a difference
-//! affects only the members beside it. But to find the next one, a node must look at all members. With 10,000 members
-//! this took longer than all other work of an idle node.)
+//! While an update spreads, two nodes' tables can differ by a few entries, so they compute different positions and a
+//! different s. In such a round some members are pinged twice and some not at all. With independent lists that happens
+//! in every round, and 37 % of the members go unprobed. With the ring it is 8 % if half of the nodes list one extra
+//! member. The next round has a different s and affects different members.
 //!
-//! Lifeguard §IV-A: a member has reason to doubt itself if its own probes fail, if its relays do not even answer NACK,
-//! or if it is late itself. Then `health` rises, and with it the timeouts and the time between probes.
+//! A rejected alternative is to sort the members by a hash of run id and round, and have each ping its successor. A
+//! difference would then affect only adjacent members, but finding the successor means scanning the whole table. With
+//! 10,000 members that cost more than all other work of an idle node.
 //!
-//! Departure: when most members die at once, most relays die, too. Then the local health of the survivors would reach
-//! its worst score. Their timeouts would be nine times as long, and they would need minutes to find the dead members.
-//! Therefore a node always asks the member that answered it last to be a relay. A NACK from that member shows that the
-//! node's own link works. So the silent relays have probably died together with the target. If the probe then ends
-//! without an ACK, the node probes two more members at once. Each of them that is silent leads to two more, until the
-//! node has found the members that died together.
+//! # Local health
 //!
-//! `round` decides which member is pinged next, and when. `short_ping` makes the pings of a quiet cluster small.
+//! Lifeguard §IV-A: a member suspects a local problem if its probes fail, if its relays do not even send NACK, or if
+//! its own timers run late. `health` then rises, which lengthens the timeouts and the probe interval.
+//!
+//! Departure: when most members die at once, so do most relays. The survivors' local health would reach its worst
+//! score, their timeouts would grow ninefold, and detecting the deaths would take minutes. A node therefore always
+//! includes the member that answered it last among its relays. A NACK from that member shows that the local link works,
+//! so the silent relays probably died with the target. If the probe then ends without an ACK, the node immediately
+//! probes two more members. Each of those that is silent triggers two more, until the node has found the whole failed
+//! group.
+//!
+//! `round` schedules the probes, and `short_ping` compresses the pings of a quiet cluster.
 
 pub mod dead_link;
 pub mod reliability;
@@ -63,17 +67,16 @@ use crate::time::{Duration, Instant};
 use crate::view::MemberState;
 use crate::wire::frame::Frame;
 
-/// How many probes run at once at most: the round's own, and those after suspicions. Further ones are not started.
+/// The maximum number of concurrent probes, including those triggered by suspicions. Further ones are skipped.
 pub const FLIGHTS_MAX: usize = 16;
 
-/// How many pings are relayed for others at once. This node ignores further requests, so a flood of them takes no
-/// memory.
+/// The maximum number of pings relayed concurrently. Further requests are ignored, so a flood cannot grow memory.
 pub const RELAYS_MAX: usize = 64;
 
-/// For how many recent pings a late ACK is still recognised.
+/// The number of recent pings for which a late ACK is still recognised.
 const RECENT: usize = 32;
 
-/// How many further members a cleared node pings after a silent one.
+/// The number of extra members to probe after a silent one, once a NACK has cleared the local link.
 const PROBED_AFTER_SILENCE: usize = 2;
 
 #[derive(Debug)]
@@ -82,7 +85,7 @@ pub struct Probe {
     pub dead_links: DeadLinks,
     /// How reliably members answer pings.
     pub reliability: Reliability,
-    /// This node probes nobody, but relays pings for others.
+    /// Probing is paused, but this node still relays pings.
     rests: bool,
     plan: Option<Plan>,
     flights: Vec<Flight>,
@@ -90,47 +93,46 @@ pub struct Probe {
     recent: [Option<RecentPing>; RECENT],
     robin: Vec<RunId>,
     seq: u64,
-    /// The beat and the fingerprint that PINGs carry, if they are not those of the table.
+    /// Overrides the beat and fingerprint in PINGs.
     ping_fields: Option<(u64, u64)>,
-    /// The fingerprint of the table in the last round. While it stays the same, the pings of rounds are short.
+    /// The table's fingerprint in the last round. While it is unchanged, rounds use short pings.
     last_fingerprint: u64,
-    /// The difference between the cluster's beat and this node's own milliseconds.
+    /// The offset of the cluster's beat from the local clock, in milliseconds.
     offset: u64,
     health: u32,
-    /// The results of the latest probes, one bit each. A bit is set if the direct ping was not answered in time.
+    /// The results of the latest probes, one bit each. A set bit means that the direct ping timed out.
     missed: u8,
     /// When the latest of them ended.
     last_ended: Instant,
-    /// The member that answered last. It is the first relay, because it can most likely help.
+    /// The member that answered last. It is the first relay, because it is the most likely to respond.
     answered: Option<RunId>,
-    /// How many probes since then have ended without a packet from any member.
+    /// The number of probes since then that ended without a packet from any member.
     unanswered: u32,
-    /// The member that missed the last direct ping. If it misses another one, that says something about the member, and
-    /// nothing about this node's link.
+    /// The member that missed the last direct ping. A repeated miss reflects on that member, not on the local link.
     silent: Option<RunId>,
-    /// A member that answered by stream, until it also answers by datagram.
+    /// A member that answered over a stream and has not yet answered by datagram.
     streamed: Option<RunId>,
-    /// The last probe without any answer.
+    /// The last probe that failed.
     last_silence: Option<Silence>,
 }
 
-/// What is known of a probe without any answer.
+/// The details of a failed probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Silence {
     pub run: RunId,
-    /// How many members were asked to ping it.
+    /// The number of relays that were asked.
     pub asked: u32,
-    /// How many of them reported that they got no answer either.
+    /// The number of relays that sent NACK.
     pub nacks: u32,
 }
 
 /// Why a ping is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
-    /// A missing answer has no consequence.
+    /// A timeout has no consequence.
     Ping,
     Probe,
-    /// The probe of a round, if the table has not changed since the round before.
+    /// A round's probe, when the table is unchanged since the previous round.
     QuietRound,
 }
 
@@ -147,7 +149,7 @@ enum Stage {
     Direct {
         until: Instant,
     },
-    /// `last_answered`: the member that had answered last, and was asked to help. `cleared`: it has sent NACK.
+    /// `last_answered` is the relay that was chosen for having answered last. `cleared` means that it sent NACK.
     Indirect {
         until: Instant,
         asked: u32,
@@ -157,7 +159,7 @@ enum Stage {
     },
 }
 
-/// A ping that this node sent for another member.
+/// A ping that this node sent on behalf of another member.
 #[derive(Clone, Copy, Debug)]
 struct Relay {
     seq: u64,
@@ -173,22 +175,22 @@ struct RecentPing {
     seq: u64,
     run: RunId,
     at: Instant,
-    /// The ping belongs to a probe. Otherwise its missing answer has no consequence.
+    /// The ping belongs to a probe. Otherwise a timeout has no consequence.
     probe: bool,
 }
 
-/// An ACK for a ping of this node.
+/// An ACK for one of this node's pings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
     /// The member that is alive.
     pub run: RunId,
     /// The round-trip time, if the target itself answered by datagram.
     pub rtt: Option<Duration>,
-    /// The probe had ended already.
+    /// The probe had already ended.
     pub late: bool,
-    /// The member answered the ping by stream. It has not answered the ping by datagram so far.
+    /// The member answered the stream ping, but not yet the datagram.
     pub by_stream: bool,
-    /// The previous answer by stream (from any member) was not followed by an answer by datagram either.
+    /// The previous answer over a stream, from any member, was not followed by a datagram either.
     pub again: bool,
 }
 
@@ -227,26 +229,26 @@ impl Probe {
         self.health
     }
 
-    /// Whether two of the latest three probes got no direct answer. If so, this node's own link is probably bad. Probes
-    /// that ended too long ago do not count.
+    /// Whether at least two of the last three probes got no direct answer, which suggests a bad local link. Old probes
+    /// do not count.
     pub fn is_failing(&self, now: Instant, config: &Config) -> bool {
         let longest = || config.probe_interval * (2 + config.local_health_max as u32) + self.longest(config);
         (self.missed & 0b111).count_ones() >= 2 && now.since(self.last_ended) <= longest()
     }
 
-    /// How many probes and relays are under way, and how many members this walk over the list has yet to ping.
+    /// The numbers of probes and relays in progress, and of members left in the round-robin list.
     pub fn load(&self) -> (usize, usize, usize) {
         (self.flights.len(), self.relays.len(), self.robin.len())
     }
 
-    /// Makes local health worse, because something suggests that this node is at fault.
+    /// Worsens local health, on evidence of a local problem.
     pub fn worsen_health(&mut self, by: u32, config: &Config) {
         self.health = (self.health + by).min(config.local_health_max as u32);
     }
 
-    /// This node did not run for `lost`, while others may have answered. They get that time back.
+    /// Extends the deadlines by `lost`, during which this node was stalled and may have missed answers.
     pub fn give_back(&mut self, lost: Duration) {
-        // What was missed in that time says nothing about the link.
+        // Misses during a stall say nothing about the link.
         self.missed = 0;
         for flight in &mut self.flights {
             match &mut flight.stage {
@@ -255,7 +257,7 @@ impl Probe {
         }
     }
 
-    /// While it rests, no probe starts, and those under way have ended without a result.
+    /// Pauses or resumes probing, and cancels the probes in progress.
     pub fn let_rest(&mut self, rests: bool) {
         self.rests = rests;
         self.flights.clear();
@@ -270,7 +272,8 @@ impl Probe {
         flights.chain(relays).chain(round).min()
     }
 
-    /// To be called until it returns `None`. A returned member has answered neither this node nor any relay.
+    /// Runs expired timers, and returns a member that answered neither this node nor any relay. Call it until it
+    /// returns `None`.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<Peer> {
         self.relays_on_deadline(cx);
         let now = cx.now.mono;
@@ -295,8 +298,7 @@ impl Probe {
                     self.unanswered += u32::from(nacks == 0);
                     let flight = self.flights.swap_remove(i);
                     self.last_silence = Some(Silence { run: flight.run, asked, nacks });
-                    // Lifeguard §IV-A: relays that can answer NACK and do not are a sign against this node, and not
-                    // against the target.
+                    // Lifeguard §IV-A: missing NACKs count against this node, not against the target.
                     let helpers = asked.min(cx.config.indirect_checks as u32);
                     match cx.config.nacks && asked > 0 {
                         true if cleared => {
@@ -316,8 +318,7 @@ impl Probe {
         None
     }
 
-    /// Pings other members, because machines fail together. If one of them is silent, it leads to further ones in the
-    /// same way.
+    /// Probes more members, because failures are correlated. Each one that is silent triggers further probes in turn.
     fn probe_others(&mut self, cx: &mut Cx<'_>, members: &Members) {
         let mut drawn = [None; PROBED_AFTER_SILENCE];
         let mut free = drawn.iter_mut();
@@ -333,7 +334,7 @@ impl Probe {
         }
     }
 
-    /// Starts a probe, whose missing answer has consequences. Does nothing if the member is being probed already.
+    /// Starts a probe, unless the member is already being probed. Unlike a ping, a probe reports a timeout.
     pub fn start_probe(&mut self, cx: &mut Cx<'_>, members: &Members, peer: Peer, entry: &Entry) {
         self.start(cx, members, peer, entry, Purpose::Probe);
     }
@@ -347,18 +348,18 @@ impl Probe {
         self.flights.push(Flight { seq, peer, run: entry.run, stage: Stage::Direct { until } });
     }
 
-    /// Sends a ping whose missing answer has no consequence: to compare tables, to let a suspect refute, to see whether
-    /// a run still holds a name.
+    /// Sends a ping whose timeout has no consequence: to compare tables, to let a suspect refute, or to check whether a
+    /// run still holds a name.
     pub fn send_ping(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination) {
         self.send_numbered_ping(cx, members, to);
     }
 
-    /// Like [`send_ping`](Probe::send_ping), and returns the number that the answer will have.
+    /// Like [`send_ping`](Probe::send_ping), but returns the sequence number that the ACK will carry.
     pub fn send_numbered_ping(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination) -> u64 {
         self.send(cx, members, to, Purpose::Ping)
     }
 
-    /// Sets what PINGs carry from now on, instead of the cluster's beat and the table's fingerprint.
+    /// Overrides the beat and the fingerprint in future PINGs.
     pub fn set_ping_fields(&mut self, beat: u64, fingerprint: u64) {
         self.ping_fields = Some((beat, fingerprint));
     }
@@ -390,7 +391,7 @@ impl Probe {
         seq
     }
 
-    /// How long the direct stage lasts: RFC 6298's timeout if the round-trip time is known, within the configured
+    /// The timeout of the direct stage: RFC 6298's RTO if the round-trip time is known, clamped to the configured
     /// bounds.
     fn patience(&self, config: &Config, entry: &Entry) -> Duration {
         let base = match entry.rtt.timeout() {
@@ -400,13 +401,13 @@ impl Probe {
         base * (self.health + 1)
     }
 
-    /// How long a probe takes that gets no answer.
+    /// The total duration of a failed probe.
     pub fn longest(&self, config: &Config) -> Duration {
         (config.probe_timeout + config.probe_indirect_timeout) * (self.health + 1)
     }
 
-    /// SWIM §3.1: k members are asked to ping the target. It is also pinged by stream, because a network that drops
-    /// datagrams is a misconfiguration, and no death.
+    /// SWIM §3.1: asks k members to ping the target. Also pings it over a stream, because a network that drops
+    /// datagrams is misconfigured, not dead.
     fn ask_relays(&mut self, cx: &mut Cx<'_>, members: &Members, flight: Flight, target: &Entry) -> Stage {
         let mut asked = 0;
         let request = Frame::PingReq { seq: flight.seq, target: flight.run, addr: target.addr() };
@@ -415,8 +416,8 @@ impl Probe {
             out.send(relay.to(), &request);
             asked += 1;
         };
-        // A NACK tells this node about its own health (SWIM has none). The member that answered last will answer again,
-        // if this node is well. Few of the other members may be left, so a node without any answer asks more of them.
+        // NACKs, which SWIM lacks, measure local health. If this node is healthy, the member that answered last will
+        // answer again. Few other members may have survived, so a node that hears nothing asks more relays.
         let unanswered = if cx.config.nacks { self.unanswered as usize } else { 0 };
         let most = (cx.config.indirect_checks * (1 + unanswered)).min(DRAW_FEW);
         let last_answered = self.answered.filter(|&run| run != flight.run && cx.config.nacks && most > 0);
@@ -433,7 +434,7 @@ impl Probe {
         Stage::Indirect { until, asked, nacks: 0, last_answered: last_answered.map(|e| e.run), cleared: false }
     }
 
-    /// Another member cannot reach `target`, and asks this node to try.
+    /// Handles PING_REQ: pings `target` on behalf of a member that cannot reach it.
     pub fn on_ping_req(
         &mut self,
         cx: &mut Cx<'_>,
@@ -459,7 +460,7 @@ impl Probe {
         });
     }
 
-    /// `None`: the ACK belongs to no ping of this node.
+    /// Handles ACK. Returns `None` unless it answers one of this node's own pings.
     pub fn on_ack(&mut self, cx: &mut Cx<'_>, from: RunId, seq: u64, beat: u64, via: Via) -> Option<Ack> {
         self.on_beat(cx.now.mono, beat);
         self.dead_links.on_answer(from, seq);
@@ -494,7 +495,7 @@ impl Probe {
         Some(Ack { run, rtt, late: flight.is_none() && sent.is_some_and(|s| s.probe), by_stream, again })
     }
 
-    /// NACK: a relay is well, and could not reach the target either. False: it belongs to no probe of this node.
+    /// Handles NACK: a relay is alive but could not reach the target either. Returns `false` if no probe matches.
     pub fn on_nack(&mut self, from: RunId, seq: u64) -> bool {
         let flight = self.flights.iter_mut().find(|f| f.seq == seq);
         if let Some(Flight { stage: Stage::Indirect { nacks, last_answered, cleared, .. }, .. }) = flight {
@@ -506,8 +507,8 @@ impl Probe {
         false
     }
 
-    /// The system reports that no process listens at `addr`, so the direct stage ends now. That proves no death,
-    /// because a firewall can send the same report.
+    /// Ends the direct stage early, because the OS reports that nothing listens at `addr`. That does not prove a death,
+    /// since a firewall can send the same error.
     pub fn on_unreachable(&mut self, cx: &mut Cx<'_>, members: &Members, addr: core::net::SocketAddr) {
         let now = cx.now.mono;
         for flight in &mut self.flights {
@@ -522,8 +523,7 @@ impl Probe {
         }
     }
 
-    /// For the simulator (`engine/memberlist_mode.rs`): ends one probe whose time is up, in whatever stage it is. The
-    /// probe counts as unanswered.
+    /// For the simulator's memberlist mode: fails one probe whose period has elapsed, in whatever stage it is.
     pub fn give_up(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<Peer> {
         let (now, whole) = (cx.now.mono, cx.config.probe_interval * (self.health + 1));
         let begun = |f: &Flight| self.recent[f.seq as usize % RECENT].filter(|s| s.seq == f.seq).map(|s| s.at);
@@ -537,7 +537,7 @@ impl Probe {
         Some(flight.peer)
     }
 
-    /// The run has ended, or was declared dead: its probes end.
+    /// Cancels the probes of a run that has ended or was declared dead.
     pub fn forget(&mut self, run: RunId) {
         self.flights.retain(|f| f.run != run);
     }

@@ -1,8 +1,8 @@
-//! Reprobing: the time between silence and suspicion, if there are too few members to act as relays.
+//! Reprobing: a grace period between silence and suspicion, for clusters with too few relays.
 //!
-//! SWIM §3.1 asks k others because a single path fails now and then. Two members have no others. With 30 % loss one
-//! ping in two is not answered, and a suspicion of one period has room for little more than one ping. So this node
-//! doubts a silent member, and pings it repeatedly, before it tells anybody:
+//! SWIM §3.1 uses k relays because a single path fails occasionally, but a cluster of two has none. At 30 % loss every
+//! second ping goes unanswered, and a suspicion of one period allows little more than one ping. This node therefore
+//! first *doubts* a silent member, and pings it repeatedly before it spreads a suspicion:
 //!
 //! ```text
 //!   silent ───► doubt, pinged repeatedly ───► suspicion, which spreads
@@ -10,9 +10,8 @@
 //!                 └──────► forgotten         └──────► suspicion
 //! ```
 //!
-//! The doubting node loses no time, because its suspicion counts from the beginning of the doubt. The rest of that time
-//! remains for confirmations, and for the accused to refute. Other members learn of the silence later, by as much as
-//! the doubt lasted.
+//! The doubting node loses no time, because its suspicion is backdated to the start of the doubt. The remainder is left
+//! for confirmations and for the refutation. Other members learn of the silence later, by the length of the doubt.
 
 use alloc::vec::Vec;
 
@@ -20,15 +19,15 @@ use crate::config::Config;
 use crate::id::Peer;
 use crate::time::{Duration, Instant};
 
-/// How many members are doubted at once at most. Further silent ones are suspected at once. `indirect_checks` is at
+/// The maximum number of members in doubt. Further silent members are suspected immediately. `indirect_checks` is at
 /// most 16, so doubts occur only in small clusters.
 pub const DOUBTS_MAX: usize = 16;
 
-/// How long a doubt lasts, in percent of the shortest suspicion. The number is not derived. With a larger one the
-/// accused has no time left to refute.
+/// The length of a doubt, as a percentage of the shortest suspicion. Not derived; a larger value leaves the suspect no
+/// time to refute.
 const LASTS: u32 = 70;
 
-/// How many pings one doubt sends at most, however large `indirect_checks` is.
+/// The maximum number of pings per doubt, regardless of `indirect_checks`.
 const PINGS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -37,7 +36,7 @@ pub struct Reprobes(Vec<Reprobe>);
 #[derive(Debug)]
 struct Reprobe {
     peer: Peer,
-    /// By the clock of `suspicion_clock`.
+    /// Measured on the suspicion clock.
     since: Instant,
     until: Instant,
     /// When to ping the member next.
@@ -52,11 +51,11 @@ pub struct Span {
     pings: u32,
 }
 
-/// What is due.
+/// The action that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
     Ping(Peer),
-    /// The member has had its chance. The doubt stays until [`Reprobes::end`].
+    /// The grace period is over. The doubt remains until [`Reprobes::end`].
     Suspect(Peer),
 }
 
@@ -69,7 +68,7 @@ impl Reprobes {
         self.0.is_empty()
     }
 
-    /// A member was silent. `clock`: the time on the clock of `suspicion_clock`. False: no room for a further doubt.
+    /// Starts doubting a silent member. `clock` is the time on the suspicion clock. Returns `false` at [`DOUBTS_MAX`].
     pub fn begin(&mut self, now: Instant, clock: Instant, span: Span, peer: Peer) -> bool {
         if self.0.iter().any(|d| d.peer == peer) {
             return true;
@@ -81,13 +80,13 @@ impl Reprobes {
         true
     }
 
-    /// The member answered, or others know more. Returns since when it was doubted.
+    /// Ends a doubt, because the member answered or other news superseded it. Returns when the doubt began.
     pub fn end(&mut self, peer: Peer) -> Option<Instant> {
         let i = self.0.iter().position(|d| d.peer == peer)?;
         Some(self.0.swap_remove(i).since)
     }
 
-    /// This node did not run for `lost`, while others may have answered.
+    /// Extends the deadlines by `lost`, during which this node was stalled and may have missed answers.
     pub fn give_back(&mut self, lost: Duration) {
         self.0.iter_mut().for_each(|d| d.until = d.until + lost);
     }
@@ -96,7 +95,7 @@ impl Reprobes {
         self.0.iter().map(|d| d.ping.min(d.until)).min()
     }
 
-    /// To be called until it returns `None`. The caller ends the doubts that are over.
+    /// Returns the next action. Call it until it returns `None`. The caller must end expired doubts.
     pub fn on_deadline(&mut self, now: Instant) -> Option<Due> {
         let reprobe = self.0.iter_mut().find(|d| d.ping.min(d.until) <= now)?;
         if reprobe.until <= now {
@@ -107,8 +106,8 @@ impl Reprobes {
     }
 }
 
-/// A doubt sends `indirect_checks` pings for this node itself, and as many for each relay that a probe would have asked
-/// and that does not exist. `None`: there are enough relays. `shortest`: the shortest duration of a suspicion.
+/// Plans a doubt: `indirect_checks` pings for this node, plus as many for each missing relay. `shortest` is the minimum
+/// suspicion timeout. Returns `None` if there are enough relays.
 pub fn span(config: &Config, live: usize, shortest: Duration) -> Option<Span> {
     let k = config.indirect_checks;
     let missing = k.saturating_sub(live.saturating_sub(2));

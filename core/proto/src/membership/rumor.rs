@@ -1,10 +1,9 @@
-//! Gossip about members: news rides on other packets, and new information also leaves at once.
+//! Rumor mongering for membership: updates are piggybacked on other packets, and new ones are also pushed immediately.
 //!
-//! A rumor is *about* a member. Its content is taken from the member table when it is sent, so it is never older than
-//! what this node knows. SWIM §4.1: each rumor is sent λ·log n times, and those that were sent least often go first.
-//! Departure: news does not wait for the next ping. New information goes to `gossip_fanout` members within
-//! `gossip_flush`, one datagram each, and then to as many each `gossip_interval`, until it was sent often enough.
-//! Receiving it again changes nothing. A byte budget bounds all of this.
+//! A rumor only names a member. Its content is read from the member table at send time, so it is never stale. SWIM
+//! §4.1: each rumor is sent λ·log n times, least-sent first. Departure: an update does not wait for the next ping. It
+//! goes to `gossip_fanout` members within `gossip_flush`, one datagram each, and to as many in every `gossip_interval`
+//! until it reaches its transmit limit. Duplicates have no effect. A byte budget bounds all of this traffic.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -19,40 +18,41 @@ use crate::rng::mix;
 use crate::time::Duration;
 use crate::time::{Instant, nanos};
 
-/// How many rumors can wait at once. Beyond that, the oldest of those that were sent most often are dropped. They are
-/// about members, so anti-entropy finds what is lost here.
+/// The maximum number of queued rumors. Beyond it, the oldest of the most-sent rumors are dropped; anti-entropy repairs
+/// the loss.
 pub const RUMORS_MAX: usize = 16_384;
 
-/// How many rumors that do not fit into the rest of a packet are passed over before the packet counts as full.
+/// A packet counts as full after this many rumors failed to fit.
 const MISFITS: usize = 3;
 
-/// How many outdated rumors the queues may always hold before they are cleaned up.
+/// The number of stale rumors that the queues may always hold before a sweep.
 const SPARE: usize = 32;
 
-/// For how many rumors an empty queue keeps its memory.
+/// The capacity that an empty queue retains.
 const KEPT: usize = 4;
 
-/// If this many members are new together, a cluster starts. Then the second round of a rumor leaves as early as its first. One
-/// round misses a member in twenty, and among so many rumors some would always wait for the next interval. Chosen.
+/// This many new members at once indicate cluster startup, and a rumor's second round is then sent as early as its
+/// first. One round misses one member in twenty, so with this many rumors some would always wait for the next interval.
+/// Not derived.
 const CROWD: u32 = 16;
 
-/// What is new about a member.
+/// The part of a member's state that changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Aspect {
-    /// The member itself, with everything that is known of it.
+    /// The member's full record.
     Record,
     /// Its status.
     Status,
     /// Its metadata.
     Metadata,
-    /// It was not scheduled for a while.
+    /// The member reported a stall.
     Stall,
-    /// An application removed it from the list. It has no entry any more: see [`Rumor::of_forgotten`].
+    /// An application removed the member, so it has no entry; see [`Rumor::of_forgotten`].
     Forgotten,
 }
 
 impl Aspect {
-    /// Everything that can be news of a listed member.
+    /// All aspects of a listed member.
     pub const ALL: [Aspect; 4] = [Aspect::Record, Aspect::Status, Aspect::Metadata, Aspect::Stall];
 }
 
@@ -63,12 +63,12 @@ pub struct Rumor {
 }
 
 impl Rumor {
-    /// A rumor about a member that was removed from the list. Instead of an entry it has a mark with that number.
+    /// A rumor about a removed member. It refers to a mark by number instead of to an entry.
     pub fn of_forgotten(mark: u32) -> Rumor {
         Rumor { about: Peer { slot: mark, generation: 0 }, aspect: Aspect::Forgotten }
     }
 
-    /// It needs no key, because this node chooses the slots.
+    /// An unkeyed hash is safe, because this node assigns the slots.
     fn hash(self) -> u64 {
         mix(u64::from(self.about.slot) << 32 | u64::from(self.about.generation) << 8 | self.aspect as u64)
     }
@@ -79,13 +79,13 @@ impl Rumor {
 pub enum AddResult {
     Added,
     NoRoom,
-    /// The receiver does not need this rumor, because it is about itself.
+    /// The rumor is about the receiver, which does not need it.
     NotForReceiver,
     /// The rumor is outdated.
     Outdated,
 }
 
-/// A rumor that is or was to be sent, and the number of its start. With a [`Rumor`] as a field it would have 16 bytes instead of 12.
+/// A queued rumor and the serial number of its start. Embedding a [`Rumor`] would take 16 bytes instead of 12.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Waiting {
     slot: u32,
@@ -104,27 +104,26 @@ impl Waiting {
     }
 }
 
-/// The rumors. If thousands of members die at once, each survivor spreads each death, so sending one costs a single
-/// look-up.
+/// The rumor queue. When thousands of members die at once, every survivor spreads every death, so sending a rumor is
+/// kept to a single lookup.
 #[derive(Debug, Default)]
 pub struct Rumors {
-    /// By how often they were sent. Within a queue the oldest goes first. A rumor that was stopped or started again
-    /// stays until its turn comes.
+    /// Indexed by transmit count, each in FIFO order. Stopped and restarted rumors are deleted lazily.
     queues: Vec<VecDeque<Waiting>>,
-    /// How many rumors are in all queues.
+    /// The total length of the queues.
     queued: usize,
-    /// The latest start of each rumor. Earlier ones do not count.
+    /// The latest start of each rumor. Queue entries from earlier starts are stale.
     current: HashTable<Waiting>,
     next_start: u32,
-    /// How many members were new since there last was no rumor.
+    /// The number of new members since the queue was last empty.
     new_members: u32,
-    /// Rumors that the present packet has passed over.
+    /// Rumors skipped for the current packet.
     aside: Vec<Waiting>,
     gossip_schedule: GossipSchedule,
     budget: Budget,
 }
 
-/// A token bucket of bytes that holds the tokens of one second.
+/// A token bucket of bytes, with a burst size of one second.
 #[derive(Debug, Default)]
 struct Budget {
     left: u64,
@@ -132,7 +131,7 @@ struct Budget {
 }
 
 impl Rumors {
-    /// Starts a rumor, or starts it again.
+    /// Starts or restarts a rumor.
     pub fn start(&mut self, now: Instant, config: &Config, rumor: Rumor) {
         self.stop(rumor);
         if self.current.len() >= RUMORS_MAX {
@@ -149,7 +148,7 @@ impl Rumors {
         self.gossip_schedule.on_news(now, config);
     }
 
-    /// The rumor that was just started is about a new member.
+    /// Notes that the rumor just started is about a new member.
     pub fn on_new_member(&mut self, now: Instant, config: &Config) {
         if !self.is_empty() {
             self.new_members = self.new_members.saturating_add(1);
@@ -157,19 +156,19 @@ impl Rumors {
         }
     }
 
-    /// The rumor is outdated, or another one says the same.
+    /// Stops a rumor that is stale or redundant.
     pub fn stop(&mut self, rumor: Rumor) {
         let Ok(found) = self.current.find_entry(rumor.hash(), |other| other.rumor() == rumor) else { return };
         found.remove();
         if self.current.is_empty() {
-            // This also frees their memory, which is much after many joins or deaths.
+            // This also frees the memory, which is substantial after many joins or deaths.
             self.queues.clear();
             self.current = HashTable::new();
             (self.queued, self.new_members) = (0, 0);
         }
     }
 
-    /// Puts it behind those that were sent as often.
+    /// Appends a rumor to the queue for its transmit count.
     fn queue(&mut self, sent: usize, waiting: Waiting) {
         if self.queues.len() <= sent {
             self.queues.resize_with(sent + 1, VecDeque::new);
@@ -202,10 +201,10 @@ impl Rumors {
         self.gossip_schedule.deadline()
     }
 
-    /// Whether a round is due. Sets the time of the next one.
+    /// Returns whether a round is due and, if so, schedules the next.
     pub fn is_due(&mut self, now: Instant, config: &Config) -> bool {
         if self.is_empty() {
-            // At that time, and not before, because a new rumor may start in between.
+            // Stop only at the deadline, because a new rumor may start before then.
             if self.deadline().is_some_and(|due| due <= now) {
                 self.gossip_schedule.stop();
             }
@@ -219,7 +218,7 @@ impl Rumors {
         is_due
     }
 
-    /// Whether `bytes` more may be sent now.
+    /// Takes `bytes` from the budget, if it has that many.
     pub fn may_spend(&mut self, now: Instant, config: &Config, bytes: usize) -> bool {
         let rate = config.gossip_budget as u64;
         let gained = u128::from(nanos(now.since(self.budget.at))) * u128::from(rate) / 1_000_000_000;
@@ -233,15 +232,14 @@ impl Rumors {
         enough
     }
 
-    /// Fills one packet: the rumors that were sent least often go first, each at most once. SWIM §4.1: each is sent
-    /// λ·log n times.
+    /// Fills one packet, least-sent rumors first and each at most once. SWIM §4.1: each rumor is sent λ·log n times.
     pub fn fill(&mut self, config: &Config, live: usize, mut add: impl FnMut(Rumor) -> AddResult) {
         if self.is_empty() {
             return;
         }
         let (limit, mut misfits) = (gossip_schedule::times(config.retransmit_mult, live), 0);
         let mut aside = core::mem::take(&mut self.aside);
-        // Rumors that are added move behind these, and are not met again.
+        // Sent rumors are requeued behind these, so this pass does not visit them again.
         let mut next = self.queues.first().map_or(0, VecDeque::len);
         for sent in 0..self.queues.len() {
             let here = next;
@@ -270,7 +268,7 @@ impl Rumors {
             self.queued += aside.len();
             aside.drain(..).rev().for_each(|waiting| self.queues[sent].push_front(waiting));
             if let Some(queue) = self.queues.get_mut(sent).filter(|queue| queue.is_empty()) {
-                // Rumors that came together move from queue to queue together, so the next queue can use this memory.
+                // Rumors that arrived together move between queues together, so release this memory for the next queue.
                 queue.shrink_to(KEPT);
             }
             if misfits == MISFITS {

@@ -1,20 +1,20 @@
-//! Stalls: members report when they got no CPU, and other members give them more time.
+//! Stall reports: a member announces that it was starved of CPU, and its peers extend their timeouts.
 //!
-//! A process that gets no CPU for four seconds is silent for four seconds. A detector that needs three cannot tell that
-//! from a death. But such a member stalls again, because the machine is overloaded, or the process gets too small a
-//! share of it. Lifeguard §IV-A lets the member doubt its own probes. The member knows more than that: how long it was
-//! away. So it reports that, and others are patient:
+//! A process that gets no CPU for four seconds is silent for four seconds, which a three-second detector cannot tell
+//! from a crash. Such a member tends to stall again, because its machine is overloaded or its CPU share is too small.
+//! Lifeguard §IV-A only makes it distrust its own probes. But the member also knows how long it was stalled, so it
+//! reports that:
 //!
 //! ```text
-//!   own driver late by LEAST or more ───► STALLED, which spreads as news ───► suspicions of it last at least stall_patience times that
-//!                                           │ every node forgets half of it per HALF_LIFE, so nothing is sent again
+//!   driver late by LEAST or more ──► STALLED is gossiped ──► suspicions last at least stall_patience times the stall
+//!                                      │ each node halves the value per HALF_LIFE, so no update is needed
 //! ```
 //!
-//! The members of one machine stall one after another. If an eighth of all members have reported stalls, and at least
-//! two, all others get as much time as these. So the first stall of a member is not its death, if its neighbours have
-//! announced it.
+//! Members on one machine stall one after another. Once an eighth of all members, and at least two, have reported
+//! stalls, every member gets the same extension. A member thus survives its first stall if its neighbours stalled
+//! before it.
 //!
-//! A bad link is no stall: its member's timers fire in time, and the member reports nothing.
+//! A bad link is not a stall: the member's timers fire on time, so it reports nothing.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -22,36 +22,36 @@ use crate::config::Config;
 use crate::id::Peer;
 use crate::time::{Duration, Instant, nanos};
 
-/// Shorter stalls fit into the shortest suspicion.
+/// Shorter stalls fit within the shortest suspicion.
 const LEAST: Duration = Duration::from_millis(500);
 
-/// The grades of stalls: from LEAST on, from twice that, and so on. A stall of the last grade counts as at most twice
-/// its lower bound, 8 s.
+/// The number of stall grades, which start at `LEAST` and double. A stall of the top grade counts as at most twice its
+/// lower bound, 8 s.
 const GRADES: u32 = 4;
 
-/// After this time a stall counts as half as long. Chosen by feel, like `flap_half_life`.
+/// The half-life of a reported stall. Not derived, like `flap_half_life`.
 const HALF_LIFE: Duration = Duration::from_secs(60);
 
-/// A report that exceeds what is known by less than this is no news.
+/// A report must extend the known one by at least this much to be gossiped.
 const NEWS: Duration = Duration::from_secs(15);
 
-/// How often at most the stalls of many members are summed up.
+/// The minimum interval between recomputations of the cluster-wide extension.
 const REVIEW: Duration = Duration::from_secs(1);
 
 /// At most one per listed member.
 #[derive(Debug, Default)]
 pub struct Stalls {
-    /// Until when each member's stall is remembered: one HALF_LIFE per grade.
+    /// When each member's stall expires: one `HALF_LIFE` per grade.
     of: BTreeMap<Peer, Instant>,
     order: BTreeSet<(Instant, Peer)>,
-    /// The stalls of many members: when they were summed up, and until when that is remembered.
+    /// The cluster-wide extension: when it was computed, and when it expires.
     common: Option<(Instant, Instant)>,
     /// This node's own stall since the last tick.
     own: Duration,
 }
 
 impl Stalls {
-    /// This node did not run for `lost`.
+    /// Records a local stall of `lost`.
     pub fn on_own_stall(&mut self, lost: Duration) {
         self.own = self.own.max(lost);
     }
@@ -62,7 +62,7 @@ impl Stalls {
         grade > self.grade(now, me) && self.on_report(now, me, HALF_LIFE * grade)
     }
 
-    /// A member reports a stall that is to be remembered for `left`. Returns whether that is news.
+    /// Records a member's stall that expires after `left`. Returns whether to gossip it.
     pub fn on_report(&mut self, now: Instant, peer: Peer, left: Duration) -> bool {
         let until = now + left.min(HALF_LIFE * GRADES);
         let known = self.of.get(&peer).copied().unwrap_or(now).max(now);
@@ -78,7 +78,7 @@ impl Stalls {
         true
     }
 
-    /// The run has ended.
+    /// Drops the state of a run that has ended.
     pub fn forget(&mut self, peer: Peer) {
         if let Some(until) = self.of.remove(&peer) {
             self.order.remove(&(until, peer));
@@ -93,12 +93,12 @@ impl Stalls {
         self.of.is_empty()
     }
 
-    /// How long the member's stall is still to be remembered, if that is worth sending.
+    /// The time until the member's stall expires, if it is worth sending.
     pub fn left(&self, now: Instant, peer: Peer) -> Option<Duration> {
         self.of.get(&peer).map(|until| until.since(now)).filter(|left| *left >= NEWS)
     }
 
-    /// How much time the member gets to refute at least, as one of `live` members.
+    /// The minimum time that the member gets to refute, in a cluster of `live` members.
     pub fn patience(&mut self, now: Instant, config: &Config, live: usize, peer: Peer) -> Duration {
         if self.is_empty() {
             return Duration::ZERO;
@@ -107,7 +107,7 @@ impl Stalls {
         patience(config, grade)
     }
 
-    /// The most time that any member gets.
+    /// The longest such time for any member.
     pub fn longest(&self, now: Instant, config: &Config) -> Duration {
         patience(config, self.order.last().map_or(0, |&(until, _)| remembered(now, until)))
     }

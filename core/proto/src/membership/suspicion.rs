@@ -1,18 +1,18 @@
-//! Suspicion: the time between silence and death, in which the accused can refute, and others can confirm.
+//! Suspicion: the time between silence and death, in which the suspect can refute and other members can confirm.
 //!
-//! Lifeguard §IV-B: the fewer members have accused it independently, the more time it gets. The first accusation alone
-//! gives it `max`, and K confirmations bring that down to `min`:
+//! Lifeguard §IV-B: the timeout shrinks with each independent accusation. It starts at `max`, and K confirmations
+//! reduce it to `min`:
 //!
 //! ```text
 //! timeout = max − (max − min) · ln(c + 1) / ln(K + 1)      min = α · max(1, log10 n) · period,  max = β · min
 //! ```
 //!
-//! The time begins with the suspicion, or with the last direct answer of the accused to this node. It runs by a clock
-//! that is slow while no member answers this node (`suspicion_clock`). If there are fewer than K others, K is their
-//! number. The rumor names each accuser, so members count the same confirmations in whatever order they learn of them.
+//! The timeout runs from the start of the suspicion, or from the suspect's last direct answer to this node. It uses a
+//! clock that slows down while no member answers this node (`suspicion_clock`). K is capped at the number of other
+//! members. The rumor names each accuser, so members count the same confirmations in whatever order they arrive.
 //!
-//! This file counts accusers and time. `engine/credibility.rs` decides which accusations are believed, and so who may
-//! accuse.
+//! This module tracks accusers and deadlines. The engine decides which accusations are credible, and thus which members
+//! may accuse.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +25,7 @@ use crate::wire::frame::ACCUSERS_MAX;
 #[derive(Debug, Default)]
 pub struct Suspicions {
     of: BTreeMap<Peer, Suspicion>,
-    /// When the time of each suspicion is over. Every turn needs the first one, even while a tenth of all members are
-    /// suspected.
+    /// Suspicions ordered by deadline. Every turn needs the earliest, even while a tenth of the cluster is suspected.
     due: BTreeSet<(Instant, Peer)>,
 }
 
@@ -36,25 +35,25 @@ struct Suspicion {
     accusers: [Option<RunId>; ACCUSERS_MAX],
     begun: Instant,
     deadline: Instant,
-    /// Further accusers do not change its time any more.
+    /// Further accusers no longer change the deadline.
     is_declared_dead: bool,
 }
 
-/// What the duration of a suspicion depends on, besides its accusers.
+/// The inputs to a suspicion's timeout, other than its accusers.
 #[derive(Clone, Copy, Debug)]
 pub struct DurationInputs {
-    /// How many members are live.
+    /// The number of live members.
     pub live: usize,
-    /// The suspicion lasts at least this long.
+    /// The minimum timeout.
     pub patience: Duration,
 }
 
 /// The result of an accusation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccuseResult {
-    /// The first one against this incarnation.
+    /// The first accusation against this incarnation.
     New,
-    /// A further accuser who still counts, so the rumor spreads again.
+    /// An additional accuser that still counts, so the rumor is restarted.
     Confirmed,
     Known,
 }
@@ -63,13 +62,13 @@ pub enum AccuseResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExpiredSuspicion {
     pub peer: Peer,
-    /// Other members have declared it dead already.
+    /// Other members have already declared it dead.
     pub declared: bool,
 }
 
 impl Suspicions {
-    /// Adds accusers to a suspicion, or begins one. When it began elsewhere is unknown: each member gives the full
-    /// time.
+    /// Starts a suspicion or adds accusers to it. Its start time on other members is unknown, so each allows the full
+    /// timeout.
     pub fn accuse(
         &mut self,
         now: Instant,
@@ -119,8 +118,8 @@ impl Suspicions {
         self.of.len()
     }
 
-    /// Other members have given the accused all its time already. Here it gets `grace`, from when this node first
-    /// suspected it. Returns whether that time is over.
+    /// Shortens the timeout to `grace`, counted from the start of the local suspicion, because other members have
+    /// already declared the suspect dead. Returns whether it has expired.
     pub fn on_declared_dead(&mut self, now: Instant, peer: Peer, grace: Duration) -> bool {
         let Some(suspicion) = self.of.get_mut(&peer) else { return false };
         let deadline = suspicion.deadline.min(suspicion.begun + grace);
@@ -143,8 +142,8 @@ impl Suspicions {
         self.of.get(&peer).into_iter().flat_map(|s| s.accusers.iter().flatten().copied())
     }
 
-    /// The accused has answered this node, so it is alive, and gets its whole time again. If others have declared it
-    /// dead, that stands.
+    /// Restarts the timeout, because the suspect answered this node. Has no effect if other members have declared it
+    /// dead.
     pub fn renew(
         &mut self,
         now: Instant,
@@ -159,7 +158,7 @@ impl Suspicions {
         }
     }
 
-    /// The suspected members, in the order in which their time ends.
+    /// The suspects, earliest deadline first.
     pub fn soonest(&self) -> impl Iterator<Item = Peer> + '_ {
         self.due.iter().map(|&(_, peer)| peer)
     }
@@ -168,7 +167,7 @@ impl Suspicions {
         self.due.first().map(|&(at, _)| at)
     }
 
-    /// To be called until it returns `None`.
+    /// Returns an expired suspicion. Call it until it returns `None`.
     pub fn on_deadline(&mut self, now: Instant) -> Option<ExpiredSuspicion> {
         let &(_, peer) = self.due.first().filter(|&&(at, _)| at <= now)?;
         let declared = self.of.get(&peer).is_some_and(|s| s.is_declared_dead);
@@ -177,7 +176,7 @@ impl Suspicions {
     }
 }
 
-/// How long a suspicion with that many confirmations lasts among `live` members.
+/// The suspicion timeout for this many confirmations and live members.
 pub fn timeout(config: &Config, live: usize, confirmations: usize) -> Duration {
     let n = live.max(1) as f64;
     let min =

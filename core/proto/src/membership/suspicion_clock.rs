@@ -1,32 +1,32 @@
-//! The clock that measures how much time the accused have left to refute.
+//! The clock on which suspicions time out.
 //!
-//! A refutation that this node cannot receive is not missing. A node that is cut off, gets no CPU or hangs in the
-//! kernel sees all others fall silent at once. It would declare them dead when their time is over, and spread that as
-//! soon as it is back. Lifeguard §IV makes such a node slower to accuse. This clock also leaves out the time that
-//! nobody could use:
+//! A node must not wait for a refutation that it cannot receive. One that is partitioned, starved of CPU or blocked in
+//! the kernel sees all other members fall silent at once. It would declare them dead, and gossip that as soon as it
+//! recovered. Lifeguard §IV makes such a node slower to accuse. This clock also discounts the time in which no
+//! refutation could arrive:
 //!
 //! ```text
-//! members answer this node now and then      1 s per second
-//! no member has, for QUIET periods           1 s in 1 + min(S · β, members − 2) seconds
-//! this node did not run (a late driver)      stands still
+//! members answer this node regularly         1 s per second
+//! no answer for QUIET periods                1 s in 1 + min(S · β, members − 2) seconds
+//! this node was stalled (a late driver)      stopped
 //! ```
 //!
-//! An answer is an ACK, a NACK or a heartbeat from any member: it shows that this node can send and receive. The clock
-//! never stops for silence alone, because all others may really be dead. That is the more likely the fewer they are,
-//! and of two members neither can tell. S is `local_health_max`. It is multiplied by β, so that the clock also slows
-//! down suspicions that others had confirmed before.
+//! An answer is an ACK, a NACK or a heartbeat from any member, and shows that this node can send and receive. Silence
+//! alone never stops the clock, because all other members may really be dead. That is more likely the fewer they are,
+//! and in a cluster of two neither member can tell. S is `local_health_max`. It is multiplied by β so that the clock
+//! also slows suspicions that were already confirmed.
 
 use crate::config::Config;
 use crate::time::{Instant, nanos};
 
 #[derive(Debug)]
 pub struct SuspicionClock {
-    /// The clock showed `shows` at the time `at`.
+    /// The clock read `shows` at real time `at`.
     shows: Instant,
     at: Instant,
-    /// What it showed at the last tick.
+    /// The reading at the last tick.
     ticked: Instant,
-    /// The time since then does not count.
+    /// The time since the last tick does not count.
     stands: bool,
     answered: Instant,
 }
@@ -43,7 +43,7 @@ impl Pace {
     /// The pace among `live` members.
     pub fn among(live: usize, config: &Config) -> Pace {
         let slow = config.local_health_max * config.suspicion_max_mult.0 as usize / 1000;
-        // QUIET: one probe per period, and a quarter of a period in which its answer may be late.
+        // QUIET is one probe period, plus a quarter for a late answer.
         Pace {
             quiet: nanos(config.probe_interval).saturating_mul(5) / 4,
             slow: 1 + slow.min(live.saturating_sub(2)) as u64,
@@ -61,9 +61,9 @@ impl SuspicionClock {
         SuspicionClock { shows: now, at: now, ticked: now, stands: false, answered: now }
     }
 
-    /// What the clock shows.
+    /// Reads the clock.
     pub fn time(&mut self, now: Instant, pace: Pace) -> Instant {
-        // Each tick and each answer call this, mostly while no silence is long.
+        // Every tick and every answer calls this, usually without a long silence.
         let normal = now.min(self.answered.plus(pace.quiet)).nanos_since(self.at);
         let slow = now.nanos_since(self.at).saturating_sub(normal);
         self.shows = self.shows.plus(if slow == 0 { normal } else { normal + slow / pace.slow });
@@ -71,7 +71,7 @@ impl SuspicionClock {
         self.shows
     }
 
-    /// What the clock shows, after the driver has reported how late it is.
+    /// Reads the clock, after the driver has reported how late it is.
     pub fn tick(&mut self, now: Instant, pace: Pace) -> Instant {
         if core::mem::take(&mut self.stands) {
             (self.shows, self.at) = (self.shows.min(self.ticked), now);
@@ -80,7 +80,7 @@ impl SuspicionClock {
         self.ticked
     }
 
-    /// A member has answered. Returns whether that ends a silence.
+    /// Records an answer from any member. Returns whether it ends a silence.
     pub fn on_answer(&mut self, now: Instant, pace: Pace) -> bool {
         self.time(now, pace);
         let silent = pace.slow > 1 && now.nanos_since(self.answered) > pace.quiet;
@@ -88,12 +88,12 @@ impl SuspicionClock {
         silent
     }
 
-    /// The driver did not run since the last tick. So packets that were read since then were not read in time.
+    /// Discounts the time since the last tick, in which the driver was stalled and could not read packets.
     pub fn stand(&mut self) {
         self.stands = true;
     }
 
-    /// When the clock will show `shown`, if no member answers until then.
+    /// The real time at which the clock will read `shown`, if no member answers before then.
     pub fn when(&self, shown: Instant, pace: Pace) -> Instant {
         let left = shown.nanos_since(self.shows);
         let normal = left.min(self.answered.plus(pace.quiet).nanos_since(self.at));

@@ -1,8 +1,8 @@
-//! The member table, and SWIM's rule for which news overrides which.
+//! The member table, and SWIM's precedence rules for updates.
 //!
-//! There is one entry per name. Its run says which start of that name is meant: a run with a higher epoch replaces the
-//! entry, whatever its state (a restart), and news of a lower one is outdated. Within one run SWIM §4.2 decides by
-//! incarnation:
+//! The table has one entry per name, which refers to one run of that name. A run with a higher epoch is a restart, and
+//! replaces the entry whatever its state. Updates about a lower epoch are stale. Within a run, SWIM §4.2 orders updates
+//! by incarnation:
 //!
 //! | known ↓, news → | Alive i' | Suspect i' | Dead i' | Left i' |
 //! |---|---|---|---|---|
@@ -11,11 +11,11 @@
 //! | Dead i | i' > i | never | i' > i | i' ≥ i |
 //! | Left i | i' > i | never | i' > i | i' > i |
 //!
-//! Departure from SWIM §4.2, where Confirm is final: a member that was declared dead by mistake comes back by raising
-//! its incarnation, because a false claim must not require a restart. The same holds for a member that is said to have
-//! left and has not. A member that has really left does not raise its incarnation any more.
+//! Departure from SWIM §4.2, where Confirm is final: a member that was wrongly declared dead recovers by raising its
+//! incarnation, because a false positive must not force a restart. The same applies to a member that is wrongly
+//! reported to have left. A member that has really left never raises its incarnation again.
 //!
-//! This file has the rule and the table. `entry` has what the table keeps of each member, and `index` finds entries.
+//! `entry` defines the per-member state, and `index` the hash index.
 
 mod entry;
 mod index;
@@ -35,14 +35,14 @@ use crate::rng::{Rng, mix};
 use crate::view::MemberState;
 use crate::wire::frame::BUCKET_BITS_MAX;
 
-/// What a piece of news about a run means, compared with what is known.
+/// How an update about a run compares with the known state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ruling {
-    /// It overrides what was known.
+    /// The update overrides the known state.
     News,
-    /// It says what is known already. At most it has a further accuser.
+    /// The update repeats the known state, at most with an additional accuser.
     Known,
-    /// It is outdated: what is known overrides it.
+    /// The known state overrides the update.
     Stale,
 }
 
@@ -59,16 +59,15 @@ pub fn ruling(known: (MemberState, Incarnation), told: (MemberState, Incarnation
     }
 }
 
-/// A place on the ring. Live members stand there in the order of a hash of their runs. A place is a slot with the
-/// highest bits of that hash. Most look-ups need no more than that, so they need not read the entry, which is never in
-/// the cache if the table is large.
+/// A position on the ring, which orders the live members by a hash of their run ids. It packs a slot with the top bits
+/// of that hash, so most lookups avoid reading the entry, which in a large table is always a cache miss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place(u32);
 
-/// The highest number of members that a configuration may ask for.
+/// The largest configurable table size.
 pub const MEMBERS_MAX: usize = 1 << SLOT_BITS;
 
-/// A place tells in which of 2^12 parts of the ring it is.
+/// A place records which of the ring's 2^12 segments it is in.
 pub const PART_BITS: u32 = 32 - SLOT_BITS;
 
 impl Place {
@@ -85,16 +84,15 @@ impl Place {
     }
 }
 
-/// The part of the ring in which a run stands. It is the same on every node.
+/// The ring segment of a run. It is the same on every node.
 pub fn part(run: RunId) -> u32 {
     (mix(run.get()) >> (64 - PART_BITS)) as u32
 }
 
-/// For how many bytes of each member's metadata there is always room. Most members have no more.
+/// The metadata size, in bytes, that each member may always use. Most members use less.
 const META_FREE: usize = 1 << 10;
 
-/// How much the metadata of all other members may take together beyond that: this much for each member that the table
-/// may have, and at least `META_LEAST`.
+/// The shared quota for metadata beyond that: this much per member of the table's capacity, and at least `META_LEAST`.
 const META_EACH: usize = 4 << 10;
 const META_LEAST: usize = 64 << 20;
 
@@ -107,22 +105,22 @@ pub struct Members {
     by_name: Index,
     /// The live members. Nodes with the same members have the same ring.
     ring: Vec<Place>,
-    /// This node's own place on it.
+    /// This node's index in `ring`.
     rank: usize,
     /// The slots of members that are dead or have left, in order.
     gone: Vec<u32>,
     key: (u64, u64),
     max: usize,
     me: Peer,
-    /// How many bytes the metadata of other members takes beyond `META_FREE` of each.
+    /// The used part of the shared metadata quota, in bytes.
     meta: usize,
     declined: u64,
     replicas_version: u64,
     rosters_version: u64,
-    /// A member was listed that takes no datagrams.
+    /// Some listed member, now or earlier, does not accept datagrams.
     has_streamers: bool,
     fingerprint: u64,
-    /// The sums of the fingerprint, by bucket.
+    /// The fingerprint's partial sums, by bucket.
     sums: [u32; 1 << BUCKET_BITS_MAX],
 }
 
@@ -164,7 +162,7 @@ impl Members {
         self.slots.get(peer.slot as usize)?.as_ref().filter(|e| e.generation == peer.generation)
     }
 
-    /// Changes an entry through `change`, and keeps fingerprint, sums and ring correct.
+    /// Applies `change` to an entry, and updates the fingerprint, the sums and the ring.
     pub fn update<T>(&mut self, peer: Peer, change: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let entry = self.slots.get_mut(peer.slot as usize)?.as_mut().filter(|e| e.generation == peer.generation)?;
         let (was, was_live, before) = (entry.run, entry.is_live(), summand(entry));
@@ -196,8 +194,8 @@ impl Members {
         Some(result)
     }
 
-    /// Changes fields that neither the fingerprint nor an index depends on: the round-trip time, and when the member
-    /// was last known to be alive.
+    /// Returns an entry for changing fields that neither the fingerprint nor an index covers: the round-trip time, and
+    /// when the member was last seen alive.
     pub fn note(&mut self, peer: Peer) -> Option<&mut Entry> {
         self.slots.get_mut(peer.slot as usize)?.as_mut().filter(|e| e.generation == peer.generation)
     }
@@ -208,9 +206,9 @@ impl Members {
         Some(self.at(slot).0)
     }
 
-    /// Whether datagrams reach that run, as far as its record says.
+    /// Whether the run accepts datagrams, according to its record.
     pub fn takes_datagrams(&self, run: RunId) -> bool {
-        // In most clusters this saves looking the member up.
+        // In most clusters this avoids the lookup.
         !self.has_streamers || self.find(run).and_then(|peer| self.get(peer)).is_none_or(Entry::takes_datagrams)
     }
 
@@ -219,8 +217,8 @@ impl Members {
         Some(self.at(slot).0)
     }
 
-    /// `None` if the table is full. A cluster larger than `max_members` is a configuration error, and a peer that
-    /// invents members must not take this node's memory. Also `None` if the name or the run is listed already.
+    /// Adds an entry. Returns `None` if the name or the run is already listed, or if the table is full: exceeding
+    /// `max_members` is a configuration error, and a peer that invents members must not exhaust this node's memory.
     pub fn insert(&mut self, entry: Entry) -> Option<Peer> {
         let (run, is_live) = (entry.run, entry.is_live());
         let peer = self.seat(entry)?;
@@ -228,8 +226,7 @@ impl Members {
         Some(peer)
     }
 
-    /// Inserts many entries, of which there are at least `least`: sorts once, and allocates once. Returns how many were
-    /// inserted.
+    /// Bulk-inserts at least `least` entries, with one sort and one allocation. Returns the number inserted.
     pub fn insert_all(&mut self, least: usize, entries: impl Iterator<Item = Entry>) -> usize {
         let before = self.listed();
         let more = least.min(self.max.saturating_sub(before));
@@ -273,7 +270,7 @@ impl Members {
         self.from_slot(0)
     }
 
-    /// Entries from a slot on. The slot is the cursor of a table transfer.
+    /// The entries starting at slot `first`, which serves as the cursor of a table pull.
     pub fn from_slot(&self, first: u32) -> impl Iterator<Item = (Peer, &Entry)> {
         self.slots.iter().enumerate().skip(first as usize).filter_map(|(slot, e)| {
             let e = e.as_ref()?;
@@ -281,7 +278,7 @@ impl Members {
         })
     }
 
-    /// The live members, in the order of the ring.
+    /// The live members, in ring order.
     pub fn live(&self) -> impl Iterator<Item = (Peer, &Entry)> {
         self.ring.iter().map(|p| self.at(p.slot()))
     }
@@ -291,54 +288,54 @@ impl Members {
         self.gone.iter().map(|&s| self.at(s))
     }
 
-    /// How many slots there are, used or empty. Every peer's slot is below that.
+    /// The number of slots, used or free. Every peer's slot is below it.
     pub fn slots(&self) -> usize {
         self.slots.len()
     }
 
-    /// How many entries there are, in any state.
+    /// The number of entries, in any state.
     pub fn listed(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// Whether a live member, or this node, has that address. Looks at every slot.
+    /// Whether a live member or this node has the address. Scans the whole table.
     pub fn is_at(&self, addr: SocketAddr) -> bool {
         let addr = Packed::from(addr);
         self.slots.iter().flatten().any(|e| e.addr == addr && e.is_live())
     }
 
-    /// How many members are live, this node included.
+    /// The number of live members, including this node.
     pub fn live_len(&self) -> usize {
         self.ring.len()
     }
 
-    /// The place that is `steps` after this node's own on the ring.
+    /// The place `steps` ahead of this node on the ring.
     pub fn ahead(&self, steps: usize) -> Option<Place> {
         Some(self.ring[(self.rank + steps).checked_rem(self.ring.len())?])
     }
 
-    /// How many steps this node's place on the ring is after that of a live member.
+    /// The ring distance from a live member to this node.
     pub fn steps_from(&self, run: RunId) -> Option<usize> {
         let peer = self.find(run).filter(|peer| self.at(peer.slot).1.is_live())?;
         Some((self.rank + self.ring.len() - self.place(peer.slot, run)) % self.ring.len())
     }
 
-    /// The member at a place. The place must be of the ring as it is now; the fingerprint tells.
+    /// The member at a place. The place must come from the current ring; compare fingerprints to check that.
     pub fn standing_at(&self, place: Place) -> Option<(Peer, &Entry)> {
         let entry = self.slots.get(place.slot() as usize)?.as_ref()?;
         Some((Peer { slot: place.slot(), generation: entry.generation }, entry))
     }
 
-    /// Equal tables of live members have equal fingerprints. It sums hashes of (run, epoch, incarnation, metadata
-    /// version). Suspicions do not count, because they pass. Dead members do not count, because each node forgets them
-    /// in its own time.
+    /// A sum of the hashes of each live member's run, epoch, incarnation and metadata version, so equal tables have
+    /// equal fingerprints. Suspicions are excluded because they are transient, and dead members because each node
+    /// forgets them on its own schedule.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
 
-    /// Up to `k` different random live members, except this node and those for which `skip` is true.
+    /// Samples up to `k` distinct live members, excluding this node and those for which `skip` is true.
     pub fn draw(&self, rng: &mut Rng, k: usize, skip: impl Fn(&Entry) -> bool, each: impl FnMut(Peer, &Entry)) {
-        // Nearly all callers want few, and should not pay for memory for many.
+        // Nearly all callers want only a few, and should not pay for a large buffer.
         match k {
             ..=DRAW_FEW => self.draw_among::<{ 4 * DRAW_FEW }>(rng, k, skip, each),
             _ => self.draw_among::<{ 4 * DRAW_MAX }>(rng, k.min(DRAW_MAX), skip, each),
@@ -362,8 +359,7 @@ impl Members {
             }
             taken < k
         };
-        // In a small table all members are shuffled. In a large one members are drawn at random, and drawn again if
-        // they come twice.
+        // Shuffle a small table. In a large one, draw at random and reject duplicates.
         let mut drawn = [Place(u32::MAX); ROOM];
         if n <= drawn.len() {
             drawn[..n].copy_from_slice(&self.ring);
@@ -387,22 +383,22 @@ impl Members {
         }
     }
 
-    /// The member that has been dead or gone for the longest. It makes room in a full table.
+    /// The member that died or left the longest ago, which a full table evicts.
     pub fn oldest_gone(&self) -> Option<Peer> {
         self.gone().filter(|&(peer, _)| peer != self.me).min_by_key(|(_, e)| e.since).map(|(p, _)| p)
     }
 
-    /// How often there was no room for a member's metadata.
+    /// The number of times that a member's metadata exceeded the quota.
     pub fn declined(&self) -> u64 {
         self.declined
     }
 
-    /// Changes when a member comes or goes, and with any change of one that has collections open.
+    /// Changes when a member joins or leaves, and on any change to a member that has collections open.
     pub fn replicas_version(&self) -> u64 {
         self.replicas_version
     }
 
-    /// Changes when a member may say something new about who votes. 0: none has said anything.
+    /// Changes when a member's published roster of voters may have changed. 0 if no member has published one.
     pub fn rosters_version(&self) -> u64 {
         self.rosters_version
     }
@@ -418,7 +414,7 @@ impl Members {
         }
     }
 
-    /// The live members in one of `2^bits` buckets: a part of the ring.
+    /// The live members in one of `2^bits` buckets, each of which is a segment of the ring.
     pub fn in_bucket(&self, bits: u32, which: u32) -> impl Iterator<Item = (Peer, &Entry)> {
         let bucket = move |place: &Place| place.part() >> (PART_BITS - bits);
         let first = self.ring.partition_point(|place| bucket(place) < which);
@@ -430,7 +426,7 @@ impl Members {
         (Peer { slot, generation: entry.generation }, entry)
     }
 
-    /// Puts an entry into a slot, and into the indexes by name and run. The caller has to add it to `ring` or `gone`.
+    /// Stores an entry in a slot and indexes it by name and run. The caller must add it to `ring` or `gone`.
     fn seat(&mut self, mut entry: Entry) -> Option<Peer> {
         let (slots, key) = (&self.slots, self.key);
         let (by_name, by_run) = (hash_name(key, &entry.name), hash_run(key, entry.run));
@@ -457,7 +453,7 @@ impl Members {
         Some(peer)
     }
 
-    /// Adds to the sums of the live members.
+    /// Adds to the fingerprint and to the sum of the run's bucket.
     fn count(&mut self, run: RunId, summand: u64) {
         self.fingerprint = self.fingerprint.wrapping_add(summand);
         let sum = &mut self.sums[bucket(run, BUCKET_BITS_MAX) as usize];
@@ -493,8 +489,8 @@ impl Members {
         }
     }
 
-    /// The position on the ring of that run, or where it would be. The entry in `slot` is not read, because it may have
-    /// another run by now.
+    /// The run's index in the ring, or its insertion point. Does not read the entry in `slot`, which may hold another
+    /// run by now.
     fn place(&self, slot: u32, run: RunId) -> usize {
         let key = |run: RunId| mix(run.get());
         self.ring.partition_point(|p| match p.part().cmp(&part(run)) {
@@ -514,7 +510,7 @@ impl Members {
     }
 }
 
-/// Where look-ups will read, found without reading there. The simulator loads these places in advance.
+/// The addresses that lookups will read, computed without reading them. The simulator prefetches these.
 impl Members {
     pub fn slot(&self, slot: u32) -> Option<&Option<Entry>> {
         self.slots.get(slot as usize)
@@ -533,12 +529,12 @@ impl Members {
     }
 }
 
-/// The entry in a slot that an index names.
+/// The entry in a slot that an index refers to.
 fn seated(slots: &[Option<Entry>], slot: u32) -> &Entry {
     slots[slot as usize].as_ref().expect("indexed slots are taken")
 }
 
-/// Makes room for one more element. The table grows by an eighth instead of doubling, because it is most of a node's
+/// Reserves space for one more element. Grows by an eighth instead of doubling, because the table dominates a node's
 /// memory.
 fn make_room<T>(table: &mut Vec<T>) {
     if table.len() == table.capacity() {
@@ -546,13 +542,13 @@ fn make_room<T>(table: &mut Vec<T>) {
     }
 }
 
-/// How many members `draw` gives at most: as many as a round of gossip can have.
+/// The maximum size of a `draw`, which is the largest gossip fanout.
 pub const DRAW_MAX: usize = 50;
 
-/// Up to this many it uses less memory.
+/// Draws of up to this size use a smaller buffer.
 pub const DRAW_FEW: usize = 16;
 
-/// The bucket of a digest that a run belongs to, out of `2^bits`. Each bucket is a part of the ring.
+/// The run's digest bucket, out of `2^bits`. Each bucket is a segment of the ring.
 fn bucket(run: RunId, bits: u32) -> u32 {
     part(run) >> (PART_BITS - bits)
 }
@@ -567,13 +563,13 @@ fn summand(entry: &Entry) -> u64 {
     mix(mix(life ^ entry.incarnation.0) ^ entry.metadata.version().0)
 }
 
-/// How much of the shared room for metadata a member takes.
+/// The member's share of the metadata quota.
 fn heavy(entry: &Entry) -> usize {
     entry.metadata.weight().saturating_sub(META_FREE)
 }
 
-/// Keeps the metadata of an entry if there is room for it besides that of others. Returns how much all take then, and
-/// how often there was no room.
+/// Charges an entry's metadata to the shared quota, or declines it if it does not fit. Returns the new usage and the
+/// new count of declines.
 fn shelve(entry: &mut Entry, members: usize, others: usize, declined: u64) -> (usize, u64) {
     let (weight, most) = (heavy(entry), (members * META_EACH).max(META_LEAST));
     if weight == 0 || others + weight <= most {

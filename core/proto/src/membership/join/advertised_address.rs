@@ -1,17 +1,17 @@
-//! Finds the address to advertise, if the configuration does not set it.
+//! Discovers the address to advertise when the configuration does not set one.
 //!
-//! At the start the address is a guess: a node may start before its network is there, and a machine may have several
-//! networks. Later the address may change. So peers report at which address they see this node, and it moves there by
-//! two rules:
+//! The initial address is a guess: a node may start before its network is up, or on a multihomed machine. The address
+//! can also change later. Peers therefore report the address at which they see this node, and it switches to that
+//! address in two cases:
 //!
-//! 1. The address is one of this machine's own. One report is enough, from any peer: a liar can only name addresses at
-//!    which this node really is.
-//! 2. The address is not one of this machine's: a router translates addresses. Then [`INDEPENDENT`] peers at different
-//!    addresses must report the same one, port included, and no peer another one.
+//! 1. The address is local to this machine. One report from any peer suffices, because a lying peer can only name
+//!    addresses that this node really has.
+//! 2. The address is not local, which indicates NAT. [`INDEPENDENT`] peers at different addresses must report the same
+//!    address and port, and no peer a different one.
 //!
-//! While peers on other machines reach this node at its advertised address, it stays. If that address is gone, it moves
-//! at once. Otherwise the pause between two moves doubles, so that peers in two networks cannot make it move back and
-//! forth.
+//! The node keeps its advertised address while peers on other machines reach it there. If that address disappears, it
+//! switches immediately. Otherwise the delay between switches doubles, so that peers on two networks cannot make it
+//! flap.
 
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
@@ -20,24 +20,24 @@ use crate::config::Config;
 use crate::id::RunId;
 use crate::time::{Duration, Instant};
 
-/// How many peers must report the same address if it is not this machine's.
+/// The number of peers that must agree on a non-local address.
 const INDEPENDENT: usize = 3;
 
-/// How many reports are kept, one for each address of a reporter. The oldest is dropped first.
+/// The maximum number of reports, one per reporting address. The oldest is evicted.
 const REPORTS_MAX: usize = 16;
 
-/// In periods (`probe_interval`): for how long no peer may have reached this node before it looks for another address.
-/// One member pings it in each period.
+/// This node looks for another address after this many periods (`probe_interval`) without being reached. One member
+/// pings it in each period.
 const UNREACHED: u32 = 10;
 
-/// In periods: how long a report counts.
+/// The lifetime of a report, in periods.
 const FRESH: u32 = 60;
 
-/// In periods: how often a member that sends from another address than the listed one is asked for its record. Behind
+/// The number of periods between record requests to a member whose source address differs from its listed one. Behind
 /// some routers it always does.
 const ASKED_EVERY: u32 = 10;
 
-/// For how many members that is remembered.
+/// The maximum number of members for which such requests are tracked.
 const ASKED_MAX: usize = 64;
 
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -47,15 +47,15 @@ pub struct AdvertisedAddress {
     /// The port of this node's sockets.
     port: u16,
     reports: Vec<Report>,
-    /// When the first report of another address came, since the last move.
+    /// When a different address was first reported since the last switch.
     first: Option<Instant>,
     /// When a peer on another machine last reached this node at its advertised address.
     reached: Option<Instant>,
     /// When the driver was last asked for this machine's addresses.
     asked: Option<Instant>,
-    /// The advertised address belongs to a router.
+    /// The advertised address belongs to a NAT router.
     is_outside: bool,
-    /// Before this the node does not move, unless its address is gone.
+    /// Keep the advertised address until this time, unless it disappears.
     rests: Option<Instant>,
     pause: Duration,
     has_moved: bool,
@@ -66,18 +66,18 @@ pub struct AdvertisedAddress {
 #[derive(Clone, Copy, Debug)]
 struct Report {
     by: IpAddr,
-    /// Port 0: not known.
+    /// Port 0 means unknown.
     seen: SocketAddr,
     at: Instant,
 }
 
-/// What follows from the reports.
+/// The conclusion from the reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The advertised address is good, or as good as any other.
+    /// The advertised address works, or no other is better.
     Stay,
     Move(SocketAddr),
-    /// No peer reaches this node, as far as it knows, and the reports do not suffice.
+    /// No peer is known to reach this node, but the reports are inconclusive.
     Unsure(SocketAddr),
 }
 
@@ -102,7 +102,7 @@ impl AdvertisedAddress {
         self.has_moved
     }
 
-    /// A member sends from another address than the listed one. Returns whether to ask it for its address.
+    /// Returns whether to ask a member for its address, after it sent from an address other than its listed one.
     pub fn should_ask(&mut self, now: Instant, config: &Config, run: RunId) -> bool {
         let asked = &mut self.members_asked;
         asked.retain(|&(at, _)| now.since(at) < config.probe_interval * ASKED_EVERY);
@@ -113,12 +113,12 @@ impl AdvertisedAddress {
         true
     }
 
-    /// Another member may have spread a wrong address of this node.
+    /// Records that another member may have gossiped a wrong address for this node.
     pub fn on_false_claim(&mut self) {
         self.has_moved = true;
     }
 
-    /// A peer on another machine has reached this node at `ours`, its advertised address.
+    /// Records that the peer at `by` reached this node at `ours`, its advertised address.
     pub fn on_reached(&mut self, now: Instant, ours: SocketAddr, by: SocketAddr) {
         // Peers on this machine can reach all of its addresses, so they prove nothing.
         if by.ip() != ours.ip() && !by.ip().is_loopback() {
@@ -126,8 +126,8 @@ impl AdvertisedAddress {
         }
     }
 
-    /// A peer at `by` sees this node at `seen`. True: it is time to ask for this machine's addresses, see
-    /// [`Self::find`].
+    /// Records that the peer at `by` sees this node at `seen`. Returns `true` if the caller should list this machine's
+    /// addresses and call [`Self::find`].
     pub fn on_seen(&mut self, now: Instant, config: &Config, ours: SocketAddr, by: IpAddr, seen: SocketAddr) -> bool {
         self.reports.retain(|r| r.by != by && now.since(r.at) < config.probe_interval * FRESH);
         if seen.ip() == ours.ip() || seen.ip().is_loopback() || seen.ip().is_unspecified() {
@@ -145,7 +145,7 @@ impl AdvertisedAddress {
         !is_soon
     }
 
-    /// Decides where this node is. `here`: the addresses at which its sockets can be reached on this machine.
+    /// Decides which address to advertise. `here` lists the local addresses at which this node's sockets are reachable.
     pub fn find(&mut self, now: Instant, config: &Config, ours: SocketAddr, here: &[IpAddr]) -> Finding {
         let Some(latest) = self.reports.last().copied() else { return Finding::Stay };
         let is_gone = !self.is_outside && !here.contains(&ours.ip());
@@ -153,7 +153,7 @@ impl AdvertisedAddress {
         if !is_gone && self.reached.is_some_and(|at| now.since(at) < patience) {
             return Finding::Stay;
         }
-        // Until peers have had time to reach this node there.
+        // Prefer IPv6 only until peers have had time to reach this node over it.
         let is_preferred = config.prefer_ipv6 && self.first.is_none_or(|at| now.since(at) < patience);
         let mut inside = self.reports.iter().rev().map(|r| r.seen.ip()).filter(|ip| here.contains(ip)).peekable();
         let found = match inside.peek() {
@@ -177,17 +177,17 @@ impl AdvertisedAddress {
         Finding::Move(found)
     }
 
-    /// Whether enough peers report that address, and none another one.
+    /// Whether enough peers report this address, and none reports another.
     fn is_agreed(&self, seen: SocketAddr) -> bool {
         seen.port() != 0 && self.reports.len() >= INDEPENDENT && self.reports.iter().all(|r| r.seen == seen)
     }
 }
 
-/// Whether `ip` is worth leaving `ours` for. Both are this machine's. `prefers_ipv6`: IPv4 is not worth leaving IPv6.
+/// Whether `ip` is worth switching to from `ours`. Both are local. With `prefers_ipv6`, IPv4 never beats routable IPv6.
 fn is_better(ip: IpAddr, ours: IpAddr, prefers_ipv6: bool) -> bool {
     match (ip, ours) {
         (_, ours) if ours.is_loopback() => true,
-        // A temporary address (RFC 8981) is no improvement in a network where the lasting one works as well.
+        // A temporary address (RFC 8981) gains nothing on a network where the stable one works too.
         (IpAddr::V6(ip), IpAddr::V6(ours)) => !ip.is_unicast_link_local() && ip.segments()[..4] != ours.segments()[..4],
         (IpAddr::V6(ip), IpAddr::V4(_)) => !ip.is_unicast_link_local(),
         (IpAddr::V4(_), IpAddr::V6(ours)) => !prefers_ipv6 || ours.is_unicast_link_local(),
@@ -241,7 +241,7 @@ mod tests {
         let here = ["127.0.0.1", "10.9.0.2"];
         assert_eq!(report(&mut w, START, "127.0.0.1", 1, at("10.9.0.2"), &here), Finding::Move(at("10.9.0.2")));
         assert!(w.has_moved());
-        // By stream the port is not this node's.
+        // A stream's source port is not this node's port.
         let mut w = AdvertisedAddress::new(7000);
         let seen = SocketAddr::new(ip("10.9.0.2"), 0);
         assert_eq!(report(&mut w, START, "127.0.0.1", 1, seen, &here), Finding::Move(at("10.9.0.2")));

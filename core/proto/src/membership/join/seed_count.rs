@@ -1,4 +1,5 @@
-//! Which of its seeds a node has reached. A replica needs that to tell an empty cluster from one that it is cut off from.
+//! Tracks which seeds a node has reached. A replica uses this to tell an empty cluster from one that it is partitioned
+//! from.
 
 use alloc::collections::VecDeque;
 use core::net::SocketAddr;
@@ -8,30 +9,31 @@ use crate::config::Config;
 use crate::membership::table::Members;
 use crate::time::Instant;
 
-/// How many addresses of an unreached seed are kept. A seed function supplies as many at a time.
+/// The maximum number of addresses kept for an unreached seed. A seed function supplies this many at a time.
 const CANDIDATES_MAX: usize = 64;
 
-/// What is known of a seed's addresses, over all its resolutions.
+/// A summary of a seed's addresses, across all resolutions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reach {
     has_own: bool,
     has_other: bool,
-    /// It has resolved to several addresses at once.
+    /// The seed has resolved to several addresses at once.
     has_many: bool,
     /// Another member has been found at one of them.
     is_reached: bool,
-    /// Until then, its latest addresses other than this node's. One resolution may deliver them in several parts.
+    /// Until it is reached, the seed's latest addresses other than this node's. One resolution may deliver them in
+    /// batches.
     candidates: VecDeque<SocketAddr>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SeedCount {
-    /// A seed names only this node.
+    /// Some seed resolves only to this node.
     pub has_own: bool,
-    /// How many seeds do not, and how many of those have been reached.
+    /// The number of other seeds, and how many of them have been reached.
     pub others: usize,
     pub reached: usize,
-    /// One of the rest neither answers nor refuses connections.
+    /// Some unreached seed neither replies nor refuses connections.
     pub has_silent: bool,
 }
 
@@ -84,7 +86,7 @@ impl Contacts {
         count
     }
 
-    /// Calls silent seeds and lost members again at that time at the latest, however long the pauses have become.
+    /// Retries silent seeds and lost members no later than `at`, whatever the backoff.
     pub fn call_again_by(&mut self, at: Instant) {
         self.retry = self.retry.map(|retry| retry.min(at));
         self.heal = self.heal.min(at);
@@ -100,7 +102,7 @@ impl Contacts {
         !self.applied && (self.seeds.iter().any(is_pending) || !self.joins.is_empty() || self.is_entering())
     }
 
-    /// Changes when the answers above do, unless the member table is the cause.
+    /// Changes whenever the results above do, except for changes caused by the member table.
     pub fn seeds_fingerprint(&self) -> u64 {
         let start = 4 | u64::from(self.applied) << 1 | u64::from(self.is_calling());
         self.seeds.iter().fold(start, |sum, Seed { reach, silence, .. }| {

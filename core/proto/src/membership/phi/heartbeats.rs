@@ -1,23 +1,22 @@
-//! Heartbeats by gossip, and which members have been silent for too long.
+//! Gossip-based heartbeats, and detection of members that have been silent for too long.
 //!
-//! van Renesse, Minsky, Hayden 1998 ("A Gossip-Style Failure Detection Service"): each member has a count. Once a
-//! `probe_interval` it raises its own count, and sends the counts that it knows to `gossip_fanout` random others. A
-//! count that is higher than the known one is a heartbeat of that member, from whichever sender.
+//! Van Renesse, Minsky and Hayden 1998 ("A Gossip-Style Failure Detection Service"): each member has a counter. Once
+//! per `probe_interval` it increments its own and sends the counters that it knows to `gossip_fanout` random peers. A
+//! counter above the known value is a heartbeat from its member, regardless of the sender.
 //!
 //! ```text
-//!            HEARTBEATS: our count, then those that rose most recently, as many as fit in one datagram
-//!   us ────────────────────────────► 3 others, once a period
-//!   them ──► a count rose: a sample for its member, and its silence begins anew      any packet from itself: the latter only
-//!            φ of the silence reaches the threshold: the member is silent, and the engine decides what follows
+//!            HEARTBEATS: our counter, then the most recently advanced ones that fit in one datagram
+//!   us ────────────────────────────► 3 others, once per period
+//!   them ──► a counter advanced: add a sample and reset the silence      any direct packet: only reset the silence
+//!            φ reaches the threshold: the member is reported silent, and the engine decides what follows
 //! ```
 //!
-//! Departure from that paper, where each message has the whole list: the cost of one period has a bound. So the counts
-//! that rose longest ago wait for the next message, as in Scuttlebutt. Some 110 fit. With several hundred members each
-//! still receives the count of any other every few periods, and the detector learns those intervals.
+//! Departure from the paper, where each message carries the whole list: the cost per period is bounded. About 110
+//! counters fit, and the least recently advanced ones wait for the next message, as in Scuttlebutt. With several
+//! hundred members, each still receives every counter once in a few periods, and the detector learns those intervals.
 //!
-//! A member with the other detector also sends heartbeats while some members have this one. `idle` says how long ago
-//! the sender received news of such a member. After [`IDLE_MAX`] periods without them no member sends heartbeats any
-//! more.
+//! A member that uses the SWIM detector also sends heartbeats while any member uses this one. `idle` is the time since
+//! the sender last heard of such a member. After [`IDLE_MAX`] periods without one, all heartbeats stop.
 
 use alloc::vec::Vec;
 
@@ -31,42 +30,42 @@ use crate::time::{Duration, Instant, nanos};
 use crate::wire::envelope::OVERHEAD;
 use crate::wire::frame::{Beats, Frame};
 
-/// After how many periods without a member that has this detector the others stop. That is longer than news of one may
-/// take to arrive.
+/// Other members stop sending heartbeats after this many periods without a member that uses φ. This exceeds the time
+/// that news of such a member takes to spread.
 const IDLE_MAX: u32 = 16;
 
-/// Heartbeats leave at one of this many moments of a period, which the run decides. So the nodes of one machine wake at
-/// few moments.
+/// Heartbeats are sent at one of this many phases of a period, chosen by run id, so that nodes on one machine share
+/// wakeups.
 const GRID: u64 = 16;
 
-/// How many bytes HEARTBEATS takes besides its counts, with room for news: above all, for what its receiver is accused
-/// of.
+/// The size of HEARTBEATS without its counters, plus space for piggybacked updates, above all accusations against the
+/// receiver.
 const ROOM: usize = 32 + 128;
 
-/// The largest count: run and varint.
+/// The maximum size of one counter: a run id and a varint.
 const BEAT_MAX: usize = 8 + 10;
 
 #[derive(Debug)]
 pub struct Heartbeats {
-    /// This node sends heartbeats, and does not mind who is silent.
+    /// Detection is paused: this node sends heartbeats but reports no silence.
     rests: bool,
     count: u64,
-    /// When the count was last raised.
+    /// When the counter was last incremented.
     at: Instant,
-    /// When a member with this detector was last known to be there. It may be this node.
+    /// When a member that uses φ, possibly this node, was last known to exist.
     watched: Option<Instant>,
-    /// By slot of the member table. Empty while no heartbeats are sent.
+    /// Indexed by member table slot. Empty while no heartbeats are sent.
     watches: Vec<Option<Watch>>,
     /// The fingerprint of the live members when `watches` was last updated.
     followed: u64,
-    /// Numbers the rises of counts.
+    /// A sequence number that orders counter updates.
     rises: u64,
-    /// No deadline is earlier than this.
+    /// A lower bound on all deadlines.
     check: Option<Instant>,
-    /// Time in which this node did not run, and which the members have yet to get back.
+    /// Local stall time that has yet to be added to the deadlines.
     lost: Duration,
     settings: Settings,
-    /// Memory that is kept between uses: (rise, slot) of each count, and the counts of one frame.
+    /// Reusable buffers: the (rise, slot) of each counter, and the counters of one frame.
     order: Vec<(u64, u32)>,
     beats: Vec<u8>,
 }
@@ -76,14 +75,14 @@ struct Watch {
     peer: Peer,
     run: RunId,
     count: u64,
-    /// The number of its last rise; 0 before the first.
+    /// The sequence number of the counter's last update, or 0.
     rise: u64,
     arrivals: Arrivals,
-    /// When the member has been silent for too long. `None`: that was reported already.
+    /// When φ crosses the threshold, or `None` once that has been reported.
     deadline: Option<Instant>,
 }
 
-/// What follows from the options, computed whenever they change.
+/// Values derived from the options, recomputed when they change.
 #[derive(Clone, Copy, Debug)]
 struct Settings {
     parameters: Parameters,
@@ -116,7 +115,7 @@ impl Heartbeats {
         }
     }
 
-    /// The longest silence of a member of which nothing is known yet.
+    /// The timeout for a member without any samples.
     pub fn patience(&self, config: &Config) -> Duration {
         if config.detector != Detector::Phi {
             return Duration::ZERO;
@@ -124,7 +123,7 @@ impl Heartbeats {
         Arrivals::new(Instant::ZERO, &self.settings.parameters).deadline(self.settings.limit).since(Instant::ZERO)
     }
 
-    /// This node did not run for `lost`, while heartbeats may have arrived. That is no silence of the members.
+    /// Discounts a local stall of `lost`, during which heartbeats may have arrived.
     pub fn give_back(&mut self, lost: Duration) {
         self.lost += lost;
     }
@@ -140,11 +139,11 @@ impl Heartbeats {
         let next = self.next(config, members);
         let due =
             self.check.filter(|_| config.detector == Detector::Phi && !self.rests).map_or(next, |at| at.min(next));
-        // If this node begins to send heartbeats only now it is not late, however long ago the last one was.
+        // A node that only now starts sending heartbeats is not late, however old its last one is.
         Some(due.max(now))
     }
 
-    /// To be called until it returns `None`. A returned member has been silent for longer than the threshold allows.
+    /// Runs expired timers, and returns a member whose φ crossed the threshold. Call it until it returns `None`.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<Peer> {
         let now = cx.now.mono;
         if members.live_len() < 2 || !self.beats(cx.config, now) {
@@ -161,14 +160,13 @@ impl Heartbeats {
         self.overdue(cx.config, now)
     }
 
-    /// A member has sent heartbeats. `idle`: for how many milliseconds it has not received news of a member with this
-    /// detector.
+    /// Handles the `idle` field of HEARTBEATS: the milliseconds since the sender last heard of a member that uses φ.
     pub fn on_idle(&mut self, now: Instant, idle: u64) {
         let then = now - Duration::from_millis(idle);
         self.watched = Some(self.watched.map_or(then, |at| at.max(then)));
     }
 
-    /// The count of another live member. Returns whether it was new.
+    /// Merges another live member's counter. Returns whether it advanced.
     pub fn on_count(&mut self, now: Instant, peer: Peer, run: RunId, count: u64) -> bool {
         let Settings { parameters, limit, .. } = self.settings;
         let rise = self.rises + 1;
@@ -186,7 +184,7 @@ impl Heartbeats {
         true
     }
 
-    /// A sign of life from the member itself that is no heartbeat.
+    /// Records a direct sign of life other than a heartbeat.
     pub fn on_life(&mut self, now: Instant, peer: Peer) {
         let limit = self.settings.limit;
         let watch = self.watches.get_mut(peer.slot as usize).and_then(Option::as_mut).filter(|w| w.peer == peer);
@@ -198,7 +196,7 @@ impl Heartbeats {
         }
     }
 
-    /// Whether the member's silence is no longer than the threshold allows.
+    /// Whether the member's φ is below the threshold.
     pub fn is_in_time(&self, now: Instant, peer: Peer) -> bool {
         let watch = self.watches.get(peer.slot as usize).and_then(Option::as_ref).filter(|w| w.peer == peer);
         watch.and_then(|w| w.deadline).is_some_and(|at| now < at)
@@ -227,7 +225,7 @@ impl Heartbeats {
         self.check = Some(self.check.map_or(deadline, |at| at.min(deadline)));
     }
 
-    /// Takes in what has happened since the last time: a changed option, or time in which this node did not run.
+    /// Applies changed options and accumulated stall time.
     fn apply_changes(&mut self, config: &Config, now: Instant) {
         let changed = self.settings.parameters != parameters(config) || self.settings.threshold != config.phi_threshold;
         if !changed && self.lost.is_zero() {
@@ -244,7 +242,7 @@ impl Heartbeats {
         self.check = Some(now);
     }
 
-    /// Raises this node's count, and sends heartbeats to some members.
+    /// Increments the local counter and sends heartbeats to random members.
     fn beat(&mut self, cx: &mut Cx<'_>, members: &Members) {
         let now = cx.now.mono;
         self.count += 1;
@@ -252,8 +250,8 @@ impl Heartbeats {
         self.follow(now, members);
         let idle = match cx.config.detector {
             Detector::Phi => Duration::ZERO,
-            // The value grows a little with each message, however long packets take. Otherwise members would keep each
-            // other sending for ever.
+            // Age the value on every hop, however fast packets travel. Otherwise members would keep each other sending
+            // forever.
             Detector::Swim => self.watched.map_or(Duration::ZERO, |at| now.since(at)) + cx.config.probe_interval / 16,
         };
         self.collect(cx.config, members.local().run);
@@ -266,7 +264,7 @@ impl Heartbeats {
         members.draw(rng, cx.config.gossip_fanout, |_| false, |_, e| out.send(e.to(), &frame));
     }
 
-    /// Collects this node's count, and those that rose most recently.
+    /// Collects the local counter and the most recently advanced ones.
     fn collect(&mut self, config: &Config, me: RunId) {
         self.order.clear();
         let known = self.watches.iter().enumerate().filter_map(|(slot, w)| Some((slot, w.as_ref()?)));
@@ -284,7 +282,7 @@ impl Heartbeats {
         }
     }
 
-    /// Watches exactly the members that the table lists as live.
+    /// Synchronizes `watches` with the table's live members.
     fn follow(&mut self, now: Instant, members: &Members) {
         if self.followed == members.fingerprint() {
             return;
@@ -302,7 +300,7 @@ impl Heartbeats {
         self.check = Some(now);
     }
 
-    /// The watch for that run. A watch for an earlier entry of the slot, or an earlier run, ends.
+    /// Returns the watch for this run, replacing one for an earlier entry or run in the same slot.
     fn watch(&mut self, now: Instant, peer: Peer, run: RunId) -> &mut Watch {
         let slot = peer.slot as usize;
         if self.watches.len() <= slot {
@@ -334,7 +332,7 @@ impl Heartbeats {
     }
 }
 
-/// A node that sends heartbeats only for the others learns no intervals.
+/// A node that sends heartbeats only for its peers' benefit keeps no samples.
 fn parameters(config: &Config) -> Parameters {
     let parameters = Parameters::of(config);
     match config.detector {

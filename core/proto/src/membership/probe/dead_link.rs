@@ -1,8 +1,8 @@
-//! Finds links that are open, and no longer reach their member.
+//! Detects half-open links, which look connected but no longer reach their member.
 //!
-//! A proxy, a NAT or a load balancer can keep a connection open although its far side is dead. TCP acknowledges what is
-//! written to such a link, and nobody reads it. The same happens if a network drops streams and no datagrams. So only
-//! an answer of the member itself counts.
+//! A proxy, NAT or load balancer can keep a connection open after its far side has died. TCP acknowledges the writes,
+//! but nothing reads them. A network that drops streams but passes datagrams has the same effect. Only a reply from the
+//! member itself is therefore proof.
 //!
 //! ```text
 //!            sent by stream            nothing came by stream for `link_timeout`,
@@ -10,44 +10,43 @@
 //!      ▲                        │        or a lane sends again and again                │        dead again: warn
 //!      └──── the member sends anything by stream ◄──────────────────────────────────────┘
 //! ```
-//! The member is pinged by stream and by datagram. A link counts as dead only if the datagram was answered: a member
-//! that answers neither is paused or dead, and its link may be good. If all traffic is by stream, the two cannot be
-//! told apart, and dialling another link costs little.
+//! The member is pinged both over the stream and by datagram. The link is declared dead only if the datagram was
+//! answered: a member that answers neither is paused or dead, and its link may be fine. If all traffic uses streams,
+//! the two cases are indistinguishable, and redialling is cheap.
 //!
-//! A link costs no packet if nothing is sent on it, or if its receiver sends as well.
+//! An idle link, or one with traffic in both directions, costs no extra packets.
 
 use alloc::collections::BTreeMap;
 
 use crate::id::RunId;
 use crate::time::{Duration, Instant};
 
-/// What is to be done about a member's link.
+/// The action to take on a member's link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Ping the member by stream and by datagram, and report the pings by [`DeadLinks::on_pinged`].
+    /// Ping the member over the stream and by datagram, then call [`DeadLinks::on_pinged`].
     Ping(RunId),
-    /// Close the link. The next tick returns [`Verdict::Ping`], for a new one.
+    /// Close the link. The next tick returns [`Verdict::Ping`], which opens a new one.
     Dead(RunId),
     /// The new link is dead as well: streams do not reach the member.
     Blocked { run: RunId, refused: bool },
 }
 
-/// The numbers of the two pings.
+/// The sequence numbers of the two pings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pings {
     pub by_stream: u64,
-    /// `None`: all traffic is by stream.
+    /// `None` if all traffic uses streams.
     pub by_datagram: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    /// Something was sent by stream, and nothing has arrived by stream since.
+    /// Data was sent over a stream, and nothing has arrived over one since.
     Unanswered {
         since: Instant,
     },
-    /// The member is to be pinged after `since`. What is sent in the turn that closes a link would still go to that
-    /// link.
+    /// Ping the member after `since`. Anything sent in the turn that closes a link would still go to that link.
     PingDue {
         since: Option<Instant>,
     },
@@ -62,23 +61,23 @@ enum Stage {
 #[derive(Clone, Copy, Debug)]
 struct Watch {
     stage: Stage,
-    /// A link was dead or refused before, and this is the next one.
+    /// The previous link was dead or refused.
     again: bool,
-    /// A lane sends again and again. Then other frames by stream prove nothing, because they may come by another link.
+    /// A lane keeps retransmitting. Other stream frames then prove nothing, because they may arrive on another link.
     stuck: bool,
 }
 
-/// Members that have yet to answer something that was sent to them by stream.
+/// Members that have not yet responded to data sent over a stream.
 #[derive(Clone, Debug, Default)]
 pub struct DeadLinks {
     of: BTreeMap<RunId, Watch>,
-    /// How many links were found dead.
+    /// The number of dead links detected.
     pub found: u64,
 }
 
 impl DeadLinks {
-    /// Something is sent to the member by stream. `is_member` is called only if nothing was under way yet. So there are
-    /// never more entries than members.
+    /// Records a send over a stream. `is_member` is called only before adding an entry, so entries never outnumber
+    /// members.
     pub fn on_sent(&mut self, now: Instant, run: RunId, is_member: impl FnOnce() -> bool) {
         if !self.of.contains_key(&run) && is_member() {
             let watch = Watch { stage: Stage::Unanswered { since: now }, again: false, stuck: false };
@@ -86,14 +85,14 @@ impl DeadLinks {
         }
     }
 
-    /// Something arrived from the member by stream.
+    /// Records a frame that the member sent over a stream.
     pub fn on_frame(&mut self, run: RunId) {
         if self.of.get(&run).is_some_and(|watch| !watch.stuck) {
             self.of.remove(&run);
         }
     }
 
-    /// The member itself has answered a ping.
+    /// Records a direct answer to a ping.
     pub fn on_answer(&mut self, run: RunId, seq: u64) {
         let Some(Watch { stage: Stage::Pinged { pings, lives, .. }, .. }) = self.of.get_mut(&run) else { return };
         if pings.by_stream == seq {
@@ -103,7 +102,7 @@ impl DeadLinks {
         }
     }
 
-    /// Nobody accepts connections at the member's address. So the next tick need not wait for `link_timeout`.
+    /// Records a refused connection, so that the next tick need not wait for `link_timeout`.
     pub fn on_refused(&mut self, run: RunId) {
         match self.of.get_mut(&run) {
             Some(Watch { stage: Stage::Pinged { refused, .. }, .. }) => *refused = true,
@@ -118,7 +117,7 @@ impl DeadLinks {
         }
     }
 
-    /// The run has ended.
+    /// Drops the state of a run that has ended.
     pub fn forget(&mut self, run: RunId) {
         self.of.remove(&run);
     }
@@ -131,8 +130,8 @@ impl DeadLinks {
         self.of.is_empty()
     }
 
-    /// To be called until it returns `None`. `is_stuck`: whether a lane to that member has sent the same again and
-    /// again.
+    /// Returns the next action. Call it until it returns `None`. `is_stuck` reports whether a lane to the member keeps
+    /// retransmitting.
     pub fn on_tick(&mut self, now: Instant, patience: Duration, is_stuck: impl Fn(RunId) -> bool) -> Option<Verdict> {
         let (run, over) = self.of.iter_mut().find_map(|(&run, watch)| match watch.stage {
             Stage::PingDue { since } => (since < Some(now)).then_some((run, None)),
@@ -149,7 +148,7 @@ impl DeadLinks {
         let watch = self.of.get_mut(&run).expect("it was just found");
         match over {
             None => {
-                // `on_pinged` should follow. If it does not, the member is at least not pinged in every tick.
+                // `on_pinged` should follow. If it does not, this still avoids a ping on every tick.
                 watch.stage = Stage::Unanswered { since: now };
                 Some(Verdict::Ping(run))
             }

@@ -1,7 +1,8 @@
-//! How reliably each member answers, as a score from 0 to 100.
+//! Scores how reliably each member answers pings, from 0 to 100.
 //!
-//! A member begins with 100. A missing answer takes 5, and an answer adds 1. So a member that misses one ping in six
-//! keeps its score, and one that misses more ends near 0. Only scores below 100 are stored: a healthy cluster has none.
+//! A member starts at 100. A timeout subtracts 5 and an answer adds 1, so a member that misses one ping in six holds
+//! its score, and one that misses more drifts towards 0. Only scores below 100 are stored, so a healthy cluster stores
+//! none.
 
 use alloc::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ const SILENCE: u32 = 5;
 
 #[derive(Debug, Default)]
 pub struct Reliability {
-    /// There is at most one entry for each listed member.
+    /// At most one entry per listed member.
     below_best: BTreeMap<RunId, u32>,
 }
 
@@ -39,7 +40,7 @@ impl Reliability {
         }
     }
 
-    /// The run is no longer listed.
+    /// Drops the score of a run that is no longer listed.
     pub fn forget(&mut self, run: RunId) {
         self.below_best.remove(&run);
     }

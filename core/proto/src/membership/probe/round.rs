@@ -1,4 +1,4 @@
-//! The order of probes: SWIM's rounds, by a beat on which all members agree.
+//! Probe scheduling: SWIM's protocol periods, driven by a beat that all members share.
 
 use core::mem;
 
@@ -10,17 +10,17 @@ use crate::membership::table::{self, Entry, Members, PART_BITS, Place};
 use crate::rng::mix;
 use crate::time::{Duration, Instant, nanos};
 
-/// At how many moments of a period its ping may leave.
+/// The number of points in a period at which its ping can be sent.
 const GRID: u64 = 16;
 
 /// The probe of a round.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     round: u64,
-    /// When it is due, by the beat.
+    /// The beat at which the probe is due.
     at: u64,
-    /// The target's place on the ring that had this fingerprint. `None`: the target comes from a shuffled list when the
-    /// probe is due.
+    /// The target's position on the ring identified by `fingerprint`. If `None`, the target comes from the shuffled
+    /// list when the probe is due.
     target: Option<Place>,
     fingerprint: u64,
 }
@@ -31,10 +31,10 @@ impl Probe {
         (now.as_nanos() / 1_000_000).wrapping_add(self.offset)
     }
 
-    /// The greatest beat wins, so all members agree after one exchange with any other.
+    /// Adopts a higher beat, so that any two members agree after one exchange.
     pub fn on_beat(&mut self, now: Instant, beat: u64) {
         let ours = self.beat(now);
-        // Nodes refuse higher beats as malformed, so one broken clock could stop all of them.
+        // Nodes reject excessive beats as malformed, so without a cap one broken clock could stop them all.
         if beat > ours && beat <= COUNTER_MAX / 2 {
             self.offset = self.offset.wrapping_add(beat - ours);
         }
@@ -44,7 +44,7 @@ impl Probe {
     pub(super) fn next_round(&self, config: &Config, members: &Members, now: Instant) -> Option<Instant> {
         has_rounds(config, members).then(|| {
             let wait = self.plan.map_or(0, |plan| plan.at.saturating_sub(self.beat(now)));
-            // A plan that was made by another beat is at most this far away.
+            // Cap the wait, in case the plan was made under a different beat.
             let most = period(config) * (2 + u64::from(self.health));
             on_grid(now + Duration::from_millis(wait.min(most)), config)
         })
@@ -57,11 +57,11 @@ impl Probe {
         }
         let beat = self.beat(cx.now.mono);
         let period = period(cx.config);
-        // A plan that was made by another beat is discarded.
+        // Discard a plan that was made under a different beat.
         let soon = |plan: &Plan| plan.at <= beat + period * (2 + u64::from(self.health));
         let mut plan = self.plan.filter(soon).unwrap_or_else(|| Plan::of(beat / period, cx.config, members));
         if plan.at <= beat && plan.fingerprint != members.fingerprint() {
-            // The list has changed since: choose again, and wait if the new target is due later in the round.
+            // The table has changed, so choose again, and wait if the new target is due later in the round.
             plan = Plan::of(plan.round, cx.config, members);
         }
         if plan.at <= beat {
@@ -75,7 +75,7 @@ impl Probe {
             }
             let next = (plan.round + 1 + u64::from(self.health)).max(beat / period);
             plan = Plan::of(next, cx.config, members);
-            // Late by more than the grid: the missed rounds are left out.
+            // Skip the missed rounds when more than one grid step late.
             if plan.at + period / GRID < beat {
                 plan = Plan::of(beat / period + 1, cx.config, members);
             }
@@ -83,8 +83,7 @@ impl Probe {
         self.plan = Some(plan);
     }
 
-    /// SWIM §4.3: a walk over a shuffled list, which is shuffled again at its end, pings every member within 2n − 1
-    /// periods.
+    /// SWIM §4.3: round-robin over a list that is reshuffled after each pass pings every member within 2n − 1 periods.
     pub(super) fn next_in_robin<'m>(&mut self, cx: &mut Cx<'_>, members: &'m Members) -> Option<(Peer, &'m Entry)> {
         for refill in [true, false] {
             while let Some(run) = self.robin.pop() {
@@ -102,7 +101,7 @@ impl Probe {
         None
     }
 
-    /// Where the probes under way are, and the place of the target after the next one.
+    /// For prefetching: the addresses of the probes in progress, and of the ring position of the target after next.
     pub fn first_reads(&self, members: &Members) -> (*const u8, *const u8) {
         let steps = self.plan.and_then(|plan| steps(members, plan.round + 1));
         (self.flights.as_ptr().cast(), members.address_of_place(steps.unwrap_or(0)))
@@ -114,7 +113,7 @@ impl Probe {
     }
 }
 
-/// Whether this node sends probes by rounds. With another detector it only sends pings without consequences.
+/// Whether this node runs periodic probes. With another detector it sends only plain pings.
 fn has_rounds(config: &Config, members: &Members) -> bool {
     let lists_all = config.membership == Membership::Full;
     members.live_len() > 1 && config.detector == Detector::Swim && lists_all
@@ -122,7 +121,7 @@ fn has_rounds(config: &Config, members: &Members) -> bool {
 
 impl Plan {
     fn of(round: u64, config: &Config, members: &Members) -> Plan {
-        // The moment within a round is the same for all members that may ping the target.
+        // The phase within a round depends only on the target, whichever member pings it.
         let (target, part) = match config.probe_order {
             ProbeOrder::Permutation => {
                 let target = target(members, round);
@@ -140,15 +139,14 @@ fn period(config: &Config) -> u64 {
     (nanos(config.probe_interval) / 1_000_000).max(1)
 }
 
-/// A round's ping leaves at the next sixteenth of a period by this machine's clock. So all nodes of a machine wake
-/// together, and waking is most of what an idle node costs. Nothing else waits for the grid.
+/// Rounds up to the next sixteenth of a period on the local clock. The nodes on one machine then wake together, and
+/// wakeups dominate the cost of an idle node. Only a round's ping is aligned this way.
 fn on_grid(at: Instant, config: &Config) -> Instant {
     let grid = (nanos(config.probe_interval) / GRID).max(1);
     Instant::from_nanos(at.as_nanos().div_ceil(grid) * grid)
 }
 
-/// The member that this node pings in a round. It is as many places after this node as every other member's target is
-/// after that member.
+/// This node's target in a round. Every member's target is the same distance ahead of it on the ring.
 pub(super) fn target(members: &Members, round: u64) -> Option<Place> {
     members.ahead(steps(members, round)?)
 }
@@ -156,6 +154,6 @@ pub(super) fn target(members: &Members, round: u64) -> Option<Place> {
 fn steps(members: &Members, round: u64) -> Option<usize> {
     let others = members.live_len().checked_sub(1).filter(|&n| n > 0)?;
     let lot = mix(round.wrapping_add(0x5851_f42d_4c95_7f2d));
-    // In proportion to the ring: if two lists differ by d members, the result differs by at most d.
+    // Scale to the ring's size, so that if two tables differ by d members, the results differ by at most d.
     Some(1 + ((u128::from(lot) * others as u128) >> 64) as usize)
 }

@@ -1,19 +1,20 @@
-//! Short pings: a quiet cluster does not repeat its beat and its fingerprint, which are 12 of the 17 bytes of a PING and of its ACK.
+//! Short pings: a quiet cluster omits the beat and the fingerprint, which take 12 of the 17 bytes of a PING or an ACK.
 //!
-//! The ping of a round has a hash of both in one byte instead, in the field of the beat. A receiver with the same table and nearly the
-//! same beat finds the same hash, and answers with nothing but the number. Any other receiver answers with its beat and its
-//! fingerprint, as it answers a full ping. So a difference shows as early as with full pings, in 124 of 127 rounds.
+//! A round's ping carries a one-byte hash of both in the beat field. A receiver with the same table and nearly the same
+//! beat computes the same hash, and replies with only the sequence number. Any other receiver replies with its beat and
+//! fingerprint, as it would to a full ping. In 124 of 127 rounds, a mismatch therefore shows up as early as with full
+//! pings.
 //!
-//! A member that does not know short pings reads a beat that is far behind, ignores it, and answers in full.
+//! A member that predates short pings sees a very old beat, ignores it, and replies in full.
 
 use crate::config::Config;
 use crate::rng::mix;
 use crate::time::nanos;
 
-/// A varint of one byte has this many values.
+/// The number of values of a one-byte varint.
 pub(super) const ONE_BYTE: u64 = 128;
 
-/// Beats agree if they lie in the same or in neighbouring parts of a period. The parts are half as long as those in which pings leave.
+/// Beats match if they fall in the same or adjacent slices of a period. A slice is half a step of the ping grid.
 const PARTS: u64 = 32;
 
 /// Whether a PING with these fields is a short one.
@@ -36,7 +37,7 @@ fn part(config: &Config, beat: u64) -> u64 {
     beat / (nanos(config.probe_interval) / 1_000_000 / PARTS).max(1)
 }
 
-/// The part changes from round to round, so two tables with the same hash have different ones in the next round.
+/// `part` changes every round, so two tables whose hashes collide are told apart in the next round.
 fn hash(part: u64, fingerprint: u64) -> u64 {
     1 + mix(part ^ fingerprint) % (ONE_BYTE - 1)
 }

@@ -324,8 +324,8 @@ fn time_in_which_this_node_did_not_run_is_given_back() {
     assert!(!p.ack(2, seq).unwrap().late);
 }
 
-/// A node that delays its refutation accuses nobody. In a small cluster a member that was gone for good kept the
-/// penalty high, and the node stayed away for ever (seed 200033).
+/// A suppressed node accuses no member. In a small cluster, one permanently dead member kept the penalty high, and the
+/// node stayed suppressed forever (seed 200033).
 #[test]
 fn a_single_silent_member_says_nothing_about_this_nodes_link() {
     let mut p = prober(5);
@@ -370,7 +370,7 @@ fn targeted(members: &Members, round: u64) -> RunId {
     members.standing_at(target(members, round).unwrap()).unwrap().1.run
 }
 
-/// The members agree without talking: in each round every member pings one other, and is pinged by one other.
+/// Members agree without coordination: in each round, every member pings one other and is pinged by one other.
 #[test]
 fn in_every_round_each_member_is_pinged_exactly_once() {
     for n in [2, 3, 5, 10, 57, 200] {
@@ -419,8 +419,8 @@ fn left_out(tables: &[Members], rounds: u64) -> (f64, f64, u64) {
     (none as f64 / all, more as f64 / all, longest)
 }
 
-/// News is under way: half of all nodes know some members more than the others. Rumors take less than a round to reach
-/// all. Here nobody ever receives them, and still no member waits for long.
+/// An update is in flight: half of the nodes list a few extra members. Rumors normally arrive within a round. Here they
+/// never do, and still no member waits long.
 #[test]
 fn lists_that_differ_by_a_few_leave_out_few_and_none_for_long() {
     let (n, mut rng) = (200, Rng::new(1));

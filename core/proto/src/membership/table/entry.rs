@@ -1,4 +1,4 @@
-//! What the table keeps of a member, in as little memory as possible.
+//! A compact member table entry.
 
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,8 +10,8 @@ use crate::time::{Duration, Instant};
 use crate::view::MemberState;
 use crate::wire::frame::{MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY};
 
-/// One member. The table is most of a node's memory, and a simulated cluster of 10,000 nodes has 10^8 entries. So data
-/// that only some members need at some times is elsewhere (snapshots, pulls under way).
+/// One member. The table dominates a node's memory, and a simulated cluster of 10,000 nodes has 10^8 entries, so state
+/// that is rarely needed (snapshots, pulls in progress) lives elsewhere.
 #[derive(Debug)]
 pub struct Entry {
     pub name: NodeName,
@@ -19,10 +19,10 @@ pub struct Entry {
     pub epoch: Epoch,
     pub incarnation: Incarnation,
     pub since: Instant,
-    /// The metadata of the member, as far as this node has it.
+    /// The local replica of the member's metadata.
     pub metadata: SparseMetadata,
     pub rtt: Rtt,
-    /// The second in which the member was last known to be alive, at first hand or from a member that was in touch.
+    /// The second in which the member was last known to be alive, first-hand or from a connected peer.
     last_alive: u32,
     pub app_version: u32,
     /// When the last packet of the member arrived.
@@ -55,7 +55,7 @@ impl Entry {
         self.addr.unpack()
     }
 
-    /// Whether the member has that address. A scope or a flow label does not count.
+    /// Whether the member has this address, ignoring scope id and flow label.
     pub fn is_at(&self, addr: SocketAddr) -> bool {
         self.addr == Packed::from(addr)
     }
@@ -64,18 +64,18 @@ impl Entry {
         self.addr = addr.into();
     }
 
-    /// The member is alive.
+    /// Records that the member is alive.
     pub fn note_alive(&mut self, now: Instant) {
         self.last_alive = second(now);
     }
 
-    /// Whether the member was last known to be alive before `at`. Whole seconds are compared. A member may count as
-    /// known a second too recently, but never too early.
+    /// Whether the member was last known to be alive before `at`. The resolution is one second, and rounding always
+    /// favours the member.
     pub fn is_silent_since(&self, at: Instant) -> bool {
         self.last_alive < second(at)
     }
 
-    /// Whether datagrams reach the member. Otherwise others send it everything by stream.
+    /// Whether the member accepts datagrams. If not, peers send everything over streams.
     pub fn takes_datagrams(&self) -> bool {
         self.metadata.traits().flags & STREAMS_ONLY == 0
     }
@@ -88,7 +88,7 @@ impl Entry {
         }
     }
 
-    /// Takes what only the member itself decides, and can change while it runs: its address, and its abilities.
+    /// Copies the fields that only the member sets and that can change at run time: its address and capabilities.
     pub fn adopt(&mut self, record: &Record<'_>) {
         self.move_to(record.addr);
         self.app_version = record.app_version;
@@ -96,7 +96,7 @@ impl Entry {
         self.metadata.set_traits(record.traits);
     }
 
-    /// Another run of the same name begins. The record has everything that is known of it, except its metadata.
+    /// Replaces the entry with a new run of the same name. The record supplies everything except the metadata.
     pub fn begin(&mut self, record: &Record<'_>, now: Instant) {
         let name = self.name.clone();
         *self = Entry { generation: self.generation, ..entry(record, name, MemberState::Alive, now) };
@@ -129,7 +129,7 @@ fn short(protocol: u32) -> u8 {
     u8::try_from(protocol).unwrap_or(u8::MAX)
 }
 
-/// An address as it is sent: without scope and flow label, in 19 bytes instead of 32.
+/// An address in wire form, without scope id and flow label: 19 bytes instead of 32.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Packed {
     ip: [u8; 16],
@@ -140,7 +140,7 @@ pub(super) struct Packed {
 impl From<SocketAddr> for Packed {
     fn from(addr: SocketAddr) -> Packed {
         let (ip, is_v4) = match addr.ip() {
-            // Stored as a mapped address. `is_v4` tells it from a real one.
+            // Stored as an IPv4-mapped address. `is_v4` distinguishes it from a real one.
             IpAddr::V4(ip) => (ip.to_ipv6_mapped(), true),
             IpAddr::V6(ip) => (ip, false),
         };
@@ -164,17 +164,17 @@ impl fmt::Debug for Packed {
     }
 }
 
-/// The second of an instant. The type has room for 136 years.
+/// An instant in whole seconds. The range is 136 years.
 fn second(at: Instant) -> u32 {
     u32::try_from(at.as_nanos() / 1_000_000_000).unwrap_or(u32::MAX)
 }
 
-/// The time of an arrival, within a quarter of a second. 0 stands for none. The numbers begin anew after 52 days, which
-/// is longer than a silent member is listed.
+/// An arrival time with a resolution of about a quarter of a second, or 0 for none. It wraps after 52 days, which is
+/// longer than a silent member stays listed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Arrival([u8; 3]);
 
-/// How many numbers there are besides 0, and how many nanoseconds one stands for, as a power of two.
+/// The number of nonzero values, and log2 of the unit in nanoseconds.
 const ARRIVALS: u64 = (1 << 24) - 1;
 const ARRIVAL_UNIT: u32 = 28;
 
@@ -189,15 +189,15 @@ impl Arrival {
         u32::from_le_bytes([a, b, c, 0]).into()
     }
 
-    /// How long ago it was. `None`: nothing has arrived.
+    /// The time since the arrival, or `None` if nothing has arrived.
     pub fn age(self, now: Instant) -> Option<Duration> {
         let units = (Arrival::at(now).number() + ARRIVALS - self.number()) % ARRIVALS;
         (self != Arrival::default()).then(|| Duration::from_nanos(units << ARRIVAL_UNIT))
     }
 }
 
-/// Microseconds in three bytes: exact up to a second, and from there to nine hours within a millionth. Four bits say by
-/// how many binary places the other twenty are shifted.
+/// Microseconds as a three-byte float, with a 4-bit exponent and a 20-bit mantissa: exact up to a second, and within a
+/// millionth up to nine hours.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Micros([u8; 3]);
 

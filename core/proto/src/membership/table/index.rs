@@ -1,23 +1,24 @@
-//! Finds slots by a hash. Open addressing: a slot is in the first free cell from its home on.
+//! A hash index of table slots, using open addressing with linear probing.
 //!
-//! A cell has four bytes: the slot, and twelve bits of its hash, which tell it from nearly all others. So a look-up
-//! reads one cache line here and one of the entry. In a process with thousands of tables every line comes from memory,
-//! and that is most of the cost of a turn. A table that keeps hashes apart from slots, like hashbrown, reads one more.
+//! A cell has four bytes: the slot, and a 12-bit hash tag that rules out nearly all other slots. A lookup therefore
+//! reads one cache line here and one of the entry. In a process with thousands of tables every line is a cache miss,
+//! and those dominate the cost of a turn. A table that stores tags apart from slots, like hashbrown, reads one more
+//! line.
 
 use alloc::vec::Vec;
 use core::mem;
 
-/// How many bits of a cell are the slot. The others are of the hash.
+/// The number of bits in a cell that hold the slot. The rest hold the tag.
 pub const SLOT_BITS: u32 = 20;
 
 const SLOT: u32 = (1 << SLOT_BITS) - 1;
 
 const EMPTY: u32 = u32::MAX;
 
-/// The caller passes the hash. For changes it also passes a function that hashes other slots, because cells move.
+/// The caller supplies the hash. Mutations move cells, so they also take a function that hashes other slots.
 #[derive(Debug, Default)]
 pub struct Index {
-    /// Empty, or a power of two of which at least a fifth is free.
+    /// Empty, or a power of two in length with a load factor of at most 4/5.
     cells: Vec<u32>,
     used: usize,
 }
@@ -28,7 +29,7 @@ impl Index {
         Some(self.cells[self.position(hash, is_it)?] & SLOT)
     }
 
-    /// Where a search begins.
+    /// The address of the first cell to probe.
     pub fn home(&self, hash: u64) -> *const u8 {
         self.cells.as_ptr().wrapping_add(hash as usize & self.cells.len().saturating_sub(1)).cast()
     }
@@ -47,7 +48,7 @@ impl Index {
             if self.cells[at] == EMPTY {
                 break;
             }
-            // The cell can move into the hole, unless its home is after the hole.
+            // Shift the cell back into the hole, unless its home position is after the hole.
             let home = hash_of(self.cells[at] & SLOT) as usize;
             if at.wrapping_sub(home) & mask >= at.wrapping_sub(hole) & mask {
                 self.cells[hole] = self.cells[at];
@@ -58,7 +59,7 @@ impl Index {
         self.used -= 1;
     }
 
-    /// Makes room for `more` slots.
+    /// Reserves capacity for `more` slots.
     pub fn reserve(&mut self, more: usize, hash_of: impl Fn(u32) -> u64) {
         let needed = (self.used + more) * 5 / 4 + 1;
         if needed <= self.cells.len() {
@@ -100,7 +101,7 @@ impl Index {
     }
 }
 
-/// The highest bits of the hash; the lowest ones are its home. Never all ones, as in an empty cell.
+/// The top bits of the hash; the low bits select the home position. Never all ones, which marks an empty cell.
 fn tag(hash: u64) -> u32 {
     ((hash >> 32) as u32 & !SLOT).min(!SLOT - (1 << SLOT_BITS))
 }

@@ -37,7 +37,7 @@ fn table(max: usize) -> Members {
     Members::new(newcomer(1), (1, 2), max)
 }
 
-/// SWIM §4.2, row by row as in the table of `members.rs`: news with a lower, the same and a higher incarnation.
+/// SWIM §4.2, row by row as in the header of `table.rs`: updates with a lower, an equal and a higher incarnation.
 #[test]
 fn the_ruling_is_the_table_on_the_page() {
     use Ruling::{Known, News, Stale};
