@@ -1,4 +1,4 @@
-//! Addresses as text: `host:port`, with a zone for link-local addresses.
+//! Parses addresses: `host:port`, with a zone for link-local addresses.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -52,7 +52,7 @@ impl Target {
             None => (text, default_port),
         };
         let is_host_char = |c: char| c.is_alphanumeric() || matches!(c, '.' | '-' | '_');
-        // The system would take a number for an IPv4 address.
+        // The resolver would interpret a bare number as an IPv4 address.
         let is_number = host.bytes().all(|b| b.is_ascii_digit());
         if is_number || host.len() > 255 || !host.chars().all(is_host_char) {
             return Err(malformed(text));
@@ -78,8 +78,8 @@ impl Target {
     }
 }
 
-/// A link-local address needs a zone, which is the interface that leads to it. Addresses of members have no zone,
-/// because it has a meaning on one machine only.
+/// Adds a zone (the outgoing interface) to a link-local address. Members' addresses carry none, because a zone is
+/// meaningful on only one machine.
 pub fn zoned(addr: SocketAddr, zone: u32) -> SocketAddr {
     match addr {
         SocketAddr::V6(mut v6) if v6.scope_id() == 0 && v6.ip().is_unicast_link_local() => {

@@ -1,4 +1,4 @@
-//! The address that a node advertises if its configuration does not set one.
+//! Chooses the address to advertise when the configuration does not set one.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 

@@ -1,8 +1,8 @@
-//! The clocks. No other file reads them.
+//! Reads the system clocks. No other file does.
 
 use bruit_proto::time::{Instant, Now, Wall};
 
-/// The time for a turn of the engine. Its wall time may be some milliseconds old, because that is faster to read.
+/// The time for one engine turn. The wall time comes from a faster, coarse clock, and may be a few milliseconds old.
 pub fn now() -> Now {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     let wall = libc::CLOCK_REALTIME_COARSE;

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use crate::lock::Mutex;
 
-/// The longest output. Chosen: room for a thousand addresses, of which a node uses 64.
+/// The maximum output. Not derived: enough for a thousand addresses, of which a node uses 64.
 const OUTPUT_MAX: usize = 64 << 10;
 
-/// How many bytes of the last errors are reported. Chosen: two lines of a terminal.
+/// The length of the reported tail of stderr. Not derived: two terminal lines.
 const ERRORS_MAX: usize = 200;
 
 /// The commands of one node.
@@ -23,13 +23,12 @@ pub struct Commands(Mutex<State>);
 #[derive(Default)]
 struct State {
     has_ended: bool,
-    /// The process groups of commands that run. None of their leaders is reaped yet, so no number belongs to another group.
+    /// The process groups of running commands. Their leaders are not reaped yet, so the ids cannot have been reused.
     groups: Vec<libc::pid_t>,
 }
 
 impl Commands {
-    /// Runs a command, and returns what it has written. The error says why there is nothing to use: the command has failed, and what it
-    /// has written as errors.
+    /// Runs a command and returns its stdout. The error explains the failure, and includes the tail of stderr.
     pub fn run(&self, command: &str, limit: Duration) -> Result<Vec<u8>, String> {
         let deadline = Instant::now() + limit;
         let mut shell = Command::new("/bin/sh");
@@ -45,7 +44,7 @@ impl Commands {
             }
         }
         let written = read(&mut child, deadline).and_then(|written| {
-            // It may run on although it has closed its output.
+            // The command may keep running after it closes its output.
             if has_exited_by(group, deadline) { Ok(written) } else { Err(Stop::Late) }
         });
         if written.is_err() {
@@ -60,14 +59,14 @@ impl Commands {
             Stop::System(e) => format!("cannot read its output: {e}"),
         })?;
         match status {
-            // The program may reap all children by itself. Then only the output tells whether the command has worked.
+            // The application may reap all children itself. Only the output then shows whether the command succeeded.
             Err(_) if !output.is_empty() => Ok(output),
             Ok(status) if status.success() => Ok(output),
             status => Err(failure(status.ok(), &errors)),
         }
     }
 
-    /// The node has ended. All commands end now, and each later one at once.
+    /// Kills all running commands, and any started later, because the node has stopped.
     pub fn end(&self) {
         let mut state = self.0.lock();
         state.has_ended = true;
@@ -75,14 +74,14 @@ impl Commands {
     }
 }
 
-/// Why a command is ended.
+/// Why a command is killed.
 enum Stop {
     Late,
     Long,
     System(io::Error),
 }
 
-/// Both outputs until their ends. Of the errors only the last part is kept.
+/// Reads stdout and stderr to their ends, keeping only the tail of stderr.
 fn read(child: &mut Child, deadline: Instant) -> Result<(Vec<u8>, Vec<u8>), Stop> {
     let (mut stdout, mut stderr) = (child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
     let (mut output, mut errors) = (Vec::new(), Vec::new());
@@ -118,8 +117,8 @@ fn read(child: &mut Child, deadline: Instant) -> Result<(Vec<u8>, Vec<u8>), Stop
     Ok((output, errors))
 }
 
-/// Waits until a child has exited, and leaves it to be reaped. The system has no such call with a time limit. Usually the child exits at the
-/// moment at which its output ends, so the first pauses are short.
+/// Waits for a child to exit, without reaping it. `waitid` has no timeout, so this polls. The child usually exits as
+/// its output ends, so the first delays are short.
 fn has_exited_by(child: libc::pid_t, deadline: Instant) -> bool {
     let mut pause = Duration::from_micros(100);
     loop {

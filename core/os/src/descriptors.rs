@@ -17,10 +17,10 @@ use std::ops::Deref;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 
-/// Lets the kernel's table of descriptors grow to the usual limit of 1,024 now, if this process has a single thread.
+/// Grows the kernel's descriptor table to the usual limit of 1,024 now, if the process is single-threaded.
 ///
-/// The table doubles whenever it is full, first at 64. In a process with several threads Linux then stops the caller for 10 to 30 ms,
-/// until no other thread can still read the old table. That caller would be the driver, which opens links.
+/// The table doubles whenever it is full, first at 64. In a multithreaded process, Linux then blocks the caller for 10
+/// to 30 ms, until no other thread can be reading the old table. That caller would be the driver, opening a link.
 pub fn reserve() {
     let Ok(threads) = File::open("/proc/self/task") else { return };
     // A directory has two links, and one more for each directory in it.
@@ -35,7 +35,7 @@ pub fn reserve() {
     }
 }
 
-/// An open file, with what `fstat` tells about it.
+/// An open file's identity, according to `fstat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inode {
     device: u64,
@@ -60,7 +60,7 @@ impl Inode {
     }
 }
 
-/// A descriptor that is closed only if it still stands for the file that it was made for.
+/// A descriptor that is closed only if it still refers to its original file.
 #[derive(Debug)]
 pub struct Owned<T: AsRawFd> {
     it: ManuallyDrop<T>,

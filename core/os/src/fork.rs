@@ -1,16 +1,15 @@
-//! Forked children: every call on an inherited node returns `E_FORKED`, and no socket of the parent stays open.
+//! Fork safety: in a child, every call on an inherited node returns `E_FORKED`, and the parent's sockets are closed.
 //!
-//! Only the thread that forks exists in the child. bruit's threads are gone, and a lock that one of them held stays
-//! locked for ever. So before every call takes a lock, it checks whether it runs in another process than the node's. It
-//! reads a word in a page that the kernel clears in every child (`MADV_WIPEONFORK`, Linux 4.14), which also works if
-//! the fork was a bare system call. Without such a page it compares the process id, which costs a system call, and the
-//! number of forks that the fork handler has counted. The id alone is not enough: the first process of a container has
-//! the id 1, and so has a child in a process namespace of its own.
+//! Only the forking thread exists in the child. bruit's threads are gone, and any lock that they held stays locked
+//! forever. Every call therefore checks that it runs in the node's process before it takes a lock. It reads a word in a
+//! page that the kernel zeroes in every child (`MADV_WIPEONFORK`, Linux 4.14), which also works after a raw fork system
+//! call. Without such a page, it compares the process id, at the cost of a system call, and the fork handler's count of
+//! forks. The id alone is not enough: a container's first process has id 1, and so does a child in its own PID
+//! namespace.
 //!
 //! The fork handler closes the sockets and lock files. Otherwise a child that never calls exec would keep the parent's
-//! port in use and its `data_dir` locked.
-//! Handles that are dropped in the child leak their contents: their descriptors are closed already, and the numbers may
-//! belong to other files by then.
+//! port bound and its `data_dir` locked. Handles dropped in the child leak their contents, because their descriptors
+//! are already closed and the numbers may have been reused.
 
 use std::ops::Deref;
 use std::os::fd::AsRawFd;
@@ -20,14 +19,14 @@ use std::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering::
 use crate::descriptors::{Inode, Owned};
 use bruit_proto::error::{Code, Error};
 
-/// How many descriptors can be listed at once. Further ones stay open in a child until it calls exec.
+/// The maximum number of listed descriptors. Further ones stay open in a child until it calls exec.
 const LISTED_MAX: usize = 4096;
 
 /// Entries made by [`entry`], or 0. It is a plain array of atomics, because the fork handler may not lock or allocate.
 static LISTED: [AtomicU64; LISTED_MAX] = [const { AtomicU64::new(0) }; LISTED_MAX];
 /// The place where the search for a free entry begins.
 static HINT: AtomicUsize = AtomicUsize::new(0);
-/// How many forks there were between the first process and this one.
+/// The number of forks between the original process and this one.
 static GENERATION: AtomicU32 = AtomicU32::new(0);
 /// The word in the page that the kernel clears in children: the number of the process that wrote it. Null before the
 /// first node, and [`NO_PAGE`] if the kernel has no such pages.
@@ -92,8 +91,8 @@ pub fn generation() -> u32 {
     GENERATION.load(Acquire)
 }
 
-/// Remembers a process, and knows whether the current one is a forked child of it. A process id is not enough: the
-/// first process of a container and a child in a process namespace of its own both have the id 1.
+/// Records a process, to detect later whether the current one is a forked child of it. A process id is not enough: a
+/// container's first process and a child in its own PID namespace both have id 1.
 #[derive(Debug, Default)]
 pub struct Born(AtomicU64);
 
@@ -158,12 +157,12 @@ impl<T: AsRawFd> Listed<T> {
         Listed { socket: Owned::new(socket), slot }
     }
 
-    /// Whether the descriptor still stands for this socket, so the program has not closed it.
+    /// Whether the descriptor still refers to this socket, that is, the application has not closed it.
     pub fn is_ours(&self) -> bool {
         self.socket.is_ours()
     }
 
-    /// Whether another listed descriptor of this process stands for the same file.
+    /// Whether another listed descriptor of this process refers to the same file.
     pub fn is_listed_twice(&self) -> bool {
         let own = self.socket.as_raw_fd();
         let Some(inode) = Inode::of(own) else { return false };

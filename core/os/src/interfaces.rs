@@ -1,4 +1,4 @@
-//! This machine: its name, and the addresses and numbers of its network interfaces.
+//! The host name, and the addresses and indices of the network interfaces.
 
 use std::ffi::CString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,27 +1,26 @@
-//! The operating system, as the rest of the runtime uses it: sockets, clocks, threads and locks. Nothing here depends
-//! on nodes.
+//! The runtime's operating system layer: sockets, clocks, threads and locks. Nothing here depends on nodes.
 //!
-//! | file | |
+//! | module | subject |
 //! |---|---|
 //! | `clock` | the time; no other file reads a clock |
-//! | `address` | `host:port` as text |
-//! | `advertise` | the address that a node advertises |
-//! | `interfaces` | this machine's network interfaces and its name |
-//! | `command` | commands whose output a node reads |
-//! | `udp` | datagram sockets, with batches |
-//! | `poll` | waiting until sockets are ready |
-//! | `lock` | mutexes and condition variables that work after a fork |
+//! | `address` | parsing `host:port` |
+//! | `advertise` | choosing the advertised address |
+//! | `interfaces` | network interfaces and the host name |
+//! | `command` | running a command and capturing its output |
+//! | `udp` | batched datagram sockets |
+//! | `poll` | readiness polling |
+//! | `lock` | fork-safe mutexes and condition variables |
 //! | `event_count` | waiting for a condition that no single mutex guards |
-//! | `wakeup` | a sleep that another thread or a signal handler can end |
-//! | `tasks` | tasks of any executor that wait for a change |
-//! | `signal` | a descriptor that an application puts into its own poll loop |
-//! | `spawn` | starting threads, and the identity of the current one |
-//! | `fork` | what happens in a forked child |
+//! | `wakeup` | a sleep that another thread or a signal handler can interrupt |
+//! | `tasks` | the wakers of async tasks |
+//! | `signal` | a readiness descriptor for the application's own poll loop |
+//! | `spawn` | starting and identifying threads |
+//! | `fork` | fork detection, and cleanup in the child |
 //! | `process` | proof that another process has exited |
 //! | `random` | random bytes |
 //! | `durable` | directories and renames that survive a power failure |
 //! | `file_lock` | an exclusive lock on a directory |
-//! | `descriptors` | descriptors that the program may have closed, and room for new ones |
+//! | `descriptors` | guards against closed descriptors, and preallocation of the descriptor table |
 
 #![deny(unsafe_code)]
 // These lints are for public APIs. Only the runtime uses this crate.

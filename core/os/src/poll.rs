@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 
 use bruit_proto::time::Duration;
 
-/// How many events one wait returns at most.
+/// The maximum number of events per wait.
 const EVENTS: usize = 256;
 
 /// A socket that is ready.
@@ -31,8 +31,8 @@ pub struct Interest {
     pub writable: bool,
 }
 
-/// The owner of a poller, which closes it at its end. Others have a [`Weak`] to wake the waiting thread. Even a signal
-/// handler may do so, and it may not close anything.
+/// Owns a poller and closes it on drop. Other threads hold a [`Weak`] to wake the waiter. That includes signal
+/// handlers, which must not close anything.
 pub struct OwnPoller(Option<Arc<Poller>>);
 
 impl OwnPoller {

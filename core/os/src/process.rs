@@ -1,12 +1,12 @@
-//! Proof from the kernel that the process of a run has exited.
+//! Kernel-level proof that a run's process has exited.
 //!
-//! A process id means nothing outside its machine and PID namespace, and a cloned virtual machine even shares boot id and start
-//! times with its original. So each run keeps a [`Marker`] open: an anonymous file named after its random run id. A witness opens
-//! a pidfd for the published id, and keeps it only if that process has the marker. The pidfd becomes readable when all threads of
-//! exactly that process have ended.
+//! A process id means nothing outside its machine and PID namespace, and a cloned virtual machine even shares its
+//! original's boot id and start times. Each run therefore keeps a [`Marker`] open: an anonymous file named after its
+//! random run id. A witness opens a pidfd for the published id, and keeps it only if that process has the marker. The
+//! pidfd becomes readable when all threads of exactly that process have exited.
 //!
-//! This needs Linux 5.3, `/proc`, and the right to read the other process's descriptors: the same user, or root. Otherwise there is
-//! no handle, and the lease runs out.
+//! This requires Linux 5.3, `/proc`, and permission to read the other process's descriptors (the same user, or root).
+//! Otherwise there is no handle, and the lease simply expires.
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::Path;

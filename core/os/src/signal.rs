@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use crate::lock::Mutex;
 
-/// A signal that follows a condition. Its descriptor is made when the application asks for it first.
+/// A [`Signal`] that mirrors a condition. Its descriptor is created on first use.
 #[derive(Debug, Default)]
 pub struct Level {
     signal: OnceLock<Signal>,
@@ -80,14 +80,14 @@ mod imp {
             Ok(Signal(Owned::new(unsafe { OwnedFd::from_raw_fd(fd) })))
         }
 
-        /// Whether the descriptor still stands for this signal, so the program has not closed it.
+        /// Whether the descriptor still refers to this signal, that is, the application has not closed it.
         pub fn is_ours(&self) -> bool {
             self.0.is_ours()
         }
 
         pub fn raise(&self) {
             if !self.0.seems_ours() {
-                // A lost signal does less harm than eight bytes in a file of the program.
+                // Losing a signal is better than writing eight bytes into one of the application's files.
                 return;
             }
             let one = 1u64;

@@ -5,14 +5,14 @@ use std::task::{Context, Poll, Waker};
 
 use crate::lock::Mutex;
 
-/// How many tasks can wait at once. Nobody derived it: usually it is one. A task that was dropped stays in the list until the next
-/// change. If the list is full, all of it is woken, and a task that still waits is added again.
+/// The maximum number of waiting tasks. Not derived; there is usually one. A dropped task stays in the list until the
+/// next change. When the list is full, all tasks are woken, and those still waiting register again.
 const TASKS_MAX: usize = 32;
 
 #[derive(Debug, Default)]
 pub struct Tasks {
     waiting: Mutex<Vec<Waker>>,
-    /// Whether there may be one. A change for which no task waits takes no lock.
+    /// Whether any task may be waiting. If none is, a change takes no lock.
     any: AtomicBool,
 }
 
@@ -24,7 +24,7 @@ impl Tasks {
             return first;
         }
         self.add(cx.waker());
-        // The change may have come just before.
+        // Check again, in case the change happened just before the registration.
         look()
     }
 

@@ -1,11 +1,11 @@
-//! Datagrams: sockets with options for the kernel's reports, and batches in both directions.
+//! UDP sockets with batched I/O in both directions, and the kernel's diagnostics.
 //!
-//! The kernel reports three things for free. ICMP messages about earlier datagrams are in the socket's error queue,
-//! with the address that each one is about. `SO_RXQ_OVFL` has the number of datagrams that were dropped because the
-//! receive buffer was full. `IP_PKTINFO` has the address of this machine that a datagram was sent to.
+//! The kernel provides three diagnostics for free. The socket's error queue holds ICMP errors for earlier datagrams,
+//! each with its destination. `SO_RXQ_OVFL` counts the datagrams dropped by a full receive buffer. `IP_PKTINFO` gives
+//! the local address that a datagram was sent to.
 //!
-//! An ICMP message about an earlier datagram also makes the *next* call on the socket fail, whatever that call is about
-//! (ip(7), udp(7)). So after a failed call the reports are taken from the error queue, and the call is repeated: see
+//! An ICMP error for an earlier datagram also fails the *next* call on the socket, whatever its destination (ip(7),
+//! udp(7)). After a failed call the error queue is therefore drained and the call retried; see
 //! [`Udp::is_about_others`].
 
 use std::io;
@@ -21,11 +21,10 @@ use crate::fork::Listed;
 use crate::lock::Mutex;
 use bruit_proto::outbox::Packet;
 
-/// How many datagrams one system call sends or receives. Nobody derived it. With 32 the cost of the call itself hardly
-/// counts.
+/// The maximum number of datagrams per system call. Not derived; at 32 the cost of the call itself is negligible.
 pub const BATCH: usize = 32;
 
-/// How many datagrams are requested if there is no sign that many wait.
+/// The receive batch size when there is no sign of a backlog.
 const FEW: usize = 4;
 
 /// The buffer for one datagram: a little more than the upper bound of `max_datagram`.
@@ -35,18 +34,18 @@ const DATAGRAM_MAX: usize = 9216;
 #[cfg(target_os = "linux")]
 const CONTROL: usize = 128;
 
-/// How many errors are taken from a socket's queue at once.
+/// The maximum number of errors read from a socket's queue at once.
 #[cfg(target_os = "linux")]
 const ERRORS_MAX: usize = 64;
 
-/// How many reports may wait for the driver. Further ones are only counted.
+/// The maximum number of reports queued for the driver. Further ones are only counted.
 #[cfg(target_os = "linux")]
 const REPORTS_MAX: usize = 256;
 
-/// How often a call is repeated in a flood of ICMP messages.
+/// The maximum number of retries during a flood of ICMP errors.
 const REPEATS_MAX: u32 = 64;
 
-/// How often a call is repeated although the kernel has reported nothing about earlier datagrams.
+/// The maximum number of attempts when the kernel reports no error for an earlier datagram.
 const OWN_MAX: u32 = 3;
 
 #[derive(Debug)]
@@ -64,7 +63,7 @@ pub struct Udp {
 #[derive(Debug, Default)]
 pub struct Reports {
     pub each: Vec<Report>,
-    /// How many reports there was no room for.
+    /// The number of reports that were dropped.
     pub others: u64,
 }
 
@@ -89,8 +88,8 @@ impl Failures {
     }
 }
 
-/// The sender of a datagram, and the address of this machine that it was sent to. Answers must leave from that address,
-/// because the sender, or a firewall before it, may know no other one.
+/// A datagram's sender, and the local address that it was sent to. Replies must come from that address, because the
+/// sender or its firewall may know no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Called {
     pub by: SocketAddr,
@@ -177,7 +176,7 @@ impl Udp {
         &self.socket
     }
 
-    /// Whether the descriptor still stands for this socket, so the program has not closed it.
+    /// Whether the descriptor still refers to this socket, that is, the application has not closed it.
     pub fn is_ours(&self) -> bool {
         self.socket.is_ours()
     }
@@ -224,11 +223,11 @@ impl Udp {
         mem::take(&mut *self.reports.lock())
     }
 
-    /// Sends the packets that are sealed datagrams. Datagrams that the kernel does not accept are lost, like any
-    /// datagram may be. Every protocol repeats itself.
+    /// Sends the packets that are sealed datagrams. Any that the kernel refuses count as lost, and every protocol
+    /// retransmits.
     pub fn send(&self, packets: &[Packet], route: Route<'_>) -> Sent {
         let mut sent = Sent::default();
-        // Most turns send one datagram, which should not pay for the places of others.
+        // Most turns send a single datagram, which should not pay for setting up a batch.
         if let [packet] = packets
             && route.source(packet).is_none()
             && packet.is_datagram()
@@ -330,7 +329,7 @@ impl Udp {
         }
     }
 
-    /// Makes a datagram leave from this address of the machine.
+    /// Sets a datagram's source address.
     #[cfg(target_os = "linux")]
     fn leave_from(&self, at: IpAddr, zone: u32, room: &mut Source, head: &mut libc::msghdr) {
         let v6 = match at {

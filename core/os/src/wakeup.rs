@@ -88,7 +88,7 @@ mod imp {
 mod imp {
     use super::*;
 
-    /// The time between two checks. Nobody derived it: it costs nothing, and no person notices the delay.
+    /// The polling interval. Not derived: it costs little, and the delay is imperceptible.
     const LOOK_MS: libc::c_int = 5;
 
     pub(super) fn sleep(word: &AtomicU32, expected: u32, time: Duration) -> Slept {

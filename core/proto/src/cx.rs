@@ -1,12 +1,12 @@
-//! The context of a protocol. Each protocol gets everything from outside through a [`Cx`], keeps its own deadlines, and returns its
-//! conclusions as a small value. No protocol uses another: the `engine` connects them.
+//! A protocol's context. Each protocol takes its inputs from a [`Cx`], tracks its own deadlines, and returns its
+//! conclusions as a small value. Protocols never call each other; the `engine` connects them.
 
 use crate::config::Config;
 use crate::outbox::Outbox;
 use crate::rng::Rng;
 use crate::time::Now;
 
-/// Everything that a protocol gets from outside, and the outbox for what it sends.
+/// A protocol's inputs, and the outbox for its output.
 pub struct Cx<'a> {
     pub now: Now,
     pub rng: &'a mut Rng,

@@ -184,10 +184,10 @@ impl fmt::Debug for RunId {
     }
 }
 
-/// A place in the member table. The generation distinguishes the members that use the same slot one after the other.
+/// A generational index into the member table. The generation distinguishes successive members in the same slot.
 ///
-/// 16 bits suffice for it, because no `Peer` is kept while 65,536 others use its slot. Rumors, suspicions and probes
-/// end with their member. If a dead member's record is mistaken for another's, that costs one unneeded packet.
+/// 16 bits are enough, because no `Peer` outlives 65,536 reuses of its slot: rumors, suspicions and probes end with
+/// their member. Mistaking a dead member's record for another's costs one needless packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Peer {
     pub(crate) slot: u32,

@@ -1,16 +1,16 @@
-//! Memory for keys: core dumps leave it out.
+//! An allocator for keys that excludes them from core dumps.
 //!
-//! A core dump is often copied to other machines, and kept there for long. So the keys that a node keeps lie in mappings with
-//! `MADV_DONTDUMP` (Linux) or `MADV_NOCORE` (FreeBSD), and freed memory there is cleared. Elsewhere, and without the feature
-//! `std`, it is ordinary memory.
+//! Core dumps are often copied to other machines and kept for a long time. A node therefore stores its keys in mappings
+//! marked `MADV_DONTDUMP` (Linux) or `MADV_NOCORE` (FreeBSD), and zeroes freed memory there. On other systems, and
+//! without the feature `std`, this is ordinary memory.
 
 use allocator_api2::alloc::{AllocError, Allocator, Layout};
 use allocator_api2::{boxed, vec};
 use core::ptr::NonNull;
 
-/// A vector whose content is in no core dump.
+/// A vector whose contents are excluded from core dumps.
 pub type KeyVec<T> = vec::Vec<T, KeyMemory>;
-/// A box whose content is in no core dump.
+/// A box whose contents are excluded from core dumps.
 pub type KeyBox<T> = boxed::Box<T, KeyMemory>;
 
 #[derive(Clone, Copy, Debug, Default)]

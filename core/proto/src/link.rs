@@ -1,18 +1,17 @@
-//! One end of a link, without its socket: the run at the other end, and the packets that wait to be sent.
+//! The sans-I/O state of one end of a link: the peer's run, and the send queue.
 //!
 //! ```text
 //! dialed    Connecting ──connected──▶ Open { run: None } ───its peer has answered──▶ Open { run }
 //! accepted  Stranger ──valid record──▶ Claimed { run } ─────its peer has answered──▶ Open { run }
 //! ```
 //!
-//! Each end sends a challenge with its first record, and the other end repeats it in its next one. A valid record alone
-//! does not prove who has the connection: an attacker may have recorded it where it never arrived. Packets of the
-//! dialing end leave without waiting for that proof, because it chose the address. Packets of the accepting end to the
-//! run wait for the proof. Its answers to records of the link do not wait.
+//! Each end sends a challenge in its first record, and the other echoes it in its next. A valid record alone does not
+//! authenticate the connection, because an attacker may have intercepted it elsewhere. The dialing end sends without
+//! waiting for that proof, because it chose the address. The accepting end holds packets for the run until it has the
+//! proof, except for replies to the link's own records.
 //!
-//! A link belongs to the run of its first valid record, and a record of another run ends it. Invalid bytes do not keep
-//! it alive. Packets wait unsealed in a queue that is bounded in bytes, and are sealed in the order in which they
-//! leave.
+//! A link belongs to the run of its first valid record, and a record from another run closes it. Invalid bytes do not
+//! keep it alive. Packets wait unsealed in a queue that is bounded in bytes, and are sealed in send order.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -26,35 +25,34 @@ use crate::time::{Duration, Instant};
 use crate::wire::envelope::{Envelope, HEADER, Handshake};
 use crate::wire::stream::{PREFIX, RECORD_MAX_STRANGER, StreamReader};
 
-/// How many accepted connections may be open without a valid record. Beyond that the oldest one is closed. A member
-/// sends a valid record at once, and a flood only closes its own connections.
+/// The maximum number of accepted connections without a valid record. Beyond it the oldest is closed. A member sends a
+/// valid record immediately, so a flood only displaces its own connections.
 pub const STRANGERS_MAX: usize = 256;
 
-/// How many of them may come from one address. Its next connection closes its own oldest one, and none of another
-/// address. It is half of all, because many members may share an address and connect at the same time.
+/// The maximum number of those from one address, whose next connection displaces only its own oldest. It is half of the
+/// total, because many members may share an address and connect simultaneously.
 pub const STRANGERS_OF_ONE: usize = STRANGERS_MAX / 2;
 
-/// About how many sealed bytes are prepared for one write.
+/// The approximate number of bytes sealed ahead for one write.
 const WRITE_AHEAD: usize = 64 << 10;
 
 /// The largest packet that may be the first one on a link. Sealing adds less than 1 KiB to it.
 const FIRST_MAX: usize = RECORD_MAX_STRANGER - (1 << 10);
 
-/// A dialed link is closed if no record has arrived for this many times `link_timeout`. The engine asks for an answer
-/// after one `link_timeout`, and knows the result after a second one. This limit is for links to addresses at which the
-/// engine knows no member.
+/// A dialed link is closed after this many `link_timeout`s without a record. The engine pings after one and has the
+/// result after a second, so this limit matters only for addresses at which it knows no member.
 const MUTE: u32 = 3;
 
-/// A peer that claims a link answers the challenge at once. After this fraction of `link_timeout`, packets no longer
-/// wait for the answer: the run is called at its own address. Nobody derived the number.
+/// A peer that claims a link should answer the challenge immediately. After this fraction of `link_timeout`, packets
+/// stop waiting and the run is dialed at its own address. Not derived.
 pub const ANSWERS: u32 = 8;
 
 /// The network of stand-in addresses. Routers discard packets to it (RFC 6666).
 const STAND_INS: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0);
 
-/// A stand-in address, for a peer that has no IP address here: the far end of a Unix socket, a name that only a proxy can
-/// resolve. A node gives each such peer another number. Stand-ins mean nothing to other nodes, and packets to them always
-/// go by stream.
+/// A placeholder address for a peer without an IP address, such as the far end of a Unix socket or a name that only a
+/// proxy can resolve. Each such peer gets its own number. Stand-ins are meaningless to other nodes, and packets to them
+/// always use a stream.
 pub fn stand_in(number: u64) -> SocketAddr {
     SocketAddr::new(Ipv6Addr::from_bits(STAND_INS.to_bits() | u128::from(number)).into(), 1)
 }
@@ -63,7 +61,7 @@ pub fn is_stand_in(addr: SocketAddr) -> bool {
     matches!(addr.ip(), IpAddr::V6(ip) if ip.to_bits() >> 64 == STAND_INS.to_bits() >> 64)
 }
 
-/// The address at which this node sees a peer, as the peer learns it. A loopback address tells the peer nothing.
+/// The observed address to report to a peer. A stand-in is reported as loopback, which the peer ignores.
 pub fn observed(from: SocketAddr) -> SocketAddr {
     if is_stand_in(from) { SocketAddr::from((Ipv4Addr::LOCALHOST, 1)) } else { from }
 }
@@ -112,14 +110,14 @@ pub struct LinkEnd {
     pub peer: SocketAddr,
     pub stage: Stage,
     pub reader: StreamReader,
-    /// The run that the queued packets are for. The link may break before that run has sent a record.
+    /// The run that the queued packets are addressed to. The link may break before that run has sent a record.
     meant: Option<RunId>,
     /// When the connection was made.
     pub opened: Instant,
     /// When the last record arrived or was written.
     pub last: Instant,
-    /// The challenge that the peer has to repeat. Each record has it until the peer has answered. Then the driver
-    /// replaces it, because a repeated answer must not open a session that was dropped meanwhile.
+    /// The challenge that the peer must echo, sent in every record until it does. The driver then replaces it, so that
+    /// a replayed answer cannot reopen a session that was evicted in the meantime.
     pub challenge: u64,
     /// The part of the handshake that our next record has to carry.
     owed: Handshake,
@@ -129,9 +127,9 @@ pub struct LinkEnd {
     waiting: VecDeque<Packet>,
     /// The bytes in both queues.
     queued: usize,
-    /// How many bytes are sealed and not written yet.
+    /// The bytes that are sealed but not yet written.
     unwritten: usize,
-    /// A record for a run was sealed. After it the peer accepts records of any size.
+    /// A record addressed to a run has been sealed. After it, the peer accepts records of any size.
     has_addressed: bool,
 }
 
@@ -175,7 +173,7 @@ impl LinkEnd {
         }
     }
 
-    /// When the driver must act if nothing happens on the link.
+    /// When the driver must act if the link stays idle.
     pub fn deadline(&self, limits: &LinkLimits) -> Instant {
         match self.stage {
             Stage::Connecting { until } | Stage::Stranger { until } | Stage::Claimed { until, .. } => until,
@@ -201,14 +199,14 @@ impl LinkEnd {
         true
     }
 
-    /// The connection that this end has dialed is made.
+    /// Records that the outgoing connection is established.
     pub fn connected(&mut self, now: Instant) {
         if let Stage::Connecting { .. } = self.stage {
             (self.stage, self.opened) = (Stage::Open { run: None }, now);
         }
     }
 
-    /// The peer has answered the challenge. The packets that waited for it can leave.
+    /// Releases the held packets, because the peer has answered the challenge.
     pub fn prove(&mut self, run: RunId) {
         self.stage = Stage::Open { run: Some(run) };
         self.queue.append(&mut self.waiting);
@@ -225,24 +223,23 @@ impl LinkEnd {
         self.queue.append(&mut packets);
     }
 
-    /// The next record will carry this handshake. If there is no record to send and `run` is known, an empty one is
-    /// made.
+    /// Attaches this handshake to the next record. If none is queued and `run` is known, an empty one is sent.
     pub fn owe(&mut self, reply: Handshake, run: Option<RunId>) {
         (self.owed, self.owed_to) = (reply, run);
     }
 
-    /// Whether something waits to be written.
+    /// Whether anything is waiting to be written.
     pub fn has_work(&self) -> bool {
         self.queued + self.unwritten > 0
     }
 
-    /// How many packets are not sealed yet.
+    /// The number of unsealed packets.
     pub fn unsealed(&self) -> usize {
         self.queue.len() + self.waiting.len()
     }
 
-    /// Seals packets for the next write. `record` gets each of them, and the caller reports with
-    /// [`LinkEnd::wrote`] how many bytes the socket has taken.
+    /// Seals packets for the next write, and passes each to `record`. The caller reports the bytes written with
+    /// [`LinkEnd::wrote`].
     pub fn seal_ahead(&mut self, envelope: &Envelope, mut record: impl FnMut(Vec<u8>)) {
         if self.owed.matters() && self.owed_to.is_some() && self.queue.is_empty() {
             let to = Destination { addr: self.peer, run: self.owed_to, via: Via::Stream };

@@ -1,7 +1,8 @@
-//! The results of one call into the engine. The caller owns the outbox, and sends after the engine's lock is released.
+//! The output of one call into the engine. The caller owns the outbox, and sends its packets after releasing the
+//! engine's lock.
 //!
-//! The outbox keeps its packets between calls. Frames to one destination share a packet while they fit. Each packet has
-//! room for header and tag from the start, and is sealed in place.
+//! Packet buffers are reused between calls. Frames for one destination are coalesced while they fit. Each packet
+//! reserves space for its header and tag, and is sealed in place.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -17,15 +18,15 @@ use crate::wire::announcement::Process;
 use crate::wire::frame::Frame;
 use crate::wire::{agreement, envelope, stream};
 
-/// How many packets one call may fill. Further ones are dropped and counted. That is safe, because every protocol
-/// repeats its messages.
+/// The maximum number of packets per call. Further ones are dropped and counted, which is safe because every protocol
+/// retransmits.
 pub const PACKETS_MAX: usize = 128;
 
-/// Frames for one link share a packet up to this size. A single frame may be larger. The first record of a link must be
-/// small enough for a peer that does not trust this node yet.
+/// Frames for one link are coalesced up to this size, though a single frame may be larger. A link's first record must
+/// be small enough for a peer that does not trust this node yet.
 pub const TOGETHER_MAX: usize = 64 << 10;
 
-/// How many packets of that size keep their memory.
+/// The number of buffers that retain that capacity.
 const LARGE_MAX: usize = 8;
 
 const _: () = assert!(TOGETHER_MAX + envelope::OVERHEAD <= stream::RECORD_MAX_STRANGER);
@@ -39,7 +40,7 @@ pub struct Destination {
     pub via: Via,
 }
 
-/// The way on which a packet is sent.
+/// A packet's transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Via {
     /// A datagram, of at most `max_datagram` with its envelope.
@@ -48,7 +49,7 @@ pub enum Via {
     Stream,
 }
 
-/// Frames for one destination: `HEADER` bytes of free room, then the frames. The driver seals the packet in place.
+/// Frames for one destination, after `HEADER` reserved bytes. The driver seals the packet in place.
 #[derive(Clone, Debug)]
 pub struct Packet {
     pub to: Destination,
@@ -66,7 +67,7 @@ impl Packet {
     }
 }
 
-/// The end of a call that the application may be waiting for.
+/// The completion of a call that the application may be waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Completion {
     /// A join ended: `answered` of the contacts accepted this node. `refused` says what is wrong. If no contact
@@ -87,26 +88,26 @@ pub enum Completion {
     /// A callback of that member waits until this node accepts more messages of the topic. With `is_answer`, the member
     /// has received the same report about a callback of this node, which waits for the callbacks of that member.
     Stuck { by: NodeName, topic: Arc<str>, is_answer: bool },
-    /// After a refusal there is room for messages to that member again.
+    /// A queue to that member that refused a message has space again.
     Writable { to: NodeName },
-    /// The quorum group has decided something.
+    /// A result from the consensus group.
     Agreed(Agreed),
 }
 
-/// What became of claims and other acts, by the numbers that the engine gave them.
+/// The outcomes of claims and other acts, identified by the numbers that the engine assigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Agreed {
     /// The claim holds its key now.
     Granted { claim: u64, fence: u64 },
     /// The claim will not be granted.
     Refused { claim: u64, answer: agreement::Answer },
-    /// The claim is over, though nobody has released it. A claim that was handed over is reported before its act is done.
+    /// The claim ended without being released. A handed-over claim is reported before its act completes.
     Lost { claim: u64 },
-    /// The claim is over, because this node leaves or stops.
+    /// The claim ended because this node is leaving or stopping.
     Withdrawn { claim: u64 },
-    /// The voters have refused to hand the claim over: it holds its key as before.
+    /// The voters refused the hand-over, so the claim still holds its key.
     Kept { claim: u64 },
-    /// An act other than a claim has ended. `None`: the session ended before its answer came, so it was done or not.
+    /// An act other than a claim has completed. `None` means that the session ended first, so the outcome is unknown.
     Done { number: u64, answer: Option<agreement::Answer> },
     /// Other members vote now, this node has learned which ones do, or a reset was refused.
     Voters,
@@ -116,7 +117,7 @@ pub enum Agreed {
     SetAside { generation: u32, entries: Vec<agreement::Entry> },
     /// A watched key has changed, or is gone.
     Changed(agreement::Entry),
-    /// The copy of the keys with that prefix contains everything that was agreed on before `since`.
+    /// The copy of the keys under that prefix includes everything committed before `since`.
     Current { prefix: agreement::Bytes, since: Instant },
 }
 
@@ -149,7 +150,7 @@ pub struct Outbox {
     packets: Vec<Packet>,
     used: usize,
     datagram_max: usize,
-    /// How many packets already carry news.
+    /// The number of packets that already carry piggybacked rumors.
     pub ridden: usize,
     pub dropped: u64,
     pub events: Vec<Event>,
@@ -180,7 +181,7 @@ pub struct Outbox {
     pub tools: Vec<ToolNews>,
 }
 
-/// `clear` takes several instructions more if there is nothing, and every turn begins with an empty outbox.
+/// Skips `clear` on an empty list, which saves several instructions at the start of every turn.
 #[inline]
 fn empty<T>(list: &mut Vec<T>) {
     if !list.is_empty() {
@@ -293,7 +294,7 @@ impl Outbox {
         packet.to = to;
         packet.buf.clear();
         packet.buf.resize(envelope::HEADER, 0);
-        // Many large answers must not keep their memory for ever.
+        // Release the memory left by a burst of large replies.
         packet.buf.shrink_to(if self.used < LARGE_MAX { TOGETHER_MAX } else { self.datagram_max.max(4096) });
         self.used += 1;
         Some(self.used - 1)

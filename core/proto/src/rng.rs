@@ -1,8 +1,8 @@
-//! The one source of chance. A seed is a run: the same seed and the same inputs give the same bytes.
+//! The only source of randomness. The same seed and inputs always produce the same output.
 //!
-//! xoshiro256++ (Blackman and Vigna, 2019), seeded through SplitMix64. Integers only, because
-//! floating point differs between platforms. It is not a cipher: keys and cookies come from the
-//! operating system through the driver.
+//! This is xoshiro256++ (Blackman and Vigna, 2019), seeded through SplitMix64. It yields only integers, because
+//! floating point differs between platforms. It is not cryptographic: keys and cookies come from the operating system,
+//! through the driver.
 
 #[derive(Clone, Debug)]
 pub struct Rng([u64; 4]);
@@ -26,7 +26,7 @@ impl Rng {
         result
     }
 
-    /// Uniform in `0..n`; 0 where `n` is 0. Lemire's multiplication, whose bias of n / 2^64 nobody will see.
+    /// Uniform in `0..n`, or 0 if `n` is 0. Uses Lemire's multiplication, whose bias of n / 2^64 is negligible.
     pub fn below(&mut self, n: u64) -> u64 {
         ((u128::from(self.next_u64()) * u128::from(n)) >> 64) as u64
     }
@@ -35,7 +35,7 @@ impl Rng {
         self.below(len as u64) as usize
     }
 
-    /// True in `num` of `den` cases.
+    /// True with probability `num` / `den`.
     pub fn chance(&mut self, num: u64, den: u64) -> bool {
         self.below(den) < num
     }
@@ -52,8 +52,8 @@ fn split_mix(state: &mut u64) -> u64 {
     mix(*state)
 }
 
-/// SplitMix64's finalizer: a bijection of 64-bit numbers under which near inputs part company.
-/// It is how members agree on an order without talking (probe permutation, digest buckets).
+/// SplitMix64's finalizer: a 64-bit bijection with good avalanche. Members use it to agree on an order without
+/// coordination (probe permutation, digest buckets).
 pub const fn mix(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

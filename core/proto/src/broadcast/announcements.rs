@@ -1,32 +1,30 @@
-//! Announcements: lazy neighbours are told the sequences of new broadcasts.
+//! Lazy push: announces the sequence numbers of new broadcasts to lazy neighbours (IHAVE).
 //!
-//! A member has three lazy neighbours on average, and needs only one of them to notice that a broadcast did not arrive.
-//! So in an origin's own tree, once it is settled, three of five lazy links announce a broadcast, and others announce
-//! the next one. That makes 0.9 n announcements instead of 1.5 n; the paper has 3 n. If by chance no announcement
-//! reaches a member, the next broadcast does, or the comparison of vectors a second or two later. All links announce
-//! while paths are being shortened, in the shared tree, where the next broadcast may take long, and if an announcement
-//! covers many broadcasts.
+//! A member has three lazy neighbours on average, but needs only one to detect a missing broadcast. Once an origin's
+//! own tree is stable, three in five lazy links therefore announce each broadcast, in rotation. That costs 0.9 n
+//! announcements instead of 1.5 n; the paper needs 3 n. If no announcement reaches a member, the next broadcast reveals
+//! the gap, or the vector exchange does a second or two later. All links announce while paths are being shortened, in
+//! the shared tree (where the next broadcast may be far off), and when one announcement covers many broadcasts.
 
+use super::forwarding::patience;
 use super::links::lazy_in;
 use super::origins::OriginLookup;
-use super::spread::patience;
 use super::{Cx, Plumtree};
 use crate::id::RunId;
 use crate::membership::table::Members;
 use crate::time::Duration;
 use crate::wire::frame::{Frame, Ihave};
 
-/// How many broadcasts after the last shortcut a tree counts as settled. With 3, 6 and 10 trees become shallow equally
-/// fast.
+/// A tree counts as stable this many broadcasts after its last shortcut. Trees flatten equally fast with 3, 6 and 10.
 const SETTLED: u64 = 3;
-/// An announcement of this many broadcasts is worth a packet on every link. Chosen.
+/// An announcement of this many broadcasts is sent on every link. Not derived.
 const FEW: u64 = 4;
 
 impl Plumtree {
     pub(super) fn announce(&mut self, cx: &mut Cx<'_>) {
         self.announce = None;
         for run in core::mem::take(&mut self.fresh) {
-            // This confirms the rest of a burst as well.
+            // This also acknowledges the tail of a burst.
             self.acknowledge(cx, run, true);
             let Some(origin) = self.origins.get_mut(&run) else { continue };
             let Some((first, last)) = origin.news.take() else { continue };
@@ -49,13 +47,13 @@ impl Plumtree {
         }
     }
 
-    /// IHAVE: `from` has broadcasts up to `last`, and those from `first` on are new there.
+    /// Handles IHAVE: `from` has the broadcasts up to `last`, and those from `first` on are new to it.
     pub fn on_ihave(&mut self, cx: &mut Cx<'_>, members: &Members, from: RunId, ihave: Ihave) {
         let Ihave { origin: run, first, last, .. } = ihave;
         if run == members.local().run {
-            return self.on_taken(cx, members, from, run, (first, last));
+            return self.on_acknowledged(cx, members, from, run, (first, last));
         }
-        if !matches!(self.know(cx, members, run), OriginLookup::Found) {
+        if !matches!(self.find_or_add_origin(cx, members, run), OriginLookup::Found) {
             return;
         }
         let slot = self.slot(from);
@@ -64,10 +62,10 @@ impl Plumtree {
                 self.window.get_mut(run, seq).into_iter().for_each(|kept| kept.had |= 1 << slot);
             }
             self.optimise(cx, slot, ihave);
-            self.on_taken(cx, members, from, run, (first, last));
+            self.on_acknowledged(cx, members, from, run, (first, last));
         }
         let origin = self.origins.get_mut(&run).expect("we know it");
-        let was_asked = origin.repair.as_ref().is_some_and(|repair| repair.asked == Some(from) && repair.is_fruitful);
+        let was_asked = origin.repair.as_ref().is_some_and(|repair| repair.asked == Some(from) && repair.has_progress);
         let wait = if was_asked { Duration::ZERO } else { patience(cx.config) };
         self.miss(cx, run, Some((from, last)), wait);
     }
@@ -75,13 +73,14 @@ impl Plumtree {
     pub fn on_idontwant(&mut self, cx: &mut Cx<'_>, members: &Members, from: RunId, run: RunId, seq: u64) {
         if let (Some(slot), Some(kept)) = (self.slot(from), self.window.get_mut(run, seq)) {
             kept.had |= 1 << slot;
-        } else if run != members.local().run && matches!(self.know(cx, members, run), OriginLookup::Found) {
+        } else if run != members.local().run && matches!(self.find_or_add_origin(cx, members, run), OriginLookup::Found)
+        {
             self.miss(cx, run, Some((from, seq)), cx.config.gossip_interval);
         }
     }
 }
 
-/// Whether this link announces the broadcasts that end with `last`. Both ends come to the same result.
+/// Whether this link announces the range that ends at `last`. Both ends compute the same result.
 fn has_turn(turn: u64, last: u64) -> bool {
     turn.wrapping_add(last) % 5 < 3
 }

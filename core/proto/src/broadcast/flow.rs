@@ -1,17 +1,14 @@
-//! Flow control of broadcasts along a tree, from hop to hop, so that no member gets more than it can take.
+//! Hop-by-hop flow control along a broadcast tree.
 //!
-//! A member confirms each 32 KiB of an origin's broadcasts to the neighbour that pushes them. It also confirms each
-//! burst of a neighbour's own broadcasts to that neighbour. If one of its own eager neighbours has yet to confirm more
-//! than [`limit`], the member withholds its confirmation. If that member is the origin, its application has to wait. So
-//! the slowest member sets the pace, and no missed broadcast leaves the window.
+//! A member acknowledges every 32 KiB of an origin's broadcasts to the neighbour that pushes them, and each burst of a
+//! neighbour's own broadcasts to that neighbour. While one of its own eager neighbours has more than [`limit`]
+//! unacknowledged, it withholds its acknowledgement or, if it is the origin, blocks its application. The slowest member
+//! thus sets the pace, and a missed broadcast is still in the window when it is requested.
 //!
-//! That has a limit in time. A neighbour that takes longer than [`PATIENCE`] for what it was pushed is slow, and is not
-//! waited for until it has caught up. It repairs what it misses, or reports it as lost.
+//! Backpressure is bounded in time. A neighbour that lags for longer than [`PATIENCE`] is marked slow and ignored until
+//! it catches up. It repairs what it misses, or reports it as lost.
 
-use alloc::boxed::Box;
-
-use super::links::LINKS_MAX;
-use super::origins::Origin;
+use super::origins::{Origin, PushedNeighbour};
 use super::{Cx, Plumtree};
 use crate::config::{Broadcast, Config};
 use crate::id::RunId;
@@ -19,39 +16,32 @@ use crate::membership::table::Members;
 use crate::time::Instant;
 use crate::wire::frame::{Frame, Ihave};
 
-/// In gossip intervals. The number is not derived: a process on a busy machine may not run for a good part of this
-/// time.
+/// In gossip intervals. Not derived; a process on a busy machine may be descheduled for much of this time.
 const PATIENCE: u32 = 5;
 
-/// How many bytes a confirmation covers at least.
+/// The minimum number of bytes per acknowledgement.
 const CONFIRM_EVERY: usize = 32 << 10;
 
-/// A neighbour to which an origin's broadcasts are pushed. Positions count the bytes of that origin that this node has
-/// passed on.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PushedNeighbour {
-    /// Up to which position the neighbour has confirmed, if it ever has.
-    at: Option<u64>,
-    /// Since when the neighbour is behind, and the position that it has to reach.
-    behind: Option<(Instant, u64)>,
-    slow: bool,
-}
-
-pub(super) type PushedNeighbours = Option<Box<[PushedNeighbour; LINKS_MAX]>>;
-
-/// How many bytes may be on their way to a neighbour. With more, the queues of the links would be full of them.
+/// The maximum number of bytes in flight to a neighbour. More would fill the links' queues.
 pub fn limit(config: &Config) -> usize {
     (config.link_queue / 4).min(config.broadcast_window / 2)
 }
 
-/// How many bytes are confirmed at once.
-fn portion(config: &Config) -> usize {
+/// The number of bytes per acknowledgement.
+fn ack_interval(config: &Config) -> usize {
     CONFIRM_EVERY.min(limit(config) / 4)
 }
 
 impl Origin {
-    /// Until when to wait for neighbours that have yet to confirm at least `most` bytes. `None`: there are none.
-    fn held_up(&mut self, now: Instant, config: &Config, shared: u16, most: usize, slow: &mut u64) -> Option<Instant> {
+    /// The deadline for neighbours with at least `most` unacknowledged bytes, or `None` if there are none.
+    fn blocked_until(
+        &mut self,
+        now: Instant,
+        config: &Config,
+        shared: u16,
+        most: usize,
+        slow: &mut u64,
+    ) -> Option<Instant> {
         let lazy = self.lazy.unwrap_or(shared);
         let mut until: Option<Instant> = None;
         for (slot, neighbour) in self.pushed_to.as_deref_mut()?.iter_mut().enumerate() {
@@ -77,8 +67,8 @@ impl Origin {
 }
 
 impl Plumtree {
-    /// Whether too much of this node's own broadcasts is on its way: a neighbour has yet to confirm it, or (rumors) it
-    /// was sent to no member.
+    /// Whether too much of this node's own broadcasts is in flight: unacknowledged by a neighbour or, with rumors, not
+    /// yet sent to any member.
     pub fn is_busy(&mut self, now: Instant, config: &Config, members: &Members, most: usize) -> bool {
         let Some(origin) = self.origins.get_mut(&members.local().run) else { return false };
         if config.broadcast == Broadcast::Rumor {
@@ -87,18 +77,18 @@ impl Plumtree {
         if self.links.iter().all(Option::is_none) {
             return origin.passed - self.alone >= most as u64;
         }
-        let until = origin.held_up(now, config, self.shared, most, &mut self.counts.slow);
-        self.relieve(until);
+        let until = origin.blocked_until(now, config, self.shared, most, &mut self.counts.slow);
+        self.bound_backpressure(until);
         until.is_some()
     }
 
-    /// No other member is there, so nothing is on its way.
+    /// Records that nothing is in flight, because there is no other member.
     pub(super) fn is_alone(&mut self, me: RunId) {
         self.alone = self.origins.get(&me).map_or(0, |origin| origin.passed);
         self.told = self.alone;
     }
 
-    /// A new neighbour gets this node's broadcasts from now on. It asks for those that it has missed.
+    /// Starts pushing this node's broadcasts to a new neighbour, which requests the ones that it missed.
     pub(super) fn serve(&mut self, me: RunId, slot: usize) {
         let is_first = self.links.iter().flatten().count() == 1;
         let Some(origin) = self.origins.get_mut(&me) else { return };
@@ -106,15 +96,15 @@ impl Plumtree {
         origin.pushed_to.get_or_insert_default()[slot] = PushedNeighbour { at, ..PushedNeighbour::default() };
     }
 
-    /// Confirms what has arrived of an origin, if it is enough and the next neighbours keep pace. `all`: however little
-    /// it is.
+    /// Acknowledges an origin's broadcasts, if enough have arrived and the downstream neighbours are keeping up. With
+    /// `all`, any amount is enough.
     pub(super) fn acknowledge(&mut self, cx: &mut Cx<'_>, run: RunId, all: bool) {
-        let least = if all { 1 } else { portion(cx.config) };
+        let least = if all { 1 } else { ack_interval(cx.config) };
         let Some(origin) = self.origins.get_mut(&run).filter(|origin| origin.unconfirmed >= least) else { return };
-        let until = origin.held_up(cx.now.mono, cx.config, self.shared, limit(cx.config), &mut self.counts.slow);
+        let until = origin.blocked_until(cx.now.mono, cx.config, self.shared, limit(cx.config), &mut self.counts.slow);
         if until.is_some() {
             self.withheld.insert(run);
-            return self.relieve(until);
+            return self.bound_backpressure(until);
         }
         self.withheld.remove(&run);
         let pusher = origin.via.and_then(|via| self.links[via as usize].as_ref()).filter(|link| link.run != run);
@@ -133,9 +123,9 @@ impl Plumtree {
         }
     }
 
-    /// A neighbour has an origin's broadcasts up to `last`, but may still ask for some of them. Of this node's own
-    /// broadcasts it has all from `first` on.
-    pub(super) fn on_taken(
+    /// Records that a neighbour has an origin's broadcasts up to `last`, though it may still request some. Of this
+    /// node's own broadcasts, it has all from `first` to `last`.
+    pub(super) fn on_acknowledged(
         &mut self,
         cx: &mut Cx<'_>,
         members: &Members,
@@ -152,7 +142,7 @@ impl Plumtree {
         let at = match self.window.get(run, last) {
             Some(kept) => kept.at,
             None if last > self.window.high(run) => origin.passed,
-            // The neighbour lacks more than the window has.
+            // The neighbour is behind the start of the window.
             None => self.window.get(run, self.window.low(run)).map_or(origin.passed, |kept| kept.at),
         };
         if run == members.local().run {
@@ -171,16 +161,16 @@ impl Plumtree {
         }
     }
 
-    /// Stops waiting for slow neighbours whose time is over.
-    pub(super) fn relieve_late(&mut self, cx: &mut Cx<'_>) {
-        if self.relief.take_if(|at| *at <= cx.now.mono).is_some() {
+    /// Stops waiting for lagging neighbours whose deadline has passed.
+    pub(super) fn expire_backpressure(&mut self, cx: &mut Cx<'_>) {
+        if self.backpressure_until.take_if(|at| *at <= cx.now.mono).is_some() {
             for run in core::mem::take(&mut self.withheld) {
                 self.acknowledge(cx, run, false);
             }
         }
     }
 
-    fn relieve(&mut self, until: Option<Instant>) {
-        self.relief = self.relief.into_iter().chain(until).min();
+    fn bound_backpressure(&mut self, until: Option<Instant>) {
+        self.backpressure_until = self.backpressure_until.into_iter().chain(until).min();
     }
 }

@@ -1,8 +1,7 @@
-//! The last broadcasts of a node that leaves. At least one member must have each of them, or no member will ever ask
-//! for it.
+//! Hands over the last broadcasts of a leaving node. Each must reach at least one member, or none will ever request it.
 //!
-//! Neighbours confirm what they were pushed ([`flow`](super::flow)). What none has confirmed is sent once more, before
-//! LEFT and on the same link. So the answer to LEFT confirms it as well.
+//! Neighbours acknowledge what is pushed to them ([`flow`](super::flow)). Unacknowledged broadcasts are
+//! sent again just before LEFT, on the same link, so the reply to LEFT acknowledges them too.
 
 use alloc::vec::Vec;
 
@@ -13,12 +12,11 @@ use crate::outbox::Destination;
 use crate::time::Instant;
 use crate::wire::frame::{Frame, Way};
 
-/// After how many gossip intervals a broadcast counts as known without a confirmation, because members have compared
-/// their vectors since.
+/// After this many gossip intervals a broadcast needs no acknowledgement, because members have exchanged vectors since.
 const KNOWN_AFTER: u32 = 10;
 
-/// The last broadcast of this node at each of its latest ticks, which are at least a gossip interval apart. A process that is
-/// held up has no ticks, so it cannot have compared anything, however old its broadcasts are.
+/// This node's latest sequence number at each of its last ticks, which are at least a gossip interval apart. A stalled
+/// process has no ticks, so it cannot have exchanged vectors, however old its broadcasts are.
 #[derive(Debug, Default)]
 pub(super) struct Ticks {
     at: Instant,
@@ -34,7 +32,7 @@ impl Plumtree {
         }
     }
 
-    /// The latest broadcasts of this node that no neighbour has confirmed.
+    /// This node's recent broadcasts that no neighbour has acknowledged.
     pub fn unconfirmed(&self, cx: &mut Cx<'_>, me: RunId) -> Vec<u64> {
         let since = cx.now.mono - cx.config.gossip_interval * KNOWN_AFTER;
         let (first, last) = self.confirmed;
@@ -45,7 +43,7 @@ impl Plumtree {
         (self.window.low(me)..=self.window.high(me)).filter(is_open).collect()
     }
 
-    /// Sends these broadcasts of this node to a member, which passes them on. Returns how many bytes they have.
+    /// Sends these local broadcasts to a member, which forwards them. Returns their total size.
     pub fn hand_over(&mut self, cx: &mut Cx<'_>, me: RunId, unconfirmed: &[u64], to: Destination) -> usize {
         let Some(origin) = self.origins.get(&me) else { return 0 };
         let mut bytes = 0;

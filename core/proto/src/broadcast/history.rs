@@ -1,16 +1,17 @@
-//! Late listeners: a new listener gets the broadcasts that are still kept, and then the new ones.
+//! History replay: a late listener receives the retained broadcasts, followed by the new ones.
 //!
 //! ```text
-//! listener ──▶ waits until this node knows its cluster
-//!          ──▶ this node asks the members that have been there longest (KEPT), unless it was there as long itself
-//!          ──▶ the cut: everything that is kept, in order, and then all that arrives
+//! listener ──▶ wait until this node knows its cluster
+//!          ──▶ fetch from the oldest members (KEPT), unless this node is old enough itself
+//!          ──▶ the cut: deliver everything retained, in order, then live broadcasts
 //! ```
 //!
-//! At the cut each broadcast is on one side: it was delivered here before, or was never for this node, and then it is
-//! part of the history; or it still waits here, or is on its way, and then the listener gets it with all others.
+//! Each broadcast falls on exactly one side of the cut. It is history if it was already delivered here or was never
+//! meant for this node. If it is still queued here or in flight, the listener receives it live, like all other
+//! listeners.
 //!
-//! What was fetched stays here for `broadcast_keep`, for further listeners, and for members that ask. Its bytes are
-//! bounded by `broadcast_window`. Without late listeners none of this exists.
+//! Fetched broadcasts are cached for `broadcast_keep`, for further listeners and for members that ask.
+//! `broadcast_window` bounds their size. None of this state exists without late listeners.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
@@ -31,50 +32,50 @@ use crate::wire::frame::{Frame, Gossip, Way};
 use crate::wire::history::{Kept, Place, broadcasts};
 use crate::wire::query_terms::{Except, Terms};
 
-/// How many members have to answer. One alone may have missed something, or have a smaller window.
+/// The number of members to fetch from. A single one may have gaps, or a smaller window.
 const SOURCES: usize = 2;
 
-/// How many members are asked at most, if some do not answer. Members of earlier versions do not.
+/// The maximum number of members to try. Older versions never answer.
 const ASKED_MAX: usize = 6;
 
-/// How long a member may take for a page, in gossip intervals. The number is not derived.
+/// The timeout for a page, in gossip intervals. Not derived.
 const PATIENCE: u32 = 5;
 
-/// How many bytes a page has at most, if it has more than one broadcast.
+/// The maximum size of a page with more than one broadcast.
 const PAGE_MAX: usize = 96 << 10;
 
-/// How many places of the window one page looks at. So a question about a rare topic costs no more than others.
+/// The maximum number of window slots scanned per page, so that a request for a rare topic costs no more than others.
 const LOOKS_MAX: usize = 4096;
 
-/// By how much the estimated time of a broadcast may be wrong. It is the margin of a GRAFT.
+/// The allowed error in a broadcast's estimated send time. It equals the margin in a GRAFT.
 pub(super) const MARGIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct History {
     listeners: VecDeque<(Listener, String)>,
     search: Option<Search>,
-    /// How many questions this node has asked.
+    /// The number of requests sent.
     asked: u64,
     /// Broadcasts from before this node's start.
     earlier: BTreeMap<(RunId, u64), EarlierBroadcast>,
     bytes: usize,
-    /// When to go on.
+    /// When to take the next step.
     next: Option<Instant>,
 }
 
-/// The questions for the first listener.
+/// The fetch for the first listener.
 #[derive(Debug)]
 struct Search {
-    /// Members to ask, the best one last.
+    /// The members to ask, best last.
     candidates: Vec<RunId>,
-    open: Option<Question>,
-    /// How many members have sent their last page.
+    open: Option<PageRequest>,
+    /// The number of members that have sent their last page.
     complete: usize,
 }
 
-/// A question for one page.
+/// An outstanding request for one page.
 #[derive(Clone, Copy, Debug)]
-struct Question {
+struct PageRequest {
     to: RunId,
     id: u64,
     after: Place,
@@ -90,13 +91,13 @@ struct EarlierBroadcast {
     sent: Instant,
     received: Instant,
     through: Option<RunId>,
-    /// A new one that a validator accepted for this node only, while a listener waits.
+    /// A live broadcast that a validator accepted for this node only, while a listener was waiting.
     is_for_here: bool,
 }
 
 impl Plumtree {
-    /// What this node keeps under a topic, or under all (`"*"`): in the order of time, and of one sender in the order
-    /// in which it was sent.
+    /// The retained broadcasts of a topic, or of all topics (`"*"`). They are in time order, except that each sender's
+    /// are in send order.
     pub fn kept(&mut self, now: Now, members: &Members, topic: &str) -> Vec<Delivery> {
         let kept = self.find(now, &members.local().name, topic, |_, is_for_here| !is_for_here);
         kept.iter().for_each(|delivery| self.ready.hand_over(delivery));
@@ -113,13 +114,14 @@ impl Plumtree {
         self.history.as_ref().and_then(|history| history.next)
     }
 
-    /// How many bytes of broadcasts from before its start this node has fetched.
+    /// The size of the fetched broadcasts that predate this node.
     pub fn earlier_bytes(&self) -> usize {
         self.history.as_ref().map_or(0, |history| history.bytes)
     }
 
-    /// Goes on with what the first late listener waits for, if it is time. True: its history is complete, and
-    /// [`Plumtree::history`] has it once all broadcasts are delivered. `is_settled`: this node knows its cluster.
+    /// Advances the fetch for the first late listener, if it is due. `is_settled` means that this node knows its
+    /// cluster. Returns `true` when the fetch is complete; [`Plumtree::history`] returns the result once the delivery
+    /// queue is empty.
     pub fn on_history_deadline(&mut self, cx: &mut Cx<'_>, members: &Members, is_settled: bool) -> bool {
         let (now, born) = (cx.now.mono, self.born);
         let Some(history) = self.history.as_mut().filter(|history| history.next.is_some_and(|at| at <= now)) else {
@@ -127,7 +129,7 @@ impl Plumtree {
         };
         history.forget_old(now, cx.config.broadcast_keep);
         if history.listeners.is_empty() {
-            // What was fetched stays for a while.
+            // Keep the fetched broadcasts for a while.
             history.next = Some(now + cx.config.broadcast_keep / 4);
             self.history.take_if(|history| history.earlier.is_empty());
             return false;
@@ -142,7 +144,7 @@ impl Plumtree {
             history.next = Some(question.until);
             return false;
         }
-        // A member that did not answer in time is given up.
+        // Abandon a member that timed out.
         search.open = None;
         while search.complete < SOURCES
             && let Some(run) = search.candidates.pop()
@@ -152,19 +154,19 @@ impl Plumtree {
                 return false;
             }
         }
-        self.take_over(cx, members);
+        self.adopt_fetched(cx, members);
         true
     }
 
-    /// The history of the first late listener, and its end. `None` as long as broadcasts wait for the application, or parts
-    /// of earlier ones arrive: each broadcast has to be on one side of the cut.
+    /// The first late listener's history, followed by an end marker. Returns `None` while broadcasts are queued for the
+    /// application or fragments of earlier ones are arriving, because each broadcast must fall on one side of the cut.
     pub fn history(&mut self, now: Now, members: &Members) -> Option<Vec<Delivery>> {
         let earlier = self.history.iter().flat_map(|history| &history.earlier);
         let are_complete = earlier.into_iter().all(|(&id, earlier)| !self.is_arriving(now.mono, id, &earlier.body));
         let history = self.history.as_mut().filter(|_| self.ready.bytes() == 0 && are_complete)?;
         let (listener, topic) = history.listeners.pop_front()?;
         (history.search, history.next) = (None, Some(now.mono));
-        // These follow the history.
+        // These are delivered after the history.
         let waiting: BTreeSet<(RunId, u64)> = self.order.waiting().collect();
         let me = members.local();
         let mut found = self.find(now, &me.name, &topic, |id, _| id.0 != me.run && !waiting.contains(&id));
@@ -176,16 +178,16 @@ impl Plumtree {
         Some(found)
     }
 
-    /// Decides which of the fetched broadcasts are from before this node's start. They count as received from now on.
-    /// The others are on their way.
-    fn take_over(&mut self, cx: &mut Cx<'_>, members: &Members) {
+    /// Marks the fetched broadcasts that predate this node as received, and drops the others, which are still in
+    /// flight.
+    fn adopt_fetched(&mut self, cx: &mut Cx<'_>, members: &Members) {
         let Some(history) = &mut self.history else { return };
-        // The times are estimates, but what was sent before an earlier broadcast is earlier.
+        // Send times are estimates, but anything sequenced before an early broadcast is early too.
         let mut last: BTreeMap<RunId, u64> = BTreeMap::new();
         for (&(run, seq), earlier) in history.earlier.iter().rev() {
             let skipped = match self.origins.get(&run) {
                 Some(origin) => origin.before,
-                // Nothing new will come from a member that is gone.
+                // A departed member sends nothing new.
                 None => members.find(run).map_or(u64::MAX, |_| 0),
             };
             if !earlier.is_for_here && (earlier.sent < self.born || seq <= skipped) {
@@ -199,18 +201,18 @@ impl Plumtree {
             is_earlier
         });
         for (run, seq) in last {
-            if matches!(self.know(cx, members, run), OriginLookup::Found) {
+            if matches!(self.find_or_add_origin(cx, members, run), OriginLookup::Found) {
                 let origin = self.origins.get_mut(&run).expect("we know it");
-                (origin.is_taken_over, origin.before) = (true, origin.before.max(seq));
+                (origin.has_history, origin.before) = (true, origin.before.max(seq));
                 if !origin.seen.covers(1, seq) {
                     origin.top = origin.top.max(seq);
                     self.skip(cx, run, seq);
                 }
             } else {
-                let mut seen = self.past.take(run).unwrap_or_default();
+                let mut seen = self.departed.take(run).unwrap_or_default();
                 seen.skip(seq);
-                self.past.put(run, seen);
-                self.trim_past(cx);
+                self.departed.put(run, seen);
+                self.trim_departed(cx);
             }
         }
     }
@@ -247,7 +249,7 @@ impl Plumtree {
             }
         }
         found.sort_by_key(|&(at, ..)| at);
-        // Each sender keeps its turns, and takes them in the order of its sequence.
+        // Keep the interleaving of senders, but fill each sender's positions in sequence order.
         let turns: Vec<RunId> = found.iter().map(|&(_, (run, _), _)| run).collect();
         found.sort_by_key(|&(_, id, _)| id);
         let mut by_origin: BTreeMap<RunId, VecDeque<Delivery>> = BTreeMap::new();
@@ -257,7 +259,7 @@ impl Plumtree {
         turns.iter().filter_map(|run| by_origin.get_mut(run)?.pop_front()).collect()
     }
 
-    /// A broadcast is delivered and not kept. Listeners that wait find it in their history.
+    /// Adds a broadcast that is delivered but not retained to the history of waiting listeners.
     pub(super) fn keep_for_listeners(&mut self, cx: &Cx<'_>, delivery: &Delivery) {
         let Some(history) = self.history.as_mut().filter(|history| !history.listeners.is_empty()) else { return };
         let Manner::Broadcast { seq } = delivery.manner else { return };
@@ -283,7 +285,7 @@ impl Plumtree {
 
     // --- between members ---
 
-    /// KEPT, from a live member. `false`: it is malformed, or an answer that was not asked for.
+    /// Handles KEPT from a live member. Returns `false` if it is malformed or an unsolicited reply.
     pub fn on_kept(&mut self, cx: &mut Cx<'_>, from: Destination, body: &[u8]) -> bool {
         match Kept::read(body) {
             Ok(Kept::Ask { id, topic, after }) => {
@@ -321,7 +323,7 @@ impl Plumtree {
                 last = Some(id);
                 let Some(KeptBroadcast { body, after, hops, sent, .. }) = kept else { continue };
                 let who = self.origins.get(&id.0).and_then(|origin| origin.who.as_ref());
-                // The announcement of a large broadcast was passed on, although its parts are not all here.
+                // A large broadcast's announcement has been forwarded even if parts are still missing here.
                 let is_open = !self.order.is_blocked(id) || self.large.is_incomplete(id);
                 let Some(who) = who.filter(|_| is_open) else { continue };
                 (id, who, body, *after, *hops, *sent, false)
@@ -355,7 +357,7 @@ impl Plumtree {
     fn on_page(&mut self, cx: &mut Cx<'_>, from: Destination, id: u64, next: Place, page: &[u8]) -> bool {
         let Some(history) = &mut self.history else { return false };
         let Some(search) = &mut history.search else { return false };
-        let is_it = |question: &mut Question| (Some(question.to), question.id) == (from.run, id);
+        let is_it = |question: &mut PageRequest| (Some(question.to), question.id) == (from.run, id);
         let Some(question) = search.open.take_if(is_it) else { return false };
         let is_last = next <= question.after;
         search.complete += usize::from(is_last);
@@ -375,7 +377,7 @@ impl History {
         self.earlier.get(&id).map(|earlier| &earlier.body)
     }
 
-    /// The later broadcasts of the same origin, and when they were sent.
+    /// The same origin's later broadcasts, with their send times.
     pub fn behind(&self, (run, seq): (RunId, u64)) -> impl Iterator<Item = (&Body, Instant)> {
         let later = self.earlier.range((Excluded((run, seq)), Included((run, u64::MAX))));
         later.map(|(_, earlier)| (&earlier.body, earlier.sent))
@@ -386,7 +388,7 @@ impl History {
         let (Some((_, topic)), Some(search)) = (self.listeners.front(), &mut self.search) else { return };
         self.asked += 1;
         let until = cx.now.mono + cx.config.gossip_interval * PATIENCE;
-        search.open = Some(Question { to: run, id: self.asked, after, until });
+        search.open = Some(PageRequest { to: run, id: self.asked, after, until });
         self.next = Some(until);
         send(cx, to, &Kept::Ask { id: self.asked, topic, after });
     }
@@ -395,7 +397,7 @@ impl History {
         let &Gossip { origin, seq, hops, age, topic, data, after, terms, by, .. } = gossip;
         let Some((Ok(name), epoch)) = by.map(|(name, epoch)| (NodeName::new(name), epoch)) else { return };
         let (len, age) = (topic.len() + terms.len() + data.len() + OVERHEAD, Duration::from_millis(age));
-        // The parts of large broadcasts come only if they are wanted.
+        // Parts of large broadcasts are sent only if their topic matches.
         let is_wanted = self.listeners.front().is_some_and(|(_, wanted)| is_topic_of(wanted, topic));
         let is_wanted = is_wanted || topic == large::TOPIC;
         if !is_wanted
@@ -431,8 +433,8 @@ impl History {
     }
 }
 
-/// The members to ask, the best one last: random ones of those that have been there for `broadcast_keep`, or else
-/// those that have been there longest. None if this node has been there that long itself.
+/// The members to ask, best last: random ones that have been up for `broadcast_keep`, or else the oldest. Empty if this
+/// node has been up that long itself.
 fn candidates(cx: &mut Cx<'_>, members: &Members, born: Instant) -> Vec<RunId> {
     let keep = cx.config.broadcast_keep;
     if cx.now.mono.since(born) > keep {
@@ -449,17 +451,17 @@ fn candidates(cx: &mut Cx<'_>, members: &Members, born: Instant) -> Vec<RunId> {
     all.into_iter().rev().map(|(_, run)| run).collect()
 }
 
-/// Whether a listener of `wanted` gets this broadcast. Queries are answered in their time or not at all.
+/// Whether a listener for `wanted` receives this broadcast. Queries are never replayed.
 fn is_under(wanted: &str, body: &Body) -> bool {
     is_topic_of(wanted, large::topic_of(body)) && (body.terms().is_empty() || Terms::read(body.terms()).is_err())
 }
 
-/// Topics of bruit itself belong to no listener.
+/// Internal topics match no listener.
 fn is_topic_of(wanted: &str, topic: &str) -> bool {
     !topic.starts_with("bruit/") && (wanted == ALL_TOPICS || wanted == topic)
 }
 
-/// How many bytes an earlier broadcast costs besides its content.
+/// The memory overhead of a fetched broadcast, in bytes.
 const OVERHEAD: usize = size_of::<(RunId, u64, EarlierBroadcast)>() + WEIGHT;
 
 fn weight(body: &Body) -> usize {

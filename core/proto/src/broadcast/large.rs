@@ -1,21 +1,22 @@
-//! Large broadcasts travel in [pieces](crate::wire::fragments): first an announcement, and then parts of [`PART`] bytes. Small
-//! broadcasts pass between the parts, so none waits for a large one.
+//! Fragmentation and reassembly of large broadcasts.
 //!
-//! For the tree each piece is a broadcast like any other: with a sequence, kept for members that missed it, and repaired.
-//! This file cuts large broadcasts into pieces where they are sent, and puts them together where they are delivered.
+//! A large broadcast travels as [fragments](crate::wire::fragments): an announcement, followed by parts of [`PART`]
+//! bytes. Small broadcasts interleave with the parts, which avoids head-of-line blocking. To the tree, each fragment is
+//! an ordinary broadcast that is sequenced, retained and repaired.
 //!
 //! | step | what happens |
 //! |---|---|
-//! | [`Plumtree::broadcast`] | sends the announcement. Its sequence is the number of the whole. The parts wait here |
-//! | [`Plumtree::send_parts`] | sends the next parts, while no neighbour has yet to confirm too many of them |
-//! | a piece arrives | it is passed on at once, and kept here until the others have arrived |
-//! | all pieces are here | the whole takes the place of the announcement: it is validated, waits for earlier ones, and is delivered |
-//! | a part is lost, or there is no room | the whole is given up, and reported as one [`Lost`] |
+//! | [`Plumtree::broadcast`] | sends the announcement, whose sequence number identifies the whole, and queues the parts |
+//! | [`Plumtree::send_parts`] | sends the next parts, unless a neighbour has too many unacknowledged |
+//! | a fragment arrives | it is forwarded immediately, and buffered until the others arrive |
+//! | all fragments have arrived | the whole replaces the announcement, and is validated, ordered and delivered |
+//! | a part is lost, or the buffer is full | the whole is abandoned, and reported as one [`Lost`] |
 //!
-//! Under a validated topic only the announcement waits for the verdict. Without it no member can put the parts together.
+//! On a validated topic only the announcement waits for the verdict, since no member can reassemble the parts without
+//! it.
 //!
-//! Bounds: incomplete broadcasts of one origin have at most half of `broadcast_window`, and those of all origins have four
-//! times `broadcast_window`. The memory of their parts is shared with the window, as long as they are in it.
+//! Incomplete broadcasts are limited to half of `broadcast_window` per origin, and to four times `broadcast_window` in
+//! total. Parts share their memory with the window for as long as they are in it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -35,41 +36,41 @@ use crate::wire::fragments::{Fragment, Part};
 use crate::wire::frame::Way;
 use crate::wire::query_terms::{Except, Terms};
 
-/// The topic of the pieces.
+/// The topic of all fragments.
 pub(super) const TOPIC: &str = "bruit/large";
 
-/// Broadcasts of up to this size travel whole, because members of earlier versions know no pieces.
+/// Broadcasts up to this size are not fragmented, because older versions cannot reassemble them.
 pub const WHOLE_MAX: usize = 512 << 10;
 
-/// How many bytes a part has. A neighbour confirms as many at once. It delays a small broadcast behind it by 3 ms on a
-/// line of 100 Mbit/s.
+/// The size of a part, which is also the unit of acknowledgement. At 100 Mbit/s, one part delays a small broadcast by 3
+/// ms.
 const PART: usize = 32 << 10;
 
-/// How many parts leave in one turn at most. The outbox has room for them even with many neighbours.
+/// The maximum number of parts per turn. They fit in the outbox even with many neighbours.
 const PARTS_AT_ONCE: usize = 4;
 
-/// How many incomplete broadcasts of all origins there are at most, and how many of one origin. An origin sends one after
-/// the other, so more of them are incomplete only if much is lost. As many are remembered that this node ignores.
+/// The maximum number of incomplete broadcasts, in total and per origin. An origin sends them one at a time, so several
+/// are incomplete only under heavy loss. The total also bounds the list of ignored broadcasts.
 pub const INCOMPLETE_MAX: usize = 256;
 const INCOMPLETE_OF_ONE: usize = 16;
 
-/// How old the latest part may be if further ones are expected. On a slow line parts wait for each other. Chosen.
+/// More parts are expected while the latest is younger than this. Parts queue up on a slow link. Not derived.
 const ARRIVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct LargeBroadcasts {
     outgoing: VecDeque<Outgoing>,
-    /// When to send the next parts, even if nothing else happens.
+    /// When to send the next parts, if no acknowledgement arrives first.
     next: Option<Instant>,
     incoming: BTreeMap<(RunId, u64), Incoming>,
     bytes: usize,
-    /// The latest broadcasts that this node will not put together, so that the loss of further parts is not reported.
+    /// Recent broadcasts that this node will not reassemble. The loss of their remaining parts is not reported.
     ignored: VecDeque<Ignored>,
-    /// What is to be reported.
+    /// Losses to report.
     given_up: VecDeque<Lost>,
 }
 
-/// A broadcast of this node whose parts are not all sent.
+/// A local broadcast with unsent parts.
 #[derive(Debug)]
 struct Outgoing {
     seq: u64,
@@ -77,15 +78,15 @@ struct Outgoing {
     sent: usize,
 }
 
-/// A broadcast of which pieces are missing.
+/// A partially received broadcast.
 #[derive(Debug)]
 struct Incoming {
     len: usize,
-    /// By the place where they begin.
+    /// Keyed by offset.
     parts: BTreeMap<usize, Body>,
     bytes: usize,
     announced: Option<Announced>,
-    /// When the last piece arrived, and when to look at this broadcast again.
+    /// When the last fragment arrived, and when to check this broadcast again.
     heard: Instant,
     check: Instant,
 }
@@ -97,35 +98,35 @@ struct Announced {
     sent: Instant,
     topic: String,
     after: u64,
-    /// The application will validate the whole. Until then the announcement is not passed on.
+    /// The announcement, withheld from forwarding until the application has validated the whole.
     withheld: Option<(KeptBroadcast, Way)>,
 }
 
-/// A broadcast whose parts are not collected any more.
+/// A broadcast whose parts are no longer collected.
 #[derive(Debug)]
 struct Ignored {
     id: (RunId, u64),
-    /// How many parts may still arrive.
+    /// The number of parts that may still arrive.
     parts: u64,
 }
 
-/// Whether a broadcast travels in pieces. Replicas cut what they send themselves.
+/// Whether a broadcast is fragmented. Replicas split their own messages.
 pub fn is_large(body: &Body) -> bool {
     body.len() - body.terms().len() > WHOLE_MAX && !body.is_under(DATA_TOPIC)
 }
 
-/// The largest broadcast in pieces that a member with these options can send, or put together.
+/// The largest fragmented broadcast that a member with these options can send or reassemble.
 pub fn most(config: &Config) -> usize {
     config.broadcast_window / 2
 }
 
-/// How many bytes the parts of incomplete broadcasts have at most. All members may send a large one at the same time, and
-/// then most of them are incomplete until the end.
+/// The maximum total size of buffered parts. All members may send a large broadcast at once, and most of those then
+/// stay incomplete until the end.
 pub fn incomplete_bytes_max(config: &Config) -> usize {
     config.broadcast_window.saturating_mul(4)
 }
 
-/// The topic under which applications get a broadcast. A part has none of its own.
+/// The topic that applications see. A part has none of its own.
 pub(super) fn topic_of(body: &Body) -> &str {
     match body.is_under(TOPIC).then(|| Fragment::read(body.data())) {
         Some(Ok(Fragment::Announcement { topic, .. })) => topic,
@@ -144,13 +145,13 @@ fn parts(len: usize) -> u64 {
     len.div_ceil(PART) as u64
 }
 
-/// How many sequences behind `seq` are missing, up to `upto`.
+/// The number of missing sequence numbers after `seq`, up to `upto`.
 fn missing(seen: &SeenSequences, seq: u64, upto: u64) -> u64 {
     let behind = seen.missing(upto).filter(|&(_, last)| last > seq);
     behind.map(|(first, last)| last - first.max(seq + 1) + 1).sum()
 }
 
-/// The bytes of parts that are sorted by where they begin. `None`: they are not `len` bytes without a gap.
+/// The contents of parts sorted by offset, or `None` unless they cover exactly `len` contiguous bytes.
 fn in_order<'a>(parts: impl Iterator<Item = (usize, &'a [u8])>, len: usize) -> Option<Vec<&'a [u8]>> {
     let (mut end, mut all) = (0, Vec::new());
     for (at, bytes) in parts {
@@ -186,13 +187,13 @@ impl LargeBroadcasts {
         self.incoming.contains_key(&id)
     }
 
-    /// The first broadcast of that origin whose announcement goes to no other member yet.
+    /// The origin's first broadcast whose announcement is still withheld.
     pub fn first_withheld(&self, origin: RunId) -> Option<u64> {
         let mut all = self.incoming.range((origin, 0)..=(origin, u64::MAX));
         all.find(|(_, of_it)| of_it.announced.as_ref().is_some_and(|a| a.withheld.is_some())).map(|(&(_, seq), _)| seq)
     }
 
-    /// The incomplete broadcast with that announcement. `None`: there is no room for another one.
+    /// Finds or creates the reassembly state for an announcement. Returns `None` at the limit.
     fn entry(&mut self, id: (RunId, u64), len: usize, now: Instant) -> Option<&mut Incoming> {
         if !self.incoming.contains_key(&id) {
             let of_one = self.incoming.range((id.0, 0)..=(id.0, u64::MAX)).count();
@@ -228,7 +229,7 @@ impl LargeBroadcasts {
 }
 
 impl Incoming {
-    /// How many parts have yet to arrive.
+    /// The number of parts still to arrive.
     fn missing(&self) -> u64 {
         parts(self.len.saturating_sub(self.bytes))
     }
@@ -237,7 +238,7 @@ impl Incoming {
         (self.heard, self.check) = (now, now + config.broadcast_keep);
     }
 
-    /// The whole, under its own topic. `None`: parts overlap, or there is no memory for it.
+    /// Reassembles the broadcast under its own topic. Returns `None` if parts overlap or allocation fails.
     fn join(&self, topic: &str, terms: &[u8]) -> Option<Body> {
         let parts = self.parts.values().filter_map(part_of).map(|part| (part.at, part.bytes));
         Body::joining(topic, terms, &in_order(parts, self.len)?)
@@ -245,12 +246,12 @@ impl Incoming {
 }
 
 impl Plumtree {
-    /// How many broadcasts are incomplete, how many bytes their parts have, and how many are ignored.
+    /// The number of incomplete broadcasts, the size of their parts, and the number of ignored broadcasts.
     pub fn incomplete(&self) -> (usize, usize, usize) {
         (self.large.incoming.len(), self.large.bytes, self.large.ignored.len())
     }
 
-    /// Whether parts of this node's broadcasts have yet to be sent.
+    /// Whether local broadcasts have unsent parts.
     pub fn has_parts_to_send(&self) -> bool {
         !self.large.outgoing.is_empty()
     }
@@ -274,8 +275,8 @@ impl Plumtree {
         delivery
     }
 
-    /// Sends the next parts of this node's broadcasts. Only a quarter of what may be on its way are parts, so that a small
-    /// broadcast is never behind much of a large one.
+    /// Sends the next parts of local broadcasts. Parts may use only a quarter of the flow control window, so a small
+    /// broadcast never queues behind much of a large one.
     pub fn send_parts(&mut self, cx: &mut Cx<'_>, members: &Members) {
         for _ in 0..PARTS_AT_ONCE {
             let is_busy = members.live_len() > 1 && self.is_busy(cx.now.mono, cx.config, members, limit(cx.config) / 4);
@@ -292,14 +293,14 @@ impl Plumtree {
             }
             self.send_own(cx, members, part, None);
         }
-        // Usually a confirmation arrives before that.
+        // An acknowledgement usually arrives sooner.
         let pause = cx.config.gossip_flush.max(Duration::from_millis(1));
         self.large.next = self.has_parts_to_send().then(|| cx.now.mono + pause);
     }
 
     // --- receiving ---
 
-    /// A piece of another member's broadcast has arrived for the first time.
+    /// Handles the first copy of a fragment from another member.
     pub(super) fn on_piece(
         &mut self,
         cx: &mut Cx<'_>,
@@ -314,13 +315,13 @@ impl Plumtree {
                 self.on_announcement(cx, members, (run, seq), (len, topic), delivery, (kept, way));
             }
             Ok(Fragment::Part(part)) => {
-                self.pass_on(cx, run, seq, way, kept);
+                self.forward(cx, run, seq, way, kept);
                 self.on_part(cx, (run, seq), part, &body);
             }
             Err(_) => {
-                // It may be of a later version, so members beyond this one may understand it.
+                // It may come from a later version, which downstream members may understand.
                 self.counts.refused += 1;
-                self.pass_on(cx, run, seq, way, kept);
+                self.forward(cx, run, seq, way, kept);
             }
         }
     }
@@ -341,17 +342,17 @@ impl Plumtree {
         let withheld = if needs_verdict {
             Some((kept, way))
         } else {
-            self.pass_on(cx, id.0, id.1, way, kept);
+            self.forward(cx, id.0, id.1, way, kept);
             None
         };
         if !is_for_us {
             let missing = self.large.take(id).map_or(parts(len), |incoming| incoming.missing());
             self.large.ignore(id, missing);
-            return self.hold_back(id.0, id.1, after);
+            return self.discard(id.0, id.1, after);
         }
-        // What is too large to be validated here is not passed on either.
+        // A broadcast that is too large to validate here is not forwarded either.
         let most = if needs_verdict { most(cx.config).min(cx.config.validation_bytes) } else { most(cx.config) };
-        // Parts that belong to no such broadcast were forged.
+        // Parts that contradict the announcement were forged.
         if self.large.incoming.get(&id).is_some_and(|incoming| incoming.len != len) {
             self.counts.refused += 1;
             self.large.take(id);
@@ -363,14 +364,14 @@ impl Plumtree {
             Some(incoming) => {
                 incoming.announced = Some(announced);
                 incoming.note(cx.now.mono, cx.config);
-                self.put_together(cx, id);
+                self.reassemble(cx, id);
             }
             None => {
                 let missing = self.large.take(id).map_or(parts(len), |incoming| incoming.missing());
                 if self.large.ignored(id).is_none() {
                     self.large.ignore(id, missing);
                 }
-                self.forgo(id, Some(announced));
+                self.report_abandoned(id, Some(announced));
             }
         }
     }
@@ -383,7 +384,7 @@ impl Plumtree {
         }
         let is_announced = self.large.incoming.get(&id).is_some_and(|incoming| incoming.announced.is_some());
         if !is_announced && self.origins.get(&run).is_some_and(|origin| origin.seen.contains(part.of)) {
-            // It is from before this node's start.
+            // The broadcast predates this node.
             self.large.take(id);
             return self.large.ignore(id, parts(part.len - part.at - part.bytes.len()));
         }
@@ -401,11 +402,11 @@ impl Plumtree {
         incoming.bytes += part.bytes.len();
         incoming.note(now, cx.config);
         self.large.bytes += part.bytes.len();
-        self.put_together(cx, id);
+        self.reassemble(cx, id);
     }
 
-    /// Delivers a large broadcast if all of its pieces are here, and there is room for it.
-    fn put_together(&mut self, cx: &mut Cx<'_>, id: (RunId, u64)) {
+    /// Delivers a large broadcast if it is complete and the queues have space for it.
+    fn reassemble(&mut self, cx: &mut Cx<'_>, id: (RunId, u64)) {
         let (run, seq) = id;
         let Some(incoming) = self.large.incoming.get_mut(&id).filter(|incoming| incoming.bytes >= incoming.len) else {
             return;
@@ -437,16 +438,16 @@ impl Plumtree {
                 self.validations.ask(id, delivery, kept, way, cx.now.mono + cx.config.validation_timeout);
             }
             withheld => {
-                // Nobody validates it any more.
-                withheld.into_iter().for_each(|(kept, way)| self.pass_on(cx, run, seq, way, kept));
-                self.hand_out(run, seq, after, delivery);
+                // The topic is no longer validated.
+                withheld.into_iter().for_each(|(kept, way)| self.forward(cx, run, seq, way, kept));
+                self.deliver(run, seq, after, delivery);
             }
         }
     }
 
-    // --- what is lost ---
+    // --- losses ---
 
-    /// Looks at incomplete broadcasts whose time has come.
+    /// Checks the incomplete broadcasts that are due.
     pub(super) fn check_large(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         self.large.next = self.large.next.filter(|&at| at > now);
@@ -455,14 +456,14 @@ impl Plumtree {
             let Some(incoming) = self.large.incoming.get_mut(&id) else { continue };
             incoming.check = now + cx.config.gossip_interval;
             match now.since(incoming.heard) < cx.config.broadcast_keep {
-                true => self.put_together(cx, id),
-                // No member keeps the missing parts any more.
+                true => self.reassemble(cx, id),
+                // No member retains the missing parts any more.
                 false => self.give_up(id),
             }
         }
     }
 
-    /// The next broadcast that was given up. To be reported before anything is delivered that has waited for it.
+    /// The next abandoned broadcast. Report it before delivering anything that was waiting for it.
     pub fn given_up(&mut self) -> Option<Lost> {
         let lost = self.large.given_up.pop_front()?;
         self.counts.lost += lost.count;
@@ -472,23 +473,23 @@ impl Plumtree {
     fn give_up(&mut self, id: (RunId, u64)) {
         if let Some(incoming) = self.large.take(id) {
             self.large.ignore(id, incoming.missing());
-            self.forgo(id, incoming.announced);
+            self.report_abandoned(id, incoming.announced);
         }
     }
 
-    /// Broadcasts that follow this one wait for it no longer. Its loss is reported, unless it is a query: its sender waits
-    /// for a while only. A broadcast without an announcement is reported when that arrives, or is lost.
-    fn forgo(&mut self, (origin, seq): (RunId, u64), announced: Option<Announced>) {
+    /// Unblocks the successors of an abandoned broadcast and reports its loss, unless it is a query, whose sender times
+    /// out. Without an announcement, the loss is reported once the announcement arrives or is lost.
+    fn report_abandoned(&mut self, (origin, seq): (RunId, u64), announced: Option<Announced>) {
         let Some(announced) = announced else { return };
         if matches!(announced.delivery.manner, Manner::Broadcast { .. }) {
             self.large.given_up.push_back(Lost { origin, first: seq, last: seq, count: 1 });
         }
-        self.hold_back(origin, seq, announced.after);
+        self.discard(origin, seq, announced.after);
     }
 
-    /// Sequences up to `upto` will not arrive any more. Gives up the broadcasts that have a part among them. Returns how
-    /// many of the missing sequences were parts.
-    pub(super) fn forgo_cut(&mut self, run: RunId, upto: u64) -> u64 {
+    /// Abandons the broadcasts that lack a part up to `upto`, which will never arrive. Returns how many of the missing
+    /// sequence numbers were parts.
+    pub(super) fn abandon_truncated(&mut self, run: RunId, upto: u64) -> u64 {
         if self.large.incoming.is_empty() && self.large.ignored.is_empty() {
             return 0;
         }
@@ -506,8 +507,8 @@ impl Plumtree {
         parts
     }
 
-    /// A loss is reported once, with the large broadcasts that it has cut. Each of them counts as one.
-    pub(super) fn with_cut(&mut self, mut lost: Lost) -> Lost {
+    /// Merges the large broadcasts that a loss truncated into its report, each counting as one.
+    pub(super) fn merge_truncated(&mut self, mut lost: Lost) -> Lost {
         self.large.given_up.retain(|given_up| {
             let is_other = given_up.origin != lost.origin || given_up.first > lost.last;
             if !is_other {
@@ -518,9 +519,9 @@ impl Plumtree {
         lost
     }
 
-    // --- what is kept ---
+    // --- retained broadcasts ---
 
-    /// The broadcast as applications get it. `None`: it is a part, or not all parts are kept.
+    /// The broadcast as applications see it, or `None` if it is a part or some of its parts are not retained.
     pub(super) fn whole(&self, id: (RunId, u64), body: &Body) -> Option<Body> {
         if !body.is_under(TOPIC) {
             return Some(body.clone());
@@ -530,7 +531,7 @@ impl Plumtree {
         Body::joining(topic, body.terms(), &in_order(parts.into_iter(), len)?)
     }
 
-    /// Whether further parts of a broadcast are most likely on their way, because one was sent a short while ago.
+    /// Whether more parts of a broadcast are probably in flight, because one was sent recently.
     pub(super) fn is_arriving(&self, now: Instant, id: (RunId, u64), body: &Body) -> bool {
         let announcement = body.is_under(TOPIC).then(|| Fragment::read(body.data()));
         let Some(Ok(Fragment::Announcement { len, .. })) = announcement else { return false };
@@ -538,7 +539,7 @@ impl Plumtree {
         last.is_some_and(|at| now.since(at) < ARRIVAL) && in_order(parts.into_iter(), len).is_none()
     }
 
-    /// The parts of a broadcast that this node keeps, by where they begin, and when the last of them was sent.
+    /// The retained parts of a broadcast by offset, and when the last was sent.
     fn kept_parts(&self, (run, seq): (RunId, u64), len: usize) -> (BTreeMap<usize, &[u8]>, Option<Instant>) {
         let earlier = self.history.iter().flat_map(|history| history.behind((run, seq)));
         let kept = self.window.behind(Some((run, seq))).take_while(|((origin, _), _)| *origin == run);
@@ -555,7 +556,7 @@ impl Plumtree {
         (parts, last)
     }
 
-    /// The announcement of a part, if it is kept. Other broadcasts are their own.
+    /// A part's announcement, if it is retained. Any other broadcast is returned unchanged.
     pub(super) fn announcement<'a>(&'a self, run: RunId, body: &'a Body) -> &'a Body {
         let Some(Part { of, .. }) = part_of(body) else { return body };
         let earlier = || self.history.iter().find_map(|history| history.get((run, of)));

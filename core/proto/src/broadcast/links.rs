@@ -1,11 +1,10 @@
-//! The neighbours, and which of them are lazy in which tree.
+//! The links to neighbours, and which of them are eager or lazy in each tree.
 
 use alloc::vec::Vec;
 
-use super::flow::PushedNeighbour;
-use super::origins::Origin;
+use super::origins::{Origin, PushedNeighbour};
 use super::window::KeptBroadcast;
-use super::{Cx, Plumtree};
+use super::{Cx, LINKS_MAX, Plumtree};
 use crate::config::Config;
 use crate::id::RunId;
 use crate::membership::table::Members;
@@ -14,25 +13,22 @@ use crate::rng::mix;
 use crate::time::{Duration, Instant};
 use crate::wire::frame::{Frame, Graft, Ihave, Spans};
 
-/// How many neighbours there are at most: one bit for each.
-pub const LINKS_MAX: usize = 16;
-
-/// How many hops shorter a path must be in the shared tree, beyond the first, to replace another. A path that is
-/// shorter for one sender is longer for another. SRDS 2007 §4.2 uses 7 for many senders. Here only the newest broadcast
-/// can shorten a path, and only once all members have it, and then 1 makes the shallowest trees.
+/// The number of hops beyond the first that a path must save to replace another in the shared tree, where a shorter
+/// path for one sender is longer for another. SRDS 2007 §4.2 uses 7 for many senders. Here only the newest broadcast
+/// can shorten a path, and only once all members have it, and then 1 gives the shallowest trees.
 const SHARED_THRESHOLD: u32 = 1;
 
-/// The newest broadcast of the shared tree. Only it makes links eager, and only its copies make them lazy.
+/// The newest broadcast in the shared tree. Only it makes links eager, and only its duplicates make them lazy.
 ///
-/// Broadcasts that are under way at the same time arrive in another order at each member. So among those that arrive close together
-/// the highest origin counts as the newest, and all members shape the tree by the same one.
+/// Concurrent broadcasts arrive in a different order at each member. Among those that arrive close together, the one
+/// with the highest origin therefore counts as the newest, so that all members shape the tree by the same broadcast.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Newest {
     /// Its origin and sequence.
     pub message: Option<(RunId, u64)>,
     pub at: Instant,
     pub by: Source,
-    /// When the last broadcast arrived, and whether that was long after the one before it.
+    /// When the last broadcast arrived, and whether that was long after its predecessor.
     last: Instant,
     is_alone: bool,
 }
@@ -42,7 +38,7 @@ impl Newest {
         Newest { message: None, at: now, by: Source::Gone, last: now, is_alone: true }
     }
 
-    /// A broadcast of the shared tree has arrived.
+    /// Records a broadcast in the shared tree.
     pub fn note(&mut self, cx: &Cx<'_>, message: (RunId, u64), by: Source) {
         let (now, close) = (cx.now.mono, to_reach_all(cx.config));
         self.is_alone = self.message.is_none() || now.since(self.last) >= close;
@@ -54,12 +50,12 @@ impl Newest {
     }
 }
 
-/// After this time a broadcast has most likely reached all members.
+/// The time in which a broadcast very probably reaches all members.
 fn to_reach_all(config: &Config) -> Duration {
     config.gossip_interval / 3
 }
 
-/// Where it came from: this node, a neighbour, or a neighbour that is gone.
+/// Where a broadcast came from: this node, a neighbour, or a former neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Ourselves,
@@ -67,21 +63,21 @@ pub(super) enum Source {
     Gone,
 }
 
-/// By slot, at most [`LINKS_MAX`]. A cluster without broadcasts has none.
+/// Indexed by slot, up to [`LINKS_MAX`]. Empty in a cluster that never broadcasts.
 pub(super) type Links = Vec<Option<Link>>;
 
 #[derive(Debug)]
 pub(super) struct Link {
     pub run: RunId,
     pub to: Destination,
-    /// Decides which broadcasts are announced on this link. Both ends have the same number.
+    /// Selects the broadcasts announced on this link. Both ends have the same value.
     pub turn: u64,
-    /// Since when the two are neighbours.
+    /// When the link was established.
     pub since: Instant,
 }
 
 impl Plumtree {
-    /// §3.5: a new neighbour is eager in all trees. One of the two asks what the other has received.
+    /// §3.5: a new neighbour is eager in all trees. One of the two ends starts a vector exchange.
     pub fn on_up(&mut self, cx: &mut Cx<'_>, members: &Members, run: RunId) {
         let Some(to) = stream(members, run) else { return };
         if self.slot(run).is_some() {
@@ -114,7 +110,7 @@ impl Plumtree {
         }
     }
 
-    /// Broadcasts to or from that neighbour may be lost.
+    /// Exchanges vectors with a neighbour, because broadcasts on its link may have been lost.
     pub fn on_severed(&mut self, cx: &mut Cx<'_>, run: RunId) {
         if let Some(to) = self.link(run).map(|link| link.to) {
             self.tell(cx, to, true, true);
@@ -123,9 +119,9 @@ impl Plumtree {
 
     // --- lazy and eager links ---
 
-    /// Whether that neighbour brought the newest broadcast of that tree, or may have. Departure from §3.5: neither side
-    /// cuts such a link. Broadcasts of several senders are under way at the same time, and their copies say different
-    /// things about the tree. The links that the newest one keeps still reach every member.
+    /// Whether this neighbour delivered, or may have delivered, the tree's newest broadcast. Departure from §3.5:
+    /// neither end prunes such a link. Concurrent broadcasts from several senders give conflicting evidence about the
+    /// tree, but the links that carried the newest one still reach every member.
     fn is_held(&self, slot: u8, run: RunId, own: bool) -> bool {
         let bringer = match self.origins.get(&run).filter(|origin| own && origin.lazy.is_some()) {
             Some(origin) if origin.pushed == 0 => Source::Ourselves,
@@ -139,13 +135,13 @@ impl Plumtree {
         }
     }
 
-    /// A second copy of a broadcast has come by that link.
+    /// Prunes the link on which a duplicate arrived.
     pub(super) fn prune(&mut self, cx: &mut Cx<'_>, (run, seq): (RunId, u64), slot: u8, own: bool) {
         if self.is_held(slot, run, own) || !own && self.newest.message != Some((run, seq)) {
             return;
         }
         let (Some(origin), Some(link)) = (self.origins.get_mut(&run), &self.links[slot as usize]) else { return };
-        // One PRUNE answers all copies that are under way. But a PRUNE may be lost.
+        // One PRUNE covers all duplicates in flight, but repeat it in case it was lost.
         let again = cx.now.mono.since(origin.pruned) >= cx.config.gossip_interval;
         let lazy = lazy_in(&mut self.shared, origin, own);
         if *lazy >> slot & 1 == 0 || again {
@@ -156,9 +152,9 @@ impl Plumtree {
         }
     }
 
-    /// §3.5: the link on which a broadcast first arrives becomes eager. The other side may consider it lazy, or be
-    /// about to.
-    pub(super) fn brought(&mut self, cx: &mut Cx<'_>, (run, seq): (RunId, u64), slot: u8, own: bool) {
+    /// §3.5: the link on which a broadcast first arrives becomes eager. The other end may consider it lazy, or be about
+    /// to.
+    pub(super) fn on_first_copy(&mut self, cx: &mut Cx<'_>, (run, seq): (RunId, u64), slot: u8, own: bool) {
         if !own {
             self.newest.note(cx, (run, seq), Source::Link(slot));
             if self.newest.message != Some((run, seq)) {
@@ -173,8 +169,9 @@ impl Plumtree {
         }
     }
 
-    /// The newest broadcast of the shared tree came by a link that is gone, so the tree may not lead here any more. Departure
-    /// from §3.5, where the next broadcast waits for an announcement: all links become eager, and that broadcast prunes them again.
+    /// Reconnects to the shared tree after losing the link that delivered its newest broadcast. Departure from §3.5,
+    /// where the next broadcast waits for an announcement: all links become eager, and the next broadcast prunes them
+    /// again.
     pub(super) fn reattach(&mut self, cx: &mut Cx<'_>) {
         self.newest.by = Source::Gone;
         let Some((run, _)) = self.newest.message else { return };
@@ -198,7 +195,7 @@ impl Plumtree {
         }
     }
 
-    /// §3.8: the broadcast would have arrived sooner through the neighbour that announces it.
+    /// §3.8: switches to the announcing neighbour if the broadcast would have arrived sooner through it.
     pub(super) fn optimise(&mut self, cx: &mut Cx<'_>, slot: u8, ihave: Ihave) {
         let Ihave { origin: run, last: seq, hops, own, .. } = ihave;
         let Some(&KeptBroadcast { hops: ours, by: Some(by), .. }) = self.window.get(run, seq) else { return };
@@ -207,8 +204,8 @@ impl Plumtree {
         if by == slot || seq <= origin.settled || hops + 1 + threshold >= ours || own != origin.lazy.is_some() {
             return;
         }
-        // If two broadcasts each show a shorter path, each path may lead through the other. So all members shorten
-        // paths for the same broadcast only, before it is the next one's turn. Then the tree stays connected.
+        // If two broadcasts each reveal a shorter path, the paths may lead through each other. To keep the tree
+        // connected, all members shorten paths for the same broadcast only, before the next one takes over.
         let is_newest = self.newest.message == Some((run, seq)) && self.newest.by == Source::Link(by);
         let is_everywhere = cx.now.mono.since(self.newest.at) >= to_reach_all(cx.config);
         if !(own || is_newest && is_everywhere && self.newest.is_alone) {
@@ -235,12 +232,12 @@ impl Plumtree {
     }
 }
 
-/// The lazy neighbours in the tree of one origin, or in the shared one.
+/// The lazy neighbours in an origin's tree or in the shared tree.
 pub(super) fn lazy_in<'a>(shared: &'a mut u16, origin: &'a mut Origin, own: bool) -> &'a mut u16 {
     if own { origin.lazy.get_or_insert(*shared) } else { shared }
 }
 
-/// Makes a link eager, and asks for no broadcast.
+/// A GRAFT that makes a link eager without requesting any broadcast.
 fn graft(origin: RunId, own: bool) -> Frame<'static> {
     Frame::Graft(Graft { origin, grow: true, own, here: 0, spans: Spans(&[]) })
 }

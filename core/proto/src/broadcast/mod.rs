@@ -1,82 +1,80 @@
-//! Broadcasts along a tree, which the messages themselves build.
+//! Plumtree: broadcast along spanning trees that the messages themselves build.
 //!
-//! Plumtree (Leitão, Pereira, Rodrigues, SRDS 2007), over the links of an overlay. A broadcast is pushed (GOSSIP) to
-//! *eager* neighbours, and announced (IHAVE) to *lazy* ones. At first all links are eager. A member that receives a
-//! broadcast twice sends PRUNE, and that link becomes lazy on both sides. What is left is a tree. If an announced
-//! broadcast does not arrive, the member asks for it (GRAFT), and that link becomes eager. So the tree repairs itself.
-//! If an announcement shows a shorter path, that path replaces the longer one.
+//! See Leitão, Pereira and Rodrigues, SRDS 2007. Over the links of an overlay, a broadcast is pushed (GOSSIP) to
+//! *eager* neighbours and announced (IHAVE) to *lazy* ones. All links start eager. A member that receives a duplicate
+//! sends PRUNE, which makes that link lazy at both ends, and the remaining eager links form a tree. If an announced
+//! broadcast does not arrive, the member requests it (GRAFT), which makes that link eager and repairs the tree. If an
+//! announcement reveals a shorter path, that path replaces the longer one.
 //!
 //! | a broadcast at one member | then |
 //! |---|---|
-//! | is missing: a later one arrived, or another member has it | after `gossip_flush` a member that has it is asked, and then the next one |
-//! | has arrived, and is delivered once | it is kept in the [`window`](broadcast_window) for members that missed it, and pushed and announced |
-//! | is gone: no member keeps it any more | that is reported, as a [`Lost`] |
+//! | is missing: a later one arrived, or a peer has it | after `gossip_flush`, the members that have it are asked in turn |
+//! | has arrived | it is delivered once, pushed, announced, and retained in the [`window`] for repairs |
+//! | is no longer retained by any member | it is reported as [`Lost`] |
 //!
-//! Departures:
+//! Departures from the paper:
 //!
-//! - A broadcast is (origin, sequence), so a gap is visible without an announcement.
-//! - Announcements are ranges, gathered for up to a `gossip_interval`. A member that has announced a broadcast to this
-//!   one gets no announcement of it.
-//! - An origin that broadcasts repeatedly gets a tree of its own, which begins as a copy of the shared one. A single
-//!   tree for all origins would be twice as deep for most.
-//! - Neighbours that have just met, and now and then two random members, compare up to which sequence they have
-//!   received each origin (VECTOR). That finds the last broadcast of a burst, and everything that was sent beyond a
-//!   partition.
+//! - A broadcast's id is (origin, sequence number), so a gap is visible without an announcement.
+//! - Announcements are ranges, batched for up to a `gossip_interval`. A broadcast is not announced back to a member
+//!   that announced it.
+//! - An origin that broadcasts repeatedly gets its own tree, which starts as a copy of the shared one. A single tree
+//!   would be twice as deep for most origins.
+//! - New neighbours, and occasionally random pairs of members, exchange their highest sequence number for each origin
+//!   (VECTOR). This recovers the tail of a burst, and everything sent across a partition.
 //!
-//! This file has the way of a broadcast through a member. The others are:
+//! This file follows a broadcast through one member. The submodules are:
 //!
-//! | file | what it has |
+//! | module | subject |
 //! |---|---|
 //! | `links` | the neighbours, and which are lazy |
-//! | `spread` | how a broadcast goes on: along a tree, or by rumors |
-//! | `ring` | the first broadcasts of a cluster travel by datagram, until there are links |
-//! | `announcements`, `vectors` | announcements of new broadcasts, and comparisons of what arrived |
-//! | `repair` | asking for what is missing |
-//! | `flow` | flow control: how much the neighbours have yet to receive |
-//! | `window` | broadcasts that are kept for members that missed them |
-//! | `order`, `validation` | broadcasts that wait for earlier ones, or for a verdict |
-//! | `ready` | broadcasts that wait for the application |
-//! | `origins`, `past`, `seen` | which members broadcast, or did, and what arrived from them |
-//! | `history` | new listeners get what is still kept |
-//! | `large` | large broadcasts travel in parts |
-//! | `handover` | the last broadcasts of a node that leaves |
+//! | `forwarding` | pushing along a tree, or rumor mongering |
+//! | `ring` | datagram delivery of a cluster's first broadcasts, until there are links |
+//! | `announcements`, `anti_entropy` | IHAVE, and the exchange of vectors |
+//! | `repair` | requesting missing broadcasts |
+//! | `flow` | flow control: backpressure from the neighbours |
+//! | `window` | retention for repairs |
+//! | `order`, `validation` | holding broadcasts for their predecessors, or for a verdict |
+//! | `delivery_queue` | broadcasts that wait for the application |
+//! | `origins`, `departed`, `seen` | per-origin state, and deduplication |
+//! | `history` | replay for late listeners |
+//! | `large` | fragmentation and reassembly |
+//! | `handover` | the last broadcasts of a leaving node |
 
 mod announcements;
+mod anti_entropy;
+mod delivery_queue;
+mod departed;
 pub mod flow;
+mod forwarding;
 mod handover;
 mod history;
 pub mod large;
 pub mod links;
 mod order;
 mod origins;
-mod past;
-mod ready;
 mod repair;
 mod ring;
 pub mod seen;
-mod spread;
 mod validation;
-mod vectors;
 pub mod window;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
+use self::delivery_queue::DeliveryQueue;
+use self::departed::DepartedOrigins;
+pub use self::forwarding::HOT_MAX;
+use self::forwarding::{Rumors, patience};
 use self::handover::Ticks;
 use self::history::History;
 use self::large::LargeBroadcasts;
-pub use self::links::LINKS_MAX;
 use self::links::{Links, Newest, Source};
 use self::order::{Order, Topics};
 pub use self::origins::WAITING_MAX;
 use self::origins::{Origin, OriginLookup, Waiting};
-use self::past::GoneOrigins;
-use self::ready::Ready;
 use self::ring::Ring;
 use self::seen::InsertResult;
-pub use self::spread::HOT_MAX;
-use self::spread::{Rumors, patience};
 use self::validation::Validations;
 use self::window::{KeptBroadcast, Window};
 use crate::cx::Cx;
@@ -88,23 +86,26 @@ use crate::time::{Duration, Instant, earliest};
 use crate::wire::frame::{Gossip, Way};
 use crate::wire::query_terms::{Except, Terms};
 
+/// The maximum number of neighbours. Sets of them are 16-bit masks.
+pub const LINKS_MAX: usize = 16;
+
 /// Payloads above this size are worth an IDONTWANT.
 const LARGE: usize = 1 << 10;
 
-/// An origin with more than this many broadcasts in the window has a tree of its own. The number is not derived.
+/// An origin with more than this many broadcasts in the window gets its own tree. Not derived.
 const OWN_AFTER: u64 = 2;
 
-/// Broadcasts of one origin that no member keeps any more, or that this node could not deliver.
+/// Broadcasts of one origin that no member retains any more, or that this node could not deliver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lost {
     pub origin: RunId,
     pub first: u64,
     pub last: u64,
-    /// How many broadcasts are lost. Others between `first` and `last` have arrived.
+    /// The number of lost broadcasts. The others between `first` and `last` arrived.
     pub count: u64,
 }
 
-/// The counters of broadcasts.
+/// Broadcast counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     pub delivered: u64,
@@ -140,45 +141,45 @@ pub struct Plumtree {
     shared: u16,
     newest: Newest,
     origins: BTreeMap<RunId, Origin>,
-    past: GoneOrigins,
+    departed: DepartedOrigins,
     topics: Topics,
     order: Order,
     validations: Validations,
-    ready: Ready,
+    ready: DeliveryQueue,
     window: Window,
     rumors: Rumors,
     pub ring: Ring,
-    /// Exists while a late listener waits, or something is left of what it got.
+    /// Allocated only while a late listener is waiting or fetched history is cached.
     history: Option<Box<History>>,
     large: LargeBroadcasts,
-    /// When to ask for missing broadcasts, by origin.
+    /// When to request missing broadcasts, by origin.
     repairs: BTreeSet<(Instant, RunId)>,
-    /// Origins with broadcasts to announce, and when to do that.
+    /// Origins with broadcasts to announce, and when to announce them.
     fresh: Vec<RunId>,
     announce: Option<Instant>,
-    /// When to compare vectors next, the pause after that, and where the next vector begins.
+    /// When to exchange vectors next, the backoff after that, and where the next vector starts.
     compare: Option<Instant>,
     pause: Duration,
     comparisons: u32,
     cursor: Option<RunId>,
     waiting: VecDeque<Waiting>,
     waiting_bytes: usize,
-    /// How many bytes of this node's own broadcasts were sent to at least one member (rumors), and how many were sent
-    /// while no other member was there.
+    /// The bytes of local broadcasts that were sent to at least one member as rumors, and those sent while this node
+    /// was alone.
     told: u64,
     alone: u64,
-    /// The first and last of the latest own broadcasts that a neighbour has confirmed.
+    /// The latest range of local broadcasts that a neighbour has acknowledged.
     confirmed: (u64, u64),
     ticks: Ticks,
-    /// Origins whose broadcasts are confirmed once the neighbours have caught up, and at the latest at `relief`.
+    /// Origins whose acknowledgements are withheld until the neighbours catch up, or until `backpressure_until`.
     withheld: BTreeSet<RunId>,
-    relief: Option<Instant>,
+    backpressure_until: Option<Instant>,
     scratch: Vec<u8>,
     pub counts: Counts,
 }
 
 impl Plumtree {
-    /// Broadcasts from before `born` are not for this node.
+    /// Broadcasts sent before `born` are not delivered to this node.
     pub fn new(born: Instant) -> Plumtree {
         Plumtree {
             born,
@@ -186,11 +187,11 @@ impl Plumtree {
             shared: 0,
             newest: Newest::none(born),
             origins: BTreeMap::new(),
-            past: GoneOrigins::default(),
+            departed: DepartedOrigins::default(),
             topics: Topics::default(),
             order: Order::default(),
             validations: Validations::default(),
-            ready: Ready::default(),
+            ready: DeliveryQueue::default(),
             window: Window::default(),
             rumors: Rumors::default(),
             ring: Ring::default(),
@@ -210,7 +211,7 @@ impl Plumtree {
             confirmed: (1, 0),
             ticks: Ticks::default(),
             withheld: BTreeSet::new(),
-            relief: None,
+            backpressure_until: None,
             scratch: Vec::new(),
             counts: Counts::default(),
         }
@@ -220,7 +221,7 @@ impl Plumtree {
         self.window.bytes()
     }
 
-    /// How many hops a kept broadcast has come.
+    /// The number of hops that a retained broadcast travelled.
     pub fn hops(&self, origin: RunId, seq: u64) -> Option<u32> {
         self.window.get(origin, seq).map(|kept| kept.hops)
     }
@@ -230,33 +231,33 @@ impl Plumtree {
         self.origins.get(&origin)?.who.as_ref().map(|(name, _)| name)
     }
 
-    /// How many origins there are, with those that are gone; how many broadcasts wait for their origin's record; and
-    /// how many rumors still spread.
+    /// The numbers of origins (including departed ones), of broadcasts waiting for their origin's record, and of active
+    /// rumors.
     pub fn load(&self) -> (usize, usize, usize) {
-        (self.origins.len() + self.past.len(), self.waiting.len(), self.rumors.len())
+        (self.origins.len() + self.departed.len(), self.waiting.len(), self.rumors.len())
     }
 
-    /// How many bytes of broadcasts wait for earlier ones.
+    /// The size of the broadcasts that are waiting for predecessors.
     pub fn held_bytes(&self) -> usize {
         self.order.bytes()
     }
 
-    /// How many bytes of broadcasts wait for a verdict.
+    /// The size of the broadcasts that are waiting for a verdict.
     pub fn validating_bytes(&self) -> usize {
         self.validations.bytes()
     }
 
-    /// The next broadcast to deliver, if the application has less than `room` bytes.
-    pub fn next_delivery(&mut self, room: usize) -> Option<Delivery> {
-        self.ready.next(room)
+    /// The next broadcast to deliver, if the application holds less than `quota` bytes.
+    pub fn next_delivery(&mut self, quota: usize) -> Option<Delivery> {
+        self.ready.next(quota)
     }
 
-    /// Whether anything is there to be given to the application, or to be reported as lost.
+    /// Whether there is anything to deliver, to validate or to report as lost.
     pub fn has_deliveries(&self) -> bool {
         !self.ready.is_empty() || self.validations.has_questions() || self.large.has_given_up()
     }
 
-    /// The application has finished with this many bytes of broadcasts.
+    /// Records that the application has finished with this many bytes of broadcasts.
     pub fn consumed(&mut self, bytes: usize) {
         self.ready.consumed(bytes);
     }
@@ -270,19 +271,19 @@ impl Plumtree {
         self.ready.push(said);
     }
 
-    /// How many bytes of broadcasts wait for the application.
+    /// The size of the broadcasts that are queued for the application.
     pub fn waiting_bytes(&self) -> usize {
         self.ready.bytes()
     }
 
-    /// Gives up broadcasts for which the application was too slow.
+    /// Drops broadcasts that the application was too slow to take.
     pub fn overrun(&mut self, max: usize) -> Vec<Lost> {
         let lost = self.ready.trim(max);
         self.counts.overrun += lost.iter().map(|lost| lost.count).sum::<u64>();
         lost
     }
 
-    /// Sends a broadcast of this node.
+    /// Sends a local broadcast.
     pub fn broadcast(&mut self, cx: &mut Cx<'_>, members: &Members, body: Body, ordered: bool) -> Delivery {
         if large::is_large(&body) {
             return self.announce_large(cx, members, body, ordered);
@@ -291,7 +292,7 @@ impl Plumtree {
         self.send_own(cx, members, body, named.as_ref().map(Body::topic))
     }
 
-    /// `order`: it must follow the last ordered broadcast under that topic.
+    /// With `order`, the broadcast must follow the last ordered one on that topic.
     fn send_own(&mut self, cx: &mut Cx<'_>, members: &Members, body: Body, order: Option<&str>) -> Delivery {
         let now = cx.now.mono;
         let me = members.local();
@@ -310,28 +311,28 @@ impl Plumtree {
             self.newest.note(cx, (run, seq), Source::Ourselves);
         }
         if ring {
-            self.pass_by_ring(cx, members, (run, seq), &kept);
+            self.forward_by_ring(cx, members, (run, seq), &kept);
         }
-        self.pass_on(cx, run, seq, Way { own, ring, ..Way::default() }, kept);
+        self.forward(cx, run, seq, Way { own, ring, ..Way::default() }, kept);
         if members.live_len() == 1 {
             self.is_alone(run);
         }
         delivery
     }
 
-    // --- broadcasts of others ---
+    // --- receiving ---
 
-    /// GOSSIP, from a live member. `false`: the origin is not listed, and the broadcast is kept until its record
-    /// arrives. The caller has to ask for that.
+    /// Handles GOSSIP from a live member. Returns `false` if the origin is not listed: the broadcast is then held, and
+    /// the caller must request the origin's record.
     pub fn on_gossip(&mut self, cx: &mut Cx<'_>, members: &Members, from: Destination, gossip: &Gossip<'_>) -> bool {
         let now = cx.now.mono;
         let sent = now - Duration::from_millis(gossip.age);
         if gossip.age > 2 * cx.config.broadcast_keep.as_millis() as u64 {
-            // No member keeps it any more, and this node may have forgotten whether it has received it.
+            // No member retains it any more, and this node may have forgotten whether it received it.
             self.counts.stale += 1;
             return true;
         }
-        match self.know(cx, members, gossip.origin) {
+        match self.find_or_add_origin(cx, members, gossip.origin) {
             OriginLookup::Found => {}
             OriginLookup::Unlisted => return self.wait(now, from, gossip, sent),
             OriginLookup::Full => {
@@ -339,16 +340,16 @@ impl Plumtree {
                 return true;
             }
         }
-        self.hear(cx, members, from, gossip, sent);
+        self.receive(cx, members, from, gossip, sent);
         true
     }
 
-    fn hear(&mut self, cx: &mut Cx<'_>, members: &Members, from: Destination, gossip: &Gossip<'_>, sent: Instant) {
+    fn receive(&mut self, cx: &mut Cx<'_>, members: &Members, from: Destination, gossip: &Gossip<'_>, sent: Instant) {
         let now = cx.now.mono;
         let &Gossip { origin: run, seq, hops, way, after, .. } = gossip;
         let slot = from.run.and_then(|run| self.slot(run));
         let bit = slot.map_or(0, |slot| 1 << slot);
-        // Only these copies say something about the tree.
+        // Only pushed copies carry information about the tree.
         let along = slot.filter(|_| !way.repair && !way.lot);
         let origin = self.origins.get_mut(&run).expect("it was looked up, or made, just before");
         let said = gossip.by.and_then(|(name, epoch)| Some((NodeName::new(name).ok()?, epoch)));
@@ -359,16 +360,16 @@ impl Plumtree {
             self.counts.unlisted += 1;
             return;
         }
-        let born = if origin.is_taken_over { self.born - history::MARGIN } else { self.born };
+        let born = if origin.has_history { self.born - history::MARGIN } else { self.born };
         if sent < born && seq >= origin.seen.next() {
-            // It is from before this node started, and so is everything before it.
+            // This broadcast and all its predecessors predate this node.
             self.counts.before += 1;
             (origin.top, origin.before) = (origin.top.max(seq), seq);
             self.skip(cx, run, seq);
             return;
         }
         let waits = after > 0 && !self.order.is_open(run, &origin.seen, after);
-        // A query is passed on without a verdict, because its sender waits for answers.
+        // Queries skip validation, because their sender is waiting for answers.
         let is_internal = gossip.topic == DATA_TOPIC || gossip.topic == large::TOPIC;
         let needs_verdict =
             !is_internal && self.validations.concerns(gossip.topic) && Terms::read(gossip.terms).is_err();
@@ -380,7 +381,7 @@ impl Plumtree {
             InsertResult::Full => {
                 self.counts.refused += 1;
                 origin.top = origin.top.max(seq);
-                // There is room again after a verdict, or when earlier broadcasts have arrived, and not at once.
+                // Space frees up only after a verdict or a predecessor arrives, so do not retry immediately.
                 self.miss(cx, run, None, cx.config.gossip_interval.max(patience(cx.config)));
                 return;
             }
@@ -391,8 +392,7 @@ impl Plumtree {
                     kept.as_ref().is_some_and(|kept| kept.hops == 0 || kept.by.is_some_and(|by| along != Some(by)));
                 kept.into_iter().for_each(|kept| kept.had |= bit);
                 self.validations.note(run, seq, bit);
-                // A member that has missed a part gets it on request, before it arrives along the tree. That is no
-                // reason to cut the tree.
+                // A repaired broadcast can overtake its copy on the tree. That duplicate is no reason to prune.
                 let only = origin.via.is_none_or(|via| along == Some(via));
                 if let Some(slot) = along.filter(|_| other || !only) {
                     self.prune(cx, (run, seq), slot, way.own);
@@ -411,12 +411,12 @@ impl Plumtree {
         origin.unconfirmed += len + 1;
         if way.repair {
             self.counts.repaired += 1;
-            origin.repair.iter_mut().for_each(|repair| repair.is_fruitful = true);
+            origin.repair.iter_mut().for_each(|repair| repair.has_progress = true);
         } else if let Some(slot) = along {
             if seq > origin.pushed {
                 (origin.pushed, origin.pushed_at, origin.via) = (seq, now, Some(slot));
             }
-            self.brought(cx, (run, seq), slot, way.own);
+            self.on_first_copy(cx, (run, seq), slot, way.own);
         } else if !way.lot && !way.own {
             self.newest.note(cx, (run, seq), Source::Gone);
             self.reattach(cx);
@@ -433,32 +433,32 @@ impl Plumtree {
         let kept = KeptBroadcast { body, after, sent, at: 0, hops, by: along, had };
         let way = Way { ring: self.stays_on_ring(cx.config, gossip), ..way };
         if way.ring {
-            self.pass_by_ring(cx, members, (run, seq), &kept);
+            self.forward_by_ring(cx, members, (run, seq), &kept);
         }
         if delivery.body.is_under(large::TOPIC) {
             self.on_piece(cx, members, (run, seq), delivery, (kept, way));
         } else if Except::has(delivery.body.terms(), &members.local().name) {
-            self.hold_back(run, seq, after);
-            self.pass_on(cx, run, seq, way, kept);
+            self.discard(run, seq, after);
+            self.forward(cx, run, seq, way, kept);
         } else if needs_verdict {
             self.counts.validated += 1;
             self.order.block(run, seq);
             let until = now + cx.config.validation_timeout;
             self.validations.ask((run, seq), delivery, kept, way, until);
         } else {
-            self.hand_out(run, seq, after, delivery);
-            self.pass_on(cx, run, seq, way, kept);
+            self.deliver(run, seq, after, delivery);
+            self.forward(cx, run, seq, way, kept);
         }
         if let Some(by) = from.run.filter(|_| way.lot && !way.repair && self.misses_any_of(run)) {
-            // A member that sends rumors most likely has the earlier ones, too.
+            // A member that sends a rumor probably has the earlier broadcasts too.
             self.miss(cx, run, Some((by, seq)), patience(cx.config));
         }
         self.acknowledge(cx, run, false);
         self.settle(cx, run);
     }
 
-    /// Delivers a broadcast to the application, unless it has to wait for an earlier one.
-    fn hand_out(&mut self, run: RunId, seq: u64, after: u64, delivery: Delivery) {
+    /// Queues a broadcast for the application, or holds it until its predecessor is delivered.
+    fn deliver(&mut self, run: RunId, seq: u64, after: u64, delivery: Delivery) {
         let Some(origin) = self.origins.get(&run) else { return };
         self.counts.delivered += 1;
         self.order.unblock(run, seq);
@@ -471,8 +471,8 @@ impl Plumtree {
         }
     }
 
-    /// Does not deliver a broadcast. Later ones may be delivered when its turn would have come.
-    fn hold_back(&mut self, run: RunId, seq: u64, after: u64) {
+    /// Discards a broadcast. Its successors are released when it would have been delivered.
+    fn discard(&mut self, run: RunId, seq: u64, after: u64) {
         self.order.unblock(run, seq);
         let Some(origin) = self.origins.get(&run) else { return };
         if after > 0 && !self.order.is_open(run, &origin.seen, after) {
@@ -482,9 +482,10 @@ impl Plumtree {
         }
     }
 
-    /// Broadcasts up to `seq` are lost, or not for this node. Returns how many of the missing ones were parts of large ones.
+    /// Skips the broadcasts up to `seq`, which are lost or predate this node. Returns how many of the missing ones were
+    /// parts of large broadcasts.
     fn skip(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64) -> u64 {
-        let parts = self.forgo_cut(run, seq);
+        let parts = self.abandon_truncated(run, seq);
         let Some(origin) = self.origins.get_mut(&run) else { return parts };
         origin.seen.skip(seq);
         self.order.release(run, &origin.seen, 0..=seq, &mut self.ready);
@@ -492,7 +493,7 @@ impl Plumtree {
         parts
     }
 
-    // --- time ---
+    // --- timers ---
 
     pub fn deadline(&self, keep: Duration) -> Option<Instant> {
         let repair = self.repairs.first().map(|&(at, _)| at);
@@ -507,32 +508,32 @@ impl Plumtree {
             late,
             rumors,
             self.ring.deadline(),
-            self.relief,
+            self.backpressure_until,
             self.history_deadline(),
             self.large.deadline(),
         ])
     }
 
-    /// Does what is due. To be called until it returns `None`. Returns each loss.
+    /// Runs expired timers, and returns a loss. Call it until it returns `None`.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<Lost> {
         let now = cx.now.mono;
         if self.announce.is_some_and(|at| at <= now) {
             self.announce(cx);
         }
-        self.relieve_late(cx);
-        self.tell_rumors(cx, members);
+        self.expire_backpressure(cx);
+        self.send_rumor_round(cx, members);
         self.offer_late(cx);
         while let Some(&(_, run)) = self.repairs.first().filter(|&&(at, _)| at <= now) {
             if let Some(lost) = self.ask(cx, members, run) {
                 return Some(lost);
             }
         }
-        self.tidy(cx);
+        self.expire(cx);
         self.check_large(cx);
         None
     }
 
-    fn tidy(&mut self, cx: &Cx<'_>) {
+    fn expire(&mut self, cx: &Cx<'_>) {
         self.window.trim(cx.now.mono, cx.config.broadcast_window, cx.config.broadcast_keep);
         while let Some(w) = self.waiting.front().filter(|w| w.until <= cx.now.mono) {
             self.waiting_bytes -= w.body.len();

@@ -1,33 +1,33 @@
-//! Ordered broadcasts: those of one origin and one topic are delivered in the order in which they were sent.
+//! FIFO ordering: ordered broadcasts with the same origin and topic are delivered in send order.
 //!
-//! An ordered broadcast names the one before it. It is passed on like any other, and delivered once the earlier one was
-//! delivered or has been reported as lost (GAP). The memory for waiting broadcasts is bounded: if there is no room for
-//! one, it counts as not received, and is requested again later. No broadcast waits for ever, because what is missing
-//! is repaired, or given up after `broadcast_keep`.
+//! An ordered broadcast names its predecessor. It is forwarded like any other, but delivered only after the predecessor
+//! has been delivered or reported as lost (GAP). The reorder buffer is bounded: a broadcast that does not fit counts as
+//! not received, and is requested again later. None waits forever, because a missing broadcast is repaired, or
+//! abandoned after `broadcast_keep`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use core::ops::RangeInclusive;
 
-use super::ready::Ready;
+use super::delivery_queue::DeliveryQueue;
 use super::seen::SeenSequences;
 use crate::id::RunId;
 use crate::message::{Delivery, WEIGHT};
 
-/// For how many topics of its own broadcasts a node remembers the last ordered one. A broadcast under another topic
-/// follows everything that was sent under the dropped topics.
+/// The number of topics for which a sender remembers its last ordered broadcast. A broadcast on any other topic follows
+/// everything sent on the evicted topics.
 const TOPICS_MAX: usize = 1024;
 
-/// The last ordered broadcast of this node under each topic.
+/// This node's last ordered broadcast on each topic.
 #[derive(Debug, Default)]
 pub(super) struct Topics {
     last: BTreeMap<String, u64>,
-    /// The last one under any topic that was dropped. 0: none was.
+    /// The last one on any evicted topic, or 0.
     others: u64,
 }
 
 impl Topics {
-    /// A broadcast with this sequence is sent under that topic. Returns the sequence of the one that it must follow.
+    /// Records a broadcast on a topic, and returns its predecessor's sequence number.
     pub fn say(&mut self, topic: &str, seq: u64) -> u64 {
         if let Some(last) = self.last.get_mut(topic) {
             return core::mem::replace(last, seq);
@@ -44,14 +44,14 @@ impl Topics {
     }
 }
 
-/// Broadcasts of others that have to wait for earlier ones.
+/// The reorder buffer for received broadcasts.
 #[derive(Debug, Default)]
 pub(super) struct Order {
-    /// `None`: it was rejected, and keeps its place, because what follows it must also follow everything before it.
+    /// `None` is a rejected broadcast. It keeps its position, because its successors must also follow its predecessors.
     held: BTreeMap<(RunId, u64), Option<Delivery>>,
-    /// Broadcasts that wait for a verdict. They are not delivered yet either.
+    /// Broadcasts that are waiting for a verdict, and so also count as undelivered.
     blocked: BTreeSet<(RunId, u64)>,
-    /// (origin, the broadcast that is waited for, the one that waits).
+    /// (origin, predecessor, waiting broadcast).
     after: BTreeSet<(RunId, u64, u64)>,
     bytes: usize,
 }
@@ -91,12 +91,18 @@ impl Order {
         self.after.insert((origin, after, seq));
     }
 
-    /// The broadcasts in this range were delivered or given up, unless they are still held. Those that waited for them
-    /// are delivered now.
-    pub fn release(&mut self, origin: RunId, seen: &SeenSequences, open: RangeInclusive<u64>, ready: &mut Ready) {
+    /// Delivers the broadcasts that were waiting for this range, which has been delivered or abandoned except for those
+    /// still held.
+    pub fn release(
+        &mut self,
+        origin: RunId,
+        seen: &SeenSequences,
+        open: RangeInclusive<u64>,
+        ready: &mut DeliveryQueue,
+    ) {
         let waits = self.after.range((origin, *open.start(), 0)..=(origin, *open.end(), u64::MAX));
         let mut next: BTreeSet<(u64, u64)> = waits.map(|&(_, after, seq)| (after, seq)).collect();
-        // In the order of what they wait for, so that the first of a chain comes first.
+        // Process in order of predecessors, so that the head of a chain comes first.
         while let Some((after, seq)) = next.pop_first() {
             if !self.is_open(origin, seen, after) {
                 continue;
@@ -146,7 +152,8 @@ mod tests {
             let (lost, rest): (Vec<u64>, Vec<u64>) = (1..=30).partition(|_| rng.chance(1, 8));
             let rejected: Vec<u64> = rest.into_iter().filter(|_| rng.chance(1, 8)).collect();
             rng.shuffle(&mut all);
-            let (mut order, mut seen, mut ready) = (Order::default(), SeenSequences::default(), Ready::default());
+            let (mut order, mut seen, mut ready) =
+                (Order::default(), SeenSequences::default(), DeliveryQueue::default());
             for &(seq, after, _) in all.iter().filter(|(seq, ..)| !lost.contains(seq)) {
                 seen.insert(seq);
                 if after == 0 || order.is_open(run(), &seen, after) {

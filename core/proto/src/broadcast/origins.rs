@@ -1,13 +1,11 @@
-//! The origins of broadcasts: what this node knows of each, and the broadcasts that wait until their origin is listed.
+//! Per-origin state, and the broadcasts that are held until their origin is listed.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::flow::PushedNeighbours;
-use super::repair::Repair;
 use super::seen::SeenSequences;
 use super::window::KeptBroadcast;
-use super::{Cx, Plumtree};
+use super::{Cx, LINKS_MAX, Plumtree};
 use crate::config::{Config, Membership};
 use crate::id::{Epoch, NodeName, RunId};
 use crate::membership::table::Members;
@@ -16,42 +14,74 @@ use crate::outbox::Destination;
 use crate::time::{Duration, Instant};
 use crate::wire::frame::{Gossip, Way};
 
-/// How many broadcasts wait for the record of their origin at most, how many bytes they have, and how long they wait.
+/// Limits on the broadcasts that wait for their origin's record: their number, their total size, and how long they
+/// wait.
 pub const WAITING_MAX: usize = 256;
 const WAITING_BYTES: usize = 1 << 20;
 const WAITING_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Origin {
-    /// `None`: with `membership = partial` the origin may be unknown until its next GOSSIP names it.
+    /// With `membership = partial`, `None` until a GOSSIP names the origin.
     pub who: Option<(NodeName, Epoch)>,
     pub seen: SeenSequences,
-    /// Up to which sequence its broadcasts were skipped, because they are from before this node's start.
+    /// Broadcasts up to this sequence number were skipped, because they predate this node.
     pub before: u64,
-    /// A late listener got the broadcasts from before this node's start. Later ones are known by their sequence.
-    pub is_taken_over: bool,
-    /// The highest sequence that is known to exist.
+    /// A late listener fetched the broadcasts that predate this node, so sequence numbers now identify the later ones.
+    pub has_history: bool,
+    /// The highest sequence number known to exist.
     pub top: u64,
-    /// The highest sequence that arrived along a tree, when it did, and from which neighbour.
+    /// The highest sequence number that arrived along a tree, with its arrival time and neighbour.
     pub pushed: u64,
     pub pushed_at: Instant,
     pub via: Option<u8>,
-    /// The origin's own tree: the neighbours that are lazy in it.
+    /// The lazy neighbours in the origin's own tree, if it has one.
     pub lazy: Option<u16>,
-    /// Broadcasts up to this one make no shortcut any more.
+    /// Broadcasts up to this one no longer trigger shortcuts.
     pub settled: u64,
     pub pruned: Instant,
     /// The range to announce.
     pub news: Option<(u64, u64)>,
-    /// The latest broadcast travelled by the ring. So all links announce it, the eager ones too.
+    /// The latest broadcast travelled by the ring, so even eager links announce it.
     pub by_ring: bool,
-    /// How many bytes this node has yet to confirm to the neighbour that pushes them.
+    /// The bytes not yet acknowledged to the upstream neighbour.
     pub unconfirmed: usize,
-    /// How many bytes of its broadcasts this node has passed on.
+    /// The total bytes forwarded for this origin.
     pub passed: u64,
     pub pushed_to: PushedNeighbours,
     pub heard: Instant,
     pub repair: Option<Box<Repair>>,
+}
+
+/// A neighbour to which an origin's broadcasts are pushed. Positions count the bytes that this node has forwarded for
+/// that origin.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PushedNeighbour {
+    /// The last position that the neighbour acknowledged, if any.
+    pub at: Option<u64>,
+    /// When the neighbour fell behind, and the position that it must reach.
+    pub behind: Option<(Instant, u64)>,
+    pub slow: bool,
+}
+
+pub(super) type PushedNeighbours = Option<Box<[PushedNeighbour; LINKS_MAX]>>;
+
+/// The repair state of one origin.
+#[derive(Debug)]
+pub(super) struct Repair {
+    pub at: Instant,
+    /// The first missing sequence number, since when it has been the first, and the highest one known at that time.
+    pub first: u64,
+    pub since: Instant,
+    pub last: u64,
+    pub tries: u32,
+    pub asked: Option<RunId>,
+    /// The member that was asked has sent something new since, so request the rest immediately.
+    pub has_progress: bool,
+    /// The highest sequence number that each member has announced.
+    pub claims: Vec<(RunId, u64)>,
+    /// The sequence number up to which each member retains nothing.
+    pub gone: Vec<(RunId, u64)>,
 }
 
 #[derive(Debug)]
@@ -75,8 +105,8 @@ pub(super) enum OriginLookup {
 }
 
 impl Plumtree {
-    /// Finds an origin, or adds it.
-    pub(super) fn know(&mut self, cx: &Cx<'_>, members: &Members, run: RunId) -> OriginLookup {
+    /// Finds or adds an origin.
+    pub(super) fn find_or_add_origin(&mut self, cx: &Cx<'_>, members: &Members, run: RunId) -> OriginLookup {
         if self.origins.contains_key(&run) {
             return OriginLookup::Found;
         }
@@ -93,21 +123,20 @@ impl Plumtree {
             }
         }
         let mut origin = Origin::new(who, cx.now.mono);
-        if let Some(seen) = self.past.take(run) {
+        if let Some(seen) = self.departed.take(run) {
             (origin.top, origin.seen) = (seen.top(), seen);
         }
         self.origins.insert(run, origin);
-        self.trim_past(cx);
+        self.trim_departed(cx);
         OriginLookup::Found
     }
 
-    /// Keeps a broadcast until the record of its origin arrives. `false`: it is the first one that waits for that
-    /// record.
+    /// Holds a broadcast until its origin's record arrives. Returns `false` if it is the first to wait for that record.
     pub(super) fn wait(&mut self, now: Instant, from: Destination, gossip: &Gossip<'_>, sent: Instant) -> bool {
         let &Gossip { origin, seq, hops, way, topic, data, after, terms, .. } = gossip;
         let is_first = self.waiting.iter().all(|w| w.origin != origin);
         let waits = self.waiting.iter().any(|w| (w.origin, w.seq) == (origin, seq));
-        if waits || self.past.contains(origin, seq) {
+        if waits || self.departed.contains(origin, seq) {
             self.counts.copies += 1;
         } else if self.waiting.len() == WAITING_MAX || self.waiting_bytes + terms.len() + data.len() > WAITING_BYTES {
             self.counts.unlisted += 1;
@@ -120,26 +149,25 @@ impl Plumtree {
         !is_first
     }
 
-    /// A run is listed, so the broadcasts that waited for it are accepted now.
+    /// Processes the broadcasts that were waiting for a newly listed run.
     pub fn on_record(&mut self, cx: &mut Cx<'_>, members: &Members, run: RunId) {
         while let Some(at) = self.waiting.iter().position(|w| w.origin == run) {
             let Some(w) = self.waiting.remove(at) else { return };
             self.waiting_bytes -= w.body.len();
-            if !matches!(self.know(cx, members, run), OriginLookup::Found) {
+            if !matches!(self.find_or_add_origin(cx, members, run), OriginLookup::Found) {
                 self.counts.refused += 1;
                 continue;
             }
             let Waiting { seq, hops, sent, way, after, .. } = w;
             let (topic, terms, data) = (w.body.topic(), w.body.terms(), w.body.data());
             let gossip = Gossip { origin: run, seq, hops, age: 0, way, topic, data, after, terms, by: None };
-            self.hear(cx, members, w.from, &gossip, sent);
+            self.receive(cx, members, w.from, &gossip, sent);
         }
     }
 
-    /// Removes origins that are no longer listed, have sent nothing for long, and miss nothing. Only which broadcasts
-    /// arrived is kept of them.
+    /// Removes origins that are unlisted, long idle and without gaps. Only their deduplication state is kept.
     pub(super) fn sweep(&mut self, cx: &Cx<'_>, members: &Members) {
-        // With `membership = partial` most origins are not listed. Then none is removed until there is no room.
+        // With `membership = partial` most origins are unlisted, so remove none until the table is full.
         if cx.config.membership == Membership::Partial && self.origins.len() < cx.config.max_origins {
             return;
         }
@@ -154,15 +182,15 @@ impl Plumtree {
         for run in over {
             let Some(origin) = self.origins.remove(&run) else { continue };
             self.window.forget(run);
-            self.past.put(run, origin.seen);
+            self.departed.put(run, origin.seen);
         }
-        self.trim_past(cx);
+        self.trim_departed(cx);
     }
 
-    /// Present origins have the better right to a place.
-    pub(super) fn trim_past(&mut self, cx: &Cx<'_>) {
+    /// Current origins take priority over departed ones for the `max_origins` slots.
+    pub(super) fn trim_departed(&mut self, cx: &Cx<'_>) {
         let room = cx.config.max_origins.saturating_sub(self.origins.len());
-        self.counts.forgotten += self.past.trim(room) as u64;
+        self.counts.forgotten += self.departed.trim(room) as u64;
     }
 }
 
@@ -172,7 +200,7 @@ impl Origin {
             who,
             seen: SeenSequences::default(),
             before: 0,
-            is_taken_over: false,
+            has_history: false,
             top: 0,
             pushed: 0,
             pushed_at: now,
@@ -202,7 +230,7 @@ impl Origin {
         Some((name, *epoch))
     }
 
-    /// One of its broadcasts, for another member.
+    /// Builds the GOSSIP for one of this origin's broadcasts.
     pub(super) fn gossip<'a>(
         &'a self,
         config: &Config,

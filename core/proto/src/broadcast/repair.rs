@@ -1,47 +1,29 @@
-//! Repair: asks other members for missing broadcasts, until they arrive or are lost.
+//! Repair: requests missing broadcasts from other members until they arrive or are declared lost.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::links::{LINKS_MAX, lazy_in, stream};
-use super::origins::OriginLookup;
+use super::forwarding::patience;
+use super::links::{lazy_in, stream};
+use super::origins::{OriginLookup, Repair};
 use super::seen::SeenSequences;
-use super::spread::patience;
 use super::window::Window;
-use super::{Cx, Lost, Plumtree};
+use super::{Cx, LINKS_MAX, Lost, Plumtree};
 use crate::config::Membership;
 use crate::id::RunId;
 use crate::membership::table::Members;
 use crate::outbox::Destination;
-use crate::time::{Duration, Instant};
+use crate::time::Duration;
 use crate::wire::frame::{Frame, Graft, Ihave, SPANS_MAX, Spans, Way};
 
-/// How many bytes answer one GRAFT at most. The rest is announced, and requested when these have arrived.
+/// The maximum size of the reply to one GRAFT. The remainder is announced, and requested once the reply has arrived.
 const ANSWER_MAX: usize = 96 << 10;
 
-/// How many members are remembered that may have the missing broadcasts of one origin.
+/// The maximum number of candidate sources per origin.
 const CLAIMS_MAX: usize = 24;
 
-/// The search for the missing broadcasts of one origin.
-#[derive(Debug)]
-pub(super) struct Repair {
-    pub at: Instant,
-    /// The first missing sequence, since when it has been the first, and the highest known sequence at that time.
-    pub first: u64,
-    pub since: Instant,
-    pub last: u64,
-    pub tries: u32,
-    pub asked: Option<RunId>,
-    /// That member has sent something new since. Then the rest is requested at once.
-    pub is_fruitful: bool,
-    /// Members, and the highest sequence that each has announced.
-    pub claims: Vec<(RunId, u64)>,
-    /// Members, and up to which sequence each keeps nothing any more.
-    pub gone: Vec<(RunId, u64)>,
-}
-
 impl Plumtree {
-    /// Broadcasts of an origin may be missing. They are requested after `wait`.
+    /// Schedules a request for an origin's missing broadcasts, if any, after `wait`.
     pub(super) fn miss(&mut self, cx: &mut Cx<'_>, run: RunId, claim: Option<(RunId, u64)>, wait: Duration) {
         let Some(origin) = self.origins.get_mut(&run) else { return };
         origin.top = origin.top.max(claim.map_or(0, |(_, upto)| upto));
@@ -53,7 +35,7 @@ impl Plumtree {
         let repair = origin.repair.get_or_insert_with(|| {
             repairs.insert((at, run));
             let (claims, gone) = (Vec::new(), Vec::new());
-            Box::new(Repair { at, first, since, last, tries: 0, asked: None, is_fruitful: false, claims, gone })
+            Box::new(Repair { at, first, since, last, tries: 0, asked: None, has_progress: false, claims, gone })
         });
         if let Some((from, upto)) = claim {
             note(&mut repair.claims, from, upto);
@@ -65,7 +47,7 @@ impl Plumtree {
         }
     }
 
-    /// Asks for all missing broadcasts now. Returns those that are lost.
+    /// Requests all missing broadcasts now. Returns those that are lost.
     pub fn repair_now(&mut self, cx: &mut Cx<'_>, members: &Members) -> Vec<Lost> {
         let missing: Vec<RunId> = self.repairs.iter().map(|&(_, run)| run).collect();
         let mut lost = Vec::new();
@@ -82,7 +64,7 @@ impl Plumtree {
         lost
     }
 
-    /// How many broadcasts are known to exist, and have not arrived yet.
+    /// The number of broadcasts that are known to exist but have not arrived.
     pub fn missing(&self) -> u64 {
         let origins = self.repairs.iter().filter_map(|(_, run)| self.origins.get(run));
         origins.flat_map(|origin| origin.seen.missing(origin.top)).map(|(first, last)| last - first + 1).sum()
@@ -92,7 +74,7 @@ impl Plumtree {
         self.origins.get(&run).is_some_and(|origin| origin.seen.next() <= origin.top)
     }
 
-    /// A broadcast has arrived, or does not count any more. Ends the search if nothing is missing.
+    /// Starts or ends an origin's repair after a broadcast arrived or was skipped.
     pub(super) fn settle(&mut self, cx: &mut Cx<'_>, run: RunId) {
         let Some(origin) = self.origins.get_mut(&run) else { return };
         if origin.seen.next() > origin.top {
@@ -104,7 +86,7 @@ impl Plumtree {
         }
     }
 
-    /// Asks a member for the missing broadcasts of one origin, or finds that they are lost.
+    /// Requests an origin's missing broadcasts from one member, or declares them lost.
     pub(super) fn ask(&mut self, cx: &mut Cx<'_>, members: &Members, run: RunId) -> Option<Lost> {
         let now = cx.now.mono;
         let origin = self.origins.get_mut(&run)?;
@@ -115,8 +97,8 @@ impl Plumtree {
             (repair.first, repair.since, repair.last, repair.tries) = (first, now, origin.top, 0);
         }
         let gone = |run: RunId| repair.gone.iter().find(|(r, _)| *r == run).map_or(0, |&(_, upto)| upto);
-        // They are lost if all neighbours say so; or if one does, and the others were asked for long; or if no member
-        // can keep them any more.
+        // They are lost if all neighbours say so, if one does and the others have been asked for long enough, or if
+        // retention has expired everywhere.
         let mut lost = self.links.iter().flatten().map(|link| gone(link.run)).min().unwrap_or(0);
         let waited = now.since(repair.since);
         if waited > cx.config.probe_interval * 10
@@ -135,13 +117,13 @@ impl Plumtree {
             self.repairs.insert((now, run));
             let parts = self.skip(cx, run, lost);
             self.stir(cx);
-            let lost = self.with_cut(Lost { origin: run, first, last, count: count - parts });
+            let lost = self.merge_truncated(Lost { origin: run, first, last, count: count - parts });
             self.counts.lost += lost.count;
             return Some(lost).filter(|lost| lost.count > 0);
         }
-        // If the gap is among pushed broadcasts, the neighbour that pushes them has the missing ones. Otherwise the
-        // members that announced them are asked, and then all others. If nobody pushes new broadcasts any more, it is
-        // no such gap: the tree does not lead here.
+        // A hole among pushed broadcasts can be filled by the upstream neighbour. Otherwise ask the members that
+        // announced them, then all others. If pushes have stopped, the gap is not a hole: the tree no longer reaches
+        // this node.
         let is_cut = origin.top > origin.pushed && now.since(origin.pushed_at) > cx.config.gossip_interval;
         let is_hole = first < origin.pushed && !is_cut;
         let pusher = origin.via.filter(|_| is_hole).and_then(|via| self.links[via as usize].as_ref());
@@ -162,16 +144,16 @@ impl Plumtree {
             }
         }
         if n == 0 && cx.config.membership == Membership::Full {
-            // The members that announced them are gone, and this node has no neighbours. Any member may have them.
+            // The announcers are gone and this node has no neighbours, so try any member.
             members.draw(cx.rng, 1, |e| gone(e.run) >= first, |_, e| candidates[0] = Some(e.run));
             n = candidates[0].map_or(0, |_| 1);
         }
         let whom = (n > 0).then(|| candidates[repair.tries as usize % n]).flatten();
         let base = cx.config.gossip_interval.max(cx.config.gossip_flush * 2);
-        // The first round asks each member once. Later rounds get slower.
+        // The first round asks each member once. Later rounds back off.
         let rounds = repair.tries.checked_div(n as u32).unwrap_or(repair.tries);
         repair.tries = repair.tries.saturating_add(1);
-        (repair.asked, repair.is_fruitful) = (whom, false);
+        (repair.asked, repair.has_progress) = (whom, false);
         repair.at = now + base * (1 << rounds.min(6));
         self.repairs.insert((repair.at, run));
         let whom = whom?;
@@ -187,7 +169,7 @@ impl Plumtree {
             *lazy_in(&mut self.shared, origin, own) &= !(1 << slot);
         }
         self.counts.grafts += 1;
-        // One second longer than true, because the GRAFT may take some time. If too much arrives, its age shows that.
+        // Add a second for the GRAFT's transit time. Any surplus broadcasts are filtered by their age.
         let here = (now.since(self.born) + Duration::from_secs(1)).as_millis() as u64;
         let spans = Spans(&self.scratch);
         if let Some(to) = stream(members, whom) {
@@ -201,7 +183,7 @@ impl Plumtree {
         let now = cx.now.mono;
         let slot = from.run.and_then(|run| self.slot(run));
         if let Some((_, last)) = spans.iter().last().filter(|_| run != members.local().run) {
-            self.hear_of(cx, members, run, last);
+            self.note_exists(cx, members, run, last);
         }
         let Some(origin) = self.origins.get_mut(&run) else { return };
         // A member that has missed everything so far may not know of the tree.
@@ -237,11 +219,11 @@ impl Plumtree {
                 cx.out.send(from, &Frame::Gossip(answer));
             }
         }
-        // Sent after the broadcasts that are still kept, because otherwise those would count as gone. What waits for a
-        // verdict may still be kept later.
+        // Send GONE after the retained broadcasts, which it would otherwise cover. A broadcast that awaits a verdict
+        // may still be retained later.
         let undecided = self.validations.first_of(run).into_iter().chain(self.large.first_withheld(run)).min();
         let undecided = undecided.map_or(u64::MAX, |seq| seq - 1);
-        // If not all of them left, only those before the first one are gone.
+        // If the reply was truncated, only the broadcasts before its first one are gone.
         let known = rest.and(first_sent).map_or(undecided, |sent| undecided.min(sent - 1));
         let gone = gone(&origin.seen, &self.window, run, spans).map(|gone| gone.min(known));
         if let Some(gone) = gone.filter(|&gone| gone > before && gone >= first) {
@@ -251,10 +233,10 @@ impl Plumtree {
         rest.into_iter().for_each(|rest| cx.out.send(from, &Frame::Ihave(rest)));
     }
 
-    /// A member that asks for a broadcast knows that it exists. So all members look for a lost one at the same time,
-    /// and not one after the other.
-    fn hear_of(&mut self, cx: &mut Cx<'_>, members: &Members, run: RunId, seq: u64) {
-        if !matches!(self.know(cx, members, run), OriginLookup::Found) {
+    /// A request proves that a broadcast exists. Acting on that lets all members search for a lost one concurrently
+    /// instead of in sequence.
+    fn note_exists(&mut self, cx: &mut Cx<'_>, members: &Members, run: RunId, seq: u64) {
+        if !matches!(self.find_or_add_origin(cx, members, run), OriginLookup::Found) {
             return;
         }
         let origin = self.origins.get_mut(&run).expect("we know it");
@@ -267,17 +249,17 @@ impl Plumtree {
     pub fn on_gone(&mut self, cx: &mut Cx<'_>, from: RunId, run: RunId, upto: u64, before: Option<u64>) {
         let Some(origin) = self.origins.get_mut(&run) else { return };
         if let Some(age) = before {
-            // The GRAFT may have taken long. Only this node knows when it started.
+            // The GRAFT may have been delayed, and only this node knows its own start time.
             if cx.now.mono - Duration::from_millis(age) < self.born {
                 let upto = upto.min(origin.top);
                 origin.before = origin.before.max(upto);
                 self.skip(cx, run, upto);
-                // The broadcasts are not for this node, but members that were there before may have missed them.
+                // The broadcasts predate this node, but older members may have missed them.
                 self.stir(cx);
             }
             return;
         } else if upto < origin.seen.next() {
-            // This node does not miss them. Asking again at once would give the same answer.
+            // This node is not missing them, and an immediate retry would get the same reply.
             return;
         } else if let Some(repair) = &mut origin.repair {
             note(&mut repair.gone, from, upto);
@@ -286,8 +268,8 @@ impl Plumtree {
     }
 }
 
-/// Up to which sequence this node has received all requested broadcasts, and no longer keeps some. About broadcasts
-/// that it never received it cannot say that they are gone.
+/// The sequence number up to which this node received all requested broadcasts but no longer retains some. It cannot
+/// declare broadcasts gone that it never received.
 fn gone(seen: &SeenSequences, window: &Window, run: RunId, spans: Spans<'_>) -> Option<u64> {
     let (low, high) = (window.low(run), window.high(run));
     let (mut upto, mut some) = (0, false);
@@ -316,7 +298,7 @@ fn gone(seen: &SeenSequences, window: &Window, run: RunId, spans: Spans<'_>) -> 
     some.then_some(upto)
 }
 
-/// Notes the highest sequence that each member has reported.
+/// Records the highest sequence number that a member has reported.
 fn note(said: &mut Vec<(RunId, u64)>, by: RunId, upto: u64) {
     if let Some((_, known)) = said.iter_mut().find(|(run, _)| *run == by) {
         *known = upto.max(*known);

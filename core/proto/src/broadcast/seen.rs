@@ -1,16 +1,16 @@
-//! Which broadcasts of one origin have arrived: all up to some number, and some ranges above it.
+//! The set of received sequence numbers for one origin: a contiguous prefix, plus ranges above it.
 
 use alloc::vec::Vec;
 
-/// How many ranges above the first gap are remembered. A broadcast that would begin another one counts as lost on its
-/// way, and is requested again.
+/// The maximum number of ranges above the first gap. A broadcast that would start another is treated as lost in
+/// transit, and requested again.
 pub const STRETCHES_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeenSequences {
     /// All lower sequences have arrived. The first one is 1.
     next: u64,
-    /// The first and last sequence of each range, in order. Between two ranges at least one broadcast is missing.
+    /// Sorted, inclusive ranges, with at least one missing broadcast between any two.
     above: Vec<(u64, u64)>,
 }
 
@@ -18,7 +18,7 @@ pub struct SeenSequences {
 pub enum InsertResult {
     New,
     Known,
-    /// There is no room for another range. The broadcast counts as not received.
+    /// The range limit is reached, so the broadcast counts as not received.
     Full,
 }
 
@@ -84,7 +84,7 @@ impl SeenSequences {
         InsertResult::New
     }
 
-    /// All sequences up to `seq` count as received from now on.
+    /// Marks all sequence numbers up to `seq` as received.
     pub fn skip(&mut self, seq: u64) {
         self.next = self.next.max(seq + 1);
         self.join();

@@ -1,4 +1,4 @@
-//! Validation: under some topics a broadcast waits for the application's verdict before it goes anywhere.
+//! Validation: on some topics, a broadcast waits for the application's verdict before it is forwarded or delivered.
 //!
 //! | | until there is a verdict | after `validation_timeout` | accepted | accepted for here | rejected |
 //! |---|---|---|---|---|---|
@@ -6,8 +6,8 @@
 //! | announced, and sent on request | no | yes | yes | no | no |
 //! | delivered | no | no | yes | yes | no |
 //!
-//! With any verdict the broadcast counts as received. If there is no room for one, it counts as not received, and is
-//! requested later.
+//! After any verdict the broadcast counts as received. One that does not fit in the validation buffer counts as not
+//! received, and is requested again later.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -24,10 +24,10 @@ use crate::wire::frame::{Frame, Ihave, Way};
 pub(super) struct Validations {
     topics: BTreeSet<String>,
     cases: BTreeMap<(RunId, u64), PendingValidation>,
-    /// When the broadcasts without a verdict will be late.
+    /// When each pending validation times out.
     due: BTreeSet<(Instant, RunId, u64)>,
     bytes: usize,
-    /// Broadcasts that the application has yet to be asked about.
+    /// Broadcasts not yet submitted to the application.
     questions: Vec<Delivery>,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Validations {
 struct PendingValidation {
     delivery: Delivery,
     after: u64,
-    /// Until the broadcast is late: what to pass on, and how.
+    /// What to forward and how, until the validation times out.
     kept: Option<(KeptBroadcast, Way, Instant)>,
 }
 
@@ -52,13 +52,13 @@ impl Validations {
         self.cases.range((origin, 0)..=(origin, u64::MAX)).next().is_some()
     }
 
-    /// The first broadcast of that origin that was neither announced nor sent yet.
+    /// The origin's first broadcast that has been neither announced nor sent.
     pub fn first_of(&self, origin: RunId) -> Option<u64> {
         let mut all = self.cases.range((origin, 0)..=(origin, u64::MAX));
         all.find(|(_, case)| case.kept.is_some()).map(|(&(_, seq), _)| seq)
     }
 
-    /// A neighbour has the broadcast as well.
+    /// Records that a neighbour also has the broadcast.
     pub fn note(&mut self, origin: RunId, seq: u64, bit: u16) {
         if let Some((kept, ..)) = self.cases.get_mut(&(origin, seq)).and_then(|case| case.kept.as_mut()) {
             kept.had |= bit;
@@ -91,7 +91,7 @@ impl Validations {
 }
 
 impl Plumtree {
-    /// Broadcasts that the application has yet to be asked about. The caller takes them out.
+    /// Broadcasts not yet submitted to the application. The caller drains them.
     pub fn questions(&mut self) -> &mut Vec<Delivery> {
         &mut self.validations.questions
     }
@@ -100,7 +100,7 @@ impl Plumtree {
         self.validations.topics.clone()
     }
 
-    /// From now on only broadcasts under these topics are validated. Others that wait are accepted.
+    /// Sets the validated topics. Pending broadcasts on other topics are accepted.
     pub fn validate_topics(&mut self, cx: &mut Cx<'_>, topics: BTreeSet<String>) {
         self.validations.topics = topics;
         let validations = &self.validations;
@@ -109,33 +109,33 @@ impl Plumtree {
         free.into_iter().for_each(|(run, seq)| _ = self.on_verdict(cx, run, seq, ValidationResult::PassOn));
     }
 
-    /// Applies a verdict. Ignores one that is unexpected or comes twice. Returns a rejected broadcast.
+    /// Applies a verdict, ignoring an unexpected or duplicate one. Returns the broadcast if it was rejected.
     pub fn on_verdict(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64, result: ValidationResult) -> Option<Delivery> {
         let PendingValidation { delivery, after, kept } = self.validations.close((run, seq))?;
         match result {
             ValidationResult::PassOn => {
                 if let Some((kept, way, _)) = kept {
-                    self.pass_on(cx, run, seq, way, kept);
+                    self.forward(cx, run, seq, way, kept);
                 }
-                self.hand_out(run, seq, after, delivery);
+                self.deliver(run, seq, after, delivery);
                 None
             }
             ValidationResult::KeepHere => {
                 self.window.discard(run, seq);
                 self.keep_for_listeners(cx, &delivery);
-                self.hand_out(run, seq, after, delivery);
+                self.deliver(run, seq, after, delivery);
                 None
             }
             ValidationResult::Reject => {
                 self.counts.rejected += 1;
                 self.window.discard(run, seq);
-                self.hold_back(run, seq, after);
+                self.discard(run, seq, after);
                 Some(delivery)
             }
         }
     }
 
-    /// Announces late broadcasts to all neighbours that may not have them. They are pushed to none.
+    /// Announces broadcasts whose validation timed out to all neighbours that may lack them. They are never pushed.
     pub(super) fn offer_late(&mut self, cx: &mut Cx<'_>) {
         while let Some(&(until, run, seq)) = self.validations.due.first().filter(|due| due.0 <= cx.now.mono) {
             self.validations.due.remove(&(until, run, seq));

@@ -1,7 +1,7 @@
-//! The window: keeps received broadcasts for members that missed them, up to a number of bytes and an age.
+//! The retention window: keeps received broadcasts for members that missed them.
 //!
-//! The options `broadcast_window` (bytes) and `broadcast_keep` (age) bound it. When a bound is reached, the oldest
-//! broadcasts are dropped. docs/reference/limits.md has all bounds for broadcasts.
+//! `broadcast_window` bounds its size and `broadcast_keep` its age. At either bound the oldest broadcasts are dropped.
+//! docs/reference/limits.md lists all limits on broadcasts.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Bound::{Included, Unbounded};
@@ -11,22 +11,22 @@ use crate::message::Body;
 use crate::time::{Duration, Instant};
 use crate::wire::history::Place;
 
-/// How many bytes a broadcast costs besides its content: its place, its entry in the order, and its allocation.
+/// The memory overhead of a broadcast: its slot, its entry in `order`, and its allocation.
 const OVERHEAD: usize = size_of::<Option<KeptBroadcast>>() + size_of::<(Instant, RunId, u64)>() + 16;
 
-/// No room is kept for a longer gap. Instead, everything before the gap is dropped.
+/// No slots are reserved for a longer gap. Everything before the gap is dropped instead.
 const GAP_MAX: u64 = 65_536;
 
 #[derive(Clone, Debug)]
 pub struct KeptBroadcast {
     pub body: Body,
-    /// If the origin wants order: the broadcast of the same topic that it must follow. 0: none.
+    /// For an ordered broadcast, its predecessor on the same topic. Otherwise 0.
     pub after: u64,
-    /// When its origin sent it, as far as is known. It may have been earlier.
+    /// The estimated send time. The true time may be earlier.
     pub sent: Instant,
-    /// How many bytes of its origin's broadcasts this node has passed on, up to and including this one.
+    /// The total bytes forwarded for its origin, up to and including this broadcast.
     pub at: u64,
-    /// How many hops it had come, and from which neighbour.
+    /// The number of hops that it travelled, and the neighbour that delivered it.
     pub hops: u32,
     pub by: Option<u8>,
     /// The neighbours that have it, one bit each.
@@ -45,13 +45,13 @@ struct OriginWindow {
 #[derive(Debug, Default)]
 pub struct Window {
     by_origin: BTreeMap<RunId, OriginWindow>,
-    /// In the order in which they arrived.
+    /// In arrival order.
     order: VecDeque<(Instant, RunId, u64)>,
     bytes: usize,
 }
 
 impl Window {
-    /// How many bytes are kept, with the cost of keeping them.
+    /// The retained bytes, including overhead.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -74,7 +74,7 @@ impl Window {
         self.order.iter().copied()
     }
 
-    /// All places behind that one, by origin and sequence. `None` in it: the broadcast is not kept.
+    /// All slots after `place`, by origin and sequence number. A slot is `None` if its broadcast is not retained.
     pub fn behind(&self, place: Place) -> impl Iterator<Item = ((RunId, u64), Option<&KeptBroadcast>)> {
         let from = place.map_or(Unbounded, |(origin, _)| Included(origin));
         self.by_origin.range((from, Unbounded)).flat_map(move |(&origin, of_it)| {
@@ -84,12 +84,12 @@ impl Window {
         })
     }
 
-    /// The first sequence that may be kept. All earlier ones are not.
+    /// The lowest sequence number that may be retained.
     pub fn low(&self, origin: RunId) -> u64 {
         self.by_origin.get(&origin).map_or(1, |origin_window| origin_window.low)
     }
 
-    /// The last sequence that may be kept.
+    /// The highest sequence number that may be retained.
     pub fn high(&self, origin: RunId) -> u64 {
         self.by_origin.get(&origin).map_or(0, |origin_window| origin_window.low + origin_window.places.len() as u64 - 1)
     }
@@ -98,7 +98,7 @@ impl Window {
         self.by_origin.get(&origin).is_some_and(|origin_window| !origin_window.places.is_empty())
     }
 
-    /// Up to which sequence all broadcasts were sent before `since`, as far as is known, and when that one was sent.
+    /// The sequence number up to which all broadcasts are known to predate `since`, and that broadcast's send time.
     pub fn before(&self, origin: RunId, since: Instant) -> (u64, Instant) {
         let Some(origin_window) = self.by_origin.get(&origin) else { return (0, since) };
         let (gone, sent) = origin_window.gone;
@@ -117,7 +117,7 @@ impl Window {
         before
     }
 
-    /// Keeps a broadcast, unless its sequence was dropped already. Then it counts as dropped.
+    /// Retains a broadcast. If the window has already moved past it, it counts as dropped.
     pub fn keep(&mut self, now: Instant, origin: RunId, seq: u64, kept: KeptBroadcast) {
         let origin_window = self.by_origin.entry(origin).or_default();
         let end = origin_window.low + origin_window.places.len() as u64;
@@ -154,7 +154,7 @@ impl Window {
         }
     }
 
-    /// Drops broadcasts that are too old, and then the oldest until `most` bytes are left.
+    /// Drops expired broadcasts, then the oldest ones until at most `most` bytes remain.
     pub fn trim(&mut self, now: Instant, most: usize, keep: Duration) {
         while let Some(&(since, origin, seq)) = self.order.front() {
             if self.bytes <= most && now.since(since) <= keep {
@@ -175,7 +175,7 @@ impl Window {
         }
     }
 
-    /// Drops one broadcast before its time.
+    /// Drops one broadcast early.
     pub fn discard(&mut self, origin: RunId, seq: u64) {
         let Some(origin_window) = self.by_origin.get_mut(&origin) else { return };
         let Some(at) = seq.checked_sub(origin_window.low).map(|at| at as usize) else { return };
@@ -184,7 +184,7 @@ impl Window {
         }
     }
 
-    /// When the oldest broadcast becomes too old.
+    /// When the oldest broadcast expires.
     pub fn deadline(&self, keep: Duration) -> Option<Instant> {
         self.order.front().map(|&(since, ..)| since + keep)
     }
@@ -196,7 +196,7 @@ impl Window {
         }
     }
 
-    /// That neighbour is none any more.
+    /// Clears all references to a former neighbour's slot.
     pub fn vacate(&mut self, slot: u8) {
         for kept in self.by_origin.values_mut().flat_map(|origin_window| &mut origin_window.places).flatten() {
             kept.had &= !(1 << slot);

@@ -1,31 +1,33 @@
-//! A member's side: it asks voters, renews its session, and knows what it holds.
+//! The consensus client on every member: sends requests to the voters, renews its session, and tracks its claims.
 //!
 //! ```text
 //! no session ──Request──▶ a ticket ──Request(open)──▶ open ──each quarter of a lease──▶ renewed
 //!      ▲                                               │ no confirmed reply for one lease: all claims are lost
 //!      └───────────────────────────────────────────────┘
 //! ```
-//! **What it holds.** A claim is valid for one lease after the client *sent* the last request that was confirmed. Its clock runs on
-//! while the process is stopped or the machine sleeps, so a client that was away learns of its loss before it does anything.
+//! **Leases.** A claim is valid for one lease from the time that the client *sent* its last confirmed request. The
+//! clock keeps running while the process is stopped or the machine is suspended, so a client that resumes notices the
+//! loss before it acts.
 //!
-//! **Acts** are numbered. One without an answer is sent again, with its number. If the session ends meanwhile, a claim is made anew
-//! in the next session; whether a write was done is unknown.
+//! **Acts**, the client's operations, are numbered, and an unanswered one is retried under the same number. If the
+//! session ends first, a claim is resubmitted in the next session, and the outcome of a write is unknown.
 //!
-//! **Handing over.** From the call on, the claim may be another member's, and only the answer says whose it is. So it is not said to
-//! hold its key until the voters have refused.
+//! **Hand-over.** From the moment of the call the claim may belong to another member, and only the answer settles that.
+//! The claim is therefore not reported as held again unless the voters refuse the transfer.
 //!
-//! **Delegation.** A claim can cover another process, which was told how long the lease lasts. Until then the claim is not released,
-//! whatever becomes of it here: it *lingers*.
+//! **Delegation.** A claim can cover another process, which knows when the lease ends. Until then the claim is not
+//! released, whatever happens to it here: it *lingers*.
 //!
-//! **Rivals.** If another group has granted claims, this client accepts no grant until that group's leases have run out (the
-//! *embargo*), has the voters raise their tokens above the rival's, and gives up claims for which the rival has issued higher ones.
+//! **Rivals.** If another group has granted claims, this client accepts no grant until that group's leases have expired
+//! (the *embargo*). It also has the voters raise their fencing tokens above the rival's, and drops claims for which the
+//! rival issued higher ones.
 //!
-//! Nothing is sent while there is nothing to hold, to ask or to watch: the session then runs out by itself.
+//! A client with nothing to hold, request or watch sends nothing, and its session expires.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::group::{Cx, Say};
+use super::cx::{Cx, Say};
 use super::machine::UNSETTLED_MAX;
 use super::mutants::{Mutant, Rules};
 use super::raft::bootstrap::NUMBER_MAX;
@@ -37,7 +39,7 @@ use crate::wire::agreement::{
 };
 use crate::wire::announcement::Grants;
 
-/// Unanswered requests double the pause this often.
+/// The maximum number of times that the retry timeout doubles.
 const DOUBLINGS: u32 = 3;
 
 #[derive(Debug)]
@@ -45,51 +47,51 @@ pub struct Client {
     run: RunId,
     name: NodeName,
     rules: Rules,
-    /// Voters that may be asked, and the one that is.
+    /// The known voters, and the one that currently gets requests.
     voters: Vec<RunId>,
     gateway: Option<RunId>,
-    /// Voters that have not answered, and until when others are asked instead, also if these lead.
+    /// Voters that timed out, and until when they are avoided, even if they lead.
     silent: BTreeMap<RunId, Instant>,
     session: Session,
     lease: Duration,
-    /// The highest number that this member has heard of, in any generation.
+    /// The highest number that this member has seen, in any generation.
     remembers: u64,
-    /// The newest commands that the group takes.
+    /// The newest command version that the group accepts.
     commands: u32,
-    /// The last number that was given to an act.
+    /// The number of the latest act.
     last: u64,
     acts: BTreeMap<u64, Pending>,
     claims: BTreeMap<u64, Holding>,
-    /// Claims that are over for this member, and when the voters may learn that.
+    /// Claims that have ended locally, and when the voters may be told.
     lingering: BTreeMap<u64, Instant>,
-    /// What other groups have granted, and until when no grant is accepted because of them.
+    /// Other groups' grants, and the end of the resulting embargo.
     rivals: Grants,
     embargo: Instant,
-    /// A grant came with a token that is too low. The claim has to be made again in a new session.
+    /// A grant's fencing token was too low, so the claim must be resubmitted in a new session.
     needs_new_session: bool,
     /// The leader that confirmed the last request.
     leader: Option<RunId>,
     watches: BTreeMap<Bytes, Watching>,
-    /// This member leaves. Its copies stay readable, but are no longer kept up to date.
+    /// This member is leaving. Its watched copies stay readable, but are no longer updated.
     has_ended: bool,
-    /// The last request.
+    /// When the last request was sent.
     sent: Instant,
-    /// The last request that was confirmed.
+    /// When the last confirmed request was sent.
     heard: Option<Instant>,
-    /// Since when a reply is missing, and how often there was none.
+    /// Since when a reply has been outstanding, and the number of timeouts.
     asked: Option<Instant>,
     tries: u32,
-    /// When something new is to be said.
+    /// When to send the next request with new content.
     news: Option<Instant>,
     renewed: Instant,
-    /// Since when there is something that the leader may not know yet: a claim was dropped, or the voters are new and have to hear
-    /// what this member remembers. Requests since then are renewals.
-    untold: Option<Instant>,
+    /// Since when the leader may be missing information: a claim was dropped, or new voters need this member's highest
+    /// number. Later requests are renewals.
+    dirty_since: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Session {
-    /// With this ticket one may begin, if there is one.
+    /// The ticket for opening a session, or 0.
     None {
         ticket: u64,
     },
@@ -102,20 +104,21 @@ enum Session {
 #[derive(Debug)]
 struct Pending {
     act: Act,
-    /// When it was sent last.
+    /// When the act was last sent.
     sent: Option<Instant>,
-    /// The session in which it was sent. 0: in none.
+    /// The session in which it was sent, or 0.
     session: u64,
 }
 
 #[derive(Debug)]
 struct Holding {
     claim: Act,
-    /// `None`: the act has no answer yet.
+    /// `None` until the act is answered.
     standing: Option<Standing>,
-    /// When the first answer came. A request from before may have overtaken the act, and then the leader did not know the claim.
+    /// When the first answer arrived. An earlier request may have overtaken the act, and reached a leader that did not
+    /// know the claim.
     since: Instant,
-    /// Until then another process may work under it.
+    /// Another process may use the claim until this time.
     delegated: Instant,
 }
 
@@ -138,14 +141,14 @@ struct Watching {
     version: u64,
     gone: u64,
     entries: BTreeMap<Bytes, Entry>,
-    /// Keys that were known before the copy was begun anew, and may be deleted.
+    /// Keys from before the copy was restarted, which may have been deleted since.
     doubtful: BTreeSet<Bytes>,
-    /// The copy contains everything that was agreed on before this time.
+    /// The copy includes everything committed before this time.
     current: Option<Instant>,
 }
 
 impl Watching {
-    /// Asks for all keys again. The copy stays readable meanwhile.
+    /// Requests all keys again. The copy stays readable meanwhile.
     fn restart(&mut self) {
         (self.version, self.gone) = (0, 0);
     }
@@ -180,32 +183,32 @@ impl Client {
             tries: 0,
             news: None,
             renewed: Instant::ZERO,
-            untold: None,
+            dirty_since: None,
         }
     }
 
-    /// The voters that this member knows. It asks any of them.
+    /// Sets the known voters. Any of them can take requests.
     pub fn on_voters(&mut self, now: Instant, voters: impl Iterator<Item = RunId>) {
         let old = core::mem::replace(&mut self.voters, voters.collect());
         if self.remembers > 0 && self.voters.iter().any(|run| !old.contains(run)) {
-            (self.untold, self.news) = (Some(now), Some(now));
+            (self.dirty_since, self.news) = (Some(now), Some(now));
         }
         self.silent.retain(|run, _| self.voters.contains(run));
         self.gateway = self.gateway.filter(|run| self.voters.contains(run)).or(self.voters.first().copied());
     }
 
-    /// This member follows an unrelated group from now on, whose tokens begin at `generation`. Call it after [`Client::on_voters`].
+    /// Switches to an unrelated group whose fencing tokens start at `generation`. Call it after [`Client::on_voters`].
     pub fn on_other_group(&mut self, now: Instant, generation: u32, events: &mut Vec<Agreed>) {
         let is_led = self.leader.is_some_and(|leader| self.voters.contains(&leader));
         match self.session {
-            // The voters have kept their names, and answered before gossip did.
+            // The new voters have the same names, and replied before gossip announced them.
             Session::Open { ticket, .. } if is_led && ticket >> 32 >= generation.into() => {}
             Session::Open { ticket, .. } => self.lose(now, ticket, events),
             Session::None { .. } => self.watches.values_mut().for_each(Watching::restart),
         }
     }
 
-    /// Other groups have granted claims, whose leases may run for `rivals.lease_ms` from now.
+    /// Records other groups' grants, whose leases may last another `rivals.lease_ms`.
     pub fn on_rivals(&mut self, now: Instant, rivals: Grants, events: &mut Vec<Agreed>) {
         if rivals.lease_ms > 0 {
             self.impose_embargo(now + rivals.lease());
@@ -241,7 +244,7 @@ impl Client {
         self.rules = rules;
     }
 
-    // --- what the application wants. Everything returns the number of its act ---
+    // --- operations; each returns the number of its act ---
 
     pub fn claim(&mut self, now: Instant, key: &Bytes, permits: u32, priority: u32, waits: bool) -> u64 {
         let claim = Act::Claim { key: key.clone(), permits, priority, waits };
@@ -250,7 +253,7 @@ impl Client {
         number
     }
 
-    /// Ends a claim. `Some`: an [`Agreed::Done`] with that number says when others can have the key. `None`: it held nothing.
+    /// Ends a claim. If it held the key, returns the number of the [`Agreed::Done`] that reports the key as available.
     pub fn release(&mut self, now: Instant, claim: u64) -> Option<u64> {
         let holding = self.claims.remove(&claim)?;
         if now < holding.delegated {
@@ -260,14 +263,14 @@ impl Client {
         if let Some(fence) = holding.fence() {
             return Some(self.act(now, Act::Release { claim, fence }));
         }
-        // It may be granted at this moment. The leader ends what a renewal does not list.
+        // A grant may be in flight. The leader ends any claim that a renewal omits.
         self.acts.remove(&claim);
         self.renew_soon(now);
         None
     }
 
-    /// Another process may work under the claim until that time, so nothing releases it earlier. Delegate a claim of
-    /// [`DELEGATION_KEY`](crate::wire::agreement::DELEGATION_KEY) with it. `Instant::ZERO`: that work has ended.
+    /// Lets another process use the claim until `until`; nothing releases it earlier. Delegate a claim on
+    /// [`DELEGATION_KEY`](crate::wire::agreement::DELEGATION_KEY) along with it. `Instant::ZERO` ends the delegation.
     pub fn delegate(&mut self, claim: u64, until: Instant) {
         if let Some(holding) = self.claims.get_mut(&claim).filter(|_| !self.rules.lack(Mutant::DropsDelegates)) {
             holding.delegated = until;
@@ -280,12 +283,12 @@ impl Client {
         }
     }
 
-    /// Asks the voters until a majority answers. [`Client::heard`] then reaches `now`.
+    /// Sends requests until a quorum confirms one. [`Client::heard`] then reaches `now`.
     pub fn probe(&mut self, now: Instant) {
-        (self.untold, self.news) = (Some(now), Some(now));
+        (self.dirty_since, self.news) = (Some(now), Some(now));
     }
 
-    /// When the last request was sent that a majority has confirmed.
+    /// When the last request that a quorum confirmed was sent.
     pub fn heard(&self) -> Option<Instant> {
         self.heard
     }
@@ -295,7 +298,7 @@ impl Client {
         self.claims.values().any(|holding| holding.fence().is_some())
     }
 
-    /// How many claims it has.
+    /// The number of claims, including lingering ones.
     pub fn len(&self) -> usize {
         self.claims.len() + self.lingering.len()
     }
@@ -304,7 +307,7 @@ impl Client {
         self.len() == 0
     }
 
-    /// How many prefixes it watches.
+    /// The number of watched prefixes.
     pub fn watches(&self) -> usize {
         self.watches.len()
     }
@@ -313,8 +316,8 @@ impl Client {
         self.run
     }
 
-    /// Ends all claims, because this member leaves. The events invalidate them before a message can release them. Without
-    /// `releases` the voters are not told, and the lease runs out. It is done when [`Client::is_idle`].
+    /// Ends all claims, because this member is leaving. The events invalidate them before any message can release them.
+    /// Without `releases`, held claims are left to expire. The call is complete once [`Client::is_idle`].
     pub fn end_all(&mut self, now: Instant, releases: bool, events: &mut Vec<Agreed>) {
         let lease_end = self.valid_until().filter(|_| !releases);
         for (claim, holding) in core::mem::take(&mut self.claims) {
@@ -324,12 +327,12 @@ impl Client {
                 self.lingering.insert(claim, until);
             }
         }
-        (self.acts, self.untold, self.has_ended) = (BTreeMap::new(), None, true);
+        (self.acts, self.dirty_since, self.has_ended) = (BTreeMap::new(), None, true);
         self.renew_soon(now);
     }
 
-    /// Gives what the claim holds to a member that waits for it. `None`: it holds nothing. Until the answer comes, nobody knows who
-    /// has the key, and [`Client::check`] does not say that this claim does.
+    /// Transfers the claim's key to a member that is waiting for it. Returns `None` if the claim holds nothing. Until
+    /// the answer arrives the holder is unknown, and [`Client::check`] returns `None`.
     pub fn hand_over(&mut self, now: Instant, claim: u64, to: NodeName) -> Option<u64> {
         let fence = self.check(now, claim)?;
         Some(self.act(now, Act::HandOver { claim, fence, to }))
@@ -346,7 +349,7 @@ impl Client {
         self.last
     }
 
-    /// Nobody waits for that act's answer any more. It may be done all the same. A claim that is being handed over needs the answer.
+    /// Stops waiting for an act, which may still take effect. A hand-over is kept, because its claim needs the answer.
     pub fn forget(&mut self, number: u64) {
         if self.acts.get(&number).is_some_and(|pending| !matches!(pending.act, Act::HandOver { .. })) {
             self.acts.remove(&number);
@@ -363,9 +366,9 @@ impl Client {
         self.watches.remove(prefix);
     }
 
-    // --- what it knows ---
+    // --- state ---
 
-    /// The fence of a claim that is not known to be lost.
+    /// The fencing token of a claim that is not known to be lost.
     pub fn check(&self, now: Instant, claim: u64) -> Option<u64> {
         match (self.session, self.claims.get(&claim)?.standing) {
             (Session::Open { until, .. }, Some(Standing::Holds(fence))) => {
@@ -376,13 +379,13 @@ impl Client {
         }
     }
 
-    /// The claim is being handed over, and the voters have not answered yet.
+    /// Whether a hand-over of the claim is awaiting its answer.
     pub fn is_moving(&self, claim: u64) -> bool {
         let moves = |pending: &Pending| matches!(pending.act, Act::HandOver { claim: moved, .. } if moved == claim);
         self.acts.values().any(moves) && !self.rules.lack(Mutant::HoldsOn)
     }
 
-    /// Until when its claims are valid, if nothing more is heard.
+    /// When the claims expire, unless the session is renewed.
     pub fn valid_until(&self) -> Option<Instant> {
         match self.session {
             Session::Open { until, .. } => Some(until),
@@ -390,38 +393,38 @@ impl Client {
         }
     }
 
-    /// The keys under a watched prefix, as they were at some time.
+    /// A possibly stale copy of the keys under a watched prefix.
     pub fn entries(&self, prefix: &Bytes) -> impl Iterator<Item = &Entry> {
         self.watches.get(prefix).into_iter().flat_map(|watching| watching.entries.values())
     }
 
-    /// [`Client::entries`] contains everything that was agreed on before this time.
+    /// [`Client::entries`] includes everything committed before this time.
     pub fn current(&self, prefix: &Bytes) -> Option<Instant> {
         self.watches.get(prefix)?.current
     }
 
-    /// Asks at once, so that [`Client::current`] reaches `now`.
+    /// Sends a request immediately, so that [`Client::current`] reaches `now`.
     pub fn refresh(&mut self, now: Instant) {
         self.news = Some(now);
     }
 
-    /// Within twice the time in which sessions are renewed.
+    /// Whether a quorum confirmed a request within the last two renewal intervals.
     pub fn reaches_quorum(&self, now: Instant) -> bool {
         self.heard.is_some_and(|at| now < at + self.lease / 2)
     }
 
-    /// The newest commands that the group takes; 0: it was not heard yet.
+    /// The newest command version that the group accepts, or 0 before its first reply.
     pub fn commands(&self) -> u32 {
         self.commands
     }
 
-    /// There is nothing to hold, to ask or to watch.
+    /// Whether there is nothing to hold, request or watch.
     pub fn is_idle(&self) -> bool {
         let watches = !self.watches.is_empty() && !self.has_ended;
-        self.acts.is_empty() && self.claims.is_empty() && !watches && self.untold.is_none()
+        self.acts.is_empty() && self.claims.is_empty() && !watches && self.dirty_since.is_none()
     }
 
-    // --- what comes ---
+    // --- replies ---
 
     pub fn on_reply(&mut self, now: Instant, reply: Reply, events: &mut Vec<Agreed>) {
         let stamp = Instant::from_nanos(reply.stamp);
@@ -430,30 +433,30 @@ impl Client {
         }
         let last_lease = core::mem::replace(&mut self.lease, Duration::from_millis(reply.lease.into()));
         if last_lease > self.lease {
-            // A new generation rests for its own lease, and the holders of the last one have a longer one.
+            // A new generation waits out only its own lease, but holders from the previous one have a longer lease.
             self.impose_embargo(now + last_lease);
         }
         self.remembers = self.remembers.max(reply.ticket);
         self.commands = reply.commands;
         if reply.stamp > 0 {
-            // One hop less, if this member can reach it.
+            // Contact the leader directly if it is reachable, which saves a hop.
             if self.silent.get(&reply.leader).is_none_or(|&until| until <= now) {
                 self.gateway = Some(reply.leader);
             }
             (self.heard, self.leader) = (self.heard.max(Some(stamp)), Some(reply.leader));
             // Later requests may still be answered.
             (self.asked, self.tries) = ((stamp < self.sent).then_some(now), 0);
-            self.untold = self.untold.filter(|&since| stamp < since);
+            self.dirty_since = self.dirty_since.filter(|&since| stamp < since);
         }
         let confirmed = if self.rules.lack(Mutant::CountsFromReceipt) { now } else { stamp };
         let until = confirmed + self.lease;
         match self.session {
             Session::None { ticket } if reply.session == ticket && ticket > 0 && reply.is_open && now < until => {
                 self.session = Session::Open { ticket, until };
-                // Acts have waited for the session.
+                // Send the acts that were waiting for the session.
                 self.news = self.news.or((!self.acts.is_empty()).then_some(now));
             }
-            // Only the answer to a request without a session, or to one that was refused, has a ticket for the next.
+            // Only the reply to a sessionless or refused request carries a ticket for the next session.
             Session::None { ticket } if reply.session == ticket && !reply.is_open && reply.stamp > 0 => {
                 self.session = Session::None { ticket: reply.ticket };
                 self.news = Some(now);
@@ -496,7 +499,7 @@ impl Client {
         }
         match answer {
             Answer::Granted(fence) => self.on_grant(now, number, fence, events),
-            // It may have been granted since, and we may know that already.
+            // Do not overwrite a later grant that has already arrived.
             Answer::Waits => _ = holding.standing.get_or_insert(Standing::Waits),
             _ => {
                 self.claims.remove(&number);
@@ -533,7 +536,7 @@ impl Client {
         }
     }
 
-    /// A grant that cannot be accepted yet counts as waiting, so the leader keeps reporting it.
+    /// Handles a grant. One that cannot be accepted yet counts as waiting, so the leader keeps reporting it.
     fn on_grant(&mut self, now: Instant, claim: u64, fence: u64, events: &mut Vec<Agreed>) {
         let Some(holding) = self.claims.get_mut(&claim).filter(|holding| holding.fence().is_none()) else { return };
         let is_low = holding.is_exceeded_by(&self.rivals, fence);
@@ -549,14 +552,14 @@ impl Client {
         }
     }
 
-    /// Soon, and not at once: what is said next may take it along.
+    /// Schedules a delayed acknowledgement, which the next request may carry.
     fn acknowledge(&mut self, now: Instant) {
         self.news.get_or_insert(now + Duration::from_millis(10));
     }
 
     fn on_news(&mut self, now: Instant, stamp: Instant, last: u64, news: News, events: &mut Vec<Agreed>) {
         let Some(watching) = self.watches.get_mut(&news.prefix) else { return };
-        // Either changes between are missing, or all of these are known already.
+        // Either there is a gap before these changes, or they are all known.
         if news.from > watching.version || news.upto < watching.version {
             return;
         }
@@ -596,17 +599,17 @@ impl Client {
         }
     }
 
-    /// The session is over.
+    /// Handles the end of the session.
     fn lose(&mut self, now: Instant, old: u64, events: &mut Vec<Agreed>) {
         (self.session, self.needs_new_session) = (Session::None { ticket: 0 }, false);
         self.lingering.clear();
-        // The next session may be with another group, whose versions mean something else.
+        // The next session may be with another group, whose versions are unrelated.
         self.watches.values_mut().for_each(Watching::restart);
         let claims = core::mem::take(&mut self.claims);
         for (number, holding) in claims {
             match holding.standing {
                 Some(Standing::Holds(_)) => events.push(Agreed::Lost { claim: number }),
-                // It had not been granted anything, and wants to be in the next session.
+                // The claim was not granted yet, so resubmit it in the next session.
                 _ => {
                     self.acts.insert(number, Pending { act: holding.claim.clone(), sent: None, session: 0 });
                     self.claims.insert(number, Holding { standing: None, ..holding });
@@ -625,9 +628,9 @@ impl Client {
         self.news = Some(now);
     }
 
-    // --- what goes ---
+    // --- requests ---
 
-    /// Acts on time, and sends what is due. Call it at the end of every turn.
+    /// Runs expired timers and sends a request if one is due. Call it at the end of every turn.
     pub fn flush(&mut self, cx: &mut Cx<'_>, events: &mut Vec<Agreed>) {
         if let Session::Open { ticket, until } = self.session
             && (until <= cx.now || self.needs_new_session && !self.is_delegating(cx.now))
@@ -638,8 +641,8 @@ impl Client {
             self.lingering.retain(|_, until| cx.now < *until);
             self.renew_soon(cx.now);
         }
-        if self.asked.is_some_and(|at| at + self.patience(cx.timing.heartbeat) <= cx.now) {
-            // Another voter may have more luck.
+        if self.asked.is_some_and(|at| at + self.retry_timeout(cx.timing.heartbeat) <= cx.now) {
+            // Fail over to another voter.
             let until = cx.now + self.lease.max(cx.timing.heartbeat * 10);
             self.silent.extend(self.gateway.filter(|run| self.voters.contains(run)).map(|run| (run, until)));
             let at = self.voters.iter().position(|&run| Some(run) == self.gateway).map_or(0, |at| at + 1);
@@ -659,33 +662,33 @@ impl Client {
         }
     }
 
-    /// A new session would end claims under which other processes work.
+    /// Whether a new session would end claims that other processes are using.
     fn is_delegating(&self, now: Instant) -> bool {
         !self.lingering.is_empty() || self.claims.values().any(|holding| now < holding.delegated)
     }
 
-    fn patience(&self, heartbeat: Duration) -> Duration {
+    fn retry_timeout(&self, heartbeat: Duration) -> Duration {
         heartbeat * (1 << self.tries)
     }
 
     fn request(&mut self, now: Instant, heartbeat: Duration) -> Request {
-        let patience = self.patience(heartbeat);
+        let retry_timeout = self.retry_timeout(heartbeat);
         let (session, is_open) = match self.session {
             Session::None { ticket } => (ticket, false),
             Session::Open { ticket, .. } => (ticket, true),
         };
         let settled = self.acts.first_key_value().map_or(self.last + 1, |(&number, _)| number);
         let mut acts = Vec::new();
-        // An act that was sent while it is unsure whether there is a session could be done twice.
+        // An act sent before the session is confirmed could be applied twice.
         if is_open {
             for (&number, pending) in self.acts.range_mut(..settled + UNSETTLED_MAX) {
-                if pending.sent.is_none_or(|at| at + patience <= now) {
+                if pending.sent.is_none_or(|at| at + retry_timeout <= now) {
                     (pending.sent, pending.session) = (Some(now), session);
                     acts.push((number, pending.act.clone()));
                 }
             }
         }
-        let is_renewal = self.untold.is_some() || self.renewed + self.pause(heartbeat) <= now;
+        let is_renewal = self.dirty_since.is_some() || self.renewed + self.pause(heartbeat) <= now;
         if is_renewal {
             self.renewed = now;
         }
@@ -711,7 +714,8 @@ impl Client {
         }
     }
 
-    /// The claims that the leader must not end. A release wants to end its claim itself, and to know whether it did.
+    /// The claims that the leader must keep. This includes those being released, because a release must end its claim
+    /// itself to learn the outcome.
     fn wanted(&self) -> Vec<u64> {
         let released = self.acts.values().filter_map(|pending| match pending.act {
             Act::Release { claim, .. } => Some(claim),
@@ -720,7 +724,7 @@ impl Client {
         self.claims.keys().chain(self.lingering.keys()).copied().chain(released).take(LIST_MAX).collect()
     }
 
-    /// How often the session is renewed. One that waits asks more often: a leader that is new does not know whom to tell.
+    /// The renewal interval. A waiting client renews more often, because a new leader does not know whom to notify.
     fn pause(&self, heartbeat: Duration) -> Duration {
         let waits = self.claims.values().any(|holding| holding.standing == Some(Standing::Waits));
         let pause = self.lease / 4;
@@ -733,9 +737,9 @@ impl Client {
         if self.is_idle() || self.gateway.is_none() {
             return ends;
         }
-        let unanswered = self.asked.map(|at| at + self.patience(heartbeat));
+        let unanswered = self.asked.map(|at| at + self.retry_timeout(heartbeat));
         let unsent =
-            self.acts.values().filter_map(|pending| pending.sent).map(|at| at + self.patience(heartbeat)).min();
+            self.acts.values().filter_map(|pending| pending.sent).map(|at| at + self.retry_timeout(heartbeat)).min();
         let renewal = self.asked.is_none().then_some(self.renewed + self.pause(heartbeat));
         [self.news, unanswered, unsent, renewal, ends].into_iter().flatten().min()
     }

@@ -1,63 +1,45 @@
-//! A seat's part in the group: Raft, the state machine, and the requests of members.
+//! One voter: Raft, the state machine, and the handling of client requests.
 //!
 //! ```text
 //! member ──Request──▶ any voter ──▶ leader: propose ──majority──▶ apply ──▶ Reply, back the same way
 //! ```
-//! What only a leader knows is in `leadership`. This file does what all voters do: they apply what is committed, and pass on
-//! requests and replies.
+//! Every voter applies committed commands, and forwards requests and replies. The leader's additional state is in
+//! `leases`.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::leases::{CONTACTS_MAX, Leadership, QUESTIONS_MAX};
+pub use super::cx::{Cx, Say};
+use super::leases::{CONTACTS_MAX, Leases, PENDING_MAX};
 use super::machine::{Effects, Machine, SESSIONS_MAX};
 use super::mutants::{Mutant, Rules};
 use super::raft::{Conclusion, Cx as RaftCx, LOG_MAX, Raft, Timing, Wanted};
 use crate::id::{NodeName, RunId};
-use crate::rng::Rng;
 use crate::time::Instant;
 use crate::wire::agreement::{Act, Command, Reply, Request};
 use crate::wire::announcement::{Grants, Role};
 use crate::wire::quorum::{Call, ENTRIES_MAX, Memory, Message, Payload, Roster, Voter};
 
-/// All of its contact with the world.
-pub struct Cx<'a> {
-    pub now: Instant,
-    /// Seconds since 2025 by the wall clock.
-    pub clock: u32,
-    pub rng: &'a mut Rng,
-    pub timing: Timing,
-    /// What to send, and to which run. That may be our own.
-    pub out: &'a mut Vec<(RunId, Say)>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Say {
-    Raft(Message),
-    Request(Request),
-    Reply(Reply),
-}
-
 #[derive(Debug)]
 pub struct Group {
     me: RunId,
-    /// The newest commands that it understands.
+    /// The newest command version that this voter understands.
     version: u32,
     raft: Raft,
     machine: Machine,
-    leadership: Option<Leadership>,
+    leases: Option<Leases>,
     /// Runs that still have a session, although a kernel has reported the exit of their process.
     exited: BTreeSet<RunId>,
     /// Changes whenever a session begins or ends.
     sessions_version: u64,
     /// `keys` has every key that was claimed, granted or not.
     grants: Grants,
-    /// Messages that no honest voter sends.
+    /// The number of dropped messages that no correct voter sends.
     refused: u64,
     rules: Rules,
 }
 
-/// Lends the parts of a turn to Raft.
+/// Calls Raft with a context borrowed from this turn's.
 macro_rules! raft {
     ($group:ident, $cx:ident, |$raft:ident, $inner:ident| $do:expr) => {{
         let mut out = Vec::new();
@@ -70,7 +52,7 @@ macro_rules! raft {
 }
 
 impl Group {
-    /// `seats` and `lease` are configured, and should be the same at all seats.
+    /// `seats` comes from the configuration, and should be the same on all voters.
     pub fn new(cx: &mut Cx<'_>, me: Voter, seats: Vec<NodeName>, memory: Memory, rules: Rules) -> Group {
         let mut out = Vec::new();
         let inner = &mut RaftCx { now: cx.now, clock: cx.clock, rng: cx.rng, timing: cx.timing, out: &mut out };
@@ -79,7 +61,7 @@ impl Group {
             version: me.version,
             raft: Raft::new(inner, me, seats, memory, rules),
             machine: Machine::default(),
-            leadership: None,
+            leases: None,
             exited: BTreeSet::new(),
             sessions_version: 0,
             grants: Grants::default(),
@@ -90,7 +72,7 @@ impl Group {
 
     pub fn on_message(&mut self, cx: &mut Cx<'_>, from: RunId, message: Message) {
         if !knows_all(&message, self.version) {
-            // A voter that skipped an entry would have another state than the rest.
+            // A voter that skipped an entry would diverge from the others.
             self.refused += 1;
             return;
         }
@@ -109,15 +91,15 @@ impl Group {
         }
     }
 
-    /// From a member, or from a voter that passes it on.
+    /// Handles a request from a client, or one that a voter forwarded.
     pub fn on_request(&mut self, cx: &mut Cx<'_>, from: RunId, request: Request) {
         let is_own = from == request.client;
         if !is_own && !self.raft.configuration().has(from) {
             self.refused += 1;
             return;
         }
-        if let Some(leadership) = &mut self.leadership {
-            leadership.on_request(cx.now, &mut self.raft, &self.machine, from, request);
+        if let Some(leases) = &mut self.leases {
+            leases.on_request(cx.now, &mut self.raft, &self.machine, from, request);
             self.finish(cx);
         } else if let Some(leader) = self.raft.leader().filter(|&leader| is_own && leader != self.me)
             && !self.rules.lack(Mutant::Aloof)
@@ -126,7 +108,7 @@ impl Group {
         }
     }
 
-    /// A reply for a member whose request this voter has passed on.
+    /// Forwards a reply to the client whose request this voter forwarded.
     pub fn on_reply(&mut self, cx: &mut Cx<'_>, from: RunId, reply: Reply) {
         if self.raft.configuration().has(from) && reply.client != self.me {
             cx.out.push((reply.client, Say::Reply(reply)));
@@ -140,16 +122,16 @@ impl Group {
     }
 
     pub fn deadline(&self, timing: Timing) -> Instant {
-        let leader = self.leadership.as_ref().and_then(Leadership::deadline);
+        let leader = self.leases.as_ref().and_then(Leases::deadline);
         leader.into_iter().fold(self.raft.deadline(timing), Instant::min)
     }
 
-    /// Who holds the seats now.
+    /// Sets the current seat holders.
     pub fn on_holders(&mut self, now: Instant, holders: impl Iterator<Item = Voter>) {
         self.raft.on_holders(now, holders);
     }
 
-    /// The kernel that ran that run's process has reported its exit. Its session ends without waiting for the lease.
+    /// Handles the kernel's report that a run's process has exited. Its session ends without waiting for the lease.
     pub fn on_exit(&mut self, cx: &mut Cx<'_>, run: RunId) {
         if self.machine.session(run).is_some() && self.exited.insert(run) {
             self.finish(cx);
@@ -165,12 +147,13 @@ impl Group {
         }
     }
 
-    /// This process is about to leave: another voter takes over. False: there is none, or this one does not lead.
+    /// Transfers leadership before this process leaves. Returns `false` if it is not the leader or there is no
+    /// successor.
     pub fn hand_over(&mut self, cx: &mut Cx<'_>) -> bool {
         raft!(self, cx, |raft, inner| raft.hand_over(inner))
     }
 
-    /// What others know of the seats.
+    /// Merges the roster that other members publish.
     pub fn on_roster(&mut self, roster: &Roster) {
         self.raft.on_roster(roster);
     }
@@ -184,7 +167,7 @@ impl Group {
         self.raft.cancel_order();
     }
 
-    /// Begins a new generation with these seats, because others are lost for good.
+    /// Starts a new generation with these seats, because the others are permanently lost.
     pub fn begin_anew(&mut self, cx: &mut Cx<'_>, seats: Vec<NodeName>) {
         raft!(self, cx, |raft, inner| raft.begin_anew(inner, seats));
     }
@@ -207,7 +190,7 @@ impl Group {
         }
     }
 
-    /// The state machine was replaced as a whole.
+    /// Resets derived state after the state machine was replaced.
     fn on_new_state(&mut self) {
         self.sessions_version += 1;
         self.exited.retain(|&run| self.machine.session(run).is_some());
@@ -233,7 +216,7 @@ impl Group {
         }
     }
 
-    /// Ends every turn: applies committed commands, and sends messages that are due.
+    /// Ends every turn: applies committed commands, and sends the messages that are due.
     fn finish(&mut self, cx: &mut Cx<'_>) {
         let mut effects = Effects::default();
         loop {
@@ -252,20 +235,20 @@ impl Group {
         raft!(self, cx, |raft, inner| raft.flush(inner, || machine.write()));
     }
 
-    /// Does what a leader has to. True where a voter that decides alone has committed something by it.
+    /// Performs the leader's duties. Returns `true` if that committed an entry, as it can with a single voter.
     fn lead(&mut self, cx: &mut Cx<'_>, effects: &mut Effects) -> bool {
         if !self.raft.is_informed_leader() {
-            self.leadership = None;
+            self.leases = None;
             return false;
         }
         let term = self.raft.term();
-        if self.leadership.as_ref().is_none_or(|leadership| leadership.term() != term) {
-            self.leadership = Some(Leadership::new(cx.now, term, &self.machine, self.rules));
+        if self.leases.as_ref().is_none_or(|leases| leases.term() != term) {
+            self.leases = Some(Leases::new(cx.now, term, &self.machine, self.rules));
         }
         self.raft.want(cx.now, self.machine.wanted_voters().map(|(change, seats)| Wanted { change, seats }));
-        let leadership = self.leadership.as_mut().expect("it was just made");
-        leadership.on_effects(cx.now, &self.machine, core::mem::take(effects));
-        leadership.act(cx, &mut self.raft, &self.machine, &self.exited);
+        let leases = self.leases.as_mut().expect("it was just made");
+        leases.on_effects(cx.now, &self.machine, core::mem::take(effects));
+        leases.act(cx, &mut self.raft, &self.machine, &self.exited);
         self.raft.has_committed()
     }
 
@@ -277,7 +260,7 @@ impl Group {
         &self.machine
     }
 
-    /// For the next leadership. Raft keeps the rules that it began with.
+    /// Applies from the next term as leader. Raft keeps its initial rules.
     #[cfg(feature = "testing")]
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
@@ -301,24 +284,24 @@ impl Group {
         Grants { keys, top: self.grants.top, lease_ms: self.machine.lease().as_millis() as u32 }
     }
 
-    /// What grows with what others send: a name, how much there is, and the most that there can be.
+    /// The name, size and limit of each structure that peers can grow.
     pub fn loads(&self) -> [(&'static str, usize, usize); 4] {
-        let (contacts, questions) = self.leadership.as_ref().map_or((0, 0), Leadership::load);
+        let (contacts, pending) = self.leases.as_ref().map_or((0, 0), Leases::load);
         [
             ("bytes of the voters' log", self.raft.log_weight(), LOG_MAX + 2 * ENTRIES_MAX),
             ("sessions with the voters", self.machine.sessions().count(), SESSIONS_MAX),
             ("clients of the leading voter", contacts, CONTACTS_MAX),
-            ("requests to the voters", questions, QUESTIONS_MAX),
+            ("requests to the voters", pending, PENDING_MAX),
         ]
     }
 
-    /// Messages that were dropped because no honest voter sends them.
+    /// The number of dropped messages that no correct voter sends.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 }
 
-/// All commands in it can be applied here.
+/// Whether this voter can apply every command in the message.
 fn knows_all(message: &Message, version: u32) -> bool {
     let Call::AppendEntries { entries, .. } = &message.call else { return true };
     entries.iter().all(|entry| match &entry.payload {

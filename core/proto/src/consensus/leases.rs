@@ -1,21 +1,21 @@
-//! What only the leader knows, and forgets with its leadership: leases, and what clients wait for.
+//! The leader's volatile state: session leases, and the replies that clients are waiting for.
 //!
-//! **Leases.** A client holds its claims for one lease from the moment at which it *sent* a request that was confirmed. The leader
-//! counts from when it *received* one, and adds a margin, since clocks may run at different rates. So the client always stops
-//! first. Renewals are in no log: instead a new leader treats every session as renewed at its election. That is late enough,
-//! because a renewal counts only when a majority has confirmed the leader after it arrived, and that majority cannot have
-//! elected the next leader before.
+//! **Leases.** A client holds its claims for one lease from the time that it *sent* a confirmed request. The leader
+//! counts from when it *received* the request, and adds a margin for clock drift, so the client always expires first.
+//! Renewals are not logged. Instead, a new leader treats every session as renewed at its election. That is late enough,
+//! because a renewal counts only once a majority has confirmed the leader after its arrival, and that majority cannot
+//! have elected the next leader earlier.
 //!
-//! A lease ends early only if a kernel has reported the exit of the client's process. Silence, a refused connection and a newer run
-//! of the same name prove nothing.
+//! A lease ends early only if a kernel reports that the client's process has exited. Silence, a refused connection and
+//! a newer run with the same name prove nothing.
 //!
-//! **Replies** leave when the leader is confirmed and what the request proposed is applied. A claim that is granted later is
-//! reported at once, and again until its client says that it knows.
+//! **Replies** are sent once leadership is confirmed and the request's proposals are applied. A later grant is pushed
+//! immediately, and repeated until the client acknowledges it.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-use super::group::{Cx, Say};
+use super::cx::{Cx, Say};
 use super::machine::{Effects, Machine};
 use super::mutants::{Mutant, Rules};
 use super::raft::Raft;
@@ -25,105 +25,107 @@ use crate::wire::PROTOCOL_MAX;
 use crate::wire::agreement::{Command, LIST_MAX, News, Reply, Request, Session, Standing, Watch};
 use crate::wire::quorum::{Index, Term};
 
-/// Clients of which a leader remembers what they wait for. The requests of more are not answered. Chosen.
+/// The maximum number of clients that a leader tracks. Requests from further clients get no reply. Not derived.
 pub const CONTACTS_MAX: usize = 2048;
 
-/// Requests that wait for a majority. Of more than that the oldest is dropped, and its client asks again. Chosen.
-pub const QUESTIONS_MAX: usize = 2048;
+/// The maximum number of requests waiting for a quorum. Beyond it the oldest is dropped, and its client retries. Not
+/// derived.
+pub const PENDING_MAX: usize = 2048;
 
 #[derive(Debug)]
-pub struct Leadership {
+pub struct Leases {
     term: Term,
     rules: Rules,
-    leases: BTreeMap<RunId, Lease>,
-    /// Sessions by a time before which their leases do not run out.
+    by_run: BTreeMap<RunId, Lease>,
+    /// Sessions, ordered by a lower bound on their expiry.
     due: BTreeSet<(Instant, RunId)>,
-    /// When this leader may begin to grant claims. `None`: the generation does so already, or is about to.
-    rests_until: Option<Instant>,
-    questions: VecDeque<Question>,
+    /// When this leader may start granting claims, or `None` if the generation already does or is about to.
+    grants_from: Option<Instant>,
+    pending: VecDeque<PendingRequest>,
     contacts: BTreeMap<RunId, Contact>,
-    /// When something is told again, and to whom.
+    /// Scheduled notifications, by time and client.
     again: BTreeSet<(Instant, RunId)>,
-    /// The state machine's last number when its changes were told.
+    /// The state machine's last number when watchers were last notified.
     told: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     until: Instant,
-    /// Its end is proposed. A renewal comes too late.
+    /// The session's end has been proposed, so a renewal is too late.
     is_ending: bool,
 }
 
 /// A request that waits for its reply.
 #[derive(Debug)]
-struct Question {
+struct PendingRequest {
     via: RunId,
     request: Request,
-    /// The round in which a majority has to confirm this leader.
+    /// The round in which a majority must confirm this leader.
     round: u64,
-    /// The last entry that it has proposed.
+    /// The last entry that the request proposed.
     index: Index,
 }
 
 #[derive(Debug)]
 struct Contact {
-    /// The voter through which it asks, or itself.
+    /// The voter that forwards the client's requests, or the client itself.
     via: RunId,
     heard: Instant,
     session: Session,
-    /// Acts that are in the log, and not applied yet.
+    /// Acts that are in the log but not yet applied.
     proposed: BTreeSet<u64>,
-    /// Claims that were granted, and of which it does not know that.
+    /// Grants that the client has not acknowledged.
     granted: BTreeSet<u64>,
     watches: Vec<Watch>,
-    /// Up to here nothing has changed that it watches.
+    /// No watched key has changed up to this version.
     unchanged: u64,
-    /// News are on their way to it.
+    /// Watch updates are in flight to the client.
     is_told: bool,
-    /// Its place in `again`.
-    alarm: Option<Instant>,
+    /// The client's entry in `again`.
+    notify_at: Option<Instant>,
 }
 
-impl Leadership {
-    pub fn new(now: Instant, term: Term, machine: &Machine, rules: Rules) -> Leadership {
-        let mut leadership = Leadership {
+impl Leases {
+    pub fn new(now: Instant, term: Term, machine: &Machine, rules: Rules) -> Leases {
+        let mut leases = Leases {
             term,
             rules,
-            leases: BTreeMap::new(),
+            by_run: BTreeMap::new(),
             due: BTreeSet::new(),
-            rests_until: None,
-            questions: VecDeque::new(),
+            grants_from: None,
+            pending: VecDeque::new(),
             contacts: BTreeMap::new(),
             again: BTreeSet::new(),
             told: 0,
         };
-        let patience = leadership.patience(machine);
+        let patience = leases.patience(machine);
         if machine.is_resting() {
-            leadership.rests_until = Some(if rules.lack(Mutant::Restless) { now } else { now + patience });
+            leases.grants_from = Some(if rules.lack(Mutant::Restless) { now } else { now + patience });
         }
         let until = if rules.lack(Mutant::HastyLeader) { now } else { now + patience };
-        machine.sessions().for_each(|session| leadership.begin_lease(session.run, until));
-        leadership
+        machine.sessions().for_each(|session| leases.begin_lease(session.run, until));
+        leases
     }
 
-    /// How many clients it remembers, and how many requests wait.
+    /// The numbers of tracked clients and of pending requests.
     pub fn load(&self) -> (usize, usize) {
-        (self.contacts.len(), self.questions.len())
+        (self.contacts.len(), self.pending.len())
     }
 
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// How long a session lasts after its last renewal has arrived. Clocks whose rates differ by up to an eighth do no harm.
+    /// How long a session lasts after its last renewal arrives. The margin tolerates clock rates that differ by up to
+    /// an eighth.
     fn patience(&self, machine: &Machine) -> Duration {
         let lease = machine.lease();
         if self.rules.lack(Mutant::NoMargin) { lease } else { lease + lease / 8 }
     }
 
     fn begin_lease(&mut self, run: RunId, until: Instant) {
-        self.leases.insert(run, Lease { until, is_ending: false });
+        self.by_run.insert(run, Lease { until, is_ending: false });
         self.due.insert((until, run));
     }
 
@@ -139,7 +141,7 @@ impl Leadership {
         }
         if machine.has(session) {
             let patience = self.patience(machine);
-            let lease = self.leases.get_mut(&session.run).expect("every session has a lease");
+            let lease = self.by_run.get_mut(&session.run).expect("every session has a lease");
             if lease.is_ending {
                 return;
             }
@@ -167,12 +169,12 @@ impl Leadership {
         }
         let has_more = raft.last().index > before || !self.contacts[&session.run].proposed.is_empty();
         let index = if has_more { raft.last().index } else { Index(0) };
-        // If the log has no room for a request, the client repeats it.
+        // If the log is full, the client retries.
         if let (true, Some(round)) = (is_taken, raft.confirm()) {
-            if self.questions.len() == QUESTIONS_MAX {
-                self.questions.pop_front();
+            if self.pending.len() == PENDING_MAX {
+                self.pending.pop_front();
             }
-            self.questions.push_back(Question { via, request, round, index });
+            self.pending.push_back(PendingRequest { via, request, round, index });
         }
     }
 
@@ -180,7 +182,7 @@ impl Leadership {
         self.contacts.get(&run).is_some_and(|contact| contact.proposed.contains(&number))
     }
 
-    /// False: the log has no room, or not every voter would understand the command.
+    /// Proposes a command. Returns `false` if the log is full, or if some voter would not understand the command.
     fn propose(&self, raft: &mut Raft, command: &Command) -> bool {
         if command.version() > commands(raft) && !self.rules.lack(Mutant::Modern) {
             return false;
@@ -190,7 +192,7 @@ impl Leadership {
         raft.propose(&bytes).is_ok()
     }
 
-    /// Remembers what the client knows. False: there is no room for more clients.
+    /// Updates the client's state from its request. Returns `false` at the client limit.
     fn note(&mut self, now: Instant, machine: &Machine, via: RunId, session: Session, request: &Request) -> bool {
         if self.contacts.len() >= CONTACTS_MAX && !self.contacts.contains_key(&session.run) {
             let silent = |contact: &Contact| contact.heard + machine.lease() * 2 < now;
@@ -208,7 +210,7 @@ impl Leadership {
             watches: Vec::new(),
             unchanged: 0,
             is_told: false,
-            alarm: None,
+            notify_at: None,
         });
         if contact.session != session {
             contact.proposed.clear();
@@ -220,12 +222,12 @@ impl Leadership {
         contact.granted.retain(|number| request.waiting.contains(number) || *number > request.upto);
         contact.watches.clone_from(&request.watches);
         contact.unchanged = 0;
-        // The reply to this request brings what is new.
+        // The reply to this request carries the watch updates.
         contact.is_told = !request.watches.is_empty();
         true
     }
 
-    /// Commands were applied.
+    /// Handles the effects of applied commands.
     pub fn on_effects(&mut self, now: Instant, machine: &Machine, effects: Effects) {
         for run in effects.sessions {
             match machine.session(run) {
@@ -233,42 +235,42 @@ impl Leadership {
                     let until = now + self.patience(machine);
                     self.begin_lease(run, until);
                 }
-                None => _ = self.leases.remove(&run),
+                None => _ = self.by_run.remove(&run),
             }
         }
         for (run, number) in effects.granted {
             if let Some(contact) = self.contacts.get_mut(&run) {
                 contact.granted.insert(number);
-                self.remind(run, now);
+                self.schedule_notification(run, now);
             }
         }
     }
 
-    /// Tells the client something at that time.
-    fn remind(&mut self, run: RunId, at: Instant) {
+    /// Schedules a notification to the client.
+    fn schedule_notification(&mut self, run: RunId, at: Instant) {
         let Some(contact) = self.contacts.get_mut(&run) else { return };
-        if let Some(old) = contact.alarm.replace(at) {
+        if let Some(old) = contact.notify_at.replace(at) {
             self.again.remove(&(old, run));
         }
         self.again.insert((at, run));
     }
 
-    /// Does what is due.
+    /// Expires sessions, and sends the replies and notifications that are due.
     pub fn act(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, machine: &Machine, exited: &BTreeSet<RunId>) {
         self.end_sessions(cx, raft, machine, exited);
-        if self.rests_until.is_some_and(|until| until <= cx.now) {
+        if self.grants_from.is_some_and(|until| until <= cx.now) {
             let is_over = self.propose(raft, &Command::Resume);
-            self.rests_until = if is_over { None } else { Some(cx.now + cx.timing.heartbeat) };
+            self.grants_from = if is_over { None } else { Some(cx.now + cx.timing.heartbeat) };
         }
         self.answer(cx, raft, machine);
-        self.tell(cx, raft, machine);
+        self.notify(cx, raft, machine);
     }
 
     fn end_sessions(&mut self, cx: &Cx<'_>, raft: &mut Raft, machine: &Machine, exited: &BTreeSet<RunId>) {
         let now = cx.now;
         while let Some(&(at, run)) = self.due.first().filter(|(at, _)| *at <= now) {
             self.due.remove(&(at, run));
-            match self.leases.get(&run).copied() {
+            match self.by_run.get(&run).copied() {
                 Some(lease) if lease.until > now => _ = self.due.insert((lease.until, run)),
                 Some(lease) if !lease.is_ending && !self.end(raft, machine, run) => {
                     self.due.insert((now + cx.timing.heartbeat, run));
@@ -278,7 +280,7 @@ impl Leadership {
         }
         for &run in exited {
             let has_delegated = machine.has_delegated(run) && !self.rules.lack(Mutant::IgnoresDelegates);
-            if self.leases.get(&run).is_some_and(|lease| !lease.is_ending) && !has_delegated {
+            if self.by_run.get(&run).is_some_and(|lease| !lease.is_ending) && !has_delegated {
                 self.end(raft, machine, run);
             }
         }
@@ -287,17 +289,17 @@ impl Leadership {
     fn end(&mut self, raft: &mut Raft, machine: &Machine, run: RunId) -> bool {
         let session = machine.session(run).expect("every lease has a session");
         let is_ending = self.propose(raft, &Command::End { session });
-        self.leases.get_mut(&run).expect("it was just looked up").is_ending = is_ending;
+        self.by_run.get_mut(&run).expect("it was just looked up").is_ending = is_ending;
         is_ending
     }
 
     /// Replies to the requests that a majority has confirmed.
     fn answer(&mut self, cx: &mut Cx<'_>, raft: &Raft, machine: &Machine) {
         let (confirmed, applied) = (raft.confirmed(), raft.applied());
-        let is_ready = |question: &Question| question.round <= confirmed && question.index <= applied;
-        // They wait for about the same, so the first ones are ready first.
-        while self.questions.front().is_some_and(is_ready) {
-            let Question { via, request, .. } = self.questions.pop_front().expect("there is a first");
+        let is_ready = |waiting: &PendingRequest| waiting.round <= confirmed && waiting.index <= applied;
+        // Requests wait for roughly the same conditions, so they become ready in order.
+        while self.pending.front().is_some_and(is_ready) {
+            let PendingRequest { via, request, .. } = self.pending.pop_front().expect("there is a first");
             let run = request.client;
             let session = Session { run, ticket: request.session };
             let mut reply = blank(raft, machine, session);
@@ -315,24 +317,24 @@ impl Leadership {
                 contact.is_told = brings_news;
             }
             if brings_news {
-                self.remind(run, cx.now + cx.timing.heartbeat);
+                self.schedule_notification(run, cx.now + cx.timing.heartbeat);
             }
             cx.out.push((via, Say::Reply(reply)));
         }
     }
 
-    /// Tells clients what they wait for.
-    fn tell(&mut self, cx: &mut Cx<'_>, raft: &Raft, machine: &Machine) {
+    /// Pushes grants and watch updates to clients.
+    fn notify(&mut self, cx: &mut Cx<'_>, raft: &Raft, machine: &Machine) {
         if self.told < machine.last() {
             self.told = machine.last();
             let watching = self.contacts.iter().filter(|(_, contact)| !contact.watches.is_empty() && !contact.is_told);
             let watching: Vec<RunId> = watching.map(|(&run, _)| run).collect();
-            watching.into_iter().for_each(|run| self.remind(run, cx.now));
+            watching.into_iter().for_each(|run| self.schedule_notification(run, cx.now));
         }
         while let Some(&(at, run)) = self.again.first().filter(|(at, _)| *at <= cx.now) {
             self.again.remove(&(at, run));
             let Some(contact) = self.contacts.get_mut(&run) else { continue };
-            contact.alarm = None;
+            contact.notify_at = None;
             if contact.heard + machine.lease() * 2 < cx.now {
                 self.contacts.remove(&run);
                 continue;
@@ -345,7 +347,7 @@ impl Leadership {
                     reply.news.push(machine.news(watch));
                     continue;
                 }
-                // Entries that are known to be unchanged are not searched again.
+                // Skip the entries that are known to be unchanged.
                 let news = machine.news(&Watch { version: watch.version.max(contact.unchanged), ..watch.clone() });
                 if !news.entries.is_empty() {
                     reply.news.push(News { from: watch.version, ..news });
@@ -357,18 +359,18 @@ impl Leadership {
             }
             if !reply.claims.is_empty() || contact.is_told {
                 cx.out.push((contact.via, Say::Reply(reply)));
-                self.remind(run, cx.now + cx.timing.heartbeat);
+                self.schedule_notification(run, cx.now + cx.timing.heartbeat);
             }
         }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
         let first = |set: &BTreeSet<(Instant, RunId)>| set.first().map(|&(at, _)| at);
-        first(&self.due).into_iter().chain(first(&self.again)).chain(self.rests_until).min()
+        first(&self.due).into_iter().chain(first(&self.again)).chain(self.grants_from).min()
     }
 }
 
-/// The newest protocol whose commands all voters understand. No command is ever skipped as unknown.
+/// The newest protocol version whose commands all voters understand. No voter ever skips an unknown command.
 fn commands(raft: &Raft) -> u32 {
     let configuration = raft.configuration();
     let versions = configuration.voters.iter().chain(&configuration.old).map(|voter| voter.version);

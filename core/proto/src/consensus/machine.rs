@@ -1,16 +1,18 @@
-//! The replicated state machine: sessions, claims of keys, and small values.
+//! The replicated state machine: sessions, claims on keys, and small values.
 //!
-//! Every voter applies the same commands in the same order, and so has the same state, answers included. Nothing here knows the
-//! time: that a lease has run out is a command of the leader.
+//! Every voter applies the same commands in the same order, and so reaches the same state, including the answers. The
+//! machine has no clock: a lease expires through a command from the leader.
 //!
-//! **One number** counts everything: `last`. A grant's number is its *fence*, a change's is the key's *version*, and what is asked
-//! for first has the lowest. It starts at generation × 2³², so that it grows over the loss of a majority as well.
+//! **One counter**, `last`, numbers everything. A grant's number is its fencing token (*fence*), a change's number is
+//! the key's *version*, and earlier requests have lower numbers. It starts at generation × 2³², so it keeps growing
+//! even after the loss of a quorum.
 //!
-//! **A claim** wants to hold a key. With one permit it is a lock, with several a semaphore, and an election is a lock whose
-//! waiting claims have priorities. A key is given to the next claim by the command that frees it: nobody polls.
+//! **A claim** is a request to hold a key. With one permit it is a lock, with several a semaphore, and an election is a
+//! lock whose waiting claims have priorities. The command that frees a key also grants it to the next claim, so clients
+//! never poll.
 //!
-//! **Once.** An act has a number that its session never uses again. Its answer is kept until the client says that it has it, so a
-//! repeated act changes nothing and gets the same answer.
+//! **Deduplication.** An act's number is unique within its session. Its answer is kept until the client acknowledges
+//! it, so a retried act changes nothing and gets the same answer.
 
 mod claims;
 mod snapshot;
@@ -30,31 +32,33 @@ use crate::wire::agreement::{
 use crate::wire::cursor::{Reader, Writer};
 use crate::wire::quorum::{read_seats, write_seats};
 
-/// Sessions at a time. Chosen.
+/// The maximum number of concurrent sessions. Not derived.
 pub const SESSIONS_MAX: usize = 1024;
 
-/// Acts of a session whose answers are kept. A client has no more under way.
+/// The number of answers kept per session, which bounds a client's outstanding acts.
 pub const UNSETTLED_MAX: u64 = 64;
 
-/// All keys, values and claims, in bytes. With as much for sessions and answers they fit into the largest snapshot. Chosen.
+/// The maximum total size of keys, values and claims. With as much again for sessions and answers, the state fits in
+/// the largest snapshot. Not derived.
 pub const STATE_MAX: usize = 1 << 20;
 
-/// The application changes who votes by writing the names under this key. No collection's keys begin with a zero.
+/// The application changes the voters by writing their names to this key. No collection's keys start with a zero byte.
 pub const VOTERS_KEY: &[u8] = b"\0voters";
 
-/// Deleted keys are remembered, so that a client that was away a short while hears only what changed. Chosen.
+/// The number of tombstones kept, so that a client that was briefly offline receives only the changes. Not derived.
 const GONE_MAX: usize = 1024;
 
-/// What a key, a claim or an answer counts beside its bytes.
+/// The overhead charged per key, claim or answer.
 const WEIGHT: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     last: u64,
     lease: Duration,
-    /// The generation has just begun: nothing is granted, because holders of the last one may not know that it is over.
+    /// The generation has just started and grants nothing yet, because holders from the previous one may not know that
+    /// it ended.
     is_resting: bool,
-    /// The number of the last end of a session. A session with an older ticket might be one that has ended.
+    /// The number at which a session last ended. An older ticket might belong to an ended session.
     ended: u64,
     clients: BTreeMap<RunId, Client>,
     keys: BTreeMap<Bytes, Item>,
@@ -71,14 +75,14 @@ pub struct Machine {
 struct Client {
     ticket: u64,
     name: NodeName,
-    /// It has all answers below this number.
+    /// The client has acknowledged all answers below this number.
     settled: u64,
     answers: BTreeMap<u64, Answer>,
-    /// The keys that it holds or waits for, by the numbers of the claims.
+    /// The keys that the client holds or waits for, by claim number.
     claims: BTreeMap<u64, Bytes>,
 }
 
-/// A key with what is said and wanted of it. One without all that was deleted.
+/// A key's value, holders and waiters. An item with none of these is a tombstone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Item {
     version: u64,
@@ -89,16 +93,16 @@ struct Item {
     queue: BTreeMap<Place, Claim>,
 }
 
-/// What others want to know of a command.
+/// The effects of a command that the leader acts on.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// Claims that waited, and were granted.
+    /// Waiting claims that were granted.
     pub granted: Vec<Claim>,
     /// Sessions that have begun or ended.
     pub sessions: Vec<RunId>,
 }
 
-/// The write that changes who votes.
+/// The write that changes the voters.
 pub fn write_voters(seats: &[NodeName]) -> Write {
     let mut names = Vec::new();
     write_seats(&mut Writer(&mut names), seats);
@@ -117,7 +121,8 @@ impl Item {
 }
 
 impl Machine {
-    /// Begins a generation with the keys that this voter still has. Who votes is another matter now.
+    /// Starts a generation with the values that this voter still has. Sessions, claims and the requested voters are
+    /// dropped.
     pub fn begin(&mut self, generation: u32, lease: Duration) {
         self.last = self.last.max(u64::from(generation) << 32);
         (self.lease, self.is_resting) = (lease, true);
@@ -176,7 +181,7 @@ impl Machine {
     }
 
     fn open(&mut self, session: Session, name: &NodeName, effects: &mut Effects) {
-        // A ticket from before the last end of a session may belong to that session, whose acts could be repeated.
+        // A ticket from before the last session end may belong to that session, whose acts could then be replayed.
         let is_known = self.clients.get(&session.run).is_some_and(|client| client.ticket >= session.ticket);
         if is_known || session.ticket < self.ended || session.ticket > self.last || self.clients.len() >= SESSIONS_MAX {
             return;
@@ -187,7 +192,7 @@ impl Machine {
         let (answers, claims) = Default::default();
         let client = Client { ticket: session.ticket, name: name.clone(), settled: 0, answers, claims };
         self.clients.insert(session.run, client);
-        // The next ticket is another one.
+        // Make the next ticket distinct.
         self.last += 1;
         effects.sessions.push(session.run);
     }
@@ -262,14 +267,14 @@ impl Machine {
         result
     }
 
-    // --- what can be asked ---
+    // --- queries ---
 
     /// The highest number so far.
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// The upper half of the next fence.
+    /// The upper half of the next fencing token.
     pub fn generation(&self) -> u32 {
         (self.last >> 32) as u32
     }
@@ -305,7 +310,7 @@ impl Machine {
         self.clients.get(&run)?.answers.get(&number).copied()
     }
 
-    /// The answers that the session's client may not have.
+    /// The answers that the session's client has not acknowledged.
     pub fn answers(&self, run: RunId, settled: u64) -> impl Iterator<Item = (u64, Answer)> + '_ {
         let answers = self.clients.get(&run).map(|client| client.answers.range(settled..));
         answers.into_iter().flatten().map(|(&number, &answer)| (number, answer))
@@ -319,20 +324,20 @@ impl Machine {
         }
     }
 
-    /// Whether the session has claims that its client does not list among those that it wants.
+    /// Whether the session has claims that its client no longer lists.
     pub fn has_others(&self, run: RunId, upto: u64, wanted: &[u64]) -> bool {
         let claims = self.clients.get(&run).map(|client| client.claims.range(..=upto));
         claims.into_iter().flatten().any(|(number, _)| !wanted.contains(number))
     }
 
-    /// Whether changes since then can be told. A client that was away for too long, or knows what only a lost majority knew,
-    /// begins anew.
+    /// Whether the watch can be served incrementally. A client must start over if it was offline too long, or has seen
+    /// state that was lost with a quorum.
     pub fn knows(&self, watch: &Watch) -> bool {
         let Watch { version, gone, .. } = watch;
         *version > 0 && *version.max(gone) >= self.horizon && *version <= self.last
     }
 
-    /// What has changed under a prefix, as much as fits into one message.
+    /// The changes under a prefix, up to the size of one message.
     pub fn news(&self, watch: &Watch) -> News {
         let Watch { prefix, version, gone } = watch;
         let (from, gone) = if self.knows(watch) { (*version, *gone) } else { (0, self.last) };
@@ -352,7 +357,7 @@ impl Machine {
         News { prefix: prefix.clone(), from, upto, gone, entries }
     }
 
-    /// The key as others see it. `None`: nobody has written or claimed it.
+    /// The key as clients see it, or `None` if it has neither a value nor claims.
     pub fn get(&self, key: &[u8]) -> Option<Entry> {
         let (key, item) = self.keys.get_key_value(key).filter(|(_, item)| !item.is_gone())?;
         Some(self.entry(key, item))
@@ -370,11 +375,11 @@ impl Machine {
         written.map(|(key, item)| self.entry(key, item))
     }
 
-    /// Who shall vote, if the application has said so, and the number of that change.
+    /// The voters that the application requested, if any, and the number of that change.
     pub fn wanted_voters(&self) -> Option<(u64, Vec<NodeName>)> {
         let item = self.keys.get(VOTERS_KEY)?;
         let (_, names) = item.value.as_ref()?;
-        // A program that writes something else there changes nothing.
+        // A malformed value has no effect.
         Some((item.version, read_seats(&mut Reader::new(names)).ok()?))
     }
 

@@ -1,31 +1,32 @@
-//! What gossip cannot promise: locks, elections and small keys, decided by a majority.
+//! Raft-backed locks, elections and small linearizable keys: the guarantees that gossip cannot give.
 //!
-//! A few members hold *seats*. Their processes are the *voters*, and they agree on the order of commands, in memory and without a
+//! A few members hold *seats*. Their processes are the *voters*, which replicate a command log in memory, without a
 //! disk. Every other member is a client.
 //!
 //! ```text
-//! arbiter ── which group counts                   any member
-//! client ── asks, renews, holds claims            any member
+//! split_brain ── which group to follow             every member
+//! client ── requests, renewals, held claims        every member
 //!    │
-//! group ── passes requests on, applies commands   every voter
-//!    ├── leadership ── leases, replies             only the leader
-//!    ├── machine ── sessions, claims, keys        the same state at every voter
-//!    └── raft ── one order of commands             knows nothing of what they mean
+//! group ── forwards requests, applies commands     every voter
+//!    ├── leases ── session expiry, replies         the leader only
+//!    ├── machine ── sessions, claims, keys         identical on every voter
+//!    └── raft ── a total order of commands         treats commands as opaque
 //! ```
 //!
-//! | what fails | then |
+//! | failure | effect |
 //! |---|---|
-//! | a minority of the voters | nothing stops; a dead leader is replaced after an election timeout |
-//! | a voter's process is started again | it is a new voter, and votes when the others have agreed on the exchange |
-//! | a majority | nothing is granted. When all seats are held again, they begin a new *generation*: keys that a voter still has survive, and claims end |
-//! | a client's link | its claims end after one lease, for itself first |
-//! | a client's process | its claims end at once if a voter's kernel reports the exit, and otherwise after one lease |
+//! | a minority of the voters | service continues; a dead leader is replaced after an election timeout |
+//! | a voter's process restarts | it is a new voter, and votes once the others commit the configuration change |
+//! | a majority | nothing is granted. Once all seats are held again, they start a new *generation*: keys that a voter still has survive, and claims end |
+//! | a client's link | its claims expire after one lease, on the client first |
+//! | a client's process | its claims end immediately if a voter's kernel reports the exit, and otherwise after one lease |
 //! | a lone voter founds a second group | when the groups meet, all members follow one of them |
 //!
-//! Each grant has a *fence*: a number that only grows, also over generations. A resource that refuses lower ones than it has seen
-//! is safe from a holder that was stopped and does not know yet that it has lost.
+//! Every grant carries a fencing token (*fence*) that increases monotonically, even across generations. A resource that
+//! rejects tokens lower than it has seen is safe from a paused holder that has not yet noticed its loss.
 
 pub mod client;
+mod cx;
 pub mod group;
 mod leases;
 pub mod machine;

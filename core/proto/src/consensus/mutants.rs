@@ -8,15 +8,15 @@ mutants! {
     NoPreVote,
     /// Entries of earlier terms are committed by counting (Raft, figure 8).
     CountsOldTerms,
-    /// A vote is given to whoever asks first, whatever its log.
+    /// A voter grants its vote to the first candidate, whatever that candidate's log.
     IgnoresLogs,
-    /// A leader does not ask whether it still leads.
+    /// A leader never confirms its leadership.
     NeverConfirms,
     /// Half of the voters are enough.
     Half,
     /// New voters decide without the old ones.
     NoJointChange,
-    /// A voter whose seat was given up goes on as if it had it.
+    /// A voter whose seat was removed keeps acting as a voter.
     Clings,
     /// A generation begins although a majority of the last one lives.
     HastyFounder,
@@ -29,19 +29,19 @@ mutants! {
     Restless,
     /// The leader ends a session at the moment at which its client does.
     NoMargin,
-    /// Claims that nobody wants any more go on.
+    /// Abandoned claims are never ended.
     Hoarder,
-    /// Commands are used that the oldest voter does not know.
+    /// The leader proposes commands that the oldest voter does not understand.
     Modern,
     /// A client counts its lease from the time when the reply came.
     CountsFromReceipt,
-    /// A client does not look at its clock when it is asked what it holds.
+    /// A client reports its claims without checking for expiry.
     Timeless,
-    /// A voter that does not lead passes no request on.
+    /// Followers do not forward requests.
     Aloof,
-    /// A claim that is being handed over is said to hold its key.
+    /// A claim is reported as held during its hand-over.
     HoldsOn,
-    /// A client does something again although it may have been done in its last session.
+    /// A client retries an act that its previous session may have applied.
     Repeats,
     /// The exit of a process ends claims under which other processes work.
     IgnoresDelegates,
@@ -62,8 +62,8 @@ mutants! {
     FoundsBlindly,
     /// `reset_voters` does not ask the voters first.
     ResetsUnasked,
-    /// Claims of a member end when gossip takes it for dead.
+    /// A member's claims end when gossip declares it dead.
     Gullible,
-    /// What voters and members say to each other waits until the application has read its messages.
+    /// Consensus messages queue behind the application's unread messages.
     StandsInLine,
 }

@@ -1,23 +1,23 @@
-//! Raft, with voters that keep everything in memory.
+//! Raft, with all state in memory.
 //!
-//! Ongaro and Ousterhout, *In search of an understandable consensus algorithm* (2014): "Raft". Ongaro, *Consensus: bridging
-//! theory and practice* (2014): "dissertation". Its words are used here, and each file has one part of it:
+//! "Raft" cites Ongaro and Ousterhout, *In search of an understandable consensus algorithm* (2014). "Dissertation"
+//! cites Ongaro, *Consensus: bridging theory and practice* (2014). The code uses their terms.
 //!
-//! | file | |
+//! | module | subject |
 //! |---|---|
-//! | `log` | the entries, and the configurations among them |
-//! | `election` | pre-votes, votes, and handing over |
-//! | `replication` | how the leader brings others up to date, and what is committed |
-//! | `reconfiguration` | configuration changes: a restarted process takes its seat again, and the application changes the seats |
-//! | `bootstrap` | how a group begins, and begins again when its majority is lost |
+//! | `log` | the entries, including configurations |
+//! | `election` | pre-vote, voting, and leadership transfer |
+//! | `replication` | log replication, snapshots, and commitment |
+//! | `reconfiguration` | joint consensus: a restarted process retakes its seat, or the application changes the seats |
+//! | `bootstrap` | starting a group, and restarting it after the loss of a majority |
 //!
 //! Departures:
 //!
-//! - Nothing is written to a disk. Raft's proof wants that a server never forgets its term, its vote and its log. Here a server
-//!   is one *run* of a process: a run that crashes never returns, so nobody can notice what it forgot. The process that is
-//!   started in its place is another server, and joins by a configuration change.
-//! - So a crash of the majority ends a group, and something has to begin the next one: `bootstrap`, which Raft does not have.
-//! - The state machine is its own snapshot. It is written down only when a follower needs it.
+//! - Nothing is persisted. Raft's safety proof requires that a server never forgets its term, vote or log. Here a
+//!   server is one *run* of a process, and a crashed run never returns, so its amnesia is unobservable. The restarted
+//!   process is a different server, and joins through a configuration change.
+//! - Losing a majority therefore ends a group, and `bootstrap`, which Raft lacks, starts the next.
+//! - The state machine is its own snapshot, and is serialized only when a follower needs it.
 
 pub mod bootstrap;
 mod election;
@@ -39,30 +39,31 @@ use crate::wire::quorum::{
     Call, Configuration, Entry, Generation, Index, Memory, Message, Payload, Position, Roster, Term, Voter,
 };
 
-/// Applied entries are kept for followers that are a little behind. Beyond twice this weight, half of it is dropped. Chosen.
+/// The bytes of applied entries kept for lagging followers. At twice this size the log is compacted back to it. Not
+/// derived.
 const LOG_KEPT: usize = 512 << 10;
 
-/// The log never weighs more. Applied entries are dropped long before, so a log of that size is one that is not committed: its
-/// leader accepts no more commands, and its followers no more entries.
+/// The maximum size of the log. Applied entries are compacted much earlier, so only uncommitted entries can fill it.
+/// The leader then refuses commands, and followers refuse entries.
 pub const LOG_MAX: usize = 2 << 20;
 
-/// How long things take. All voters of a group should agree on it.
+/// Raft's timeouts, which should be the same on all voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How often an idle leader speaks to its followers.
+    /// The heartbeat interval of an idle leader.
     pub heartbeat: Duration,
     /// Raft §5.2: the election timeout is drawn between this and twice this.
     pub election: Duration,
 }
 
-/// All of its contact with the world.
+/// The inputs and outputs of one turn.
 pub struct Cx<'a> {
     pub now: Instant,
-    /// Seconds since 2025 by the wall clock. Only a new generation looks at it.
+    /// Seconds since 2025 by the wall clock. Used only to number a new generation.
     pub clock: u32,
     pub rng: &'a mut Rng,
     pub timing: Timing,
-    /// What to send, and to which run.
+    /// Outgoing messages and their recipients.
     pub out: &'a mut Vec<(RunId, Message)>,
 }
 
@@ -70,11 +71,11 @@ pub struct Cx<'a> {
 #[derive(Debug)]
 pub struct Raft {
     me: Voter,
-    /// The seats, as far as others know. It counts where this run's own configuration is older.
+    /// The seats as other members know them. Takes precedence when this run's own configuration is older.
     roster: Roster,
-    /// The application wants these seats. Only a leader looks at it.
+    /// The seats that the application requested. Only the leader uses this.
     wanted: Option<Wanted>,
-    /// The application wants to begin anew with these.
+    /// The application's order to start a new generation.
     order: Order,
     /// False while another group may exist: this run neither founds a generation nor agrees to one.
     may_found: bool,
@@ -85,7 +86,7 @@ pub struct Raft {
     /// The run that holds each seat now, as far as the member table knows.
     holders: Vec<Voter>,
     memory: Memory,
-    /// Which log this is.
+    /// The generation that the log belongs to.
     group: Generation,
     term: Term,
     voted_for: Option<RunId>,
@@ -99,7 +100,7 @@ pub struct Raft {
     rules: Rules,
 }
 
-/// A change of the seats: its number, and those that there shall be.
+/// A requested change of seats, and its number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
     pub change: u64,
@@ -108,7 +109,7 @@ pub struct Wanted {
 
 #[derive(Debug)]
 enum Role {
-    /// `leader`: that of this term, and when it last spoke.
+    /// `leader` is this term's leader, and when it was last heard from.
     Follower {
         leader: Option<(RunId, Instant)>,
     },
@@ -117,12 +118,12 @@ enum Role {
     Leader(Leader),
 }
 
-/// What the state machine has to do before anything else.
+/// An action that the state machine must take before anything else.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Conclusion {
-    /// This run leads a new generation, which begins with what the state machine has now.
+    /// This run leads a new generation, which starts from the state machine's current state.
     Founded { lease: Duration },
-    /// Another server's state has arrived. If it is valid, [`Raft::install`] has to follow.
+    /// A snapshot has arrived. If it is valid, call [`Raft::install`].
     Snapshot(Snapshot),
 }
 
@@ -141,12 +142,12 @@ pub struct Snapshot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     NotLeader,
-    /// Too much is not committed yet, or leadership is being handed over.
+    /// Too many entries are uncommitted, or a leadership transfer is in progress.
     Busy,
 }
 
 impl Raft {
-    /// A run that begins, in no group. `seats`: who may sit in a first one, `me.seat` among them.
+    /// Creates a server that is in no group yet. `seats` are those of a first group, and include `me.seat`.
     pub fn new(cx: &mut Cx<'_>, me: Voter, seats: Vec<NodeName>, memory: Memory, rules: Rules) -> Raft {
         let mut raft = Raft {
             holders: alloc::vec![me.clone()],
@@ -186,12 +187,12 @@ impl Raft {
         if !is_answer && self.is_replaced(from) {
             return None;
         }
-        // A question of an earlier generation gets no answer: any answer would count for its sender. An answer names the group
-        // that had asked.
+        // Ignore a request from an earlier generation, because any reply would count in its sender's favour. A reply
+        // names the requester's group.
         if is_request && group < self.group || is_answer && group != self.group {
             return None;
         }
-        // Raft §5.1: a higher term is followed. Requests for votes have rules of their own.
+        // Raft §5.1: adopt a higher term. Vote requests have their own rules.
         if is_answer && term > self.term {
             self.follow(cx, term, None);
             return None;
@@ -231,7 +232,7 @@ impl Raft {
         None
     }
 
-    /// Acts on time. Call [`Raft::flush`] afterwards.
+    /// Runs expired timers. Call [`Raft::flush`] afterwards.
     pub fn tick(&mut self, cx: &mut Cx<'_>) -> Option<Conclusion> {
         if matches!(self.role, Role::Leader(_)) {
             self.check_quorum(cx);
@@ -275,13 +276,13 @@ impl Raft {
         Some((self.applied, entry))
     }
 
-    /// Who holds the seats now. The highest epoch of a seat counts.
+    /// Sets the current seat holders. For each seat, the highest epoch wins.
     pub fn on_holders(&mut self, now: Instant, holders: impl Iterator<Item = Voter>) {
         self.holders = holders.collect();
         self.update_followers(now);
     }
 
-    /// A generation that this run has heard of: the next one will be higher.
+    /// Records a generation that this run has heard of, so that the next one is higher.
     pub fn remember(&mut self, memory: Memory) {
         self.memory = self.memory.merge(memory);
     }
@@ -290,7 +291,7 @@ impl Raft {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// It leads, and knows what is committed: an entry of its own term is applied (Raft §8).
+    /// Whether this server leads and knows the commit index, having applied an entry of its own term (Raft §8).
     pub fn is_informed_leader(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.first <= self.applied)
     }
@@ -304,28 +305,29 @@ impl Raft {
         }
     }
 
-    /// This run is a voter by a committed configuration, and follows a leader or leads. A rolling deployment may go on.
+    /// Whether this run is a voter in a committed configuration and knows a leader. If so, a rolling deployment may
+    /// proceed.
     pub fn is_ready(&self) -> bool {
         let is_led = self.leader().is_some() && !self.is_dismissed();
         is_led && self.log.configuration_at(self.applied).voters.iter().any(|v| v.run == self.me.run)
     }
 
-    /// This run is a voter by its own log, and has not lost its seat.
+    /// Whether this run is a voter according to its own log, and has not lost its seat.
     pub fn is_voter(&self) -> bool {
         self.log.configuration().1.has(self.me.run) && !self.is_dismissed()
     }
 
-    /// It waits until another voter takes over.
+    /// Whether a leadership transfer is in progress.
     pub fn is_handing_over(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.is_handing_over())
     }
 
-    /// How many bytes the log takes.
+    /// The size of the log, in bytes.
     pub fn log_weight(&self) -> usize {
         self.log.weight()
     }
 
-    /// This server.
+    /// This server's id.
     pub fn run(&self) -> RunId {
         self.me.run
     }
@@ -342,7 +344,7 @@ impl Raft {
         self.memory
     }
 
-    /// There is more for [`Raft::next_committed`].
+    /// Whether [`Raft::next_committed`] has more entries.
     pub fn has_committed(&self) -> bool {
         self.applied < self.commit
     }
@@ -361,7 +363,7 @@ impl Raft {
         self.log.last()
     }
 
-    /// Raft §5.1: follows that term, and its leader if it is known.
+    /// Raft §5.1: becomes a follower in that term, of `leader` if it is known.
     fn follow(&mut self, cx: &mut Cx<'_>, term: Term, leader: Option<RunId>) {
         if term > self.term {
             self.term = term;
@@ -371,14 +373,14 @@ impl Raft {
         self.restart_timeout(cx);
     }
 
-    /// A leader speaks. False: this server does not follow it.
+    /// Handles a message from a leader. Returns `false` if this server does not follow it.
     fn on_leader(&mut self, cx: &mut Cx<'_>, from: RunId, (group, term): (Generation, Term)) -> bool {
         if term < self.term {
             // Raft §5.1. The higher term in the answer makes it step down.
             self.answer(cx, from, group, Call::Appended { round: 0, matched: false, upto: Index(0) });
             return false;
         }
-        // Two leaders of one term: no honest server is the second.
+        // A correct server never becomes the second leader of a term.
         if term == self.term && group == self.group && self.leads() {
             return false;
         }
@@ -387,7 +389,7 @@ impl Raft {
         true
     }
 
-    /// A leader was heard within the shortest election timeout.
+    /// Whether a leader was heard from within the minimum election timeout.
     fn hears_leader(&self, cx: &Cx<'_>) -> bool {
         match &self.role {
             Role::Leader(_) => true,
@@ -407,7 +409,7 @@ impl Raft {
         cx.out.push((to, Message { group: self.group, term, call }));
     }
 
-    /// Answers a question of that group.
+    /// Replies to a request from that group.
     fn answer(&self, cx: &mut Cx<'_>, to: RunId, group: Generation, call: Call) {
         cx.out.push((to, Message { group, term: self.term, call }));
     }

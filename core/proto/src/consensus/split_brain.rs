@@ -1,7 +1,7 @@
-//! Decides which group a member follows, so that a cluster has one.
+//! Split-brain resolution: decides which consensus group a member follows, so that a cluster converges on one.
 //!
-//! A voter without a log and without a reachable peer can found a second group. Voters therefore publish their group in an
-//! [`Announcement`], and every member applies the same rules to what it sees:
+//! A voter with no log and no reachable peer can found a second group. Voters therefore publish their group in an
+//! [`Announcement`](crate::wire::announcement::Announcement), and every member applies the same rules to what it sees:
 //!
 //! | the other group is | then |
 //! |---|---|
@@ -9,9 +9,10 @@
 //! | unrelated | the one with a working majority wins; then the latest explicit reset; then one that has granted or stored something; then the older, by monotonic clocks if they tell the two apart, or else by the founders' wall clocks; then the greater identity |
 //! | unrelated, and a seat of either is held by release 0d3d937 | the later generation wins, because that voter will follow no other |
 //!
-//! Gossip is stale, and an election looks like a lost majority. So a group that still has voters is abandoned at once only for a
-//! working group that outranks it in any case. Otherwise the rival has to stay ahead for the whole `patience`. A wrong decision
-//! destroys nothing: the engine suspends the abandoned group's voter, and resumes it if that group wins after all.
+//! Gossip is stale, and an election looks like a lost quorum. A group that still has voters is therefore abandoned
+//! immediately only for a working group that outranks it regardless. Otherwise the rival must stay ahead for the whole
+//! `patience`. A wrong decision destroys nothing: the engine suspends the abandoned group's voter, and resumes it if
+//! that group wins after all.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -23,13 +24,13 @@ use crate::view::MemberState;
 use crate::wire::announcement::{Grants, Role, Status};
 use crate::wire::quorum::{Generation, Roster};
 
-/// How many defeated generations are remembered, so that each is reported once. Chosen.
+/// The number of defeated generations to remember, so that each is reported once. Not derived.
 const DEFEATED_MAX: usize = 64;
 
-/// A century, whatever a peer has published.
+/// Caps a peer's published seniority at about a century.
 const SENIORITY_MAX: u8 = 32;
 
-/// What one member publishes, and what gossip thinks of that member.
+/// One member's announcement, and its state in the member table.
 #[derive(Clone, Debug)]
 pub struct Sighting {
     pub roster: Roster,
@@ -50,7 +51,7 @@ pub enum Seat {
 pub struct Evidence<'a> {
     pub now: Instant,
     pub patience: Duration,
-    /// This member's part in the group that it follows.
+    /// This member's role in the group that it follows.
     pub role: Role,
     pub others: &'a [Sighting],
     pub seat: &'a dyn Fn(&NodeName) -> Seat,
@@ -63,7 +64,7 @@ pub struct Verdict {
     pub abandoned: Option<Roster>,
     /// The grants of other groups whose leases may still be running.
     pub rivals: Option<Grants>,
-    /// How many of these groups this member sees for the first time.
+    /// The number of these groups that this member sees for the first time.
     pub new_rivals: u64,
     /// Another member is a voter in a group with a working majority.
     pub is_any_working: bool,
@@ -79,14 +80,14 @@ pub struct Arbiter {
     grants: Grants,
     /// Published until the given time.
     abandoned: Option<(Generation, Grants, Instant)>,
-    /// A group that is ahead of the followed one, and when this member gives in.
+    /// A group that is ahead of the followed one, and when this member will switch to it.
     challenger: Option<(Generation, Instant)>,
     defeated: Vec<Generation>,
     /// A rival that still works is reviewed again at this time.
     again: Option<Instant>,
 }
 
-/// All that is known of one lineage.
+/// Everything known about one lineage.
 struct Standing<'a> {
     roster: &'a Roster,
     is_working: bool,
@@ -135,7 +136,7 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// The order of two groups that both work.
+    /// Orders two working groups.
     fn rank(&self) -> impl Ord + use<> {
         (self.reset, self.is_used, self.seniority, Reverse(self.roster.group.number), self.roster.group.founder)
     }
@@ -153,7 +154,7 @@ impl<'a> Standing<'a> {
         self.roster.seats.iter().any(|seat| (evidence.seat)(seat) == Seat::Legacy)
     }
 
-    /// `None`: the followed group stays. Otherwise how long this one has to stay ahead.
+    /// How long this group must stay ahead to replace `own`, or `None` if it is not ahead.
     fn challenges(&self, own: &Standing<'_>, evidence: &Evidence<'_>) -> Option<Duration> {
         if evidence.rules.lack(Mutant::NewestWins) {
             return (self.roster > own.roster).then_some(Duration::ZERO);
@@ -165,7 +166,7 @@ impl<'a> Standing<'a> {
         if own.is_followed && (own.is_legacy(evidence) || self.is_legacy(evidence)) {
             return (self.roster > own.roster).then_some(delay);
         }
-        // The voters that this member misses may be working behind a partition.
+        // The missing voters may be working on the other side of a partition.
         let is_stuck = !own.has_voter || own.is_complete(evidence);
         let is_ahead = (self.is_working || is_stuck) && self.score(evidence) > own.score(evidence)
             || !self.has_status && !own.has_voter && !own.is_followed;
@@ -203,15 +204,15 @@ impl Arbiter {
         crate::time::earliest([challenge, expiry, self.again])
     }
 
-    /// This member's own voter has that roster in its log. If it is of another lineage, the voter has founded that one, or has
-    /// agreed to its founding.
+    /// Adopts the roster in the local voter's log. If its lineage differs, the voter founded that lineage or agreed to
+    /// its founding.
     pub fn on_own_roster(&mut self, roster: Roster) {
         if roster > self.roster || !roster.group.is_related(self.roster.group) {
             self.follow(roster);
         }
     }
 
-    /// What this member's own voter knows of that generation.
+    /// Merges the local voter's knowledge of a generation.
     pub fn on_own_history(&mut self, group: Generation, reset: u32, grants: Grants) {
         if group == self.roster.group {
             (self.reset, self.grants) = (self.reset.max(reset), self.grants.merge(grants));
@@ -238,7 +239,7 @@ impl Arbiter {
         verdict
     }
 
-    /// Takes over what other members know of the followed lineage.
+    /// Merges what other members know about the followed lineage.
     fn catch_up(&mut self, now: Instant, others: &[Sighting]) {
         let group = self.roster.group;
         let related = || others.iter().filter(|sighting| sighting.roster.group.is_related(group));
@@ -298,7 +299,7 @@ impl Arbiter {
             {
                 match self.defeated.contains(&group) {
                     false => self.note_rival(group, grants, verdict),
-                    // Its lease was waited out, but its last tokens may be news.
+                    // Its leases have expired, but its last fencing tokens may be new to this member.
                     true => Self::add_rival(Grants { lease_ms: 0, ..grants }, verdict),
                 }
             }

@@ -1,7 +1,7 @@
-//! Mappings that core dumps leave out.
+//! Memory mappings that are excluded from core dumps.
 //!
-//! A large allocation has a mapping of its own. Small ones share a pool, because a node has several, and a page for each
-//! would be a third of its memory. The pool has no lock, so a forked child can go on using it.
+//! A large allocation gets its own mapping. Small ones share a pool, because a node has several, and a page for each
+//! would be a third of its memory. The pool is lock-free, so a forked child can keep using it.
 
 use core::alloc::Layout;
 use core::ptr::{self, NonNull};
@@ -18,8 +18,8 @@ const PAGE: usize = 4096;
 /// The pool hands out cells of this size. One word of [`USED`] covers a page of them.
 const CELL: usize = PAGE / 64;
 
-/// Chosen: enough for some hundred nodes. Pages take memory only once they are used. If the pool is full, small allocations
-/// get mappings, too.
+/// Not derived: enough for a few hundred nodes. Pages take memory only once they are touched. When the pool is full,
+/// small allocations get their own mappings too.
 const POOL_PAGES: usize = 256;
 
 static POOL: AtomicPtr<u8> = AtomicPtr::new(ptr::null_mut());
@@ -68,7 +68,7 @@ fn pool() -> Option<NonNull<u8>> {
     if POOL.load(Acquire).is_null() {
         let new = map(POOL_PAGES * PAGE)?.as_ptr();
         if POOL.compare_exchange(ptr::null_mut(), new, AcqRel, Acquire).is_err() {
-            // SAFETY: another thread was faster, so nobody knows this mapping.
+            // SAFETY: another thread won the race, so nothing refers to this mapping.
             unsafe { libc::munmap(new.cast(), POOL_PAGES * PAGE) };
         }
     }

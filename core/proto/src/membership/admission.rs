@@ -74,10 +74,10 @@ impl Admission {
             Some(Joiner::Waits(_)) => Decision::Waits,
             Some(Joiner::Accepted(_)) | None => Decision::Ask,
         };
-        if self.joiners.len() >= JOINERS_MAX && !self.joiners.contains_key(&run) && !self.make_room() {
+        if self.joiners.len() >= JOINERS_MAX && !self.joiners.contains_key(&run) && !self.evict_accepted() {
             return Decision::TooMany;
         }
-        self.joiners.insert(run, Joiner::Waits(WaitingJoin { back, join: written(join), arrived: now }));
+        self.joiners.insert(run, Joiner::Waits(WaitingJoin { back, join: encode(join), arrived: now }));
         decision
     }
 
@@ -119,7 +119,7 @@ impl Admission {
     }
 
     /// Evicts the oldest accepted joiner. Pending joiners are never evicted.
-    fn make_room(&mut self) -> bool {
+    fn evict_accepted(&mut self) -> bool {
         let until = |(&run, joiner): (&RunId, &Joiner)| match joiner {
             Joiner::Accepted(until) => Some((*until, run)),
             Joiner::Waits(_) => None,
@@ -129,7 +129,7 @@ impl Admission {
     }
 }
 
-fn written(join: Frame<'_>) -> Vec<u8> {
+fn encode(join: Frame<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     join.write(&mut bytes);
     if let (true, Frame::Join { cookie, mut record, seeks }) = (bytes.len() > JOIN_MAX, join) {

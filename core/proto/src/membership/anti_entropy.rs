@@ -28,16 +28,16 @@ use crate::view::MemberState;
 use crate::wire::frame::{BUCKET_BITS_MAX, Entries, Frame, SUMMARY_MAX, SummaryEntry};
 
 /// Fingerprints are compared after this many gossip intervals of continuous updates, even without a lull.
-const RESTLESS: u32 = 10;
+const CHURN_INTERVALS: u32 = 10;
 
 /// The target number of members per bucket.
-const BUCKET_AIM: usize = 8;
+const BUCKET_SIZE: usize = 8;
 
 /// The maximum number of tracked members whose tables differ. Not derived: enough to tell a split from a straggler.
-const DISSENTERS_MAX: usize = 256;
+const DIVERGENT_MAX: usize = 256;
 
 /// How long they are tracked. Not derived: with default options, a few dozen members report a fingerprint in this time.
-const DISSENT: Duration = Duration::from_secs(30);
+const DIVERGENT_TTL: Duration = Duration::from_secs(30);
 
 impl SummaryEntry {
     fn of(e: &Entry) -> SummaryEntry {
@@ -58,7 +58,7 @@ pub struct AntiEntropy {
     seen: u64,
     changed: Instant,
     /// The first change since the last comparison. Bounds the wait for a lull under constant churn.
-    restless: Option<Instant>,
+    churn_since: Option<Instant>,
     /// When to compare fingerprints after an update.
     compare: Option<Instant>,
     compared: Option<Instant>,
@@ -73,7 +73,7 @@ pub struct AntiEntropy {
     pub told: u64,
     /// Members whose tables differ from ours, with each fingerprint and its arrival time. Cleared when the local table
     /// changes, which invalidates the comparisons.
-    dissenters: BTreeMap<RunId, (u64, Instant)>,
+    divergent: BTreeMap<RunId, (u64, Instant)>,
 }
 
 /// The action that is due.
@@ -91,7 +91,7 @@ impl AntiEntropy {
             lists_all: membership == Membership::Full,
             seen: 0,
             changed: now,
-            restless: None,
+            churn_since: None,
             compare: None,
             compared: None,
             overdue: false,
@@ -99,7 +99,7 @@ impl AntiEntropy {
             asked: None,
             partner: None,
             told: 0,
-            dissenters: BTreeMap::new(),
+            divergent: BTreeMap::new(),
         }
     }
 
@@ -117,17 +117,17 @@ impl AntiEntropy {
     pub fn on_change(&mut self, cx: &mut Cx<'_>, members: &Members) {
         self.seen = members.fingerprint();
         self.changed = cx.now.mono;
-        self.dissenters.clear();
+        self.divergent.clear();
         if members.live_len() < 2 {
             // A lone node has nothing to compare. Reset, so that nothing is overdue when the first peer joins.
-            (self.restless, self.compare) = (None, None);
+            (self.churn_since, self.compare) = (None, None);
             return;
         }
         self.periodic = self.periodic.max(cx.now.mono);
-        let since = *self.restless.get_or_insert(cx.now.mono);
+        let since = *self.churn_since.get_or_insert(cx.now.mono);
         let quiet = cx.now.mono + cx.config.gossip_interval;
         let spaced = self.compared.map_or(quiet, |at| at + cx.config.gossip_interval * 2);
-        let compare = quiet.max(spaced).min(since + cx.config.gossip_interval * RESTLESS);
+        let compare = quiet.max(spaced).min(since + cx.config.gossip_interval * CHURN_INTERVALS);
         self.compare = (cx.config.sync_on_mismatch && cx.config.anti_entropy).then_some(compare);
     }
 
@@ -151,7 +151,8 @@ impl AntiEntropy {
         if self.compare.is_some_and(|at| at <= now) {
             self.compare = None;
             self.compared = Some(now);
-            self.overdue = self.restless.take().is_some_and(|at| now.since(at) >= cx.config.gossip_interval * RESTLESS);
+            self.overdue =
+                self.churn_since.take().is_some_and(|at| now.since(at) >= cx.config.gossip_interval * CHURN_INTERVALS);
             return Some(Due::Compare);
         }
         if self.periodic <= now {
@@ -166,27 +167,27 @@ impl AntiEntropy {
 
     /// The number of distinct tables known to this node: its own, plus those that members reported recently.
     pub fn views(&self) -> usize {
-        1 + self.dissenters.values().map(|&(fingerprint, _)| fingerprint).collect::<BTreeSet<_>>().len()
+        1 + self.divergent.values().map(|&(fingerprint, _)| fingerprint).collect::<BTreeSet<_>>().len()
     }
 
     /// Whether the member recently reported a different table.
     pub fn dissents(&self, run: RunId) -> bool {
-        self.dissenters.contains_key(&run)
+        self.divergent.contains_key(&run)
     }
 
     /// The number of members that recently reported a different table, and the limit.
     pub fn load(&self) -> (usize, usize) {
-        (self.dissenters.len(), DISSENTERS_MAX)
+        (self.divergent.len(), DIVERGENT_MAX)
     }
 
     /// Records a member's fingerprint. 0 means that it sent none.
     pub fn note(&mut self, now: Instant, members: &Members, run: RunId, theirs: u64) {
-        if !self.dissenters.is_empty() {
-            self.dissenters.retain(|&other, &mut (_, at)| other != run && now.since(at) < DISSENT);
+        if !self.divergent.is_empty() {
+            self.divergent.retain(|&other, &mut (_, at)| other != run && now.since(at) < DIVERGENT_TTL);
         }
         let differs = theirs != members.fingerprint() && theirs != 0 && self.lists_all;
-        if differs && self.dissenters.len() < DISSENTERS_MAX {
-            self.dissenters.insert(run, (theirs, now));
+        if differs && self.divergent.len() < DIVERGENT_MAX {
+            self.divergent.insert(run, (theirs, now));
         }
     }
 
@@ -206,7 +207,7 @@ impl AntiEntropy {
     pub fn exchange(&mut self, cx: &mut Cx<'_>, members: &Members, with: Destination) {
         self.asked = Some(cx.now.mono);
         self.partner = Some(with);
-        let bits = (members.live_len() / BUCKET_AIM).next_power_of_two().ilog2().min(BUCKET_BITS_MAX);
+        let bits = (members.live_len() / BUCKET_SIZE).next_power_of_two().ilog2().min(BUCKET_BITS_MAX);
         let (mut sums, mut bytes) = ([0u32; 1 << BUCKET_BITS_MAX], [0u8; 4 << BUCKET_BITS_MAX]);
         let n = 1 << bits;
         members.sums(bits, &mut sums[..n]);

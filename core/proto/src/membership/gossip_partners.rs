@@ -39,7 +39,7 @@ struct Candidate {
     run: RunId,
     /// The turn in which the member is next due.
     due: u64,
-    lot: u64,
+    tiebreak: u64,
 }
 
 impl GossipPartners {
@@ -71,7 +71,7 @@ impl GossipPartners {
             GossipOrder::Oldest | GossipOrder::Reliable => {
                 let score = |run| if how == GossipOrder::Reliable { score(run) } else { SCORE_MAX };
                 self.gather(rng, members, score);
-                self.candidates.sort_unstable_by_key(|candidate| (candidate.due, candidate.lot));
+                self.candidates.sort_unstable_by_key(|candidate| (candidate.due, candidate.tiebreak));
                 for &Candidate { peer, run, .. } in self.candidates.iter().take(k) {
                     self.turn += 1;
                     self.turns.insert(run, self.turn);
@@ -94,7 +94,7 @@ impl GossipPartners {
             let Some((peer, entry)) = place.and_then(|place| members.standing_at(place)) else { continue };
             let rounds = 1 + 2 * (SCORE_MAX.saturating_sub(score(entry.run)) / SCORE_STEP) as u64;
             let due = self.turns.get(&entry.run).copied().unwrap_or(0) + rounds * others as u64;
-            self.candidates.push(Candidate { peer, run: entry.run, due, lot: rng.next_u64() });
+            self.candidates.push(Candidate { peer, run: entry.run, due, tiebreak: rng.next_u64() });
         }
     }
 }

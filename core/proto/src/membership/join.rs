@@ -45,12 +45,12 @@ pub const CALLS_MAX: usize = 1024;
 
 /// The maximum number of times that the healing interval doubles in a healthy cluster. At the limit, a thousand members
 /// call their one seed twice a second (with a `heal_interval` of 30 s). Not derived.
-const CALM_MAX: u32 = 4;
+const HEAL_DOUBLINGS_MAX: u32 = 4;
 
 /// The delay after the first seed warning. Each later delay is four times as long, up to the maximum. Not derived: any
 /// hour of the log contains a warning, and a day about thirty.
-const COMPLAIN_AGAIN: Duration = Duration::from_secs(60);
-const COMPLAIN_RARELY: Duration = Duration::from_secs(60 * 60);
+const WARN_INTERVAL_MIN: Duration = Duration::from_secs(60);
+const WARN_INTERVAL_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// The maximum number of seeds that a warning names.
 const NAMED_MAX: usize = 4;
@@ -70,7 +70,7 @@ pub struct Contacts {
     backoff: Duration,
     heal: Instant,
     /// The number of consecutive calls that found no other partition. Each doubles the healing interval.
-    calm: u32,
+    heal_doublings: u32,
     heal_turn: u32,
     /// Members that this node lists as live may be gone.
     doubts: bool,
@@ -78,12 +78,12 @@ pub struct Contacts {
     hurry: Duration,
     hurried: Option<Instant>,
     /// Automatic calls are paused: only the application's joins contact other nodes.
-    rests: bool,
+    is_paused: bool,
     next_join: u64,
     applied: bool,
     /// When to warn that no seed admits this node, and the delay before the following warning.
-    complain: Option<Instant>,
-    complain_again: Duration,
+    warn_at: Option<Instant>,
+    warn_interval: Duration,
 }
 
 #[derive(Debug)]
@@ -100,7 +100,7 @@ struct Call {
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     Hello,
-    Knock {
+    Join {
         run: RunId,
         cookie: [u8; COOKIE_LEN],
     },
@@ -187,16 +187,16 @@ impl Contacts {
             retry: None,
             backoff,
             heal: now + heal,
-            calm: 0,
+            heal_doublings: 0,
             heal_turn: 0,
             doubts: false,
             hurry: backoff,
             hurried: None,
-            rests: false,
+            is_paused: false,
             next_join: 1,
             applied: false,
-            complain: None,
-            complain_again: COMPLAIN_AGAIN,
+            warn_at: None,
+            warn_interval: WARN_INTERVAL_MIN,
         }
     }
 
@@ -206,8 +206,8 @@ impl Contacts {
         for (i, seed) in self.seeds.iter_mut().enumerate() {
             seed.resolve(cx, i);
         }
-        if self.complain.is_none() {
-            self.complain = Some(cx.now.mono + cx.config.join_timeout);
+        if self.warn_at.is_none() {
+            self.warn_at = Some(cx.now.mono + cx.config.join_timeout);
         }
         let jitter = cx.rng.below(nanos(self.backoff) / 4 + 1);
         self.retry = Some(cx.now.mono + self.backoff + Duration::from_nanos(jitter));
@@ -264,13 +264,13 @@ impl Contacts {
     /// With `membership = partial`, most calls to a seed are unnecessary. Backs off if the seed is in the same
     /// component, and otherwise resets the backoff.
     pub fn on_roots_compared(&mut self, same: bool) {
-        self.calm = if same { (self.calm + 1).min(CALM_MAX) } else { 0 };
+        self.heal_doublings = if same { (self.heal_doublings + 1).min(HEAL_DOUBLINGS_MAX) } else { 0 };
     }
 
     /// Resets the backoff after losing a neighbour, so that the next call comes soon if no replacement is found. Recent
     /// attempts still count.
     pub fn on_neighbour_lost(&mut self, now: Instant, config: &Config) {
-        self.calm = 0;
+        self.heal_doublings = 0;
         if self.hurried.is_none_or(|at| at + self.hurry * 4 < now) {
             self.hurry = config.seed_retry_min;
         }
@@ -279,15 +279,15 @@ impl Contacts {
     /// Sets whether this node has been isolated for so long that the listed members may be gone.
     pub fn set_doubts(&mut self, now: Instant, config: &Config, doubts: bool) {
         if doubts && !self.doubts {
-            self.calm = 0;
+            self.heal_doublings = 0;
             self.heal = self.heal.min(now + config.heal_interval);
         }
         self.doubts = doubts;
     }
 
     /// Pauses or resumes automatic calls to seeds and lost members.
-    pub fn let_rest(&mut self, rests: bool) {
-        self.rests = rests;
+    pub fn let_rest(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
     }
 
     /// Whether the address belongs to a member that is already in contact with this node.
@@ -395,20 +395,20 @@ impl Contacts {
     /// Handles COOKIE: the peer does not know this node, and wants proof of its address.
     pub fn on_cookie(&mut self, now: Instant, from: SocketAddr, run: RunId, cookie: [u8; COOKIE_LEN]) {
         if let Some(call) = self.calls.iter_mut().find(|c| c.addr == from && matches!(c.stage, Stage::Hello)) {
-            call.stage = Stage::Knock { run, cookie };
+            call.stage = Stage::Join { run, cookie };
             (call.tries, call.again) = (0, now);
         }
     }
 
     /// Whether an application's join is waiting for this run to answer a JOIN.
     pub fn is_awaited(&self, run: RunId) -> bool {
-        self.calls.iter().any(|c| matches!(c.stage, Stage::Knock { run: r, .. } if r == run) && !c.joins.is_empty())
+        self.calls.iter().any(|c| matches!(c.stage, Stage::Join { run: r, .. } if r == run) && !c.joins.is_empty())
     }
 
     /// Handles WELCOME. `pull` is the peer's member count, if its table is worth pulling. Returns whether a call
     /// matched.
     pub fn on_welcome(&mut self, cx: &mut Cx<'_>, run: RunId, pull: Option<usize>) -> bool {
-        let mine = |c: &Call| matches!(c.stage, Stage::Knock { run: r, .. } if r == run);
+        let mine = |c: &Call| matches!(c.stage, Stage::Join { run: r, .. } if r == run);
         let Some(i) = self.calls.iter().position(mine) else { return false };
         self.names_of(i, |name| name.answered = true);
         let call = &mut self.calls[i];
@@ -475,7 +475,7 @@ impl Contacts {
     pub fn on_refused(&mut self, cx: &mut Cx<'_>, from: SocketAddr, run: RunId, text: &str) -> bool {
         let mine = |c: &Call| match c.stage {
             Stage::Hello => c.addr == from,
-            Stage::Knock { run: r, .. } => r == run,
+            Stage::Join { run: r, .. } => r == run,
             Stage::Pull { .. } => false,
         };
         let Some(i) = self.calls.iter().position(mine) else { return false };
@@ -492,7 +492,7 @@ impl Contacts {
     /// The nodes that this node has sent JOIN to. They may have admitted it already, with the reply still in flight.
     pub fn joining(&self) -> impl Iterator<Item = Destination> + '_ {
         self.calls.iter().filter_map(|call| match call.stage {
-            Stage::Knock { run, .. } => Some(Destination { addr: call.addr, run: Some(run), via: Via::Datagram }),
+            Stage::Join { run, .. } => Some(Destination { addr: call.addr, run: Some(run), via: Via::Datagram }),
             _ => None,
         })
     }
@@ -536,7 +536,7 @@ impl Contacts {
     pub fn deadline(&self, members: &Members) -> Option<Instant> {
         let calls = self.calls.iter().map(|c| c.again.min(c.until)).min();
         let joins = self.joins.iter().map(|j| j.until).min();
-        if self.rests {
+        if self.is_paused {
             return earliest([calls, joins]);
         }
         let names = self.seeds.iter().filter(|seed| !seed.failed).filter_map(|seed| seed.resolving).min();
@@ -546,8 +546,8 @@ impl Contacts {
             return next;
         }
         let retry = self.retry.filter(|_| !self.seeds.is_empty());
-        let complain = self.complain.filter(|_| self.has_every_seed_failed());
-        earliest([next, retry, complain])
+        let warn_at = self.warn_at.filter(|_| self.has_every_seed_failed());
+        earliest([next, retry, warn_at])
     }
 
     /// Runs expired timers, and returns a frame to send. Call it until it returns `None`.
@@ -556,7 +556,7 @@ impl Contacts {
         while let Some(i) = self.calls.iter().position(|c| c.until <= now) {
             let silence = match self.calls[i].stage {
                 Stage::Hello => Silence::Silent,
-                Stage::Knock { .. } => Silence::Undecided,
+                Stage::Join { .. } => Silence::Undecided,
                 Stage::Pull { .. } => Silence::None,
             };
             self.end_call(i, silence);
@@ -565,7 +565,7 @@ impl Contacts {
         for seed in self.seeds.iter_mut().filter(|s| !s.failed && s.resolving.is_some_and(|until| until <= now)) {
             (seed.failed, seed.silence) = (true, Silence::Unresolved);
         }
-        if !self.rests {
+        if !self.is_paused {
             self.call_by_time(cx, members);
         }
         let i = self.calls.iter().position(|c| c.again <= now)?;
@@ -580,7 +580,7 @@ impl Contacts {
         let addr = call.addr;
         Some(match call.stage {
             Stage::Hello => CallFrame::Hello { addr, via },
-            Stage::Knock { run, cookie } => CallFrame::Join { addr, run, cookie, via },
+            Stage::Join { run, cookie } => CallFrame::Join { addr, run, cookie, via },
             Stage::Pull { run, cursor, .. } => CallFrame::TablePull { addr, run, cursor, via },
         })
     }
@@ -602,18 +602,18 @@ impl Contacts {
     /// The warning for a node that is alone, with the status of its seeds. `names` are the configured seeds. Returns
     /// `None` if the warning is not due or no seed is silent.
     pub fn seed_warning(&mut self, now: Instant, members: &Members, names: &[String]) -> Option<String> {
-        if self.rests {
+        if self.is_paused {
             return None;
         }
         if members.live_len() > 1 {
-            (self.complain, self.complain_again) = (None, COMPLAIN_AGAIN);
+            (self.warn_at, self.warn_interval) = (None, WARN_INTERVAL_MIN);
             return None;
         }
-        if self.complain.is_none_or(|at| now < at) || !self.has_every_seed_failed() {
+        if self.warn_at.is_none_or(|at| now < at) || !self.has_every_seed_failed() {
             return None;
         }
-        self.complain = Some(now + self.complain_again);
-        self.complain_again = (self.complain_again * 4).min(COMPLAIN_RARELY);
+        self.warn_at = Some(now + self.warn_interval);
+        self.warn_interval = (self.warn_interval * 4).min(WARN_INTERVAL_MAX);
         let ours = members.local().addr();
         let mute =
             |(seed, name): (&Seed, &String)| (seed.silence != Silence::None).then(|| (seed.clone(), name.clone()));
@@ -646,7 +646,7 @@ impl Contacts {
 
     /// Calls one address, rotating between a seed, a dead or doubtful member, and a forgotten member.
     fn heal(&mut self, cx: &mut Cx<'_>, members: &Members) {
-        let interval = nanos(cx.config.heal_interval) << self.calm;
+        let interval = nanos(cx.config.heal_interval) << self.heal_doublings;
         self.heal = cx.now.mono + Duration::from_nanos(interval - cx.rng.below(interval / 4 + 1));
         for _ in 0..3 {
             self.heal_turn = (self.heal_turn + 1) % 3;

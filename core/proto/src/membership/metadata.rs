@@ -229,7 +229,7 @@ impl Metadata {
             return Ok(false);
         }
         self.base = before;
-        self.bury();
+        self.compact();
         Ok(true)
     }
 
@@ -282,7 +282,7 @@ impl Metadata {
         self.version.0 += 1;
         let value = Some(sign(&self.signed_content()).into());
         self.slots.insert(SIGNATURE_KEY.into(), Slot { version: self.version, value, since: Instant::ZERO });
-        self.bury();
+        self.compact();
     }
 
     /// The signature, or empty.
@@ -338,7 +338,7 @@ impl Metadata {
         self.base = had;
         self.version = to;
         self.is_declined = false;
-        self.bury();
+        self.compact();
         ApplyResult::Changed
     }
 
@@ -403,7 +403,7 @@ impl Metadata {
     }
 
     /// Drops old tombstones and recomputes the weight. Runs after each change.
-    fn bury(&mut self) {
+    fn compact(&mut self) {
         self.drop_old_tombstones();
         self.weight = self.size() + KEY_WEIGHT * self.slots.len();
     }

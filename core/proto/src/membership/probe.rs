@@ -86,7 +86,7 @@ pub struct Probe {
     /// How reliably members answer pings.
     pub reliability: Reliability,
     /// Probing is paused, but this node still relays pings.
-    rests: bool,
+    is_paused: bool,
     plan: Option<Plan>,
     flights: Vec<Flight>,
     relays: Vec<Relay>,
@@ -199,7 +199,7 @@ impl Probe {
         Probe {
             dead_links: DeadLinks::default(),
             reliability: Reliability::default(),
-            rests: false,
+            is_paused: false,
             plan: None,
             flights: Vec::new(),
             relays: Vec::new(),
@@ -258,8 +258,8 @@ impl Probe {
     }
 
     /// Pauses or resumes probing, and cancels the probes in progress.
-    pub fn let_rest(&mut self, rests: bool) {
-        self.rests = rests;
+    pub fn let_rest(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
         self.flights.clear();
     }
 
@@ -268,7 +268,7 @@ impl Probe {
             Stage::Direct { until } | Stage::Indirect { until, .. } => until,
         });
         let relays = self.relays.iter().map(|r| r.nack_at.unwrap_or(r.until));
-        let round = self.next_round(config, members, now).filter(|_| !self.rests);
+        let round = self.next_round(config, members, now).filter(|_| !self.is_paused);
         flights.chain(relays).chain(round).min()
     }
 
@@ -312,7 +312,7 @@ impl Probe {
                 }
             }
         }
-        if !self.rests {
+        if !self.is_paused {
             self.round(cx, members);
         }
         None
@@ -340,7 +340,7 @@ impl Probe {
     }
 
     fn start(&mut self, cx: &mut Cx<'_>, members: &Members, peer: Peer, entry: &Entry, purpose: Purpose) {
-        if self.rests || self.flights.len() == FLIGHTS_MAX || self.flights.iter().any(|f| f.run == entry.run) {
+        if self.is_paused || self.flights.len() == FLIGHTS_MAX || self.flights.iter().any(|f| f.run == entry.run) {
             return;
         }
         let seq = self.send(cx, members, entry.to(), purpose);

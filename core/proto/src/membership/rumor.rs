@@ -23,7 +23,7 @@ use crate::time::{Instant, nanos};
 pub const RUMORS_MAX: usize = 16_384;
 
 /// A packet counts as full after this many rumors failed to fit.
-const MISFITS: usize = 3;
+const SKIPS_MAX: usize = 3;
 
 /// The number of stale rumors that the queues may always hold before a sweep.
 const SPARE: usize = 32;
@@ -34,7 +34,7 @@ const KEPT: usize = 4;
 /// This many new members at once indicate cluster startup, and a rumor's second round is then sent as early as its
 /// first. One round misses one member in twenty, so with this many rumors some would always wait for the next interval.
 /// Not derived.
-const CROWD: u32 = 16;
+const JOIN_BURST: u32 = 16;
 
 /// The part of a member's state that changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,7 +118,7 @@ pub struct Rumors {
     /// The number of new members since the queue was last empty.
     new_members: u32,
     /// Rumors skipped for the current packet.
-    aside: Vec<Waiting>,
+    skipped: Vec<Waiting>,
     gossip_schedule: GossipSchedule,
     budget: Budget,
 }
@@ -212,7 +212,7 @@ impl Rumors {
         }
         let is_due = self.gossip_schedule.is_due(now, config);
         let has_first_round = || self.queues.iter().take(config.gossip_fanout).any(|queue| !queue.is_empty());
-        if is_due && self.new_members >= CROWD && has_first_round() {
+        if is_due && self.new_members >= JOIN_BURST && has_first_round() {
             self.gossip_schedule.on_new_member(now, config);
         }
         is_due
@@ -237,8 +237,8 @@ impl Rumors {
         if self.is_empty() {
             return;
         }
-        let (limit, mut misfits) = (gossip_schedule::times(config.retransmit_mult, live), 0);
-        let mut aside = core::mem::take(&mut self.aside);
+        let (limit, mut skips) = (gossip_schedule::times(config.retransmit_mult, live), 0);
+        let mut skipped = core::mem::take(&mut self.skipped);
         // Sent rumors are requeued behind these, so this pass does not visit them again.
         let mut next = self.queues.first().map_or(0, VecDeque::len);
         for sent in 0..self.queues.len() {
@@ -253,29 +253,29 @@ impl Rumors {
                 let rumor = waiting.rumor();
                 match add(rumor) {
                     AddResult::Outdated => self.stop(rumor),
-                    AddResult::NotForReceiver => aside.push(waiting),
+                    AddResult::NotForReceiver => skipped.push(waiting),
                     AddResult::NoRoom => {
                         self.queue(sent, waiting);
-                        misfits += 1;
+                        skips += 1;
                     }
                     AddResult::Added if sent + 1 >= limit => self.stop(rumor),
                     AddResult::Added => self.queue(sent + 1, waiting),
                 }
-                if misfits == MISFITS {
+                if skips == SKIPS_MAX {
                     break;
                 }
             }
-            self.queued += aside.len();
-            aside.drain(..).rev().for_each(|waiting| self.queues[sent].push_front(waiting));
+            self.queued += skipped.len();
+            skipped.drain(..).rev().for_each(|waiting| self.queues[sent].push_front(waiting));
             if let Some(queue) = self.queues.get_mut(sent).filter(|queue| queue.is_empty()) {
                 // Rumors that arrived together move between queues together, so release this memory for the next queue.
                 queue.shrink_to(KEPT);
             }
-            if misfits == MISFITS {
+            if skips == SKIPS_MAX {
                 break;
             }
         }
-        self.aside = aside;
+        self.skipped = skipped;
     }
 
     /// Drops the oldest of the rumors that were sent most often.

@@ -118,7 +118,7 @@ pub struct Members {
     replicas_version: u64,
     rosters_version: u64,
     /// Some listed member, now or earlier, does not accept datagrams.
-    has_streamers: bool,
+    has_stream_only: bool,
     fingerprint: u64,
     /// The fingerprint's partial sums, by bucket.
     sums: [u32; 1 << BUCKET_BITS_MAX],
@@ -142,7 +142,7 @@ impl Members {
             declined: 0,
             replicas_version: 0,
             rosters_version: 0,
-            has_streamers: false,
+            has_stream_only: false,
             fingerprint: 0,
             sums: [0; 1 << BUCKET_BITS_MAX],
         };
@@ -166,13 +166,13 @@ impl Members {
     pub fn update<T>(&mut self, peer: Peer, change: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let entry = self.slots.get_mut(peer.slot as usize)?.as_mut().filter(|e| e.generation == peer.generation)?;
         let (was, was_live, before) = (entry.run, entry.is_live(), summand(entry));
-        let (weight, was_replica) = (heavy(entry), entry.metadata.is_replica());
+        let (weight, was_replica) = (quota_use(entry), entry.metadata.is_replica());
         let result = change(entry);
         if peer != self.me {
             self.meta -= weight;
-            (self.meta, self.declined) = shelve(entry, self.max, self.meta, self.declined);
+            (self.meta, self.declined) = charge_metadata(entry, self.max, self.meta, self.declined);
         }
-        self.has_streamers |= !entry.takes_datagrams();
+        self.has_stream_only |= !entry.takes_datagrams();
         let (is, is_live, after) = (entry.run, entry.is_live(), summand(entry));
         if (was, was_live, before) != (is, is_live, after) || entry.has_left() {
             let is_news = (was, was_live) != (is, is_live) || entry.has_left();
@@ -202,18 +202,18 @@ impl Members {
 
     #[inline]
     pub fn find(&self, run: RunId) -> Option<Peer> {
-        let slot = self.by_run.find(hash_run(self.key, run), |s| seated(&self.slots, s).run == run)?;
+        let slot = self.by_run.find(hash_run(self.key, run), |s| entry_in(&self.slots, s).run == run)?;
         Some(self.at(slot).0)
     }
 
     /// Whether the run accepts datagrams, according to its record.
     pub fn takes_datagrams(&self, run: RunId) -> bool {
         // In most clusters this avoids the lookup.
-        !self.has_streamers || self.find(run).and_then(|peer| self.get(peer)).is_none_or(Entry::takes_datagrams)
+        !self.has_stream_only || self.find(run).and_then(|peer| self.get(peer)).is_none_or(Entry::takes_datagrams)
     }
 
     pub fn find_name(&self, name: &str) -> Option<Peer> {
-        let slot = self.by_name.find(hash_name(self.key, name), |s| *seated(&self.slots, s).name == *name)?;
+        let slot = self.by_name.find(hash_name(self.key, name), |s| *entry_in(&self.slots, s).name == *name)?;
         Some(self.at(slot).0)
     }
 
@@ -221,7 +221,7 @@ impl Members {
     /// `max_members` is a configuration error, and a peer that invents members must not exhaust this node's memory.
     pub fn insert(&mut self, entry: Entry) -> Option<Peer> {
         let (run, is_live) = (entry.run, entry.is_live());
-        let peer = self.seat(entry)?;
+        let peer = self.store(entry)?;
         self.list(peer.slot, run, is_live);
         Some(peer)
     }
@@ -233,18 +233,18 @@ impl Members {
         self.slots.reserve_exact(more.saturating_sub(self.free.len()));
         self.ring.reserve_exact(more);
         let (slots, key) = (&self.slots, self.key);
-        self.by_run.reserve(more, |s| hash_run(key, seated(slots, s).run));
-        self.by_name.reserve(more, |s| hash_name(key, &seated(slots, s).name));
+        self.by_run.reserve(more, |s| hash_run(key, entry_in(slots, s).run));
+        self.by_name.reserve(more, |s| hash_name(key, &entry_in(slots, s).name));
         for entry in entries {
             let (run, is_live) = (entry.run, entry.is_live());
-            match self.seat(entry) {
+            match self.store(entry) {
                 Some(peer) if is_live => self.ring.push(Place::new(run, peer.slot)),
                 Some(peer) => self.gone.push(peer.slot),
                 None => {}
             }
         }
         let slots = &self.slots;
-        let key = |p: &Place| mix(seated(slots, p.slot()).run.get());
+        let key = |p: &Place| mix(entry_in(slots, p.slot()).run.get());
         self.ring.sort_unstable_by(|a, b| a.part().cmp(&b.part()).then_with(|| key(a).cmp(&key(b))));
         self.gone.sort_unstable();
         self.rank = self.place(self.me.slot, self.local().run);
@@ -256,10 +256,10 @@ impl Members {
         let entry = self.slots[peer.slot as usize].take()?;
         self.replicas_version += 1;
         self.count(entry.run, summand(&entry).wrapping_neg());
-        self.meta -= heavy(&entry);
+        self.meta -= quota_use(&entry);
         self.unlist(peer.slot, entry.run, entry.is_live());
         let (slots, key) = (&self.slots, self.key);
-        self.by_name.remove(hash_name(key, &entry.name), peer.slot, |s| hash_name(key, &seated(slots, s).name));
+        self.by_name.remove(hash_name(key, &entry.name), peer.slot, |s| hash_name(key, &entry_in(slots, s).name));
         self.unindex_run(entry.run, peer.slot);
         self.free.push(Peer { generation: peer.generation.wrapping_add(1), ..peer });
         Some(entry)
@@ -422,32 +422,32 @@ impl Members {
     }
 
     fn at(&self, slot: u32) -> (Peer, &Entry) {
-        let entry = seated(&self.slots, slot);
+        let entry = entry_in(&self.slots, slot);
         (Peer { slot, generation: entry.generation }, entry)
     }
 
     /// Stores an entry in a slot and indexes it by name and run. The caller must add it to `ring` or `gone`.
-    fn seat(&mut self, mut entry: Entry) -> Option<Peer> {
+    fn store(&mut self, mut entry: Entry) -> Option<Peer> {
         let (slots, key) = (&self.slots, self.key);
         let (by_name, by_run) = (hash_name(key, &entry.name), hash_run(key, entry.run));
-        let is_known = self.by_run.find(by_run, |s| seated(slots, s).run == entry.run).is_some()
-            || self.by_name.find(by_name, |s| seated(slots, s).name == entry.name).is_some();
+        let is_known = self.by_run.find(by_run, |s| entry_in(slots, s).run == entry.run).is_some()
+            || self.by_name.find(by_name, |s| entry_in(slots, s).name == entry.name).is_some();
         if is_known || self.is_full() {
             return None;
         }
         let peer = self.free.pop().unwrap_or_else(|| {
-            make_room(&mut self.slots);
+            reserve_one(&mut self.slots);
             self.slots.push(None);
             Peer { slot: (self.slots.len() - 1) as u32, generation: 0 }
         });
         let slots = &self.slots;
-        self.by_name.insert(by_name, peer.slot, |s| hash_name(key, &seated(slots, s).name));
-        self.by_run.insert(by_run, peer.slot, |s| hash_run(key, seated(slots, s).run));
+        self.by_name.insert(by_name, peer.slot, |s| hash_name(key, &entry_in(slots, s).name));
+        self.by_run.insert(by_run, peer.slot, |s| hash_run(key, entry_in(slots, s).run));
         entry.generation = peer.generation;
-        self.has_streamers |= !entry.takes_datagrams();
+        self.has_stream_only |= !entry.takes_datagrams();
         self.replicas_version += 1;
         self.rosters_version += u64::from(entry.metadata.voters().is_some());
-        (self.meta, self.declined) = shelve(&mut entry, self.max, self.meta, self.declined);
+        (self.meta, self.declined) = charge_metadata(&mut entry, self.max, self.meta, self.declined);
         self.count(entry.run, summand(&entry));
         self.slots[peer.slot as usize] = Some(entry);
         Some(peer)
@@ -467,7 +467,7 @@ impl Members {
             return;
         }
         let at = self.place(slot, run);
-        make_room(&mut self.ring);
+        reserve_one(&mut self.ring);
         self.ring.insert(at, Place::new(run, slot));
         if slot == self.me.slot {
             self.rank = at;
@@ -494,19 +494,19 @@ impl Members {
     fn place(&self, slot: u32, run: RunId) -> usize {
         let key = |run: RunId| mix(run.get());
         self.ring.partition_point(|p| match p.part().cmp(&part(run)) {
-            Ordering::Equal => p.slot() != slot && key(seated(&self.slots, p.slot()).run) < key(run),
+            Ordering::Equal => p.slot() != slot && key(entry_in(&self.slots, p.slot()).run) < key(run),
             order => order.is_lt(),
         })
     }
 
     fn index_run(&mut self, run: RunId, slot: u32) {
         let (slots, key) = (&self.slots, self.key);
-        self.by_run.insert(hash_run(key, run), slot, |s| hash_run(key, seated(slots, s).run));
+        self.by_run.insert(hash_run(key, run), slot, |s| hash_run(key, entry_in(slots, s).run));
     }
 
     fn unindex_run(&mut self, run: RunId, slot: u32) {
         let (slots, key) = (&self.slots, self.key);
-        self.by_run.remove(hash_run(key, run), slot, |s| hash_run(key, seated(slots, s).run));
+        self.by_run.remove(hash_run(key, run), slot, |s| hash_run(key, entry_in(slots, s).run));
     }
 }
 
@@ -530,13 +530,13 @@ impl Members {
 }
 
 /// The entry in a slot that an index refers to.
-fn seated(slots: &[Option<Entry>], slot: u32) -> &Entry {
+fn entry_in(slots: &[Option<Entry>], slot: u32) -> &Entry {
     slots[slot as usize].as_ref().expect("indexed slots are taken")
 }
 
 /// Reserves space for one more element. Grows by an eighth instead of doubling, because the table dominates a node's
 /// memory.
-fn make_room<T>(table: &mut Vec<T>) {
+fn reserve_one<T>(table: &mut Vec<T>) {
     if table.len() == table.capacity() {
         table.reserve_exact((table.len() / 8).max(8));
     }
@@ -564,14 +564,14 @@ fn summand(entry: &Entry) -> u64 {
 }
 
 /// The member's share of the metadata quota.
-fn heavy(entry: &Entry) -> usize {
+fn quota_use(entry: &Entry) -> usize {
     entry.metadata.weight().saturating_sub(META_FREE)
 }
 
 /// Charges an entry's metadata to the shared quota, or declines it if it does not fit. Returns the new usage and the
 /// new count of declines.
-fn shelve(entry: &mut Entry, members: usize, others: usize, declined: u64) -> (usize, u64) {
-    let (weight, most) = (heavy(entry), (members * META_EACH).max(META_LEAST));
+fn charge_metadata(entry: &mut Entry, members: usize, others: usize, declined: u64) -> (usize, u64) {
+    let (weight, most) = (quota_use(entry), (members * META_EACH).max(META_LEAST));
     if weight == 0 || others + weight <= most {
         return (others + weight, declined);
     }

@@ -1,17 +1,16 @@
-//! Counts what the application has not read yet, and finds the topics with which it is behind.
+//! Receive-side flow control: accounts for unread data, and finds the topics on which the application lags.
 //!
-//! Messages, queries, answers and broadcasts have room of their own (`inbox_bytes` each), so that none holds up
-//! another. Among messages, the share of a topic shrinks with the room that is left: Choudhury and Hahne, *Dynamic
-//! queue length thresholds for shared-memory packet switches* (IEEE/ACM Transactions on Networking, 1998). Their share
-//! is a fixed part of what is left, and ten unread topics then leave nothing. Here it is the square of what is left, as
-//! a part of the whole. A single unread topic takes three eighths of the room, and n of them leave about 1/(n + 1) of
-//! it for the others. If a topic exceeds its share, its senders are told to pause it. They are told to go on when it
-//! has shrunk to half of its share.
+//! Messages, queries, answers and broadcasts each have their own quota of `inbox_bytes`, so none blocks another. Among
+//! messages, a topic's share shrinks with the free space, after Choudhury and Hahne, *Dynamic queue length thresholds
+//! for shared-memory packet switches* (IEEE/ACM Transactions on Networking, 1998). Their share is a fixed fraction of
+//! the free space, so ten unread topics leave nothing. Here it is the square of the free fraction: a single unread
+//! topic takes three eighths of the quota, and n of them leave about 1/(n + 1) for the others. When a topic exceeds its
+//! share, its senders are asked to pause it, and they resume once it has shrunk to half of its share.
 //!
-//! What the senders had sent before they were told still arrives. It is counted separately, so that it takes no room
+//! Messages that were in flight before the pause still arrive. They are counted separately, so that they take no space
 //! from other topics.
 //!
-//! Topics are counted separately only while an eighth of the room is taken. So there is no cost while the application
+//! Per-topic accounting starts only once an eighth of the quota is used, so it costs nothing while the application
 //! keeps up.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -22,18 +21,18 @@ use crate::id::RunId;
 use crate::message::{Account, Body, Read, Weight};
 use crate::time::{Duration, Instant};
 
-/// How many topics are counted separately. Messages of further topics only count towards the total.
+/// The maximum number of tracked topics. Messages on further topics count only towards the total.
 pub const TOPICS_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub struct Unread {
     weight: Weight,
-    /// The part of `weight` that arrived under topics whose senders had been told to pause.
+    /// The part of `weight` that arrived on paused topics.
     beyond: usize,
     topics: Vec<Option<Topic>>,
     numbers: BTreeMap<Arc<str>, Account>,
     spare: Vec<Account>,
-    /// Topics whose senders were told to pause.
+    /// The paused topics.
     held: BTreeSet<Account>,
 }
 
@@ -43,37 +42,37 @@ struct Topic {
     bytes: usize,
     /// The topic's part of `beyond`.
     beyond: usize,
-    /// The senders that pause the topic, and when each was last told to.
+    /// The paused senders, and when each was last notified.
     holders: BTreeMap<RunId, Instant>,
 }
 
 impl Unread {
-    /// How many bytes of each kind the application has not read.
+    /// The unread bytes of each kind.
     pub fn weight(&self) -> Weight {
         self.weight
     }
 
-    /// How many topics are counted separately.
+    /// The number of tracked topics.
     pub fn topics(&self) -> usize {
         self.numbers.len()
     }
 
-    /// How many bytes of messages may still arrive.
+    /// The remaining quota for messages.
     pub fn room(&self, most: usize) -> usize {
         most.saturating_sub(self.weight.messages.saturating_sub(self.beyond))
     }
 
-    /// How many bytes of answers may still arrive.
+    /// The remaining quota for answers.
     pub fn room_for_answers(&self, most: usize) -> usize {
         most.saturating_sub(self.weight.answers)
     }
 
-    /// The application is given something other than a message.
+    /// Accounts for a delivery other than a message.
     pub fn add_other(&mut self, weight: Weight) {
         self.weight += weight;
     }
 
-    /// The application is given a message. Returns the account under which it will be read.
+    /// Accounts for a delivered message. Returns the account to credit when it is read.
     pub fn add(&mut self, message: &Body, weight: Weight, most: usize) -> Account {
         self.weight += weight;
         if weight.messages == 0 || self.weight.messages <= most / 8 {
@@ -115,28 +114,28 @@ impl Unread {
         self.topics.get_mut(account.index()?)?.as_mut()
     }
 
-    /// How much one topic may take.
+    /// The current limit per topic.
     fn share(&self, most: usize) -> usize {
         let room = self.room(most) as u128;
         (room * room / most.max(1) as u128) as usize
     }
 
-    /// Whether the application is behind with that topic: it takes more than its share.
+    /// Whether the topic is paused or exceeds its share.
     pub fn is_behind(&self, account: Account, most: usize) -> bool {
         self.held.contains(&account) || self.bytes(account) > self.share(most)
     }
 
-    /// The account of a topic with which the application is behind.
+    /// The topic's account, if the application lags on it.
     pub fn behind(&self, topic: &str, most: usize) -> Option<Account> {
         self.numbers.get(topic).copied().filter(|&account| self.is_behind(account, most))
     }
 
-    /// How many bytes of messages under that topic are unread.
+    /// The unread bytes on a topic.
     pub fn bytes_of(&self, topic: &str) -> usize {
         self.numbers.get(topic).map_or(0, |&account| self.bytes(account))
     }
 
-    /// Notes that this sender has to be told to pause the topic. False if it was told less than `every` ago.
+    /// Pauses the topic for this sender. Returns whether to notify it, which happens at most once per `every`.
     pub fn hold(&mut self, account: Account, sender: RunId, now: Instant, every: Duration) -> bool {
         let Some(topic) = self.topic(account) else { return false };
         if topic.holders.get(&sender).is_some_and(|&told| now.since(told) < every) {
@@ -147,7 +146,7 @@ impl Unread {
         true
     }
 
-    /// The application has read something. Returns the topics that may go on, and the senders that pause them.
+    /// Credits what the application has read. Returns the topics that may resume, with their paused senders.
     pub fn read(&mut self, read: &Read, most: usize) -> Vec<(Arc<str>, Vec<RunId>)> {
         self.weight -= read.weight;
         for &(account, bytes) in &read.topics {

@@ -1,44 +1,43 @@
-//! Lanes: messages to one member arrive in order, and once, however often links break.
+//! Lanes: ordered, exactly-once delivery to one member, however often links break.
 //!
 //! ```text
-//! push ──▶ waiting ──▶ queue [base … sent … ) ──ITEM──▶ seq == next: delivered;  later: kept;  earlier: dropped as a copy
-//!                       ▲ removed up to upto ◀──ITEM_ACK(upto, room)──┘
+//! push ──▶ waiting ──▶ queue [base … sent … ) ──ITEM──▶ seq == next: delivered;  later: buffered;  earlier: a duplicate
+//!                       ▲ removed up to upto ◀──ITEM_ACK(upto, credit)──┘
 //! ```
-//! Five lanes lead to a member, and none waits for another:
+//! Five independent lanes lead to each member:
 //!
-//! | lane | what it carries | what limits it at the receiver |
+//! | lane | carries | limited at the receiver by |
 //! |---|---|---|
-//! | small | messages and requests of up to [`SMALL_MAX`] | messages that its application has not read |
+//! | small | messages and requests of up to [`SMALL_MAX`] | its application's unread messages |
 //! | bulk | larger ones, in parts | the same |
-//! | answers, large answers | replies and receipts, by size | answers to queries that its application has not read |
-//! | streams | items of byte streams | `lane_window`: each stream has a window of its own (`messaging::stream`) |
+//! | answers, large answers | replies and receipts, by size | its application's unread answers to queries |
+//! | streams | items of byte streams | `lane_window`; each stream also has its own window (`messaging::stream`) |
 //!
-//! So an answer never waits for messages that the application has not read, and a small message never waits for a large
-//! one. The messages of one topic stay in order all the same. A topic with messages in the bulk lane goes on there
-//! until they are acknowledged, and a bulk message says how many small ones must come before it.
+//! An answer therefore never waits behind unread messages, nor a small message behind a large one. Messages on one
+//! topic still stay in order: a topic with messages in the bulk lane stays there until they are acknowledged, and a
+//! bulk message states how many small ones must precede it.
 //!
-//! A sender never exceeds the room that the receiver has granted. A message enters its lane only when it could be sent
-//! at once. Until then it waits with others of its topic (`waiting`). If a member's application is behind with a topic,
-//! the member says so (TOPIC): that topic waits, and the others go on.
+//! Flow control is credit-based. A message enters its lane only when it could be sent immediately, and until then waits
+//! in its topic's queue (`waiting`). If the receiving application lags on a topic, the member pauses that topic (TOPIC)
+//! while the others continue.
 //!
-//! Items are sent again when their link has ended, or when nothing was acknowledged for a while. A single item with
-//! nothing before it may go by datagram. That is faster, and the datagram may be lost, so the next item carries it
-//! along.
+//! Items are retransmitted when their link closes, or after a timeout without acknowledgements. A lone item with
+//! nothing in flight before it may go by datagram. That is faster but unreliable, so the next item repeats it.
 //!
-//! A member that was forgotten may only have been cut off, and come back in the same run. How far its lanes had come is
-//! remembered, so that nothing arrives twice. Each item says how many before it are not acknowledged, so a receiver
-//! that remembers nothing begins there. A message in parts is kept until all of it is acknowledged. If the other side
-//! has lost its beginning, it is sent again from the start.
+//! A forgotten member may only have been partitioned, and return in the same run. Its lanes' receive positions are
+//! remembered, so that nothing is delivered twice. Each item also states how many predecessors are unacknowledged,
+//! which tells a receiver without any state where to start. A multi-part message is kept until all of it is
+//! acknowledged, and is resent from the start if the receiver lost its beginning.
 //!
-//! A node that considers a member dead drops the messages that are queued for it. But links may still deliver earlier
-//! items much later, even after the next messages, which go by another lane. So all lanes to a member begin together,
-//! in one *series*. The first item of a series ends all earlier series.
+//! A node drops the messages queued for a member that it considers dead. Links may still deliver those items much
+//! later, even after newer messages in another lane. All lanes to a member therefore start together, as one *series*,
+//! and the first item of a series invalidates all earlier series.
 //!
-//! This file has all lanes of all members. `pair` has the lanes of one member, and `out` and `inbound` one lane in each
-//! direction.
+//! This file manages the lanes of all members. `pair` holds one member's lanes, and `outbound` and `inbound` implement
+//! one lane in each direction.
 
 mod inbound;
-mod out;
+mod outbound;
 mod pair;
 mod waiting;
 
@@ -46,7 +45,7 @@ use alloc::collections::btree_map::{BTreeMap, Entry, VacantEntry};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-use self::pair::{BULK, LANES, Pair, SMALL, STREAM, room_in};
+use self::pair::{BULK, LANES, Pair, SMALL, STREAM, credit_in};
 use crate::cx::Cx;
 use crate::id::RunId;
 use crate::membership::table::Members;
@@ -59,14 +58,14 @@ use crate::wire::frame::{Item, ItemKind, Lane};
 /// A larger message goes by the bulk lane, in parts of this size.
 pub const SMALL_MAX: usize = 16 << 10;
 
-/// For how many forgotten runs it is remembered how far their lanes had come. Beyond that the oldest is dropped. If
-/// such a run comes back, items that are under way may arrive twice.
-const PAST_MAX: usize = 256;
+/// The number of forgotten runs whose receive positions are remembered. The oldest is evicted; if that run returns,
+/// items in flight may be delivered twice.
+const FORGOTTEN_MAX: usize = 256;
 
-/// How many times the pause between unanswered retransmissions doubles.
+/// The maximum number of times that the retransmission timeout doubles.
 const DOUBLINGS: u32 = 3;
 
-/// After this many retransmissions by stream without any acknowledgement, the link may no longer reach the member.
+/// After this many unacknowledged retransmissions over a stream, the link may be dead.
 const STUCK: u32 = 2;
 
 /// A message to be sent.
@@ -78,7 +77,7 @@ pub struct LaneItem {
     pub body: Body,
 }
 
-/// How many bytes may arrive in one lane of each kind.
+/// The receive credit for one lane of each kind, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Room {
     pub messages: u64,
@@ -88,32 +87,32 @@ pub struct Room {
 /// Why a message was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Full {
-    /// `send_queue` bytes wait for that member already.
+    /// `send_queue` bytes are already queued for that member.
     Queue,
-    /// The topic is paused, and `send_queue` bytes of messages under paused topics wait already.
+    /// The topic is paused, and `send_queue` bytes are already queued on paused topics.
     Held,
 }
 
-/// A whole message that has arrived.
+/// A complete received message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArrivedMessage {
     pub kind: ItemKind,
     pub id: u64,
     pub status: u32,
-    /// Of an item of a byte stream: its position.
+    /// For an item of a byte stream, its position.
     pub after: u64,
     pub body: Body,
-    /// The message was larger than allowed, or than memory permits. Its content was dropped.
+    /// The message exceeded the size limit or the available memory, so its content was dropped.
     pub is_dropped: bool,
 }
 
-/// What happened to an item that arrived.
+/// The outcome of receiving an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Taken,
-    /// It had arrived before.
+    /// The item is a duplicate.
     Copy,
-    /// It is early and exceeds the granted room, or its message is larger than allowed.
+    /// The item is out of order and exceeds the credit, or its message is too large.
     Refused,
 }
 
@@ -121,16 +120,16 @@ pub enum Fate {
 pub struct Lanes {
     of: BTreeMap<RunId, Pair>,
     due: BTreeSet<(Instant, RunId)>,
-    past: VecDeque<ForgottenLanes>,
+    forgotten: VecDeque<ForgottenLanes>,
     /// The number of the latest series.
     series: u64,
-    /// How many bytes the lanes of byte streams have.
+    /// The bytes queued in all stream lanes.
     streaming: usize,
-    /// Members that were granted little room.
+    /// Members that were granted little credit.
     starved: BTreeSet<RunId>,
 }
 
-/// How far the lanes from a forgotten run had come: everything before these items was delivered.
+/// A forgotten run's receive positions. Everything before them was delivered.
 #[derive(Clone, Copy, Debug)]
 struct ForgottenLanes {
     run: RunId,
@@ -139,7 +138,7 @@ struct ForgottenLanes {
 }
 
 impl Lanes {
-    /// How many members have lanes.
+    /// The number of members with lanes.
     pub fn len(&self) -> usize {
         self.of.len()
     }
@@ -148,81 +147,81 @@ impl Lanes {
         self.of.is_empty()
     }
 
-    /// How many bytes of messages wait for that member's acknowledgement.
+    /// The unacknowledged bytes of messages to that member.
     pub fn waiting(&self, run: RunId) -> usize {
         self.of.get(&run).map_or(0, Pair::waiting)
     }
 
-    /// How many bytes of messages wait for an acknowledgement, of all members.
+    /// The unacknowledged bytes of messages to all members.
     pub fn all_waiting(&self) -> usize {
         self.of.values().map(Pair::waiting).sum()
     }
 
-    /// How much was exchanged with that member.
+    /// The traffic exchanged with that member.
     pub fn both_ways(&self, run: RunId) -> BothWays {
         self.of.get(&run).map_or(BothWays::default(), |pair| pair.both_ways)
     }
 
-    /// How much waits for that member's acknowledgement.
+    /// The unacknowledged traffic to that member.
     pub fn queued(&self, run: RunId) -> Traffic {
         let mut queued = Traffic::default();
-        let letters = self.of.get(&run).into_iter().flat_map(Pair::letters);
-        letters.for_each(|letter| queued += traffic(letter.kind, &letter.body));
+        let messages = self.of.get(&run).into_iter().flat_map(Pair::messages);
+        messages.for_each(|message| queued += traffic(message.kind, &message.body));
         queued
     }
 
-    /// How many messages of that kind wait for an acknowledgement, of all members.
+    /// The number of matching unacknowledged messages to all members.
     pub fn count(&self, is_meant: fn(&LaneItem) -> bool) -> usize {
-        self.letters().filter(|letter| is_meant(letter)).count()
+        self.messages().filter(|message| is_meant(message)).count()
     }
 
     pub fn has(&self, is_meant: fn(&LaneItem) -> bool) -> bool {
-        self.letters().any(is_meant)
+        self.messages().any(is_meant)
     }
 
-    fn letters(&self) -> impl Iterator<Item = &LaneItem> {
-        self.of.values().flat_map(Pair::letters)
+    fn messages(&self) -> impl Iterator<Item = &LaneItem> {
+        self.of.values().flat_map(Pair::messages)
     }
 
-    /// Whether the same items were sent to that member again and again without an acknowledgement.
+    /// Whether items to that member were retransmitted repeatedly without an acknowledgement.
     pub fn is_stuck(&self, run: RunId) -> bool {
         self.of.get(&run).is_some_and(|pair| pair.out.iter().flatten().any(|out| out.tries >= STUCK))
     }
 
-    /// How many bytes of byte streams wait for an acknowledgement, of all members.
+    /// The unacknowledged bytes of byte streams to all members.
     pub fn streaming(&self) -> usize {
         self.streaming
     }
 
-    /// Queues a message, and sends what there is room for.
-    pub fn push(&mut self, cx: &mut Cx<'_>, to: Destination, letter: LaneItem, room: Room) -> Result<(), Full> {
+    /// Queues a message, and sends what the credit allows.
+    pub fn push(&mut self, cx: &mut Cx<'_>, to: Destination, message: LaneItem, room: Room) -> Result<(), Full> {
         let Some(run) = to.run else { return Err(Full::Queue) };
-        let pair = Lanes::pair(&mut self.of, &mut self.past, run);
+        let pair = Lanes::pair(&mut self.of, &mut self.forgotten, run);
         pair.begin(&mut self.series);
-        let size = traffic(letter.kind, &letter.body);
-        let has_room = pair.push(letter, cx.config.send_queue)?;
+        let size = traffic(message.kind, &message.body);
+        let has_room = pair.push(message, cx.config.send_queue)?;
         pair.both_ways.sent += size;
         if !has_room {
-            // It is sent when the member has acknowledged earlier ones, or frees the topic.
+            // It is sent once the member acknowledges earlier messages or resumes the topic.
             return Ok(());
         }
         let via = pair.flush(cx, to);
-        // Acknowledgements go along.
+        // Piggyback the pending acknowledgements.
         pair.acknowledge(cx, to, room, Some(via));
         self.rearm(run);
         Ok(())
     }
 
-    /// Queues an item of a byte stream, in one part. [`Lanes::flush`] has to follow. The window of the stream limits
-    /// how much is queued.
-    pub fn push_of_stream(&mut self, run: RunId, letter: LaneItem, after: u64) {
-        let pair = Lanes::pair(&mut self.of, &mut self.past, run);
+    /// Queues an item of a byte stream without splitting it. Call [`Lanes::flush`] afterwards. The stream's window
+    /// bounds the queue.
+    pub fn push_of_stream(&mut self, run: RunId, message: LaneItem, after: u64) {
+        let pair = Lanes::pair(&mut self.of, &mut self.forgotten, run);
         pair.begin(&mut self.series);
-        pair.both_ways.sent += traffic(letter.kind, &letter.body);
-        pair.out(STREAM).push(letter, after, usize::MAX);
+        pair.both_ways.sent += traffic(message.kind, &message.body);
+        pair.out(STREAM).push(message, after, usize::MAX);
     }
 
-    /// Sends what there is room for.
+    /// Sends what the credit allows.
     pub fn flush(&mut self, cx: &mut Cx<'_>, to: Destination, room: Room) {
         let Some((run, pair)) = to.run.and_then(|run| Some((run, self.of.get_mut(&run)?))) else { return };
         let via = pair.flush(cx, to);
@@ -230,7 +229,8 @@ impl Lanes {
         self.rearm(run);
     }
 
-    /// Accepts an item. Messages that it completes are appended to `arrived`, in order. `room`: how much may follow.
+    /// Handles an item, and appends the messages that it completes to `arrived`, in order. `room` is the current
+    /// receive credit.
     pub fn on_item(
         &mut self,
         cx: &mut Cx<'_>,
@@ -240,7 +240,7 @@ impl Lanes {
         room: Room,
         arrived: &mut Vec<ArrivedMessage>,
     ) -> Fate {
-        let pair = Lanes::pair(&mut self.of, &mut self.past, by);
+        let pair = Lanes::pair(&mut self.of, &mut self.forgotten, by);
         let (which, earlier) = (item.lane as usize, arrived.len());
         let limits = (cx.config.lane_window, cx.config.max_message);
         if item.series < pair.their_series {
@@ -265,19 +265,20 @@ impl Lanes {
             pair.both_ways.received += traffic(message.kind, &message.body);
         }
         let inbound = &mut pair.inbound[which];
-        let soon = match fate == Fate::Copy || inbound.owed >= cx.config.lane_window / 4 {
+        let soon = match fate == Fate::Copy || inbound.unacknowledged >= cx.config.lane_window / 4 {
             true => cx.now.mono,
             false => cx.now.mono + cx.config.gossip_flush,
         };
         inbound.ack = Some(inbound.ack.map_or(soon, |at| at.min(soon)));
-        inbound.granted = inbound.granted.min(room_in(which, room, cx.config));
+        inbound.granted = inbound.granted.min(credit_in(which, room, cx.config));
         inbound.by_stream = via == Via::Stream;
         inbound.streamed = inbound.by_stream.then_some(cx.now.mono);
         self.rearm(by);
         fate
     }
 
-    /// All items before `upto` have arrived. True: after a refusal there is room again.
+    /// Handles an acknowledgement of all items before `upto`. Returns `true` if a queue that refused a message has
+    /// space again.
     pub fn on_ack(
         &mut self,
         cx: &mut Cx<'_>,
@@ -290,7 +291,7 @@ impl Lanes {
         let Some(run) = from.run else { return false };
         let Some(pair) = self.of.get_mut(&run).filter(|pair| pair.series == series) else { return false };
         let Some(out) = pair.out[lane as usize].as_mut().filter(|out| out.base <= upto) else { return false };
-        // Whatever the member grants, our own option limits what is on its way.
+        // The local option caps the bytes in flight, whatever the member grants.
         out.room = room.min(cx.config.lane_window as u64);
         if out.forget(upto) {
             (out.tries, out.severed) = (0, 0);
@@ -302,14 +303,14 @@ impl Lanes {
         has_room
     }
 
-    /// That member's application is behind with a topic. Its messages wait here.
+    /// Pauses a topic on which the member's application lags.
     pub fn hold(&mut self, cx: &mut Cx<'_>, by: RunId, topic: &str) {
         let Some(pair) = self.of.get_mut(&by) else { return };
         pair.hold(cx, topic);
         self.rearm(by);
     }
 
-    /// The topic may go on. True: after a refusal there is room again.
+    /// Resumes a topic. Returns `true` if a queue that refused a message has space again.
     pub fn free(&mut self, cx: &mut Cx<'_>, from: Destination, topic: &str) -> bool {
         let Some((run, pair)) = from.run.and_then(|run| Some((run, self.of.get_mut(&run)?))) else { return false };
         pair.waiting.free(topic);
@@ -319,19 +320,19 @@ impl Lanes {
         has_room
     }
 
-    /// The application has made room. Members that had been granted little are told.
+    /// Sends new credit to starved members, after the application has read messages.
     pub fn on_room(&mut self, cx: &mut Cx<'_>, room: Room) {
         let half = cx.config.lane_window as u64 / 2;
-        let is_roomy: [bool; STREAM] = core::array::from_fn(|which| room_in(which, room, cx.config) >= half);
-        if self.starved.is_empty() || is_roomy == [false; STREAM] {
+        let has_credit: [bool; STREAM] = core::array::from_fn(|which| credit_in(which, room, cx.config) >= half);
+        if self.starved.is_empty() || has_credit == [false; STREAM] {
             return;
         }
         for run in core::mem::take(&mut self.starved) {
             let Some(pair) = self.of.get_mut(&run) else { continue };
             pair.is_starved = false;
-            for (inbound, is_roomy) in pair.inbound.iter_mut().zip(is_roomy) {
+            for (inbound, has_credit) in pair.inbound.iter_mut().zip(has_credit) {
                 match inbound.begun && inbound.granted < half {
-                    true if is_roomy => inbound.ack = Some(cx.now.mono),
+                    true if has_credit => inbound.ack = Some(cx.now.mono),
                     is_starved => pair.is_starved |= is_starved,
                 }
             }
@@ -339,13 +340,14 @@ impl Lanes {
         }
     }
 
-    /// A link has ended. The items on it are sent again after a pause.
+    /// Handles a closed link by scheduling its items for retransmission.
     ///
-    /// An acknowledgement may have been lost on it as well. The member does not notice that if its items came by another link, and
-    /// would wait for seconds. After a longer time it has sent them again by itself.
+    /// The link may also have lost an acknowledgement. The member cannot notice that if its items came over another
+    /// link, and would wait for seconds, so recent acknowledgements are repeated. For older ones it has already
+    /// retransmitted.
     pub fn on_severed(&mut self, cx: &mut Cx<'_>, run: RunId) {
         let Some(pair) = self.of.get_mut(&run) else { return };
-        for out in pair.out.iter_mut().flatten().filter(|out| out.under_way > 0) {
+        for out in pair.out.iter_mut().flatten().filter(|out| out.in_flight > 0) {
             out.rewind();
             out.again = Some(cx.now.mono + cx.config.gossip_interval * (1 << out.severed.min(DOUBLINGS)));
             out.severed += 1;
@@ -360,17 +362,17 @@ impl Lanes {
         self.rearm(run);
     }
 
-    /// The member is gone. Nothing more is sent to it. Returns the receipts that it may not have got: their numbers and statuses.
+    /// Stops sending to a member that is gone. Returns the id and status of each receipt that it may have missed.
     pub fn fail(&mut self, run: RunId) -> Vec<(u64, u32)> {
         let Some(pair) = self.of.get_mut(&run) else { return Vec::new() };
-        let receipts = pair.letters().filter(|letter| letter.kind == ItemKind::HEARD);
-        let receipts = receipts.map(|letter| (letter.id, letter.status)).collect();
+        let receipts = pair.messages().filter(|message| message.kind == ItemKind::HEARD);
+        let receipts = receipts.map(|message| (message.id, message.status)).collect();
         pair.stop();
         self.rearm(run);
         receipts
     }
 
-    /// The member is no longer listed.
+    /// Drops the lanes of a member that is no longer listed.
     pub fn forget(&mut self, run: RunId) {
         let Some(pair) = self.of.remove(&run) else { return };
         self.starved.remove(&run);
@@ -379,10 +381,10 @@ impl Lanes {
             self.due.remove(&(due, run));
         }
         if pair.their_series > 0 {
-            if self.past.len() == PAST_MAX {
-                self.past.pop_front();
+            if self.forgotten.len() == FORGOTTEN_MAX {
+                self.forgotten.pop_front();
             }
-            self.past.push_back(ForgottenLanes {
+            self.forgotten.push_back(ForgottenLanes {
                 run,
                 series: pair.their_series,
                 next: pair.inbound.map(|inbound| inbound.mark()),
@@ -390,18 +392,22 @@ impl Lanes {
         }
     }
 
-    fn pair<'a>(of: &'a mut BTreeMap<RunId, Pair>, past: &mut VecDeque<ForgottenLanes>, run: RunId) -> &'a mut Pair {
+    fn pair<'a>(
+        of: &'a mut BTreeMap<RunId, Pair>,
+        forgotten: &mut VecDeque<ForgottenLanes>,
+        run: RunId,
+    ) -> &'a mut Pair {
         match of.entry(run) {
             Entry::Occupied(pair) => pair.into_mut(),
-            Entry::Vacant(place) => Lanes::begin(place, past),
+            Entry::Vacant(place) => Lanes::begin(place, forgotten),
         }
     }
 
-    /// Apart, because a new pair is large: it is first made on the stack.
+    /// A separate function, because a new pair is large and is first built on the stack.
     #[inline(never)]
-    fn begin<'a>(place: VacantEntry<'a, RunId, Pair>, past: &mut VecDeque<ForgottenLanes>) -> &'a mut Pair {
+    fn begin<'a>(place: VacantEntry<'a, RunId, Pair>, forgotten: &mut VecDeque<ForgottenLanes>) -> &'a mut Pair {
         let run = *place.key();
-        let known = past.iter().position(|known| known.run == run).and_then(|i| past.remove(i));
+        let known = forgotten.iter().position(|known| known.run == run).and_then(|i| forgotten.remove(i));
         let pair = known.map_or_else(Pair::default, |known| Pair::known(known.series, known.next));
         place.insert(pair)
     }
@@ -452,7 +458,7 @@ impl Lanes {
     }
 }
 
-/// What a message adds to the counts of its member. Receipts and relayed answers are none of its messages.
+/// What a message adds to its member's traffic counters. Receipts and relayed answers do not count.
 fn traffic(kind: ItemKind, body: &Body) -> Traffic {
     match kind {
         ItemKind::MESSAGE | ItemKind::REQUEST | ItemKind::REPLY | ItemKind::ANSWER => Traffic::of(1, body.len()),

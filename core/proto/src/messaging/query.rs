@@ -1,18 +1,18 @@
-//! Queries: requests to many members, whose answers are gathered for a while.
+//! Queries: scatter-gather requests to many members, as in Serf.
 //!
-//! This is Serf's query. The query goes to all members by broadcast, and each member that it is for answers the sender.
-//! An answer may arrive several times, directly and through relays, in case a link works in one direction only.
+//! The query is broadcast, and each targeted member answers the sender. An answer may arrive several times, directly
+//! and through relays, in case a link works in only one direction.
 //!
-//! | a member that the query is for | then |
+//! | a targeted member that | then |
 //! |---|---|
-//! | is silent | is waited for, until the deadline |
-//! | has answered | further copies of its answer are recognised |
-//! | is gone: dead, or left | is not waited for; if its answer arrives all the same, it counts |
+//! | is silent | is awaited until the deadline |
+//! | has answered | has further copies of its answer ignored |
+//! | is dead or has left | is not awaited, but its answer still counts if it arrives |
 //!
-//! A broadcast with a receipt is counted here as well. It is answered by receipts only.
+//! Broadcasts that request receipts are tracked here too.
 //!
-//! A query ends when no member is silent any more, at its deadline, or when it is canceled. A member that was not in
-//! the table when the query was sent may answer as well, and counts like the others: it has received the query.
+//! A query ends when no member is silent, at its deadline, or when it is canceled. A member that was not listed when
+//! the query was sent may also answer, and counts like any other.
 
 pub mod receipt;
 
@@ -29,7 +29,7 @@ use crate::time::Instant;
 pub struct Queries {
     of: BTreeMap<u64, OpenQuery>,
     due: BTreeSet<(Instant, u64)>,
-    /// Receipts for broadcasts of others, which this node has yet to send.
+    /// Unsent receipts for other members' broadcasts.
     pub receipts: Receipts,
 }
 
@@ -70,14 +70,14 @@ pub enum Awaited {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnswerStatus {
     First,
-    /// It has arrived before, on another path.
+    /// A duplicate that arrived by another path.
     Copy,
     /// No such query is open.
     Unasked,
 }
 
 impl Queries {
-    /// How many queries are open.
+    /// The number of open queries.
     pub fn len(&self) -> usize {
         self.of.len()
     }
@@ -86,7 +86,7 @@ impl Queries {
         self.of.is_empty()
     }
 
-    /// Begins to wait for these members.
+    /// Opens a query that waits for these members.
     pub fn ask(&mut self, id: u64, body: Body, until: Instant, asked: BTreeSet<RunId>, awaited: Awaited) {
         let tally = Gathered { asked: asked.len(), ..Gathered::default() };
         let (answered, heard, gone) = Default::default();
@@ -119,8 +119,8 @@ impl Queries {
         AnswerStatus::First
     }
 
-    /// A receipt from a member that was listed when the broadcast was sent: the member has it, or will not have it. A
-    /// receipt counts even if the member was considered dead meanwhile.
+    /// Handles a positive or negative receipt from a member that was listed when the broadcast was sent. It counts even
+    /// if the member has since been declared dead.
     pub fn on_receipt(&mut self, id: u64, by: RunId, has_it: bool) -> AnswerStatus {
         let Some(open) = self.of.get_mut(&id).filter(|open| open.awaited == Awaited::Receipts) else {
             return AnswerStatus::Unasked;
@@ -136,7 +136,7 @@ impl Queries {
         self.of.get(&id).is_some_and(|open| open.awaited == Awaited::Receipts)
     }
 
-    /// That run is over, or considered so. Returns the queries that may have ended with that.
+    /// Stops waiting for a run that is gone. Returns the queries that this may have completed.
     pub fn fail(&mut self, run: RunId) -> Vec<u64> {
         let mut ids = Vec::new();
         for (&id, open) in &mut self.of {
@@ -147,7 +147,7 @@ impl Queries {
         ids
     }
 
-    /// That member will not answer this query. False if it had answered, or was not asked.
+    /// Stops waiting for one member's answer. Returns `false` if it had answered or was not asked.
     pub fn give_up(&mut self, id: u64, run: RunId) -> bool {
         self.of.get_mut(&id).is_some_and(|open| open.give_up(run))
     }
@@ -158,7 +158,7 @@ impl Queries {
         if is_complete { self.end(id, None) } else { None }
     }
 
-    /// Ends a query, for that reason. `None`: it had ended already.
+    /// Ends a query for that reason. Returns `None` if it had already ended.
     pub fn end(&mut self, id: u64, why: Option<Code>) -> Option<Gathered> {
         let open = self.of.remove(&id)?;
         self.due.remove(&(open.until, id));
@@ -174,7 +174,7 @@ impl Queries {
         self.due.first().map(|&(at, _)| at).into_iter().chain(self.receipts.deadline()).min()
     }
 
-    /// Ends a query whose time is over.
+    /// Ends a query that has timed out.
     pub fn on_deadline(&mut self, now: Instant) -> Option<(u64, Gathered)> {
         let &(_, id) = self.due.first().filter(|(at, _)| *at <= now)?;
         self.end(id, Some(Code::Timeout)).map(|tally| (id, tally))

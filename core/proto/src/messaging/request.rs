@@ -1,4 +1,4 @@
-//! Requests that wait for their replies.
+//! Tracks requests that are waiting for a reply.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -29,13 +29,13 @@ impl Requests {
         self.of.is_empty()
     }
 
-    /// A number that no other request of this run has. Queries and receipts use the same numbers.
+    /// Allocates an id that is unique within this run. Queries and receipts share the same sequence.
     pub fn number(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
-    /// Notes a request. Without a deadline it waits until its member is gone.
+    /// Registers a request. Without a deadline, it waits until its member is gone.
     pub fn ask(&mut self, run: RunId, deadline: Option<Instant>) -> u64 {
         let id = self.number();
         self.of.insert(id, OpenRequest { run, deadline });
@@ -62,7 +62,7 @@ impl Requests {
         self.of.contains_key(&id)
     }
 
-    /// The member is gone: ends all requests to it.
+    /// Ends all requests to a member that is gone.
     pub fn fail(&mut self, run: RunId) -> Vec<u64> {
         let ids: Vec<u64> = self.by_run.range((run, 0)..=(run, u64::MAX)).map(|&(_, id)| id).collect();
         ids.iter().for_each(|&id| _ = self.end(id, None));
@@ -73,7 +73,7 @@ impl Requests {
         self.due.first().map(|&(at, _)| at)
     }
 
-    /// Ends a request whose time is over.
+    /// Ends a request that has timed out.
     pub fn on_deadline(&mut self, now: Instant) -> Option<u64> {
         let &(at, id) = self.due.first()?;
         (at <= now && self.end(id, None)).then_some(id)

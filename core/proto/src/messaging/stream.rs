@@ -1,27 +1,26 @@
-//! Byte streams between two members: in both directions, in order, and each direction only as fast as the reader reads.
+//! Bidirectional, ordered byte streams between two members, with flow control in each direction.
 //!
 //! ```text
-//! opener                                 other side
-//!   OPEN(topic, how far you may write) ──▶
-//!   DATA(bytes) ────────────────────────▶   up to FIRST, and then up to the last WINDOW
-//!   ◀────── WINDOW(how far you may write)   as its application reads
-//!   FIN ────────────────────────────────▶   the end of that direction; the other one goes on
-//!   ◀─────────────────────────────── FIN    over
-//!   ◀── RESET(why) ──▶                      from either side, at any time: over
+//! opener                                 peer
+//!   OPEN(topic, write limit) ───────────▶
+//!   DATA(bytes) ────────────────────────▶   up to FIRST, then up to the latest WINDOW
+//!   ◀──────────────── WINDOW(write limit)   as its application reads
+//!   FIN ────────────────────────────────▶   half-closed; the other direction continues
+//!   ◀─────────────────────────────── FIN    closed
+//!   ◀── RESET(reason) ──▶                   from either side, at any time: closed
 //! ```
-//! Windows work as in HTTP/2 (RFC 9113 §5.2) and QUIC (RFC 9000 §4.1): the limit is a position in the stream, so
-//! nothing is counted twice. Each DATA counts with its bytes and [`WEIGHT`]. Otherwise a window of single bytes would
-//! have no bound in memory.
+//! Windows work as in HTTP/2 (RFC 9113 §5.2) and QUIC (RFC 9000 §4.1): the limit is an absolute position, so nothing is
+//! counted twice. Each DATA counts its bytes plus [`WEIGHT`]; otherwise a window full of single bytes would take far
+//! more memory.
 //!
-//! Items arrive in order and once (`messaging::lanes`), unless the two sides lost each other in between: one
-//! side considered the other dead, and ended its streams. The other side learns that with the next item, because the
-//! answer to an item of an unknown stream is RESET. If it has nothing to send, it would never learn it. So a side that
-//! receives nothing of a stream for a while sends WINDOW again. Every DATA names its position, which shows that nothing
-//! is missing.
+//! Items arrive in order and exactly once (`messaging::lanes`), unless one side declared the other dead and ended its
+//! streams. The other side finds out with its next item, because an item for an unknown stream is answered with RESET.
+//! With nothing to send it would never find out, so an idle side periodically repeats WINDOW. Every DATA carries its
+//! position, which exposes any gap.
 //!
-//! A stream may be over for both sides while the application has yet to read what arrived. That still counts: a member
-//! may have [`Limits::of_one`] windows of unread bytes here. An open stream counts as a whole window, and one that is
-//! over with its unread bytes.
+//! A stream can be closed on both sides while the application still has data to read. That data still counts: a member
+//! may have [`Limits::of_one`] windows of unread bytes here. An open stream counts as a whole window, and a closed one
+//! as its unread bytes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -30,10 +29,10 @@ use crate::id::RunId;
 use crate::message::{CHUNK_MAX, StreamId, WEIGHT};
 use crate::time::{Duration, Instant};
 
-/// How far the opener may write before it gets an answer.
+/// The opener's initial window.
 pub const FIRST: u64 = 64 << 10;
 
-/// How many bytes the reader's end of a stream takes besides its data. Chosen, slightly more than the real number.
+/// The memory overhead of a stream's reading end. Not derived: slightly more than the real size.
 const PIPE: usize = 1 << 10;
 
 const _: () = assert!((CHUNK_MAX + WEIGHT) as u64 <= FIRST);
@@ -42,10 +41,10 @@ const _: () = assert!((CHUNK_MAX + WEIGHT) as u64 <= FIRST);
 pub struct Streams {
     last: u64,
     of: BTreeMap<StreamId, Stream>,
-    /// Of all members together, and of each.
+    /// The total load, and the load per member.
     load: Load,
     loads: BTreeMap<RunId, Load>,
-    /// When to ask about silent streams.
+    /// When to probe idle streams.
     due: Option<Instant>,
 }
 
@@ -53,7 +52,7 @@ pub struct Streams {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Load {
     open: usize,
-    /// How many unread bytes there are in streams that are over.
+    /// The unread bytes in closed streams.
     unread: usize,
 }
 
@@ -67,28 +66,28 @@ impl Load {
 
 #[derive(Debug)]
 struct Stream {
-    /// How much this node has sent, and up to where it may send.
+    /// This node's send position and send limit.
     sent: u64,
     limit: u64,
-    /// This node has written everything.
+    /// This node has sent FIN.
     finished: bool,
-    /// How much has arrived, how much was read, and up to where the other side may write.
-    come: u64,
+    /// The receive position, the read position, and the limit advertised to the peer.
+    received: u64,
     read: u64,
-    told: u64,
-    /// The other side has written everything.
+    advertised: u64,
+    /// The peer has sent FIN.
     ended: bool,
     window: u64,
-    /// Whether anything has arrived since silent streams were last asked about.
+    /// Whether anything has arrived since the last probe of idle streams.
     is_active: bool,
-    /// Neither side sends anything more. The stream is kept until its data is read.
+    /// The stream is closed in both directions, and is kept until its data is read.
     over: bool,
 }
 
 impl Stream {
-    /// How many bytes it counts for when it is over. Its reader has a buffer with it.
+    /// The bytes that the stream counts once it is closed, including its reader's buffer.
     fn unread(&self) -> usize {
-        (self.come - self.read) as usize + PIPE
+        (self.received - self.read) as usize + PIPE
     }
 }
 
@@ -100,7 +99,7 @@ pub enum ItemResult {
     Data,
     /// This node may write up to this position.
     Room(u64),
-    /// The other side has written everything. `over`: so has this node, and the stream is forgotten.
+    /// The peer has sent FIN. `over` means that this node has too, so the stream is closed.
     Ended {
         over: bool,
     },
@@ -115,11 +114,11 @@ pub enum ItemResult {
 pub enum Full {
     Node,
     Member,
-    /// The number of that stream is in use.
+    /// The stream's id is in use.
     Taken,
 }
 
-/// How many streams there may be.
+/// Limits on the number of streams.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub streams: usize,
@@ -127,7 +126,7 @@ pub struct Limits {
 }
 
 impl Streams {
-    /// How many streams are not over.
+    /// The number of open streams.
     pub fn len(&self) -> usize {
         self.load.open
     }
@@ -140,12 +139,12 @@ impl Streams {
         self.of.get(&id).is_some_and(|stream| !stream.over)
     }
 
-    /// How many unread bytes there are in streams that are over.
+    /// The unread bytes in closed streams.
     pub fn unread(&self) -> usize {
         self.load.unread
     }
 
-    // --- what this node does ---
+    // --- local operations ---
 
     /// Opens a stream to that member, which may send `window` bytes before this node has read anything.
     pub fn open(&mut self, run: RunId, window: u64, limits: Limits) -> Result<StreamId, Full> {
@@ -153,7 +152,8 @@ impl Streams {
         self.add(StreamId { run, ours: true, number: self.last }, FIRST, window, window, limits)
     }
 
-    /// The position of a part of this weight that is sent now. `None`: the window is full, or the stream has ended.
+    /// Reserves `weight` bytes of the window, and returns their position. Returns `None` if the window is full or the
+    /// stream has ended.
     pub fn send(&mut self, id: StreamId, weight: usize) -> Option<u64> {
         let stream = self.live(id).filter(|s| !s.finished && s.sent + weight as u64 <= s.limit)?;
         let at = stream.sent;
@@ -161,7 +161,7 @@ impl Streams {
         Some(at)
     }
 
-    /// This node has written everything: returns the position. `None` if it was called before.
+    /// Half-closes the stream, and returns the final position. Returns `None` if it was already half-closed.
     pub fn finish(&mut self, id: StreamId) -> Option<u64> {
         let stream = self.live(id).filter(|s| !s.finished)?;
         stream.finished = true;
@@ -172,13 +172,13 @@ impl Streams {
         Some(at)
     }
 
-    /// The application has read this much. Returns how far the other side may write now, if that is worth sending.
+    /// Records that the application has read this much. Returns the peer's new limit, if it is worth sending.
     pub fn read(&mut self, id: StreamId, weight: usize) -> Option<u64> {
         let stream = self.of.get_mut(&id)?;
         let before = stream.read;
-        stream.read = (stream.read + weight as u64).min(stream.come);
+        stream.read = (stream.read + weight as u64).min(stream.received);
         if stream.over {
-            let (count, is_read) = ((stream.read - before) as usize, stream.read == stream.come);
+            let (count, is_read) = ((stream.read - before) as usize, stream.read == stream.received);
             self.each_load(id.run, |load| load.unread -= count);
             if is_read {
                 self.remove(id);
@@ -186,10 +186,10 @@ impl Streams {
             return None;
         }
         let limit = stream.read + stream.window;
-        if stream.ended || limit - stream.told < stream.window / 4 {
+        if stream.ended || limit - stream.advertised < stream.window / 4 {
             return None;
         }
-        stream.told = limit;
+        stream.advertised = limit;
         Some(limit)
     }
 
@@ -200,7 +200,7 @@ impl Streams {
         Some(((!stream.finished).then_some(stream.sent), !stream.ended))
     }
 
-    /// Forgets a stream with its unread data. False if it was over.
+    /// Forgets a stream and its unread data. Returns `false` if it was already closed.
     pub fn end(&mut self, id: StreamId) -> bool {
         self.remove(id).is_some_and(|stream| !stream.over)
     }
@@ -219,7 +219,7 @@ impl Streams {
         core::mem::take(&mut self.of).into_iter().filter(|(_, stream)| !stream.over).map(|(id, _)| id).collect()
     }
 
-    // --- what the other side does ---
+    // --- items from the peer ---
 
     /// The other side opens a stream, and accepts data up to `limit`. After `Ok` it may write up to `window`.
     pub fn on_open(&mut self, id: StreamId, limit: u64, window: u64, limits: Limits) -> Result<StreamId, Full> {
@@ -232,11 +232,11 @@ impl Streams {
     pub fn on_data(&mut self, id: StreamId, at: u64, weight: usize) -> ItemResult {
         let Some(stream) = self.on_item(id) else { return ItemResult::Unknown };
         let upto = at.saturating_add(weight as u64);
-        if stream.ended || at != stream.come || upto > stream.told {
+        if stream.ended || at != stream.received || upto > stream.advertised {
             self.conclude(id);
             return ItemResult::Broken;
         }
-        stream.come = upto;
+        stream.received = upto;
         ItemResult::Data
     }
 
@@ -253,7 +253,7 @@ impl Streams {
 
     pub fn on_fin(&mut self, id: StreamId, at: u64) -> ItemResult {
         let Some(stream) = self.on_item(id) else { return ItemResult::Unknown };
-        if stream.ended || at != stream.come {
+        if stream.ended || at != stream.received {
             self.conclude(id);
             return ItemResult::Broken;
         }
@@ -265,7 +265,7 @@ impl Streams {
         ItemResult::Ended { over }
     }
 
-    /// The other side has reset the stream. False if it was over.
+    /// Handles RESET. Returns `false` if the stream was already closed.
     pub fn on_reset(&mut self, id: StreamId) -> bool {
         let was_open = self.contains(id);
         if was_open {
@@ -276,7 +276,7 @@ impl Streams {
 
     // --- timers ---
 
-    /// Begins to ask about silent streams, once per `every`.
+    /// Starts probing idle streams once per `every`.
     pub fn watch(&mut self, now: Instant, every: Duration) {
         if self.due.is_none() {
             self.due = Some(now + every);
@@ -287,7 +287,7 @@ impl Streams {
         self.due
     }
 
-    /// The streams of which nothing has arrived, and how far the other side may write in each: that is sent again.
+    /// Returns the idle streams, each with the limit to advertise again.
     pub fn on_deadline(&mut self, now: Instant, every: Duration) -> Vec<(StreamId, u64)> {
         if self.due.is_none_or(|at| now < at) {
             return Vec::new();
@@ -295,14 +295,21 @@ impl Streams {
         self.due = (!self.is_empty()).then(|| now + every);
         let silent = self.of.iter_mut().filter(|(_, stream)| !stream.over).filter_map(|(&id, stream)| {
             let is_active = core::mem::take(&mut stream.is_active);
-            (!is_active).then_some((id, stream.told))
+            (!is_active).then_some((id, stream.advertised))
         });
         silent.collect()
     }
 
     // --- helpers ---
 
-    fn add(&mut self, id: StreamId, limit: u64, told: u64, window: u64, limits: Limits) -> Result<StreamId, Full> {
+    fn add(
+        &mut self,
+        id: StreamId,
+        limit: u64,
+        advertised: u64,
+        window: u64,
+        limits: Limits,
+    ) -> Result<StreamId, Full> {
         if !self.load.takes(limits.streams, window) {
             return Err(Full::Node);
         }
@@ -313,9 +320,9 @@ impl Streams {
             sent: 0,
             limit,
             finished: false,
-            come: 0,
+            received: 0,
             read: 0,
-            told,
+            advertised,
             ended: false,
             window,
             is_active: true,
@@ -336,10 +343,10 @@ impl Streams {
         Some(stream)
     }
 
-    /// Neither side sends anything more about the stream.
+    /// Closes the stream in both directions.
     fn conclude(&mut self, id: StreamId) {
         let Some(stream) = self.live(id) else { return };
-        if stream.come == stream.read {
+        if stream.received == stream.read {
             self.remove(id);
             return;
         }
@@ -360,7 +367,7 @@ impl Streams {
         Some(stream)
     }
 
-    /// Changes the numbers of a member, and those of all together.
+    /// Applies `change` to a member's load and to the total.
     fn each_load(&mut self, run: RunId, change: impl Fn(&mut Load)) {
         change(&mut self.load);
         let load = self.loads.entry(run).or_default();

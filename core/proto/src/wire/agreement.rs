@@ -1,7 +1,7 @@
-//! What members and voters say to each other about locks and agreed keys, and the commands that voters agree on.
+//! The client protocol for locks and agreed keys, and the commands in the voters' log.
 //!
-//! A member sends a [`Request`] to any voter, which passes it on to the leader, and gets a [`Reply`] the same way back. Both say
-//! how things are rather than what has changed, so one that is lost or repeated does no harm.
+//! A member sends a [`Request`] to any voter, which forwards it to the leader, and the [`Reply`] returns along the same
+//! path. Both carry state rather than deltas, so loss and duplication are harmless.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,73 +9,74 @@ use alloc::vec::Vec;
 use super::cursor::{Malformed, Read, Reader, Writer};
 use crate::id::{COUNTER_MAX, NodeName, RunId};
 
-/// The protocol that has brought the first commands. A group uses none that its oldest voter does not understand.
+/// The protocol version that introduced the first commands. A group uses only commands that its oldest voter
+/// understands.
 pub const FIRST_COMMANDS: u32 = 2;
 
-/// Longest key, in bytes, its collection's name included.
+/// The maximum size of a key, including its collection's name.
 pub const KEY_MAX: usize = 1 << 10;
 
-/// All keys and values of one write, in bytes.
+/// The maximum total size of the keys and values in one write.
 pub const WRITE_MAX: usize = 16 << 10;
 
-/// Claims of one session, and whatever else a message lists.
+/// The maximum number of claims per session, and the maximum length of any list in a message.
 pub const LIST_MAX: usize = 1 << 10;
 
-/// Prefixes that one client watches.
+/// The maximum number of prefixes that one client watches.
 pub const WATCHES_MAX: usize = 32;
 
-/// A session that holds this key has told other processes that they may work under its claims, so the exit of its own process
-/// does not end it. It is a semaphore with a permit for everyone.
+/// A session that holds this key has delegated its claims to other processes, so it survives the exit of its own
+/// process. The key is a semaphore with a permit for every session.
 pub const DELEGATION_KEY: &[u8] = b"\0delegated";
 
 /// A key, or a value.
 pub type Bytes = Arc<[u8]>;
 
-/// What a client wants. Each has a number of its own, and is applied once.
+/// A client operation. Each has a unique number and is applied once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Wants to hold a key. At most `permits` claims of a key are granted at a time: 1 is a lock.
+    /// Requests a key. At most `permits` claims on a key are granted at a time; 1 makes it a lock.
     Claim {
         key: Bytes,
         permits: u32,
-        /// Among those that wait, the highest comes first, and then the one that came first.
+        /// Waiters are served by highest priority, then in arrival order.
         priority: u32,
-        /// It may be granted later. Otherwise now or never.
+        /// Whether to queue if the key is taken.
         waits: bool,
     },
-    /// Ends a claim. `fence`: the grant that is meant, or 0 while it waits.
+    /// Ends a claim. `fence` identifies the grant, or is 0 while the claim waits.
     Release { claim: u64, fence: u64 },
-    /// Ends a grant, and gives it to that member's claim.
+    /// Transfers a grant to that member's claim.
     HandOver { claim: u64, fence: u64, to: NodeName },
-    /// Changes keys, all or none.
+    /// Changes several keys atomically.
     Write { writes: Vec<Write> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
     pub key: Bytes,
-    /// Only if the key has this version still. 0: only if nobody has written or claimed it.
+    /// Compare-and-swap: the version that the key must have. 0 requires that it has neither a value nor claims.
     pub expected: Option<u64>,
     /// `None` deletes.
     pub value: Option<Bytes>,
 }
 
-/// What became of an act.
+/// The result of an act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The claim holds its key, with this fence.
+    /// The claim holds its key, with this fencing token.
     Granted(u64),
     /// The claim waits.
     Waits,
     /// The key is held by others, and the claim does not wait.
     Taken,
-    /// The claim is over: released, or handed over.
+    /// The claim was released or handed over.
     Ended,
     /// There is no such claim or grant any more.
     Lost,
-    /// All keys were written. The last one has this version; those before it have the numbers below.
+    /// All keys were written. The last has this version, and the others the versions just below.
     Written(u64),
-    /// The key at this place of the list has this version, and not the expected one. Nothing was written.
+    /// The key at index `at` has this version instead of the expected one. Nothing was written.
     Changed { at: u32, version: u64 },
     /// Nothing was done.
     Refused(Refusal),
@@ -83,87 +84,88 @@ pub enum Answer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The group keeps no more.
+    /// The group's state is at its limit.
     Full,
-    /// Claims of this key have another number of permits.
+    /// Existing claims on this key use a different number of permits.
     Permits,
-    /// That member does not wait for the key.
+    /// That member is not waiting for the key.
     NoCandidate,
-    /// The group has just begun, and grants nothing before the leases of an earlier one have run out.
+    /// The group has just started, and grants nothing until an earlier group's leases have expired.
     Resting,
 }
 
-/// A session is a run's contact with the group. Its claims end with it.
+/// A run's session with the group. Its claims end with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Session {
     pub run: RunId,
-    /// The group's number from the time before the session began, which tells the sessions of a run apart.
+    /// The group's counter from before the session began, which distinguishes the sessions of one run.
     pub ticket: u64,
 }
 
-/// An entry of the log.
+/// A command in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Begins a session.
     Open { session: Session, name: NodeName },
-    /// `settled`: the client has the answers to all acts below this number.
+    /// `settled` acknowledges the answers to all acts below that number.
     Act { session: Session, number: u64, settled: u64, act: Act },
-    /// The session's lease has run out, or its process has exited.
+    /// The session's lease has expired, or its process has exited.
     End { session: Session },
-    /// The client no longer wants its claims up to the number `upto`, except for these.
+    /// Ends the session's claims up to the number `upto`, except for these.
     Keep { session: Session, upto: u64, claims: Vec<u64> },
     /// A new generation begins to grant claims.
     Resume,
-    /// A client remembers this number from an earlier generation: all later ones are above it.
+    /// Raises the counter above a number that a client remembers from an earlier generation.
     Raise { above: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     pub client: RunId,
-    /// Its clock when it sent this. The reply returns it.
+    /// The client's clock at send time, which the reply echoes.
     pub stamp: u64,
     /// The ticket of its session, or 0.
     pub session: u64,
-    /// Begin that session. The name is that of the member.
+    /// Opens that session, under the member's name.
     pub open: Option<NodeName>,
-    /// The highest number that it has heard of, in any generation.
+    /// The highest number that the client has seen, in any generation.
     pub remembers: u64,
-    /// It has the answers to all acts below this number.
+    /// Acknowledges the answers to all acts below this number.
     pub settled: u64,
-    /// The last number that it has given to an act.
+    /// The number of the client's latest act.
     pub upto: u64,
-    /// All claims that it wants, or `None` where this is no renewal.
+    /// All claims that the client wants to keep, or `None` unless this is a renewal.
     pub claims: Option<Vec<u64>>,
-    /// Those of which it does not know that they were granted.
+    /// The claims that the client still considers waiting.
     pub waiting: Vec<u64>,
     pub acts: Vec<(u64, Act)>,
     pub watches: Vec<Watch>,
 }
 
-/// Keys that a client wants to know about.
+/// A watch on the keys under a prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watch {
     pub prefix: Bytes,
-    /// It knows all changes up to this number.
+    /// The client has all changes up to this version.
     pub version: u64,
-    /// While it learns all keys from the first on: what is deleted from this number on, it will be told.
+    /// During a full resync, the version from which on the client must be told of deletions.
     pub gone: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     pub client: RunId,
-    /// The voter that leads.
+    /// The leader.
     pub leader: RunId,
-    /// That of the request, once a majority has confirmed its leader after it arrived. 0: this is no answer to a request.
+    /// The request's stamp, once a majority has confirmed the leader after the request arrived. 0 for a pushed
+    /// notification.
     pub stamp: u64,
     /// The ticket of the request's session, and whether that exists.
     pub session: u64,
     pub is_open: bool,
-    /// With this ticket another session may begin.
+    /// The ticket for opening another session.
     pub ticket: u64,
-    /// For how many milliseconds a session lasts after a request.
+    /// The session's lease, in milliseconds.
     pub lease: u32,
     pub generation: u32,
     /// The newest protocol whose commands all voters understand.
@@ -173,7 +175,7 @@ pub struct Reply {
     pub news: Vec<News>,
 }
 
-/// How a claim fares.
+/// The state of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     Waits,
@@ -181,11 +183,11 @@ pub enum Standing {
     Over,
 }
 
-/// What has changed under a prefix.
+/// The changes under a prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct News {
     pub prefix: Bytes,
-    /// Whoever knows all changes up to `from` knows them up to `upto` with these. With `from` 0, other keys do not exist.
+    /// These entries take a copy from version `from` to `upto`. If `from` is 0, no other keys exist.
     pub from: u64,
     pub upto: u64,
     /// For the next [`Watch`].
@@ -193,22 +195,22 @@ pub struct News {
     pub entries: Vec<Entry>,
 }
 
-/// An agreed key as others see it.
+/// An agreed key as clients see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub key: Bytes,
-    /// Grows with every change. That of a grant is its fence.
+    /// Increases with every change. A grant's version is its fencing token.
     pub version: u64,
     /// The member that wrote the value, and the value.
     pub value: Option<(NodeName, Bytes)>,
-    /// It was written in an earlier generation, of which newer writes may be lost.
+    /// The value was written in an earlier generation, whose later writes may be lost.
     pub is_old: bool,
-    /// The members that hold the key, and their fences.
+    /// The members that hold the key, and their fencing tokens.
     pub holders: Vec<(NodeName, u64)>,
 }
 
 impl Entry {
-    /// Nobody has written or holds it any more.
+    /// Whether the key has neither a value nor holders.
     pub fn is_gone(&self) -> bool {
         self.value.is_none() && self.holders.is_empty()
     }
@@ -237,9 +239,9 @@ impl Command {
     }
 }
 
-// --- bytes ---
+// --- encoding ---
 
-/// A length, and the parts: each may grow at its end.
+/// Writes a count, then each element with a length prefix, so that later versions can extend it.
 fn write_list<T>(w: &mut Writer<'_>, list: &[T], write: impl Fn(&mut Writer<'_>, &T)) {
     w.varint(list.len() as u64);
     list.iter().for_each(|item| w.prefixed(|w| write(w, item)));
@@ -278,8 +280,8 @@ fn read_name(r: &mut Reader<'_>) -> Read<NodeName> {
     NodeName::new(r.text()?).map_err(|_| Malformed)
 }
 
-/// `None` is zero, so no value may be: values are counted from 1. An application may expect any version. Those that are
-/// too high to be read become the highest one, which no key reaches either.
+/// Encodes `None` as 0 and a value as value + 1. An application may expect any version, so one too high to decode is
+/// clamped to the maximum, which no key reaches either.
 fn write_option(w: &mut Writer<'_>, value: Option<u64>) {
     w.varint(value.map_or(0, |value| value.saturating_add(1).min(COUNTER_MAX)));
 }
@@ -438,8 +440,8 @@ impl Command {
         }
     }
 
-    /// A command that this version does not know, or not to its end, is malformed: voters that apply different things would no
-    /// longer agree.
+    /// Rejects an unknown command, or one with unknown trailing fields, because voters that applied different things
+    /// would diverge.
     pub fn read(bytes: &[u8]) -> Read<Command> {
         let r = &mut Reader::new(bytes);
         let command = match r.byte()? {

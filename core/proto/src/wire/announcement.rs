@@ -41,15 +41,15 @@ pub struct Status {
     pub abandoned: Option<(Generation, Grants)>,
 }
 
-/// Where a member on the same machine finds the process of a run. The numbers prove nothing by themselves: a witness checks that
-/// the descriptor `marker` of process `id` names the run.
+/// Lets a member on the same machine find a run's process. The numbers prove nothing by themselves: a witness checks
+/// that descriptor `marker` of process `id` names the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
     pub id: u32,
     pub marker: u32,
 }
 
-/// A member's part in the group that it follows.
+/// A member's role in the group that it follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
     /// It has no vote, or no log yet.

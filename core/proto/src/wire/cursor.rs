@@ -1,8 +1,8 @@
-//! Reads and writes the values of a frame's body: postcard-encoded values one after another.
+//! Encodes and decodes a frame's body, which is a sequence of postcard values.
 //!
-//! If the body ends early, the reader takes the default for each missing value. If the body goes on behind the fields
-//! that the reader knows, the reader skips the rest and counts that. So a later version can add fields at the end of a
-//! frame, and old and new nodes understand each other.
+//! If the body ends early, the reader returns the default for each missing value. If it continues past the known
+//! fields, the reader skips the rest and counts that. A later version can therefore append fields to a frame, and old
+//! and new nodes interoperate.
 
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::id::{COUNTER_MAX, RunId};
 
-/// The bytes break the format. The node drops the whole packet and counts it; its state is unchanged.
+/// The bytes violate the format. The node drops and counts the whole packet; its state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
@@ -36,17 +36,17 @@ impl<'a> Reader<'a> {
         self.rest.len()
     }
 
-    /// The bytes that were not read yet.
+    /// The unread bytes.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// How many parts so far were longer than their reader knows.
+    /// The number of parts so far that had unknown trailing fields.
     pub fn skipped(&self) -> u32 {
         self.skipped
     }
 
-    /// Reads a length, and passes that many bytes to `read`. Bytes that `read` leaves over are skipped, and counted.
+    /// Reads a length-prefixed part with `read`. Any bytes left over are skipped and counted.
     #[inline]
     pub fn part<T>(&mut self, read: impl FnOnce(&mut Reader<'a>) -> Read<T>) -> Read<T> {
         let mut part = Reader::new(self.bytes()?);
@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    /// Reads a length, and then `part` after `part` to its end. Returns how many there were, and their bytes unchanged.
+    /// Reads a length-prefixed sequence of parts. Returns their number and their raw bytes.
     #[inline]
     pub fn parts<T>(&mut self, read: impl Fn(&mut Reader<'a>) -> Read<T>) -> Read<(usize, &'a [u8])> {
         let mut parts = Reader::new(self.bytes()?);
@@ -93,7 +93,7 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
-    /// A varint as postcard writes it: seven bits a byte, low ones first. Most values fit in one byte.
+    /// A postcard varint: seven bits per byte, least significant first. Most values fit in one byte.
     #[inline]
     pub fn varint(&mut self) -> Read<u64> {
         match *self.rest {
@@ -122,7 +122,7 @@ impl<'a> Reader<'a> {
         Err(Malformed)
     }
 
-    /// A counter that peers raise: an epoch, an incarnation, a version. Values above 2^62 are refused.
+    /// A counter that peers increment, such as an epoch, an incarnation or a version. Values above 2^62 are rejected.
     #[inline]
     pub fn counter(&mut self) -> Read<u64> {
         let value = self.varint()?;
@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
         u32::try_from(self.varint()?).map_err(|_| Malformed)
     }
 
-    /// A length and that many bytes.
+    /// A length-prefixed byte string.
     #[inline]
     pub fn bytes(&mut self) -> Read<&'a [u8]> {
         let len = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
@@ -167,7 +167,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The writing half: appends to a buffer of the caller.
+/// Appends encoded values to the caller's buffer.
 #[derive(Debug)]
 pub struct Writer<'a>(pub &'a mut Vec<u8>);
 
@@ -214,8 +214,8 @@ impl Writer<'_> {
         self.0.extend_from_slice(&addr.port().to_le_bytes());
     }
 
-    /// Appends `body` with its length in front. The length is nearly always one byte, so one byte is reserved, and only
-    /// a longer body is moved.
+    /// Appends `body` with a length prefix. The prefix nearly always fits in the one reserved byte, so only a longer
+    /// body is moved.
     #[inline]
     pub fn prefixed(&mut self, body: impl FnOnce(&mut Writer<'_>)) {
         let at = self.0.len();
@@ -236,7 +236,7 @@ impl Writer<'_> {
     }
 }
 
-/// The longest part of `text` that fits in `max` bytes.
+/// The longest prefix of `text` that fits in `max` bytes.
 pub fn cut(text: &str, max: usize) -> &str {
     let mut end = text.len().min(max);
     while !text.is_char_boundary(end) {

@@ -1,5 +1,5 @@
-//! The envelope: it shows that bytes from a socket are a packet of this cluster, meant for this run, and not received
-//! before.
+//! The packet envelope: encrypts frames, and proves that a packet belongs to this cluster, is meant for this run, and
+//! is not a replay.
 //!
 //! ```text
 //! offset  size  field      content (integers are little-endian)
@@ -23,41 +23,40 @@
 //! CRC-32           over label ‖ run id of the receiver ‖ lane ‖ header ‖ frames (IEEE 802.3, as in zlib)
 //! ```
 //!
-//! The reasons:
+//! Rationale:
 //!
-//! - **Each run has a key of its own.** Nonces of one ChaCha20 key must never repeat (RFC 8439 §4), and members that
-//!   share a key cannot agree on a counter. A run id is random, so a key derived from it has a single user, which can
-//!   simply count. A restart is another run: it begins again at 1 under another key, and needs nothing on disk.
-//! - **The receiver's run id is authenticated, and not sent.** So a recorded packet fails its tag at every other node,
-//!   and at the same node after a restart. At the same run the replay window refuses it. The lane is authenticated as
-//!   well: a datagram that somebody delivers by TCP fails its tag. The label is part of the salt, where it costs no
-//!   byte. It also changes the key id, so most packets of another cluster are refused before any key is derived.
-//! - **TO_STRANGER.** A sender that does not know the receiver's run id yet cannot authenticate it. Such a packet can
-//!   be replayed at will. So it may carry only HELLO (the engine enforces that), and it opens no session here.
-//! - **Two lanes.** Streams wait for connections and retransmissions, and datagrams pass them meanwhile. With a single
-//!   counter the records of a busy sender would fall out of the window. So each lane has its own counter and its own
-//!   window.
-//! - **A replay window** (`replay_window`) remembers what was received. So no packet is acted on twice, and a changed
-//!   order does no harm.
-//! - **An unknown run must answer a fresh challenge** before its frames count (`sessions`). Otherwise recorded packets
-//!   would count as new once their sender's session was dropped. HELLO, COOKIE and JOIN carry the challenge and its
-//!   answer. The first packet of any other unknown run waits for the answer (`waiting_packets`).
-//! - **Generation and suite** are part of the derivation. This version seals with generation 0 and opens every
-//!   generation, so a later version may change its key while it runs.
-//! - **AES** is for runs that exchange many packets, if both processors have instructions for it (`aes`). Every node opens
-//!   both ciphers.
-//! - **PAIR** says that the packet is sealed with a key that only two runs have (`pairs`). A node with an identity
-//!   accepts nothing else from a run that has one. Otherwise everybody with the cluster's key could speak as any member.
-//! - **PLAIN** has the same length and the same code path, because without a key nobody counts bytes. A checksum
-//!   protects against accidents, the label and the run id against packets that reach the wrong node, and the window
-//!   against duplicates. Nothing protects against an attacker.
+//! - **Each run has its own key.** Nonces must never repeat under one ChaCha20 key (RFC 8439 §4), and members that
+//!   share a key cannot agree on a counter. A run id is random, so a key derived from it has a single sender, which can
+//!   simply count. A restart is a new run: it starts at 1 under a new key, and needs nothing on disk.
+//! - **The receiver's run id is authenticated but not sent.** A recorded packet therefore fails authentication at every
+//!   other node, and at the same node after a restart. Within the same run, the replay window rejects it. The lane is
+//!   authenticated too, so a datagram replayed over TCP fails. The label is part of the salt, where it costs no bytes.
+//!   It also changes the key id, so most packets from another cluster are rejected before any key is derived.
+//! - **TO_STRANGER.** A sender that does not know the receiver's run id cannot authenticate it, so such a packet can be
+//!   replayed at will. It may therefore carry only HELLO (the engine enforces that), and it opens no session.
+//! - **Two lanes.** Datagrams overtake streams that are waiting for a connection or a retransmission. With a single
+//!   counter, a busy sender's records would fall out of the replay window, so each lane has its own counter and window.
+//! - **A replay window** (`replay_window`) ensures that no packet is processed twice, while tolerating reordering.
+//! - **An unknown run must answer a fresh challenge** before its frames are accepted (`sessions`). Otherwise recorded
+//!   packets would look new once their sender's session was evicted. HELLO, COOKIE and JOIN carry the challenge and its
+//!   answer. The first packets of any other unknown run are held until the answer arrives (`waiting_packets`).
+//! - **Generation and suite** are inputs to the derivation. This version seals with generation 0 and opens every
+//!   generation, so a later version may rekey at run time.
+//! - **AES** is used between runs that exchange many packets, if both processors accelerate it (`aes`). Every node can
+//!   open both ciphers.
+//! - **PAIR** marks a packet sealed with a key that only two runs have (`pairs`). A node with an identity accepts
+//!   nothing else from a run that has one. Otherwise any holder of the cluster key could impersonate any member.
+//! - **PLAIN** keeps the same length and code path, because saving bytes matters little without a key. The checksum
+//!   guards against corruption, the label and run id against misdirected packets, and the window against duplicates.
+//!   Nothing guards against an attacker.
 //!
-//! What a stranger can cost this node: reading a header (and no more if keys are configured and the key id is foreign),
-//! one key derivation out of the `derive_rate` per second that its network has, and one Poly1305. Before its
-//! tag is valid it costs no memory but one of 32 places for derived keys.
+//! An unauthenticated packet costs this node at most a header parse, one key derivation out of its network's
+//! `derive_rate` per second, and one Poly1305. If keys are configured and the key id is foreign, it costs only the
+//! parse. Until its tag verifies, it takes no memory except one of the 32 slots for derived keys.
 //!
-//! This file seals and opens packets. `header` has the header and the tag's input, `keyring` the keys, `key_changes`
-//! how they change, `counters` the numbers of packets, `sessions` the known senders, and `cookie` the cookies.
+//! This file seals and opens packets. `header` defines the header and the associated data, `keyring` the keys,
+//! `key_changes` their rotation, `counters` the packet numbers, `sessions` the per-sender state, and `cookie` address
+//! validation.
 
 mod aes;
 mod cookie;
@@ -86,7 +85,7 @@ pub use self::cookie::{COOKIE, CookieJar};
 use self::counters::Counters;
 use self::handshake::HandshakeFields;
 pub use self::handshake::{Handshake, KEYS_MAX, Replies};
-use self::header::{AES, Bound, Header, INTRODUCES, Lane, PAIR};
+use self::header::{AES, AssociatedData, Header, INTRODUCES, Lane, PAIR};
 pub use self::key_changes::KEYS_TOPIC;
 pub use self::keyring::Keyring;
 use self::keyring::Ring;
@@ -106,9 +105,9 @@ pub const VERSION: u8 = 2;
 pub const HEADER: usize = 18;
 /// Bytes after the frames.
 pub const TAG: usize = 16;
-/// How many bytes an envelope adds to its frames. With AES it is one more, and between identities up to [`PAIR_MORE`].
+/// The number of bytes that an envelope adds to its frames. AES adds one more, and identities up to [`PAIR_MORE`].
 pub const OVERHEAD: usize = HEADER + TAG;
-/// How many more bytes a packet between two identities may have.
+/// The maximum extra overhead of a packet between two identities.
 pub const PAIR_MORE: usize = INTRODUCTION + 1;
 /// Largest sealed envelope. Only a stream carries one of this size.
 pub const ENVELOPE_MAX: usize = 1 << 20;
@@ -118,27 +117,25 @@ const _: () = assert!(OVERHEAD <= 48, "the design allows an envelope 48 bytes");
 /// The counter has 48 bits on the wire: 8.9 years at a million packets a second.
 const COUNTER_END: u64 = 1 << 48;
 
-/// What strangers may cost.
+/// Limits on the resources that non-members can consume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How many sessions runs may have that are not members. If there is no room, the least recently used one is
-    /// dropped. At least 1.
+    /// The maximum number of sessions for non-members, at least 1. The least recently used one is evicted.
     pub max_sessions: usize,
-    /// How many session keys are derived per second for runs without a session, for each network that they call from.
-    /// Further packets are refused.
+    /// The key derivations per second, per source network, for runs without a session. Further packets are rejected.
     pub derive_rate: usize,
 }
 
-/// A packet of this cluster that is for this run and was not received before.
+/// An authenticated packet for this run that is not a replay.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Opened<'a> {
     /// The sender. With keys this is as certain as the key is secret.
     pub from: RunId,
-    /// The packet is addressed to no run, and may be a replay: only a HELLO in it may be acted on.
+    /// The packet is addressed to no run and may be a replay, so only a HELLO in it may be processed.
     pub stranger: bool,
-    /// Empty while the sender has yet to answer a challenge. [`Sessions::next_held`] gives the frames when it has.
+    /// Empty while the sender has not answered its challenge. [`Sessions::next_held`] returns the frames once it has.
     pub frames: &'a [u8],
-    /// The handshake for the sender: it goes with the next packet to it, or in one of its own. Most often it is empty.
+    /// The handshake to send back, on the next packet to the sender or in its own. Usually empty.
     pub reply: Handshake,
     /// The packet answers the challenge of the link on which it arrived.
     pub proves_link: bool,
@@ -147,7 +144,7 @@ pub struct Opened<'a> {
 }
 
 impl<'a> Opened<'a> {
-    /// A packet without a handshake, of a run that is known.
+    /// A packet from a known run, without a handshake.
     fn usual(from: RunId, frames: &'a [u8]) -> Opened<'a> {
         let reply = Handshake::default();
         Opened { from, stranger: false, frames, reply, proves_link: false, keyring: None }
@@ -156,8 +153,8 @@ impl<'a> Opened<'a> {
 
 macro_rules! rejects {
     ($($variant:ident, $name:literal, $doc:literal;)*) => {
-        /// Why a packet was refused. The fault is the peer's or the network's: the packet is counted by reason, and
-        /// never answered.
+        /// Why a packet was rejected. The peer or the network is at fault, so the packet is counted by reason and never
+        /// answered.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Reject { $(#[doc = $doc] $variant,)* }
 
@@ -190,29 +187,30 @@ rejects! {
     Checksum, "checksum", "bad checksum: corrupt, or for another cluster or run";
 }
 
-/// Seals the packets of one node, for all of its threads, and has the keys that open the packets of others.
+/// Seals one node's packets, from any thread, and holds the keys that open its peers' packets.
 pub struct Envelope {
     run: RunId,
     label: String,
     ring: KeyBox<Ring>,
     limits: Limits,
     counters: Counters,
-    /// The counters at the beginning of the last period, and of the present one.
+    /// The counters at the start of the previous and the current period.
     past: [[AtomicU64; 2]; 2],
     period: AtomicU32,
-    /// How many links were given a challenge.
+    /// The number of link challenges issued.
     links: AtomicU64,
     challenges: Challenges,
-    /// By lane: packets with fewer bytes of frames may be sealed with AES. 0: this processor has no instructions for it.
+    /// By lane, the payload size below which AES may be used. 0 if this processor lacks AES instructions.
     aes_below: [usize; 2],
     aes_offers: Offers,
-    /// The keys of pairs, if this node has an identity.
+    /// The pairwise keys, if this node has an identity.
     pairs: Option<KeyBox<Pairs>>,
 }
 
 impl Envelope {
-    /// `keys`: the first one seals, and all open. Without any, packets are sent in clear with a checksum. `run` must be
-    /// random and new, because it keeps nonces from repeating. `secret`: 32 random bytes, for this run alone.
+    /// The first of `keys` seals, and all of them open. Without keys, packets are sent in plaintext with a checksum.
+    /// `run` must be fresh and random, because it keeps nonces from repeating. `secret` is 32 random bytes, unique to
+    /// this run.
     pub fn new(label: &str, keys: &[[u8; 32]], run: RunId, secret: [u8; 32], limits: Limits) -> Envelope {
         let hash = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), b"bruit session table");
         let hash = hash.as_ref();
@@ -235,33 +233,33 @@ impl Envelope {
         }
     }
 
-    /// This node has an identity. The run id must be that of [`run_key`] for this secret.
+    /// Enables pairwise keys. The run id must be the one that [`run_key`] derives from this secret.
     pub fn begin_pairs(&mut self, secret: [u8; 32]) {
         let pairs = Pairs::new(secret);
         assert_eq!(run_of(&pairs.public), self.run, "the run id belongs to the secret");
         self.pairs = Some(KeyMemory::boxed(pairs));
     }
 
-    /// What this run shares with another one whose public key is known. It takes some 50 us, so call it without locks.
-    /// `None` if nothing is to be done: the pair is known, the key is not that of the run, or this node has no identity.
+    /// Computes the shared secret with another run. This takes about 50 us, so call it without holding locks. Returns
+    /// `None` if the pair is already known, the key does not match the run, or this node has no identity.
     pub fn agree(&self, run: RunId, public: &[u8; 32]) -> Option<Met> {
         self.pairs.as_ref().filter(|pairs| pairs.of(run).is_none())?.agree(run, public)
     }
 
-    /// From now on packets to that run are sealed for the pair.
+    /// Starts sealing packets to that run with the pairwise key.
     pub fn meet(&mut self, met: &Met, is_listed: bool) {
         if let (Some(pairs), Some((_, session))) = (&mut self.pairs, &self.ring.own) {
             pairs.add(met, session, is_listed);
         }
     }
 
-    /// Pairs with listed members stay. Of the others the last ones stay.
+    /// Pins or unpins a pair. Pairs with listed members are kept; of the others, only the most recent are.
     pub fn set_listed(&mut self, run: RunId, is_listed: bool) {
         self.pairs.iter_mut().for_each(|pairs| pairs.list(run, is_listed));
     }
 
-    /// This machine's processor has instructions for AES, so this node offers it, and follows the offers of others. The
-    /// further byte of such a packet never makes a datagram larger than `datagram_max`.
+    /// Offers and accepts AES, because this processor accelerates it. The extra byte never makes a datagram exceed
+    /// `datagram_max`.
     pub fn use_aes(&mut self, datagram_max: usize) {
         self.aes_below = [datagram_max - OVERHEAD, ENVELOPE_MAX - OVERHEAD];
     }
@@ -270,12 +268,12 @@ impl Envelope {
         &self.ring.from
     }
 
-    /// Numbers by which members can refer to the keys, in the order of the keyring.
+    /// The ids by which members refer to the keys, in keyring order.
     pub fn key_ids(&self) -> impl Iterator<Item = u64> {
         self.ring.keys.iter().map(|key| key.id)
     }
 
-    /// Uses other keys from now on. The replay windows stay.
+    /// Replaces the keys. The replay windows are kept.
     pub fn set_keyring(&mut self, ring: Keyring) {
         *self.ring = Ring::new(&self.label, ring, self.run);
         if let (Some(pairs), Some((_, session))) = (&mut self.pairs, &self.ring.own) {
@@ -283,26 +281,26 @@ impl Envelope {
         }
     }
 
-    /// The table that [`open`](Envelope::open) works on. There is one for each envelope, and the thread that reads the
-    /// socket owns it.
+    /// Creates the table that [`open`](Envelope::open) works on. There is one per envelope, owned by the thread that
+    /// reads the socket.
     pub fn sessions(&self) -> Sessions {
         Sessions::new(self.limits, self.challenges)
     }
 
-    /// To be called before packets are sealed, in each turn. After a jump of the wall clock, which a restored copy of a machine
-    /// sees, packets get numbers that no copy has used. `random`: a number from the system.
+    /// Call this in each turn before sealing. After a jump of the wall clock, as seen by a restored VM snapshot, it
+    /// skips to packet numbers that no other copy has used. `random` must come from the OS.
     #[inline]
     pub fn follow_clock(&self, now: Now, random: impl FnOnce() -> u64) {
         self.counters.follow_clock(now, random);
     }
 
-    /// Seals a datagram in place. `buf` holds [`HEADER`] bytes of room, then the frames; it grows by [`TAG`]. `to` is
-    /// the receiver's run, or `None` if it is not known yet.
+    /// Seals a datagram in place. `buf` holds [`HEADER`] reserved bytes followed by the frames, and grows by [`TAG`].
+    /// `to` is the receiver's run, or `None` if it is not known yet.
     ///
-    /// After 2^48 packets `buf` comes back empty: the run sends nothing more, so that it never uses a nonce twice.
+    /// After 2^48 packets, `buf` comes back empty: the run stops sending rather than reuse a nonce.
     ///
     /// # Panics
-    /// Where `buf` is shorter than [`HEADER`].
+    /// If `buf` is shorter than [`HEADER`].
     pub fn seal(&self, to: Option<RunId>, buf: &mut Vec<u8>) {
         self.seal_in(Lane::Datagram, to, None, buf);
     }
@@ -322,7 +320,8 @@ impl Envelope {
         self.add(Lane::Record, handshake, to, buf);
     }
 
-    /// The handshake that goes with a HELLO. The answer repeats its challenge, so the answer's frames count at once.
+    /// The handshake to send with a HELLO. The reply echoes its challenge, so the reply's frames are accepted
+    /// immediately.
     pub fn hello(&self, now: Instant) -> Handshake {
         Handshake::new(self.challenges.number(&Responder::Anybody, period(now)), 0)
     }
@@ -350,13 +349,13 @@ impl Envelope {
         (AES_MIN..self.aes_below[lane as usize]).contains(&len)
     }
 
-    /// Whether the sender of a valid packet gets an offer of AES.
+    /// Whether to offer AES to the sender of a valid packet.
     #[inline]
     fn offers_aes(&self, head: &Header, len: usize) -> bool {
         self.suits_aes(head.lane, len) && head.more & AES == 0 && !head.plain && self.aes_offers.is_due()
     }
 
-    // Inlined, so that the usual packet without a handshake has code of its own.
+    // Inlined, to specialize the common case of a packet without a handshake.
     #[inline(always)]
     fn seal_in(&self, lane: Lane, to: Option<RunId>, handshake: Option<Handshake>, buf: &mut Vec<u8>) {
         let counter = self.counters.take(lane);
@@ -379,23 +378,23 @@ impl Envelope {
         let head = Header { lane, stranger, plain, handshake, generation, more, key_id, run: self.run, counter };
         let (header, frames) = buf.split_first_chunk_mut().expect("room for the header");
         *header = head.bytes();
-        let bound = Bound::new(header, more, to);
+        let associated = AssociatedData::new(header, more, to);
         let tag = match own {
-            None => bound.checksum(&self.ring.checksum, &head, frames),
-            Some((_, own)) => bound.encrypt(&self.ring.sealing, pair_key.as_ref().unwrap_or(own), &head, frames),
+            None => associated.checksum(&self.ring.checksum, &head, frames),
+            Some((_, own)) => associated.encrypt(&self.ring.sealing, pair_key.as_ref().unwrap_or(own), &head, frames),
         };
         buf.extend_from_slice(&tag);
         if let (Some(pairs), Some((_, session)), true) = (&self.pairs, own, more & INTRODUCES != 0) {
             buf.extend_from_slice(&pairs.public);
-            buf.extend_from_slice(&pairs::tag(session, &bound, &pairs.public));
+            buf.extend_from_slice(&pairs::tag(session, &associated, &pairs.public));
         }
         if more != 0 {
             buf.push(more);
         }
     }
 
-    /// Verifies and decrypts a datagram in place. After `Err` the content of `bytes` is useless, and `sessions` is
-    /// unchanged, except for the derivation that was spent.
+    /// Verifies and decrypts a datagram in place. On error, the contents of `bytes` are unspecified, and `sessions` is
+    /// unchanged except for the spent derivation.
     pub fn open<'a>(
         &self,
         sessions: &mut Sessions,
@@ -406,7 +405,7 @@ impl Envelope {
         self.open_in(Lane::Datagram, sessions, now, (from, 0), bytes)
     }
 
-    /// Opens a stream record. `link_challenge`: the challenge of the link on which it arrived, or 0.
+    /// Opens a stream record. `link_challenge` is the challenge of the link on which it arrived, or 0.
     pub fn open_record<'a>(
         &self,
         sessions: &mut Sessions,
@@ -433,7 +432,7 @@ impl Envelope {
         let (bytes, rest) = bytes.split_at_mut(bytes.len() - head.rest());
         let (header, sealed) = bytes.split_first_chunk_mut().ok_or(Reject::Short)?;
         let (frames, tag) = sealed.split_last_chunk_mut().ok_or(Reject::Short)?;
-        let bound = Bound::new(header, head.more, (!head.stranger).then_some(self.run));
+        let associated = AssociatedData::new(header, head.more, (!head.stranger).then_some(self.run));
         let known = sessions.find(head.run);
         if self.pairs.is_some() || head.more & PAIR != 0 {
             return self.open_between_identities(
@@ -441,7 +440,7 @@ impl Envelope {
                 (now, from, link_challenge),
                 known,
                 head,
-                &bound,
+                &associated,
                 frames,
                 tag,
                 rest,
@@ -454,7 +453,7 @@ impl Envelope {
         if let (Some(slot), Some((_, of))) = (known, usual)
             && let Some(session_key) = sessions.usual_key(slot, of)
         {
-            if !bound.decrypt(&self.ring.opening, session_key, &head, frames, tag) {
+            if !associated.decrypt(&self.ring.opening, session_key, &head, frames, tag) {
                 return Err(Reject::Tag);
             }
             if sessions.accept_usual(slot, &head, of) {
@@ -463,24 +462,25 @@ impl Envelope {
                 return Ok(opened);
             }
             let key = SessionKey { of, key: *sessions.usual_key(slot, of).expect("it was there a moment ago") };
-            return Ok(self.weigh(sessions, now, (from, link_challenge), known, head, key, frames));
+            return Ok(self.admit(sessions, now, (from, link_challenge), known, head, key, frames));
         }
         let key = match head.plain {
-            true => self.ring.check(&head, &bound, frames, tag)?,
-            false => self.ring.decrypt((sessions, known), (now, from), &head, &bound, frames, tag, None)?,
+            true => self.ring.check(&head, &associated, frames, tag)?,
+            false => self.ring.decrypt((sessions, known), (now, from), &head, &associated, frames, tag, None)?,
         };
         let is_usual = !head.handshake && !head.stranger && self.ring.is_own(&key);
         if is_usual && known.is_some_and(|slot| sessions.accept_usual(slot, &head, key.of)) {
             return Ok(Opened::usual(head.run, frames));
         }
         if !head.handshake {
-            return Ok(self.weigh(sessions, now, (from, link_challenge), known, head, key, frames));
+            return Ok(self.admit(sessions, now, (from, link_challenge), known, head, key, frames));
         }
         Handshake::split(frames).ok_or(Reject::Tag)?;
-        Ok(self.weigh(sessions, now, (from, link_challenge), known, head, key, frames))
+        Ok(self.admit(sessions, now, (from, link_challenge), known, head, key, frames))
     }
 
-    /// This node has an identity. From a run that has one, too, only packets count that are sealed for the pair.
+    /// Opens a packet on a node with an identity. From a run that also has one, only packets under the pairwise key are
+    /// accepted.
     #[inline(never)]
     #[allow(clippy::too_many_arguments)] // What is known of one packet.
     fn open_between_identities<'a>(
@@ -489,33 +489,33 @@ impl Envelope {
         (now, from, link_challenge): (Instant, SocketAddr, u64),
         known: Option<u32>,
         head: Header,
-        bound: &Bound,
+        associated: &AssociatedData,
         frames: &'a mut [u8],
         tag: &[u8; TAG],
         rest: &[u8],
     ) -> Result<Opened<'a>, Reject> {
         let is_pair = head.more & PAIR != 0;
-        // Whoever has the cluster's key can seal packets in the name of a run. They must not move its windows.
+        // Any holder of the cluster key can seal packets in a run's name. Those must not advance its windows.
         let is_of_pair = known.is_some_and(|slot| sessions.is_of_pair(slot));
         if is_of_pair == is_pair && known.is_some_and(|slot| sessions.has_seen(slot, &head)) {
             return Err(Reject::Replay);
         }
         if head.plain {
-            let key = self.ring.check(&head, bound, frames, tag)?;
+            let key = self.ring.check(&head, associated, frames, tag)?;
             if head.handshake {
                 Handshake::split(frames).ok_or(Reject::Tag)?;
             }
-            return Ok(self.weigh(sessions, now, (from, link_challenge), known, head, key, frames));
+            return Ok(self.admit(sessions, now, (from, link_challenge), known, head, key, frames));
         }
         let mut met = None;
-        let mut pair_key = |session: &[u8; 32]| self.pair_key(&head, bound, rest, session, &mut met);
+        let mut pair_key = |session: &[u8; 32]| self.pair_key(&head, associated, rest, session, &mut met);
         let pair: Option<keyring::PairKey<'_>> = if is_pair { Some(&mut pair_key) } else { None };
-        let key = self.ring.decrypt((sessions, known), (now, from), &head, bound, frames, tag, pair)?;
+        let key = self.ring.decrypt((sessions, known), (now, from), &head, associated, frames, tag, pair)?;
         let pair = self.pairs.as_ref().and_then(|pairs| pairs.of(head.run));
         if is_pair {
-            // The packet's own tag does not cover an introduction, and a key that was known did not need it.
+            // The packet's own tag does not cover the introduction, and a cached key bypassed its check.
             if head.more & INTRODUCES != 0 && met.is_none() {
-                let is_right = |session| pairs::introduced(&session, bound, rest).is_some();
+                let is_right = |session| pairs::introduced(&session, associated, rest).is_some();
                 if !self.ring.session_keys(&head).any(is_right) {
                     return Err(Reject::Key);
                 }
@@ -526,7 +526,7 @@ impl Envelope {
                 sessions.met.push(met);
             }
         } else if !head.stranger && (is_of_pair || pair.is_some()) {
-            // An honest sender does not know our public key yet. The answer introduces this run.
+            // An honest sender does not know our public key yet, so the reply introduces this run.
             sessions.unproven += 1;
             let reply = Handshake { introduces: true, ..Handshake::default() };
             return Ok(Opened { reply, ..Opened::usual(head.run, &[]) });
@@ -534,14 +534,15 @@ impl Envelope {
         if head.handshake {
             Handshake::split(frames).ok_or(Reject::Tag)?;
         }
-        Ok(self.weigh(sessions, now, (from, link_challenge), known, head, key, frames))
+        Ok(self.admit(sessions, now, (from, link_challenge), known, head, key, frames))
     }
 
-    /// The key of a packet from a pair. `session`: the session key of the sender. `rest`: the bytes behind the tag.
+    /// The pairwise key for a received packet. `session` is the sender's session key, and `rest` the bytes after the
+    /// tag.
     fn pair_key(
         &self,
         head: &Header,
-        bound: &Bound,
+        associated: &AssociatedData,
         rest: &[u8],
         session: &[u8; 32],
         found: &mut Option<Met>,
@@ -550,17 +551,17 @@ impl Envelope {
         if let Some(pair) = pairs.of(head.run) {
             return Ok(pair.key(session));
         }
-        let public = pairs::introduced(session, bound, rest).filter(|_| head.more & INTRODUCES != 0);
+        let public = pairs::introduced(session, associated, rest).filter(|_| head.more & INTRODUCES != 0);
         let met = public.and_then(|public| pairs.agree(head.run, public)).ok_or(Reject::Key)?;
         let key = met.key(session);
         *found = Some(met);
         Ok(key)
     }
 
-    /// Decides whether a packet with a valid tag counts, and what its sender has to be answered.
+    /// Decides whether to accept an authenticated packet, and which handshake to send back.
     #[inline(never)]
     #[allow(clippy::too_many_arguments)] // What is known of one packet.
-    fn weigh<'a>(
+    fn admit<'a>(
         &self,
         sessions: &mut Sessions,
         now: Instant,
@@ -604,9 +605,9 @@ impl Envelope {
         Opened { from: head.run, stranger: head.stranger, frames, reply, proves_link, keyring }
     }
 
-    /// A member that was away while the cluster changed its keys seals with an old one, and may have no other. The
-    /// answer is sealed with that key, and carries the new ones. Returns the keys that the packet carries, if they are
-    /// newer than ours.
+    /// Reconciles keyrings. A member that was offline during a key rotation seals with an old key and may have no
+    /// other, so the reply uses that key and carries the new ones. Returns the packet's keys if they are newer than
+    /// ours.
     fn compare_keys(
         &self,
         head: &Header,
@@ -630,7 +631,7 @@ impl Envelope {
         (is_ahead && !keys.is_empty()).then(|| Box::new(ring()))
     }
 
-    /// Remembers the counters of a short while ago.
+    /// Snapshots the counters once per period.
     fn note_period(&self, now: Instant) {
         let now = period(now);
         if self.period.load(Ordering::Relaxed) == now {
@@ -644,7 +645,7 @@ impl Envelope {
     }
 }
 
-/// The sender's run id in a packet that is not opened yet. Anybody may have written it.
+/// The claimed sender of an unopened packet. It is not authenticated.
 pub fn sender_of(packet: &[u8]) -> Option<RunId> {
     packet.get(4..12).and_then(|run| RunId::new(le64(run)))
 }

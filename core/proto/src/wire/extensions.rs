@@ -1,7 +1,7 @@
-//! Extensions: what the owner of a record, or the origin of a broadcast, adds to it. Each is `kind · length · bytes`.
+//! Extensions that a record's owner or a broadcast's origin attaches to it, each encoded as `kind · length · bytes`.
 //!
-//! Only the owner writes them. Other members keep all of them and pass them on unchanged, also kinds that they do not
-//! know. So members of a newer version reach each other through members of an older one.
+//! Only the owner writes them. Other members store and forward all of them unchanged, including unknown kinds, so newer
+//! members can communicate through older ones.
 
 use alloc::vec::Vec;
 
@@ -9,7 +9,7 @@ use super::cursor::{Read, Reader, Writer};
 
 /// In a record: the statement of the owner's identity. See [`identity`](super::identity).
 pub const IDENTITY: u32 = 1;
-/// In a record: the members that pass packets on to the owner, 8 bytes each. See `engine/relay.rs`.
+/// In a record: the members that relay packets to the owner, 8 bytes each.
 pub const RELAYS: u32 = 2;
 /// In a broadcast: it is a query, and these are its [`Terms`](super::query_terms::Terms).
 pub const QUERY: u32 = 1;
@@ -48,7 +48,7 @@ pub fn without(parts: &[u8], unwanted: u32) -> Vec<u8> {
     others
 }
 
-/// Checks that the bytes are whole extensions, to their end.
+/// Checks that the bytes consist of complete extensions.
 pub(super) fn check(parts: &[u8]) -> Read<()> {
     let mut rest = Reader::new(parts);
     while !rest.is_empty() {

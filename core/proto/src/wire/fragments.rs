@@ -1,20 +1,20 @@
-//! A large broadcast travels in pieces: an announcement, and parts. Each piece is a broadcast of its own, under the topic
-//! `bruit/large`, which applications never see. `broadcast/large.rs` says how members put them together.
+//! The fragments of a large broadcast: an announcement, and parts. Each is a broadcast of its own on the internal topic
+//! `bruit/large`. `broadcast/large.rs` reassembles them.
 //!
-//! | word | data |
+//! | code | data |
 //! |---|---|
-//! | 0 announcement | length of the data · topic |
-//! | 1 part | number of the announcement · length of the data · where this part begins · its bytes |
+//! | 0 announcement | total length · topic |
+//! | 1 part | the announcement's sequence number · total length · offset · bytes |
 //!
-//! The extensions of the whole broadcast are those of its announcement.
+//! The announcement carries the extensions of the whole broadcast.
 
 use super::cursor::{Malformed, Read, Reader, Writer};
 use crate::message::is_topic;
 
-/// The largest broadcast that travels in pieces.
+/// The maximum size of a fragmented broadcast.
 pub const LARGE_MAX: usize = 4 << 20;
 
-/// All parts but the last have at least this many bytes. So the memory for a part is never much more than its bytes.
+/// The minimum size of every part but the last, which bounds the memory overhead of parts.
 pub const PART_MIN: usize = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Part<'a> {
     pub of: u64,
     /// The length of the whole.
     pub len: usize,
-    /// Where the bytes begin in the whole.
+    /// The offset in the whole.
     pub at: usize,
     pub bytes: &'a [u8],
 }
@@ -52,7 +52,7 @@ impl<'a> Fragment<'a> {
         }
     }
 
-    /// `Malformed` also for a piece of a later version, and for lengths that cannot be.
+    /// Also fails for a fragment type from a later version, and for impossible lengths.
     pub fn read(bytes: &'a [u8]) -> Read<Fragment<'a>> {
         let r = &mut Reader::new(bytes);
         let piece = match r.byte()? {

@@ -119,7 +119,7 @@ pub use self::kind::kind_name;
 pub use self::list::{Beats, Contacts, Entries, Entry, Marks, Runs, Spans, StateEntry, SummaryEntry};
 use crate::id::{Epoch, Incarnation, RunId, Version};
 
-/// HELLO is padded to this length, so that no answer to it is larger: neither COOKIE nor REFUSED.
+/// HELLO is padded to this length, so that neither COOKIE nor REFUSED amplifies it.
 pub const HELLO_LEN: usize = 96;
 
 /// Longest text in a REFUSED, so that it is not larger than the HELLO that it answers.
@@ -127,34 +127,34 @@ pub const REFUSED_TEXT_MAX: usize = HELLO_LEN - 8;
 
 pub const COOKIE_LEN: usize = 16;
 
-/// How many accusers SUSPECT names at most. Further confirmations would not shorten a suspicion any more.
+/// The maximum number of accusers in SUSPECT. More confirmations would not shorten a suspicion.
 pub const ACCUSERS_MAX: usize = 8;
 
-/// How many counts a HEARTBEATS has at most: more than fit in the largest datagram.
+/// The maximum number of counters in HEARTBEATS, which is more than fit in the largest datagram.
 pub const BEATS_MAX: usize = 1024;
 
-/// How many entries a SUMMARY has at most: the members in one of 128 buckets, for clusters larger than `max_members`
-/// allows by default.
+/// The maximum number of entries in a SUMMARY: one of 128 buckets, in a cluster larger than the default `max_members`.
 pub const SUMMARY_MAX: usize = 2048;
 
-/// How many entries a member's metadata has at most: its keys, the tombstones that it keeps, and its signature.
+/// The maximum number of entries in a member's metadata: its keys, its tombstones and its signature.
 pub const STATE_ENTRIES_MAX: usize = META_KEYS_MAX + 64 + 1;
 
 pub use crate::config::META_KEYS_MAX;
 
-/// How many bytes later versions may add to a record. With the longest name it still fits in the smallest datagram.
+/// The number of bytes that later versions may add to a record. Even with the longest name, it still fits in the
+/// smallest datagram.
 pub const EXTENSION_MAX: usize = 128;
 
 /// The largest message that a member accepts, in bytes, if its record does not say.
 pub const MAX_MESSAGE_DEFAULT: u64 = 4 << 20;
 
-/// How many contacts a SHUFFLE has at most: far above what the paper's numbers give.
+/// The maximum number of contacts in a SHUFFLE, far above what the paper's parameters need.
 pub const CONTACTS_MAX: usize = 64;
 
-/// How many spans a GRAFT has at most. The next GRAFT asks for the rest.
+/// The maximum number of spans in a GRAFT. The next GRAFT requests the rest.
 pub const SPANS_MAX: usize = 64;
 
-/// How many marks a VECTOR has at most. It then takes several datagrams.
+/// The maximum number of marks in a VECTOR, which then spans several datagrams.
 pub const MARKS_MAX: usize = 1024;
 
 /// A flag in [`Traits`]: the member understands PACKED.
@@ -166,7 +166,7 @@ pub const STREAMS_ONLY: u64 = 2;
 /// A flag in [`Traits`]: the member answers LIST (`crdt::messages`).
 pub const LISTS_REPLICAS: u64 = 4;
 
-/// How many buckets a DIGEST has at most: 2^BUCKET_BITS_MAX sums of 4 bytes still fit in the smallest datagram.
+/// log2 of the maximum number of buckets in a DIGEST. That many 4-byte sums still fit in the smallest datagram.
 pub const BUCKET_BITS_MAX: u32 = 7;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -343,7 +343,7 @@ pub enum Frame<'a> {
         before: bool,
         age: u64,
     },
-    /// The bodies of this and the next four kinds are read when they are needed.
+    /// The bodies of this and the next four kinds are decoded lazily.
     Kept {
         body: &'a [u8],
     },
@@ -367,7 +367,7 @@ pub enum Frame<'a> {
     Tool {
         body: &'a [u8],
     },
-    /// The driver reads it, so the engine never sees what was packed.
+    /// The driver decompresses it, so the engine never sees this frame.
     Packed {
         len: u64,
         block: &'a [u8],
@@ -378,12 +378,12 @@ pub enum Frame<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Item<'a> {
     pub lane: Lane,
-    /// All lanes to a member begin together, in one series. The number counts how often the sender's run has begun to
-    /// send to some member. The first item of a later series ends all earlier ones, in every lane.
+    /// All lanes to a member start together, in one series. The sender's run increments the number whenever it starts
+    /// sending to any member. The first item of a later series ends all earlier ones, in every lane.
     pub series: u64,
     pub seq: u64,
-    /// How many items directly before this one the sender still keeps, because their messages are not acknowledged as a
-    /// whole. All items before those have arrived.
+    /// The number of immediately preceding items that the sender still holds, because their messages are not fully
+    /// acknowledged. All items before those have arrived.
     pub behind: u64,
     pub kind: ItemKind,
     /// Of a request, a query, and what answers them: the number that the asking member gave it. Of a message: the
@@ -392,7 +392,7 @@ pub struct Item<'a> {
     pub id: u64,
     /// Of a reply and of STREAM_RESET: 0, or an error code without its sign. Of STREAM_OPEN and STREAM_DATA: flags.
     pub status: u32,
-    /// How many bytes of the message are in later items.
+    /// The number of the message's bytes that follow in later items.
     pub rest: u64,
     /// In the lane for large messages: all items of the lane for small ones with a lower `seq` must be delivered before
     /// it. Of a byte stream: the position of this part; with STREAM_OPEN and STREAM_WINDOW the position up to which the
@@ -402,21 +402,20 @@ pub struct Item<'a> {
     pub data: &'a [u8],
 }
 
-/// A broadcast on its way.
+/// A broadcast in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gossip<'a> {
     pub origin: RunId,
-    /// Numbers the broadcasts of the origin.
+    /// The origin's sequence number.
     pub seq: u64,
-    /// How often it was passed on. The origin's neighbours read 1.
+    /// The hop count. The origin's neighbours see 1.
     pub hops: u32,
     /// Milliseconds since the origin sent it.
     pub age: u64,
     pub way: Way,
     pub topic: &'a str,
     pub data: &'a [u8],
-    /// If the origin wants order: the sequence of the broadcast with the same origin and topic that it must follow. 0:
-    /// none.
+    /// For an ordered broadcast, the sequence number of its predecessor with the same origin and topic. Otherwise 0.
     pub after: u64,
     /// [`extensions`](super::extensions) that the origin adds, such as the [`Terms`](super::query_terms::Terms) of a
     /// query. Other members pass all of them on.
@@ -425,33 +424,33 @@ pub struct Gossip<'a> {
     pub by: Option<(&'a str, Epoch)>,
 }
 
-/// By which way a broadcast arrived.
+/// How a broadcast arrived.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Way {
-    /// The receiver asked for it, or the member that passes it on had missed it before: it says nothing about the tree.
+    /// The receiver requested it, or the forwarder had missed it, so it says nothing about the tree.
     pub repair: bool,
     /// Along its origin's own tree.
     pub own: bool,
-    /// Along no link of a tree: the sender chose the receiver at random, or by the ring.
+    /// Not along a tree link: the sender chose the receiver at random, or by the ring.
     pub lot: bool,
     /// By the ring of all members, because the overlay has no links yet.
     pub ring: bool,
 }
 
-/// Which broadcasts of an origin the sender has.
+/// Announces broadcasts of one origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ihave {
     pub origin: RunId,
     /// The first one that is new at the sender, and that the receiver may not have.
     pub first: u64,
     pub last: u64,
-    /// How often the last one was passed on.
+    /// The hop count of the last one.
     pub hops: u32,
     /// The origin has a tree of its own.
     pub own: bool,
 }
 
-/// Which broadcasts of an origin the sender misses.
+/// Requests missing broadcasts of one origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Graft<'a> {
     pub origin: RunId,
@@ -459,12 +458,12 @@ pub struct Graft<'a> {
     pub grow: bool,
     /// In the origin's own tree.
     pub own: bool,
-    /// For how many milliseconds the sender has been running. Older broadcasts are not for it.
+    /// The sender's uptime in milliseconds. Older broadcasts are not meant for it.
     pub here: u64,
     pub spans: Spans<'a>,
 }
 
-/// What an item in a lane is. The lanes deliver unknown numbers as well; the code that acts on the item refuses them.
+/// The type of an item in a lane. Lanes also deliver unknown kinds; the code that handles the item rejects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ItemKind(pub u32);
 
@@ -499,7 +498,7 @@ impl ItemKind {
     ];
 }
 
-/// The lanes between two members. None waits for another.
+/// The lanes between two members. None blocks another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Small messages and requests.
@@ -541,7 +540,7 @@ pub struct Contact {
     pub addr: SocketAddr,
 }
 
-/// Everything that a node must know to list a member. Small metadata is included in `state`.
+/// Everything that a node needs to list a member. Small metadata is included in `state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
     pub name: &'a str,
@@ -554,17 +553,17 @@ pub struct Record<'a> {
     pub app_version: u32,
     pub version: Version,
     pub age: u64,
-    /// All metadata at `version`. Empty if it is too large: then others ask for it.
+    /// The full metadata at `version`, or empty if it is too large and must be pulled.
     pub state: Entries<'a>,
 }
 
-/// What a member says of itself besides its name, address and versions. Only the member itself changes it, with a
-/// higher incarnation. Others keep it and pass it on unchanged, with the extensions that they do not know.
+/// A member's self-description beyond its name, address and versions. Only the member changes it, with a higher
+/// incarnation. Others store and forward it unchanged, including unknown extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Traits<'a> {
     /// The oldest protocol that the member understands. 0: only the one that its record names.
     pub protocol_min: u32,
-    /// Abilities beyond those that its protocol promises, one bit each.
+    /// Capabilities beyond those of its protocol version, one bit each.
     pub flags: u64,
     /// The largest message that the member accepts, in bytes. 0: [`MAX_MESSAGE_DEFAULT`].
     pub max_message: u64,
@@ -575,7 +574,7 @@ pub struct Traits<'a> {
 }
 
 impl Traits<'_> {
-    /// Whether another record says the same, apart from the proof, which some members leave out.
+    /// Whether another record has the same traits, ignoring the proof, which some members omit.
     #[inline]
     pub fn says(&self, other: &Traits<'_>) -> bool {
         let numbers = |traits: &Traits<'_>| (traits.protocol_min, traits.flags, traits.max_message);

@@ -1,11 +1,12 @@
-//! What a KEPT says: a member asks another for the broadcasts that it still keeps, page by page.
+//! The body of KEPT, with which a member fetches another's retained broadcasts page by page.
 //!
-//! | word | body |
+//! | code | body |
 //! |---|---|
-//! | 0 asks | number of the question · topic, `*` for all · the place after which the page begins |
-//! | 1 answers | the same number · the place after which the next page begins, or nowhere · GOSSIP frames, in the order of their places |
+//! | 0 request | request id · topic, `*` for all · the place after which the page starts |
+//! | 1 reply | the same id · the place after which the next page starts, or nowhere · GOSSIP frames, ordered by place |
 //!
-//! A place is an origin (8 B) and a sequence. Nowhere is zero and zero: before the first broadcast, and behind the last.
+//! A place is an origin (8 B) and a sequence number. Nowhere is encoded as two zeros, and means before the first
+//! broadcast or after the last.
 
 use super::cursor::{Malformed, Read, Reader, Writer};
 use super::frame::{Frame, Frames, Gossip};
@@ -39,7 +40,7 @@ impl<'a> Kept<'a> {
         }
     }
 
-    /// `Malformed` also for a word of a later version.
+    /// Also fails for a code from a later version.
     pub fn read(bytes: &'a [u8]) -> Read<Kept<'a>> {
         let r = &mut Reader::new(bytes);
         match (r.byte()?, r.varint()?) {

@@ -1,7 +1,7 @@
-//! Identities: how a member signs what it says about itself.
+//! Member identities: how a member signs its claims about itself.
 //!
-//! With the option `identity` a node has an Ed25519 key pair (RFC 8032), which outlives its runs. The record of the member
-//! has a *statement* as an extension, which all members pass on:
+//! With the option `identity`, a node has an Ed25519 key pair (RFC 8032) that outlives its runs. Its record carries a
+//! *statement* as an extension, which all members forward:
 //!
 //! ```text
 //! size  content (integers are little-endian)
@@ -12,14 +12,14 @@
 //!       traits, without this extension
 //! ```
 //!
-//! Two more signatures travel with what they cover:
+//! Two more signatures travel with the data that they cover:
 //!
 //! ```text
 //! in LEFT                          over "bruit left" ‖ label ‖ name ‖ run id
 //! in the metadata, as a key        over "bruit state" ‖ label ‖ name ‖ run id ‖ state version (8 bytes) ‖ all other state entries
 //! ```
 //!
-//! The end of the record has the *proof*, which members of the first version with protocol 2 do not pass on:
+//! The record ends with the *proof*, which the first release with protocol 2 does not forward:
 //!
 //! ```text
 //!   32  public key of the run: see `envelope::pairs`
@@ -27,10 +27,10 @@
 //!   64  certificate: signature of the authority over "bruit name" ‖ label ‖ name ‖ public key of the identity ‖ until
 //! ```
 //!
-//! Texts are signed with their length in front, in 2 bytes. The fields of a record are signed as frames write them.
+//! Strings are signed with a 2-byte length prefix, and a record's fields in their wire encoding.
 //!
-//! A [`Verifier`] checks the signatures in records before the engine gets a packet. The engine checks the other two, and
-//! decides which identity may have which name: `engine/identity.rs`.
+//! A [`Verifier`] checks the signatures in records before a packet reaches the engine. The engine checks the other two,
+//! and decides which identity may use which name (`engine/membership/identity.rs`).
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -46,10 +46,10 @@ use super::frame::{Frame, Frames, Record, Traits};
 use crate::id::RunId;
 use crate::time::Wall;
 
-/// How many bytes the proof in a record has at most.
+/// The maximum size of a record's proof.
 pub const PROOF_MAX: usize = 32 + 8 + 64;
 
-/// How many runs are remembered whose signatures were checked. Then the list begins anew.
+/// The size of the cache of verified runs, which is cleared when full.
 const CHECKED_MAX: usize = 16 << 10;
 
 pub type Signature = [u8; 64];
@@ -78,7 +78,7 @@ pub struct Identity {
     pub certificate: Option<Certificate>,
 }
 
-/// The authority confirms that a name belongs to an identity.
+/// The authority's confirmation that a name belongs to an identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// In seconds since 1970; 0: for ever.
@@ -119,7 +119,7 @@ impl Identity {
         proof
     }
 
-    /// As an authority: the name belongs to the identity with that public key.
+    /// Acts as the authority, and certifies that the name belongs to this public key.
     pub fn certify(&self, label: &str, name: &str, public: &[u8; 32], until: u64) -> Certificate {
         Certificate { until, signature: self.sign(&certificate_message(label, name, public, until)) }
     }
@@ -194,7 +194,7 @@ pub fn run_key<'a>(traits: &Traits<'a>) -> Option<&'a [u8; 32]> {
     traits.proof.first_chunk()
 }
 
-/// Checks the signatures in records, each once.
+/// Verifies the signatures in records, and caches the results.
 pub struct Verifier {
     label: String,
     /// The public key of the authority. If there is one, each member needs its certificate.
@@ -210,7 +210,7 @@ impl Verifier {
         Verifier { label: label.into(), authority, is_required, checked: BTreeMap::new() }
     }
 
-    /// Finds the runs in these frames whose records prove nothing. The engine must ignore those records.
+    /// Collects the runs whose records in these frames fail verification. The engine must ignore those records.
     pub fn find_unproven(&mut self, now: Wall, frames: &[u8], unproven: &mut Vec<RunId>) {
         for frame in Frames::parse(frames).into_iter().flatten() {
             let (record, joins) = match frame {
@@ -252,7 +252,7 @@ impl Verifier {
         is_proven
     }
 
-    /// A member that is in the cluster stays there when its certificate runs out.
+    /// Checked only on join: a member stays in the cluster when its certificate expires.
     fn is_valid_now(&self, record: &Record<'_>, now: Wall) -> bool {
         self.authority.is_none()
             || certificate(&record.traits).is_some_and(|c| c.until == 0 || c.until.saturating_mul(1000) > now.0)

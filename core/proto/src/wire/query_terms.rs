@@ -1,5 +1,4 @@
-//! What a broadcast carries if it is a query, if its sender wants receipts, or if it is not for some members; and what the answer to a query carries
-//! while another member relays it.
+//! The broadcast extensions for queries, receipts and excluded members, and the encoding of a relayed answer.
 
 use alloc::vec::Vec;
 
@@ -11,16 +10,16 @@ use crate::id::{NodeName, RunId};
 use crate::message::Query;
 use crate::time::{Duration, Instant};
 
-/// How many bytes the origin of a broadcast may add to it. The names and tags of a query are the largest part.
+/// The maximum size of a broadcast's extensions. A query's names and tags are the largest part.
 pub const TERMS_MAX: usize = 16 << 10;
 
-/// How many relayed copies of each answer a query may ask for. This bounds how much one query makes others send.
+/// The maximum number of relayed copies per answer, which bounds a query's amplification.
 pub const COPIES_MAX: u32 = 8;
 
-/// How many bytes larger a relayed answer is than the answer.
+/// The number of bytes that relaying adds to an answer.
 pub const RELAY_OVERHEAD: usize = 8 + 8 + 1;
 
-/// Which members a query is for, and what its sender wants to get.
+/// A query's filters and response options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms<'a> {
     /// The sender's number for the query.
@@ -31,13 +30,13 @@ pub struct Terms<'a> {
     pub acks: bool,
     /// How many random members relay a further copy of each answer.
     pub relay: u32,
-    /// The query is for members with one of these names. If there are none, it is for members with any name.
+    /// The names of the target members. Empty matches every name.
     pub names: Texts<'a>,
     /// The query is for members that have all of these tags: `key`, or `key=value`.
     pub tags: Texts<'a>,
 }
 
-/// What a broadcast carries if its sender wants to know which applications received it.
+/// Requests a receipt from every application that receives the broadcast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirm {
     /// The sender's number for it.
@@ -46,11 +45,11 @@ pub struct Confirm {
     pub patience: u32,
 }
 
-/// The names of members whose applications do not get a broadcast. They pass it on all the same.
+/// The members whose applications do not receive a broadcast. They still forward it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Except<'a>(pub Texts<'a>);
 
-/// Texts one after another, each with its length.
+/// A list of length-prefixed strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Texts<'a>(pub &'a [u8]);
 

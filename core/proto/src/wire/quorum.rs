@@ -1,7 +1,7 @@
-//! What the voters of a quorum group send to each other: Raft's calls and their answers.
+//! Raft's RPCs and their responses, as exchanged by the voters of a group.
 //!
-//! A message is `group · term · kind (u8) · fields`. The group says which log the sender has: each generation begins a log of
-//! its own, so positions of two generations are never compared by mistake.
+//! A message is `group · term · kind (u8) · fields`. The group identifies the sender's log: each generation starts its
+//! own, and positions from different generations must never be compared.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,10 +13,10 @@ use crate::id::{Epoch, NodeName, RunId};
 
 pub use crate::config::SEATS_MAX;
 
-/// Commands in one message, in bytes. A single one is never larger.
+/// The maximum size of the commands in one message, and of a single command.
 pub const ENTRIES_MAX: usize = 32 << 10;
 
-/// How much of a snapshot one message carries.
+/// The size of a snapshot chunk.
 pub const PART_MAX: usize = 32 << 10;
 
 /// The largest snapshot, in bytes.
@@ -40,7 +40,7 @@ pub struct Position {
 /// Identifies a group between two losses of its majority. A generation is greater than its ancestors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Generation {
-    /// The upper half of the fences that the group gives out. 0: no group.
+    /// The upper half of the group's fencing tokens. 0 means no group.
     pub number: u32,
     /// The upper 40 bits are the random identity of its *lineage*, which all descendants of a group inherit. The rest tells
     /// siblings with one number apart.
@@ -55,13 +55,14 @@ const LINEAGE: u64 = !0 << 24;
 pub struct Voter {
     pub seat: NodeName,
     pub run: RunId,
-    /// Orders the runs that held the seat one after the other.
+    /// Orders the successive runs that held the seat.
     pub epoch: Epoch,
     /// The protocol that it speaks. It understands no newer commands.
     pub version: u32,
 }
 
-/// Who decides. Raft §6: during a change (C_old,new) it takes a majority of the old voters and one of the new ones.
+/// The voting membership. Raft §6: during a change (C_old,new), a decision needs a majority of both the old and the new
+/// voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
     pub voters: Vec<Voter>,
@@ -88,14 +89,14 @@ pub struct Entry {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// Raft §8: a new leader commits one of these to learn which entries are committed.
+    /// Raft §8: the no-op that a new leader commits to learn the commit index.
     Nothing,
     /// For the state machine.
     Command(Arc<[u8]>),
     Configuration(Configuration),
 }
 
-/// What a run remembers that may founds a new generation: the greatest of all seats counts.
+/// A run's inputs to founding a new generation. The maximum across all seats is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
     /// The highest generation that it has heard of.
@@ -109,11 +110,11 @@ pub struct Memory {
 /// Which vote is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ballot {
-    /// Dissertation §9.6: would you vote for me? Nobody's term changes.
+    /// Dissertation §9.6: a poll that changes no server's term.
     PreVote,
     /// Raft §5.2.
     Vote,
-    /// Dissertation §3.10: the leader itself wants it, so voters need not wait until it is silent.
+    /// Dissertation §3.10: the leader requested the election, so voters need not wait for it to fall silent.
     Transfer,
 }
 
@@ -135,15 +136,14 @@ pub enum Call {
         ballot: Ballot,
         granted: bool,
     },
-    /// Raft §5.3. `round` counts the leader's questions whether it still leads: an answer confirms it.
+    /// Raft §5.3. `round` numbers the leader's confirmation rounds, and the reply echoes it.
     AppendEntries {
         round: u64,
         previous: Position,
         commit: Index,
         entries: Vec<Entry>,
     },
-    /// The follower's log is the leader's up to `matched`, or else (`matched` is `None`) it wants entries from behind
-    /// `wants`.
+    /// If `matched`, the follower's log matches the leader's up to `upto`. Otherwise it needs the entries after `upto`.
     Appended {
         round: u64,
         matched: bool,
@@ -158,7 +158,7 @@ pub enum Call {
         offset: u32,
         part: Vec<u8>,
     },
-    /// So much of it has arrived.
+    /// Acknowledges this many bytes of a snapshot.
     Received {
         round: u64,
         last: Position,
@@ -166,8 +166,8 @@ pub enum Call {
     },
     /// Dissertation §3.10: begin an election now.
     TimeoutNow,
-    /// Asks every seat to end the last generation, and to follow the sender in a new one with these voters. `is_trial`: only
-    /// whether it would, as with a pre-vote.
+    /// Asks every seat to end the last generation and follow the sender in a new one with these voters. `is_trial`
+    /// makes it a poll, like a pre-vote.
     Found {
         is_trial: bool,
         last: Position,
@@ -228,7 +228,7 @@ impl Configuration {
         Configuration { voters, ..Configuration::default() }
     }
 
-    /// Whether those runs may decide: a majority, and during a change one of the old voters as well.
+    /// Whether these runs form a quorum: a majority of the voters and, during a change, of the old voters too.
     pub fn is_quorum(&self, agrees: impl Fn(RunId) -> bool) -> bool {
         let majority = |voters: &[Voter]| voters.iter().filter(|v| agrees(v.run)).count() > voters.len() / 2;
         majority(&self.voters) && (self.old.is_empty() || majority(&self.old))
@@ -299,7 +299,7 @@ pub fn read_seats(r: &mut Reader<'_>) -> Read<Vec<NodeName>> {
 }
 
 impl Entry {
-    /// How much it counts where entries are bounded.
+    /// The size that the entry counts towards limits.
     pub fn weight(&self) -> usize {
         let payload = match &self.payload {
             Payload::Nothing => 0,
@@ -422,7 +422,7 @@ impl Message {
             VOTE => Call::Vote { ballot: read_ballot(r)?, granted: r.byte()? != 0 },
             APPEND_ENTRIES => {
                 let (round, previous, commit) = (r.varint()?, read_position(r)?, Index(r.counter()?));
-                // Each takes three bytes at least, so the number that is promised allocates nothing.
+                // Each entry takes at least three bytes, so a forged count cannot force a large allocation.
                 let count = usize::try_from(r.varint()?).ok().filter(|&n| n <= r.len() / 3).ok_or(Malformed)?;
                 let mut entries = Vec::with_capacity(count);
                 for _ in 0..count {

@@ -1,11 +1,10 @@
-//! Sealed packets on a TCP stream: a record is its length (u32, little-endian), then the sealed envelope.
+//! Record framing on a TCP stream: a length (u32, little-endian), followed by the sealed envelope.
 //!
-//! The reader takes bytes in whatever pieces the socket gives. It hands over whole records where they lie. It copies
-//! only a record that is cut off at the end of a piece, into a buffer that grows with the bytes that arrived and never
-//! with the length that was announced.
+//! The reader accepts bytes in whatever chunks the socket delivers, and passes complete records on in place. It copies
+//! only a record that spans chunks, into a buffer that grows with the bytes received, never with the announced length.
 //!
-//! The length is not authenticated, so a stranger can announce any length. Before the first valid record, which proves
-//! that the peer has the key, the limit is [`RECORD_MAX_STRANGER`]. Afterwards it is [`ENVELOPE_MAX`].
+//! The length is not authenticated, so a stranger can announce anything. Until the first valid record proves that the
+//! peer has the key, the limit is [`RECORD_MAX_STRANGER`]. Afterwards it is [`ENVELOPE_MAX`].
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -18,15 +17,13 @@ pub const RECORD_MAX_STRANGER: usize = 128 << 10;
 /// Bytes before each record.
 pub const PREFIX: usize = 4;
 
-/// How much an idle reader keeps allocated. The number is not derived. An ordinary record fits, so ordinary traffic
-/// never allocates.
+/// The capacity that an idle reader retains. Not derived; a typical record fits, so typical traffic never allocates.
 const KEPT: usize = 4 << 10;
 
 const _: () = assert!(OVERHEAD < RECORD_MAX_STRANGER && RECORD_MAX_STRANGER <= ENVELOPE_MAX);
 const _: () = assert!(ENVELOPE_MAX <= u32::MAX as usize, "the prefix can hold every length");
 
-/// A record too long for this peer, or too short to be an envelope. The reader no longer knows where the next record
-/// begins: close the link.
+/// A record is too long for this peer, or too short to be an envelope. Framing is lost, so close the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadLength {
     pub length: usize,
@@ -69,7 +66,7 @@ impl StreamReader {
                 bytes = rest;
                 continue;
             }
-            // A bad length is kept like any other, and found here: in this call, and in every later one.
+            // A bad length is buffered like any other, so this call and every later one fail here.
             let wanted = self.length_of(&self.held)?.map_or(PREFIX, |length| PREFIX + length);
             if bytes.is_empty() {
                 return Ok(());

@@ -1,30 +1,30 @@
-//! What a TOOL says: a command-line tool asks a running program, and the program answers.
+//! The body of TOOL: the request-response protocol between the CLI and a running program.
 //!
-//! | word | from | body |
+//! | code | from | body |
 //! |---|---|---|
-//! | 0 ASK | the tool | number of the question · question, a JSON text · data |
-//! | 1 PART | the program | the same number · place of this part in the answer · 1 if it is the last one · bytes |
-//! | 2 READ | the tool | the same number · how much of the answer the tool has read. Repeated every few seconds, it says that the tool is still there |
-//! | 3 END | the tool | the same number: the tool needs no more |
+//! | 0 ASK | the tool | request id · request, as JSON · data |
+//! | 1 PART | the program | the same id · offset in the response · 1 if it is the last part · bytes |
+//! | 2 READ | the tool | the same id · the number of bytes read. Repeated every few seconds as a keepalive |
+//! | 3 END | the tool | the same id: cancels the rest |
 //!
-//! An answer is a stream of [`Item`]s, each a JSON text with data. The program is never more than [`WINDOW`] ahead of what
-//! the tool has read. A question that takes time is first answered by an empty part. So a tool that gets no part soon knows
-//! that the program's version has no tools.
+//! A response is a stream of [`Item`]s, each a JSON text with data. The program never runs more than [`WINDOW`] ahead
+//! of the tool. A slow request is first answered with an empty part, so a tool that gets no prompt reply knows that the
+//! program's version lacks this protocol.
 //!
-//! The tool is no member. It dials the program's port, sends HELLO, and answers the challenge that comes with COOKIE. A
-//! member can ask another one in the same way, for a tool that asks it to.
+//! The tool is not a member. It dials the program's port, sends HELLO, and answers the challenge in COOKIE. A member
+//! can query another in the same way on a tool's behalf.
 
 use alloc::vec::Vec;
 
 use super::cursor::{Malformed, Read, Reader, Writer};
 
-/// How many bytes of an answer may be on their way. Chosen: a link has room for at least twice as many.
+/// The maximum number of response bytes in flight. Not derived: a link's queue holds at least twice as much.
 pub const WINDOW: u64 = 64 << 10;
 
-/// The longest question, with its data. It fits into one record.
+/// The maximum size of a request with its data. It fits in one record.
 pub const ASK_MAX: usize = 512 << 10;
 
-/// The largest item of an answer. Chosen: above the largest message that members accept by default.
+/// The maximum size of a response item. Not derived: larger than the default maximum message.
 pub const ITEM_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl<'a> Tool<'a> {
         }
     }
 
-    /// `Malformed` also for a word of a later version.
+    /// Also fails for a code from a later version.
     pub fn read(body: &'a [u8]) -> Read<Tool<'a>> {
         let r = &mut Reader::new(body);
         match (r.byte()?, r.varint()?) {
@@ -76,8 +76,7 @@ impl<'a> Tool<'a> {
     }
 }
 
-/// One piece of an answer: a JSON text, and data that need not be text. Their lengths are in front (4 bytes each,
-/// little-endian).
+/// One item of a response: a JSON text and binary data, preceded by both lengths (4 bytes each, little-endian).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Item<'a> {
     pub text: &'a str,
@@ -96,7 +95,7 @@ impl<'a> Item<'a> {
         buf.extend_from_slice(self.data);
     }
 
-    /// The item at the beginning of an answer, and how many bytes it takes. `Ok(None)`: it is not complete yet.
+    /// The first item of a response and its encoded size, or `Ok(None)` if it is incomplete.
     pub fn read(bytes: &'a [u8]) -> Read<Option<(Item<'a>, usize)>> {
         let Some(([text, data], rest)) = bytes.split_first_chunk::<8>().map(|(lens, rest)| {
             let len = |at: usize| u32::from_le_bytes([lens[at], lens[at + 1], lens[at + 2], lens[at + 3]]) as usize;

@@ -1,4 +1,4 @@
-//! Who holds a key, and who is next.
+//! The holders and the wait queue of each key.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -10,7 +10,7 @@ use crate::wire::agreement::{Answer, Bytes, LIST_MAX, Refusal};
 /// A session's run, and the number of its act.
 pub type Claim = (RunId, u64);
 
-/// Where a claim stands in a queue, and the lowest is next: its priority, and the number at which it came.
+/// A claim's position in a wait queue, lowest first: its priority, then its arrival number.
 pub type Place = (Reverse<u32>, u64);
 
 impl Machine {
@@ -41,9 +41,9 @@ impl Machine {
             return Answer::Refused(Refusal::Full);
         }
         client.claims.insert(claim.1, key.clone());
-        self.line_up(claim, key, permits, priority);
+        self.enqueue(claim, key, permits, priority);
         self.grant(key, effects);
-        // Its client learns it from the answer.
+        // The answer already reports the grant.
         effects.granted.retain(|&granted| granted != claim);
         match self.fence(claim) {
             Some(fence) if fence > 0 => Answer::Granted(fence),
@@ -51,8 +51,8 @@ impl Machine {
         }
     }
 
-    /// Nobody else sees who waits, so the key has no new version.
-    fn line_up(&mut self, claim: Claim, key: &Bytes, permits: u32, priority: u32) {
+    /// Enqueues a claim. Waiters are invisible to other clients, so the key's version does not change.
+    fn enqueue(&mut self, claim: Claim, key: &Bytes, permits: u32, priority: u32) {
         if !self.keys.contains_key(key) {
             self.change(key, |_, _| ());
         }
@@ -64,7 +64,7 @@ impl Machine {
         self.weight += WEIGHT;
     }
 
-    /// Gives the key to those that are next, as far as there are permits.
+    /// Grants the key to the next waiters while permits remain.
     pub(super) fn grant(&mut self, key: &Bytes, effects: &mut Effects) {
         let may = |item: &Item| item.holders.len() < item.permits as usize && !item.queue.is_empty();
         while !self.is_resting && self.keys.get(key).is_some_and(may) {
@@ -91,34 +91,34 @@ impl Machine {
         Answer::Ended
     }
 
-    /// Those that wait go first, so that none of them is granted for a moment.
+    /// Releases waiting claims first, so that none of them is granted momentarily.
     pub(super) fn release_all(&mut self, run: RunId, numbers: Vec<u64>, effects: &mut Effects) {
         let (waiting, holding): (Vec<u64>, Vec<u64>) = numbers.iter().partition(|&&n| self.fence((run, n)) == Some(0));
         waiting.into_iter().chain(holding).for_each(|number| _ = self.release(run, number, effects));
     }
 
-    /// The next holder is one of that member's claims, whoever else waits.
+    /// Transfers the key to one of the named member's claims, bypassing the queue.
     pub(super) fn hand_over(&mut self, claim: Claim, fence: u64, to: &NodeName, effects: &mut Effects) -> Answer {
         if fence == 0 || self.fence(claim) != Some(fence) {
             return Answer::Lost;
         }
         let key = self.clients[&claim.0].claims[&claim.1].clone();
         let item = &self.keys[&key];
-        let heir = item.queue.iter().find(|(_, (run, _))| self.clients[run].name == *to);
-        let Some((&place, &heir)) = heir else {
+        let successor = item.queue.iter().find(|(_, (run, _))| self.clients[run].name == *to);
+        let Some((&place, &successor)) = successor else {
             return Answer::Refused(Refusal::NoCandidate);
         };
         self.clients.get_mut(&claim.0).expect("it holds the key").claims.remove(&claim.1);
         self.change(&key, |item, fence| {
             item.holders.remove(&claim);
             item.queue.remove(&place);
-            item.holders.insert(heir, fence);
+            item.holders.insert(successor, fence);
         });
-        effects.granted.push(heir);
+        effects.granted.push(successor);
         Answer::Ended
     }
 
-    /// The fence of a claim, or 0 while it waits. `None`: there is no such claim.
+    /// A claim's fencing token, 0 while it waits, or `None` if it does not exist.
     pub(super) fn fence(&self, claim: Claim) -> Option<u64> {
         let key = self.clients.get(&claim.0)?.claims.get(&claim.1)?;
         Some(self.keys[key].holders.get(&claim).copied().unwrap_or(0))

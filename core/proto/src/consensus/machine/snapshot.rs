@@ -1,4 +1,4 @@
-//! The whole state as bytes: for voters that are new, or too far behind.
+//! Snapshots of the state machine, for voters that are new or too far behind.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,7 +10,7 @@ use crate::time::Duration;
 use crate::wire::agreement::{Answer, Bytes, KEY_MAX, WRITE_MAX};
 use crate::wire::cursor::{Malformed, Read, Reader, Writer};
 
-/// How the format began. A voter refuses others.
+/// The format version. A voter rejects any other.
 const FORMAT: u8 = 1;
 
 impl Machine {
@@ -56,7 +56,8 @@ impl Machine {
         buf
     }
 
-    /// Only what [`Machine::write`] would write is read, to the last byte: a voter with half a state would be worse than none.
+    /// Accepts only the exact bytes that [`Machine::write`] would produce, because a voter with partial state is worse
+    /// than none.
     pub fn read(bytes: &[u8]) -> Read<Machine> {
         let r = &mut Reader::new(bytes);
         if r.byte()? != FORMAT {

@@ -1,39 +1,40 @@
-//! How a group begins. Raft starts with a configuration that somebody has written to every disk; here nobody has a disk.
+//! Bootstraps a group. Raft assumes an initial configuration on every server's disk, but these servers have no disk.
 //!
-//! A founding is an election in which *every* seat has to vote:
+//! A *founding* is an election in which *every* seat must vote:
 //!
 //! ```text
-//! timeout, and all seats are held ──▶ trial: would you? ──all──▶ new term: follow me ──all──▶ leader of a new generation
+//! timeout, and all seats are held ──▶ trial (pre-vote) ──all──▶ new term ──all──▶ leader of a new generation
 //! ```
-//! A run agrees only if no majority of its last configuration is among the new voters, and if the founder's log is at least as
-//! up-to-date as its own (Raft §5.4.1).
+//! A run agrees only if the new voters include no majority of its last configuration, and the founder's log is at least
+//! as up-to-date as its own (Raft §5.4.1).
 //!
-//! **No group is replaced while its majority lives.** Let C be its last committed configuration, and M a majority of C whose runs
-//! live; they hold their seats, so each is asked. A majority of C has the entry C in its log, so some run of M has it. That run
-//! sees M among the new voters, and refuses.
+//! **No group is replaced while its majority is alive.** Let C be its last committed configuration, and M a majority of
+//! C whose runs are alive. They hold their seats, so each is asked. A majority of C has the entry C in its log, so some
+//! run in M has it. That run sees M among the new voters, and refuses.
 //!
-//! **The old group cannot return.** All runs that live have promised the founder's term, so they ignore leaders of earlier ones,
-//! and no majority of the old voters is left to elect another. Should one of those that lost its seat live all the same, such as
-//! a process that was stopped and replaced, then the others do not listen to it. Only a majority of such processes could go on
-//! beside the new group: before a seat is given to another process, the old one has to be dead.
+//! **The old group cannot return.** All live runs have promised the founder's term, so they ignore leaders of earlier
+//! terms, and no majority of the old voters remains to elect another. If a run that lost its seat is alive after all,
+//! such as a stopped process that was replaced, the others ignore it. Only a majority of such processes could continue
+//! beside the new group, so a seat's old process must be dead before the seat is given to another.
 //!
-//! **Other seats.** All this needs that every seat of C is asked. During a change of the seats only the new ones would be, so no
-//! generation begins then. A run that missed a change would ask the old seats, and a process that was started again knows no better
-//! than its options. So members remember the latest [`Roster`](crate::wire::quorum::Roster), and a run that knows a later one than the
-//! founder refuses.
+//! **Changed seats.** The argument requires that every seat of C is asked. During a change of seats only the new ones
+//! would be, so no generation starts then. A run that missed a change would ask the old seats, and a restarted process
+//! knows only its options. Members therefore remember the latest [`Roster`](crate::wire::quorum::Roster), and a run
+//! that knows a later one than the founder refuses.
 //!
-//! **By order.** If seats are lost for good, a person orders the others to begin without them. Nobody can check then that the old
-//! majority is dead, or cannot decide. A run that still hears a leader refuses. Should the old voters come back, the greater
-//! generation dismisses them. The order goes from seat to seat, because only a seat with the latest log can found the generation.
+//! **Forced reset.** If seats are permanently lost, an operator *orders* the others to start without them. It is then
+//! impossible to verify that the old majority is dead or unable to decide. A run that still hears a leader refuses. If
+//! the old voters return, the higher generation dismisses them. The order is passed from seat to seat, because only a
+//! seat with the latest log can found the generation.
 //!
-//! **Lineage.** A generation is a descendant of the one whose log the founder has, or that an order replaces. If no seat has a log,
-//! nothing shows that the last group is gone, so the new one begins a lineage of its own, and the
-//! [arbiter](super::super::split_brain) decides between them if they ever meet.
+//! **Lineage.** A generation descends from the one whose log the founder has, or that an order replaces. If no seat has
+//! a log, nothing proves that the last group is gone, so the new one starts its own lineage, and
+//! [`split_brain`](super::super::split_brain) decides between them if they ever meet.
 //!
-//! **A failed founding does no harm.** A run that agreed has done no more than enter a new term, as after a failed election. If
-//! the founder crashes later, those that have its state elect a leader as usual, or else all begin again.
+//! **A failed founding is harmless.** A run that agreed has only entered a new term, as after a failed election. If the
+//! founder crashes later, the runs that have its state elect a leader as usual; otherwise all start over.
 //!
-//! The state machine of the founder begins the generation: keys that it still has survive.
+//! The generation starts from the founder's state machine, so the keys that it still has survive.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -45,10 +46,10 @@ use crate::id::{NodeName, RunId};
 use crate::time::{Duration, Instant};
 use crate::wire::quorum::{Call, Configuration, Generation, Index, Memory, Position, Term, Voter};
 
-/// No clock gives a higher number, so that there is always a next one. The year 2058.
+/// Caps the number taken from the clock (the year 2058), so that a next generation always exists.
 const CLOCK_MAX: u32 = (1 << 30) - (1 << 20);
 
-/// Fences stay below 2^62.
+/// Keeps fencing tokens below 2^62.
 pub const NUMBER_MAX: u32 = (1 << 30) - 1;
 
 #[derive(Debug)]
@@ -59,36 +60,36 @@ pub struct Founder {
     memory: Memory,
 }
 
-/// An order is given up after this many election timeouts: a minute by default. Chosen.
+/// An order expires after this many election timeouts, a minute by default. Not derived.
 const ORDER_LASTS: u32 = 120;
 
-/// The application wants to begin with these seats, though others are lost.
+/// The application's order to start a generation with these seats, without the lost ones.
 #[derive(Debug, Default)]
 pub struct Order {
     number: u64,
     until: Instant,
-    /// Empty: it is done or given up, or there was none.
+    /// Empty if no order is pending.
     pub seats: Vec<NodeName>,
 }
 
 impl Memory {
-    /// The number of the next generation: above all that anybody remembers, and no lower than the clock, which still grows
-    /// when nobody remembers anything.
+    /// The next generation's number: above every remembered one, and no lower than the clock, which keeps advancing
+    /// even if all memory is lost.
     pub fn next_generation(self) -> u32 {
         (self.generation.saturating_add(1)).max(self.clock.min(CLOCK_MAX)).min(NUMBER_MAX)
     }
 }
 
 impl Raft {
-    /// Begins a generation with these seats, of which one is this run's own, as soon as all of them agree. It has no effect if
-    /// somebody leads.
+    /// Starts a generation with these seats, which include this run's own, once all of them agree. Has no effect while
+    /// there is a leader.
     pub fn begin_anew(&mut self, cx: &mut Cx<'_>, seats: Vec<NodeName>) {
         let (number, until) = (self.order.number.max(cx.clock.into()) + 1, cx.now + cx.timing.election * ORDER_LASTS);
         self.order = Order { number, until, seats };
         self.due = cx.now;
     }
 
-    /// Forgets an order. If another seat still has it, this run takes it again.
+    /// Cancels the order. If another seat still has it, this run adopts it again.
     pub fn cancel_order(&mut self) {
         self.order = Order::default();
     }
@@ -107,7 +108,7 @@ impl Raft {
         self.reset
     }
 
-    /// Another seat has such an order.
+    /// Adopts another seat's order.
     pub(super) fn on_order(&mut self, cx: &Cx<'_>, from: RunId, voters: &[Voter], number: u64) {
         let has = |run| voters.iter().any(|voter| voter.run == run);
         if number > self.order.number && has(from) && has(self.me.run) && !self.hears_leader(cx) {
@@ -116,7 +117,8 @@ impl Raft {
         }
     }
 
-    /// The voters of the next generation, if it is time for one: all seats are held, by runs that cannot continue the last one.
+    /// The next generation's voters, if one is due: all seats are held, by runs that cannot continue the last
+    /// generation.
     pub(super) fn founders(&mut self, now: Instant) -> Option<Vec<Voter>> {
         if self.order.until <= now {
             self.order.seats.clear();
@@ -136,28 +138,28 @@ impl Raft {
             return None;
         };
         let voters: Vec<Voter> = seats.iter().map(|seat| self.holder(seat).cloned()).collect::<Option<_>>()?;
-        // Not by its epoch, which rises if this run's clock is behind that of its predecessor.
+        // Compare runs, not epochs: this run's epoch rises if its clock is behind its predecessor's.
         let has_me = voters.iter().any(|voter| voter.run == self.me.run);
         (has_me && (self.is_ordered(&voters) || !self.is_survived(&voters))).then_some(voters)
     }
 
-    /// These are the seats that a person has ordered to begin.
+    /// Whether these are the seats in the operator's order.
     fn is_ordered(&self, voters: &[Voter]) -> bool {
         voters.len() == self.order.seats.len() && voters.iter().all(|voter| self.order.seats.contains(&voter.seat))
     }
 
-    /// A majority of this run's last configuration is among them.
+    /// Whether these voters include a majority of this run's last configuration.
     fn is_survived(&self, voters: &[Voter]) -> bool {
         let is_there = |run| voters.iter().any(|voter| voter.run == run);
         self.log.configuration().1.is_quorum(is_there) && !self.rules.lack(Mutant::HastyFounder)
     }
 
-    /// Asks all seats whether they would agree.
-    pub(super) fn sound_out(&mut self, cx: &mut Cx<'_>, voters: Vec<Voter>) -> Option<Conclusion> {
-        self.canvass(cx, true, voters)
+    /// Starts the trial round, which asks all seats whether they would agree.
+    pub(super) fn start_trial(&mut self, cx: &mut Cx<'_>, voters: Vec<Voter>) -> Option<Conclusion> {
+        self.request_founding(cx, true, voters)
     }
 
-    fn canvass(&mut self, cx: &mut Cx<'_>, is_trial: bool, voters: Vec<Voter>) -> Option<Conclusion> {
+    fn request_founding(&mut self, cx: &mut Cx<'_>, is_trial: bool, voters: Vec<Voter>) -> Option<Conclusion> {
         let next = Term(self.term.0 + 1);
         if !is_trial {
             self.term = next;
@@ -242,7 +244,7 @@ impl Raft {
         }
         let (voters, memory) = (founder.voters.clone(), founder.memory);
         if founder.is_trial {
-            return self.canvass(cx, false, voters);
+            return self.request_founding(cx, false, voters);
         }
         let remembered = if self.rules.lack(Mutant::Forgetful) { 0 } else { memory.generation };
         let number = Memory { generation: remembered, ..memory }.next_generation();

@@ -1,4 +1,4 @@
-//! Leader election: Raft §5.2 and §5.4.1, with the pre-vote of the dissertation's §9.6 and its leadership transfer (§3.10).
+//! Leader election: Raft §5.2 and §5.4.1, with the dissertation's pre-vote (§9.6) and leadership transfer (§3.10).
 //!
 //! ```text
 //! follower ──timeout──▶ pre-candidate ──majority──▶ candidate ──majority──▶ leader
@@ -6,7 +6,8 @@
 //!     │  └── a leader speaks, or a higher term ────────┘
 //!     └───── a leader that no majority answers steps down (dissertation §6.2)
 //! ```
-//! Pre-votes keep a server that was cut off from deposing a leader when it returns: nobody who hears the leader wants another.
+//! Pre-vote keeps a partitioned server from deposing the leader when it returns, because a server that still hears the
+//! leader refuses it.
 
 use alloc::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ pub struct Campaign {
 impl Raft {
     pub(super) fn on_election_timeout(&mut self, cx: &mut Cx<'_>) -> Option<Conclusion> {
         if let Some(voters) = self.founders(cx.now) {
-            return self.sound_out(cx, voters);
+            return self.start_trial(cx, voters);
         }
         if self.is_voter() {
             self.campaign(cx, if self.rules.lack(Mutant::NoPreVote) { Ballot::Vote } else { Ballot::PreVote });
@@ -60,8 +61,8 @@ impl Raft {
     ) {
         // Dissertation §4.2.3: "if a server receives a RequestVote request within the minimum election timeout of hearing
         // from a current leader, it does not update its term or grant its vote".
-        let is_content = ballot != Ballot::Transfer && self.hears_leader(cx) && !self.rules.lack(Mutant::NoPreVote);
-        if !is_content && ballot != Ballot::PreVote && term > self.term {
+        let has_leader = ballot != Ballot::Transfer && self.hears_leader(cx) && !self.rules.lack(Mutant::NoPreVote);
+        if !has_leader && ballot != Ballot::PreVote && term > self.term {
             self.follow(cx, term, None);
         }
         // Raft §5.4.1. A log of a later generation is more up-to-date than any of an earlier one.
@@ -70,7 +71,7 @@ impl Raft {
             Ballot::PreVote => term > self.term,
             Ballot::Vote | Ballot::Transfer => term == self.term && self.voted_for.is_none_or(|run| run == from),
         };
-        let granted = !is_content && is_up_to_date && is_free;
+        let granted = !has_leader && is_up_to_date && is_free;
         if granted && ballot != Ballot::PreVote {
             self.voted_for = Some(from);
             self.restart_timeout(cx);
@@ -98,7 +99,8 @@ impl Raft {
         }
     }
 
-    /// Dissertation §3.10: the leader wants this server to take over. No pre-vote, because followers still hear the leader.
+    /// Dissertation §3.10: takes over at the leader's request. Skips the pre-vote, because the followers still hear the
+    /// leader.
     pub(super) fn on_timeout_now(&mut self, cx: &mut Cx<'_>, from: RunId, term: Term) {
         if term == self.term && self.leader() == Some(from) && self.log.configuration().1.has(self.me.run) {
             self.campaign(cx, Ballot::Transfer);

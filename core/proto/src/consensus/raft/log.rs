@@ -1,10 +1,10 @@
-//! The replicated log (Raft §5.3), without the entries that the state machine has applied long ago.
+//! The replicated log (Raft §5.3). Entries that were applied long ago are compacted.
 //!
 //! ```text
 //! index:      1 … base │ base+1 … commit … last
 //!  covered by a snapshot │ entries
 //! ```
-//! The configurations in it are kept beside it, because a server uses the latest one in its log, committed or not (§6).
+//! Configurations are also indexed separately, because a server uses the latest one in its log, committed or not (§6).
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -17,24 +17,24 @@ pub struct Log {
     base: Position,
     entries: VecDeque<Entry>,
     weight: usize,
-    /// Where each configuration lies. The first one was in force at `base`.
+    /// Each configuration and its index. The first was in force at `base`.
     configurations: Vec<(Index, Configuration)>,
 }
 
 impl Default for Log {
-    /// That of a run that was in no group yet.
+    /// The log of a run that has not been in any group.
     fn default() -> Log {
         Log::new(Position::default(), Configuration::default())
     }
 }
 
 impl Log {
-    /// Begins behind a snapshot.
+    /// An empty log that follows a snapshot.
     pub fn new(base: Position, configuration: Configuration) -> Log {
         Log { base, entries: VecDeque::new(), weight: 0, configurations: vec![(base.index, configuration)] }
     }
 
-    /// The last entry that only a snapshot has.
+    /// The last compacted entry.
     pub fn base(&self) -> Position {
         self.base
     }
@@ -44,7 +44,7 @@ impl Log {
         Position { term: self.entries.back().map_or(self.base.term, |entry| entry.term), index }
     }
 
-    /// How much memory the entries take.
+    /// The memory used by the entries.
     pub fn weight(&self) -> usize {
         self.weight
     }
@@ -54,7 +54,7 @@ impl Log {
         self.entries.get(usize::try_from(at).ok()?)
     }
 
-    /// `None`: it is not there yet, or not any more.
+    /// The entry's term and index, or `None` if it is compacted or beyond the end.
     pub fn position(&self, index: Index) -> Option<Position> {
         if index == self.base.index {
             return Some(self.base);
@@ -72,7 +72,7 @@ impl Log {
         index
     }
 
-    /// Drops what comes after `index`.
+    /// Drops the entries after `index`.
     pub fn truncate(&mut self, index: Index) {
         while self.last().index > index {
             let Some(entry) = self.entries.pop_back() else { return };
@@ -81,7 +81,7 @@ impl Log {
         self.configurations.retain(|&(at, _)| at <= index);
     }
 
-    /// Drops the oldest entries, which the state machine has applied, until the rest weighs no more than `most`.
+    /// Drops the oldest applied entries until at most `most` bytes remain.
     pub fn compact(&mut self, applied: Index, most: usize) {
         while self.weight > most && self.base.index < applied {
             let Some(entry) = self.entries.pop_front() else { return };
@@ -93,19 +93,19 @@ impl Log {
         self.configurations.drain(..in_force);
     }
 
-    /// The latest configuration, and where it lies.
+    /// The latest configuration and its index.
     pub fn configuration(&self) -> (Index, &Configuration) {
         let (at, configuration) = self.configurations.last().expect("the first one is never dropped");
         (*at, configuration)
     }
 
-    /// The configuration that was in force there.
+    /// The configuration in force at `index`.
     pub fn configuration_at(&self, index: Index) -> &Configuration {
         let in_force = self.configurations.iter().rfind(|&&(at, _)| at <= index);
         &in_force.unwrap_or(&self.configurations[0]).1
     }
 
-    /// Whether a change of voters is under way there, or was not committed yet.
+    /// Whether the latest configuration is joint or uncommitted.
     pub fn is_changing(&self, commit: Index) -> bool {
         let (at, configuration) = self.configuration();
         at > commit || configuration.is_joint()

@@ -1,18 +1,18 @@
-//! Configuration changes: Raft §6, by joint consensus.
+//! Configuration changes by joint consensus (Raft §6).
 //!
-//! Seats stay, and runs come and go. When the process of a seat was restarted, another run holds the seat, and the leader brings
-//! it in:
+//! Seats are stable, while runs come and go. When a seat's process restarts, a new run holds the seat, and the leader
+//! brings it in:
 //!
 //! ```text
 //! learner ──has the state──▶ C_old,new ──committed──▶ C_new ──committed──▶ voter
 //! ```
-//! The application may also change the seats themselves. That is the same change, with other seats on its right side. It begins when
-//! all new seats are held and up to date, so that nobody waits for a machine that is not there yet.
+//! The application may also change the seats themselves, through the same mechanism. That change starts only once all
+//! new seats are held and up to date, so the group never waits for a machine that is not there yet.
 //!
-//! - A *learner* gets all entries and does not vote (§6: "non-voting members").
-//! - One change is made at a time, and only after the leader has committed an entry of its own term (Ongaro's correction of 2015
-//!   to the dissertation's chapter 4; harmless with joint consensus, and easier to reason about).
-//! - Silence changes nothing. A seat whose run is gone counts against the majority until another run holds it.
+//! - A *learner* receives all entries but does not vote (§6: "non-voting members").
+//! - Changes are made one at a time, and only after the leader has committed an entry of its own term. This is Ongaro's
+//!   2015 correction to chapter 4 of the dissertation; it is harmless with joint consensus, and easier to reason about.
+//! - Silence changes nothing. A seat whose run is gone counts against the quorum until another run holds it.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -25,7 +25,7 @@ use crate::wire::quorum::{Configuration, Entry, Generation, Index, Memory, Paylo
 
 impl Raft {
     /// Begins the next step of a change, if one is due.
-    pub(super) fn exchange(&mut self, now: Instant) {
+    pub(super) fn reconfigure(&mut self, now: Instant) {
         loop {
             let Role::Leader(leader) = &self.role else { return };
             let (at, configuration) = self.log.configuration();
@@ -55,7 +55,7 @@ impl Raft {
             };
             self.log.push(Entry { term: self.term, payload: Payload::Configuration(next) });
             self.update_followers(now);
-            // A leader that decides alone goes on at once.
+            // A single voter commits immediately, and can take the next step.
             let before = self.commit;
             self.advance_commit();
             if self.commit == before {
@@ -64,12 +64,12 @@ impl Raft {
         }
     }
 
-    /// The application wants other seats. Only an informed leader may be told.
+    /// Sets the seats that the application requested. Call it only on an informed leader.
     pub fn want(&mut self, now: Instant, wanted: Option<Wanted>) {
         if self.wanted != wanted {
             self.wanted = wanted;
             self.update_followers(now);
-            self.exchange(now);
+            self.reconfigure(now);
         }
     }
 
@@ -87,7 +87,8 @@ impl Raft {
         is_known.then_some((self.group, configuration.change))
     }
 
-    /// What others know of the seats. A run that has lost its seat learns it only so, because nobody speaks to it any more.
+    /// Merges the roster that other members publish. Only this tells a run that it has lost its seat, because the
+    /// leader stops contacting it.
     pub fn on_roster(&mut self, roster: &Roster) {
         if *roster > self.roster || roster.group.exists() && !roster.group.is_related(self.roster.group) {
             self.roster = roster.clone();
@@ -95,14 +96,14 @@ impl Raft {
         }
     }
 
-    /// Others know a later configuration than this run has.
+    /// Whether other members know a later configuration than this run's.
     pub(super) fn is_outdated(&self) -> bool {
         let (_, configuration) = self.log.configuration();
         let known = (self.group, configuration.change, !configuration.is_joint());
         (self.roster.group, self.roster.change, true) > known
     }
 
-    /// Its seat was given up. It must not disturb the others, or go on beside them.
+    /// Whether this run's seat was removed. It must then neither disrupt the others nor continue beside them.
     pub(super) fn is_dismissed(&self) -> bool {
         self.is_outdated() && !self.roster.seats.contains(&self.me.seat) && !self.rules.lack(Mutant::Clings)
     }
@@ -124,14 +125,14 @@ impl Raft {
         self.holder(&voter.seat).filter(|holder| holder.run != voter.run && holder.epoch > voter.epoch)
     }
 
-    /// Another run holds its seat now. It may not know that yet, and must not lead anybody.
+    /// Whether a later run holds this run's seat. The replaced run may not know yet, and must not be followed.
     pub(super) fn is_replaced(&self, run: RunId) -> bool {
         let configuration = self.log.configuration().1;
         let voter = configuration.voters.iter().chain(&configuration.old).find(|voter| voter.run == run);
         voter.is_some_and(|voter| self.successor(voter).is_some())
     }
 
-    /// Whether those runs may decide, by the latest configuration.
+    /// Whether these runs form a quorum of the latest configuration.
     pub(super) fn is_quorum(&self, agrees: impl Fn(RunId) -> bool) -> bool {
         let configuration = self.log.configuration().1;
         let half =
@@ -139,8 +140,8 @@ impl Raft {
         configuration.is_quorum(&agrees) || self.rules.lack(Mutant::Half) && half()
     }
 
-    /// Voters and learners: all whom a leader keeps up to date.
-    pub(super) fn audience(&self) -> BTreeSet<RunId> {
+    /// The voters and learners that a leader replicates to.
+    pub(super) fn replication_targets(&self) -> BTreeSet<RunId> {
         let configuration = self.log.configuration().1;
         let learners = configuration.voters.iter().filter_map(|voter| self.successor(voter)).map(|voter| voter.run);
         let wanted = self.wanted.iter().filter(|wanted| wanted.change > configuration.change);

@@ -1,16 +1,17 @@
-//! Log replication: Raft §5.3, §5.4.2 and §7, and the question "do I still lead?" of the dissertation's §6.4.
+//! Log replication (Raft §5.3, §5.4.2 and §7), and leadership confirmation for reads (dissertation §6.4).
 //!
-//! A leader has a picture of each follower:
+//! The leader tracks each follower's progress:
 //!
 //! ```text
 //!            matched          next              last
-//!  agreed on ──┘   on its way ──┘   to be sent ──┘          behind the log's base: a snapshot, part by part
+//! replicated ──┘    in flight ──┘       unsent ──┘          before the log's base: a snapshot, in chunks
 //! ```
-//! Messages may be lost, repeated and reordered. New entries are sent at once, and are assumed to arrive. A follower that misses
-//! something says from where on. One that is silent is asked with each heartbeat, and gets no more until it answers.
+//! Messages may be lost, duplicated and reordered. New entries are pipelined: sent immediately, and assumed to arrive.
+//! A follower with a gap reports where it starts. A silent follower is probed with each heartbeat, and gets nothing
+//! more until it replies.
 //!
-//! **Confirmation.** A deposed leader may not know it yet, so before a leader says what is true now, a majority has to answer a
-//! message that it sent afterwards. Messages carry a *round*, and answers repeat it. Commands need no round of their own: the
+//! **Confirmation.** A deposed leader may not know it yet, so before it serves a read, a majority must answer a message
+//! sent after the read arrived. Messages carry a *round*, which replies echo. Commands need no extra round, because the
 //! majority that stores an entry confirms its leader.
 
 use alloc::collections::BTreeMap;
@@ -26,49 +27,50 @@ use crate::wire::quorum::{
     Call, Configuration, Entry, Generation, Index, Memory, Message, PART_MAX, Payload, Position, Term,
 };
 
-/// After this many refusals in a row a follower waits for the next heartbeat or round. One false message of a faulty voter can
-/// make it refuse for ever, and both would answer each other as fast as they can. Chosen: each usual refusal skips a whole term.
+/// After this many consecutive rejections, a follower waits for the next heartbeat or round. One bad message from a
+/// faulty voter can make it reject forever, and the two would then loop at full speed. Not derived; a normal rejection
+/// skips a whole term.
 const REFUSALS_MAX: u32 = 32;
 
 #[derive(Debug)]
 pub struct Leader {
-    /// Its first entry. Once that is committed, it knows which entries are (§8).
+    /// The leader's first entry. Once that is committed, the leader knows the commit index (§8).
     pub first: Index,
     followers: BTreeMap<RunId, Follower>,
-    /// Of the next message.
+    /// The round of the next message.
     round: u64,
-    /// Somebody waits for an answer to this round, which was not sent yet.
+    /// This round has been requested but not yet sent.
     asks: bool,
-    /// The server that is to take over, and how long nothing else is done for it.
-    heir: Option<(RunId, Instant)>,
+    /// The target of a leadership transfer, and its deadline. Proposals are refused until then.
+    transferee: Option<(RunId, Instant)>,
 }
 
 #[derive(Debug)]
 struct Follower {
     matched: Index,
     next: Index,
-    /// The latest that it has answered.
+    /// The latest round that the follower has answered.
     round: u64,
     heard: Instant,
     sent: Instant,
-    /// It was silent, or is new: one message, then its answer.
+    /// The follower is new or was silent, so send one message and wait for its reply.
     is_probed: bool,
     refusals: u32,
     transfer: Option<Transfer>,
 }
 
-/// A snapshot on its way to a follower.
+/// A snapshot being sent to a follower.
 #[derive(Clone, Debug)]
 struct Transfer {
     last: Position,
     configuration: Configuration,
     state: Arc<[u8]>,
     received: usize,
-    /// A part is on its way.
+    /// A chunk is in flight.
     is_sent: bool,
 }
 
-/// A snapshot that is arriving.
+/// A snapshot being received.
 #[derive(Debug)]
 pub struct Incoming {
     group: Generation,
@@ -91,7 +93,7 @@ impl Follower {
         }
     }
 
-    /// When it is spoken to although there is nothing new. Sooner where something may be lost.
+    /// When the next heartbeat is due. It comes sooner while entries are unacknowledged.
     fn due(&self, timing: Timing) -> Instant {
         let waits = !self.is_probed && self.transfer.is_none() && self.next.0 > self.matched.0 + 1;
         self.sent + if waits { timing.heartbeat / 4 } else { timing.heartbeat }
@@ -99,7 +101,7 @@ impl Follower {
 }
 
 impl Leader {
-    /// Begins a round, unless there is one that was not sent yet.
+    /// Starts a round, unless one is waiting to be sent.
     fn ask(&mut self) -> u64 {
         if !self.asks {
             self.asks = true;
@@ -114,10 +116,10 @@ impl Leader {
     }
 
     pub fn is_handing_over(&self) -> bool {
-        self.heir.is_some()
+        self.transferee.is_some()
     }
 
-    /// It has all that is committed, and is no voter that merely had it once.
+    /// Whether the follower has all committed entries and is still responding.
     pub fn is_up_to_date(&self, run: RunId, commit: Index) -> bool {
         self.followers.get(&run).is_some_and(|f| f.matched >= commit && f.transfer.is_none() && !f.is_probed)
     }
@@ -126,38 +128,38 @@ impl Leader {
 // --- the leader ---
 
 impl Raft {
-    /// Wins an election.
+    /// Becomes the leader.
     pub(super) fn lead(&mut self, cx: &mut Cx<'_>) {
         let first = Index(self.log.last().index.0 + 1);
-        self.role = Role::Leader(Leader { first, followers: BTreeMap::new(), round: 1, asks: true, heir: None });
+        self.role = Role::Leader(Leader { first, followers: BTreeMap::new(), round: 1, asks: true, transferee: None });
         self.wanted = None;
         self.order.seats.clear();
         // §8: "a blank no-op entry into the log at the start of its term".
         self.log.push(Entry { term: self.term, payload: Payload::Nothing });
         self.update_followers(cx.now);
         self.advance_commit();
-        self.exchange(cx.now);
+        self.reconfigure(cx.now);
     }
 
-    /// The configuration or the holders of seats have changed.
+    /// Updates the followers after the configuration or the seat holders changed.
     pub(super) fn update_followers(&mut self, now: Instant) {
-        let audience = self.audience();
+        let replication_targets = self.replication_targets();
         let Role::Leader(leader) = &mut self.role else { return };
-        leader.followers.retain(|run, _| audience.contains(run));
-        for run in audience {
+        leader.followers.retain(|run, _| replication_targets.contains(run));
+        for run in replication_targets {
             leader.followers.entry(run).or_insert_with(|| Follower::new(now, leader.first));
         }
         leader.ask();
     }
 
-    /// Asks the others whether this server still leads. The result is the round that [`Raft::confirmed`] has to reach.
+    /// Starts confirming this server's leadership. Returns the round that [`Raft::confirmed`] must reach.
     pub fn confirm(&mut self) -> Option<u64> {
         let Role::Leader(leader) = &mut self.role else { return None };
         Some(leader.ask())
     }
 
-    /// Up to this round a majority has answered. It is 0 until the leader knows what is committed, because its state may be old
-    /// (dissertation §6.4).
+    /// The latest round that a majority has answered. It is 0 until the leader knows the commit index, because its
+    /// state may be stale (dissertation §6.4).
     pub fn confirmed(&self) -> u64 {
         let Role::Leader(leader) = &self.role else { return 0 };
         if !self.is_informed_leader() {
@@ -185,7 +187,7 @@ impl Raft {
             |run| if run == self.me.run { last } else { leader.followers.get(&run).map_or(Index(0), |f| f.matched) };
         let decided = self.decided(leader.followers.values().map(|f| f.matched).chain([last]), matched);
         let Some(index) = decided.filter(|&index| index > self.commit) else { return };
-        // Entries of earlier terms are committed by those behind them.
+        // Entries of earlier terms are committed only indirectly, by later entries.
         if self.log.position(index).is_some_and(|at| at.term == self.term) || self.rules.lack(Mutant::CountsOldTerms) {
             self.commit = index;
         }
@@ -195,7 +197,7 @@ impl Raft {
     /// majority of its cluster". Clients then look for another one.
     pub(super) fn check_quorum(&mut self, cx: &mut Cx<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        leader.heir = leader.heir.filter(|&(_, until)| cx.now < until);
+        leader.transferee = leader.transferee.filter(|&(_, until)| cx.now < until);
         let Role::Leader(leader) = &self.role else { return };
         let is_there = |run| {
             run == self.me.run
@@ -206,27 +208,27 @@ impl Raft {
         }
     }
 
-    /// Lets the follower that has most take over, because this server is about to leave. False: there is none.
+    /// Transfers leadership to the most up-to-date follower. Returns `false` if there is none.
     pub fn hand_over(&mut self, cx: &mut Cx<'_>) -> bool {
         let configuration = self.log.configuration().1.clone();
         let Role::Leader(leader) = &mut self.role else { return false };
         let present = leader.followers.iter().filter(|(run, f)| !f.is_probed && configuration.has(**run));
-        let heir = present.max_by_key(|(_, follower)| follower.matched).map(|(&run, _)| run);
-        leader.heir = heir.map(|run| (run, cx.now + cx.timing.election));
-        self.wake_heir(cx);
-        heir.is_some()
+        let transferee = present.max_by_key(|(_, follower)| follower.matched).map(|(&run, _)| run);
+        leader.transferee = transferee.map(|run| (run, cx.now + cx.timing.election));
+        self.send_timeout_now(cx);
+        transferee.is_some()
     }
 
     /// Dissertation §3.10: TimeoutNow follows when the target's log is complete.
-    fn wake_heir(&mut self, cx: &mut Cx<'_>) {
-        let Role::Leader(Leader { heir: Some((run, _)), followers, .. }) = &self.role else { return };
+    fn send_timeout_now(&mut self, cx: &mut Cx<'_>) {
+        let Role::Leader(Leader { transferee: Some((run, _)), followers, .. }) = &self.role else { return };
         if followers.get(run).is_some_and(|follower| follower.matched == self.log.last().index) {
             self.ask(cx, *run, self.term, Call::TimeoutNow);
         }
     }
 
-    /// Sends what is due. Call it after everything else in a turn, so that what was proposed together leaves together.
-    /// `state` writes down the state machine, with all that [`Raft::next_committed`] has returned.
+    /// Sends the messages that are due. Call it last in a turn, so that proposals are batched. `state` serializes the
+    /// state machine, including everything that [`Raft::next_committed`] has returned.
     pub fn flush(&mut self, cx: &mut Cx<'_>, state: impl Fn() -> Vec<u8>) {
         let Raft { role: Role::Leader(leader), log, group, term, commit, applied, .. } = self else { return };
         let asks = core::mem::take(&mut leader.asks);
@@ -264,7 +266,7 @@ impl Raft {
             }
             follower.sent = cx.now;
             loop {
-                // One that is silent, and behind the base, gets a snapshot when it answers.
+                // A silent follower that is behind the base gets a snapshot once it replies.
                 let next = follower.next.max(Index(log.base().index.0 + 1));
                 let previous = log.position(Index(next.0 - 1)).expect("nobody is ahead of the log");
                 let entries = log.batch(next);
@@ -303,10 +305,10 @@ impl Raft {
             follower.next = Index(follower.matched.max(upto).0 + 1);
         }
         self.advance_commit();
-        self.exchange(cx.now);
-        self.wake_heir(cx);
+        self.reconfigure(cx.now);
+        self.send_timeout_now(cx);
         if self.is_removed() {
-            // One that stays takes over at once.
+            // Hand over immediately to a voter that remains.
             self.hand_over(cx);
             self.follow(cx, self.term, None);
         }
@@ -328,7 +330,7 @@ impl Raft {
         }
     }
 
-    /// A follower that answers this leader, in this term.
+    /// Records a follower's reply in the current term, and returns that follower.
     fn answering(&mut self, now: Instant, from: RunId, term: Term, round: u64) -> Option<&mut Follower> {
         let Role::Leader(leader) = &mut self.role else { return None };
         let follower = leader.followers.get_mut(&from).filter(|_| term == self.term)?;
@@ -352,7 +354,7 @@ impl Transfer {
     }
 }
 
-// --- its followers ---
+// --- followers ---
 
 impl Raft {
     pub(super) fn on_append_entries(
@@ -386,7 +388,7 @@ impl Raft {
             let index = Index(matched.0 + 1);
             match self.log.position(index) {
                 Some(known) if known.term == entry.term => {}
-                // No honest leader contradicts what is committed.
+                // A correct leader never contradicts a committed entry.
                 Some(_) if index <= self.commit => return,
                 conflict => {
                     if conflict.is_some() {
@@ -434,7 +436,7 @@ impl Raft {
         Some(Conclusion::Snapshot(snapshot))
     }
 
-    /// The state machine has taken the state of that snapshot.
+    /// Completes the installation, after the state machine has loaded the snapshot.
     pub fn install(&mut self, cx: &mut Cx<'_>, snapshot: Snapshot) {
         let Snapshot { group, last, configuration, from, round, .. } = snapshot;
         // §7: "if existing log entry has same index and term as snapshot's last included entry, retain log entries following it".

@@ -56,7 +56,7 @@ pub struct AdvertisedAddress {
     /// The advertised address belongs to a NAT router.
     is_outside: bool,
     /// Keep the advertised address until this time, unless it disappears.
-    rests: Option<Instant>,
+    hold_until: Option<Instant>,
     pause: Duration,
     has_moved: bool,
     /// Members that were asked for their address, and when.
@@ -90,7 +90,7 @@ impl AdvertisedAddress {
             reached: None,
             asked: None,
             is_outside: false,
-            rests: None,
+            hold_until: None,
             pause: Duration::ZERO,
             has_moved: false,
             members_asked: Vec::new(),
@@ -164,12 +164,12 @@ impl AdvertisedAddress {
             None if self.is_agreed(latest.seen) => latest.seen,
             None => return Finding::Unsure(latest.seen),
         };
-        if found == ours || (!is_gone && self.rests.is_some_and(|until| now < until)) {
+        if found == ours || (!is_gone && self.hold_until.is_some_and(|until| now < until)) {
             return Finding::Stay;
         }
         if !is_gone {
             self.pause = (self.pause * 2).clamp(patience, PAUSE_MAX.max(patience));
-            self.rests = Some(now + self.pause);
+            self.hold_until = Some(now + self.pause);
         }
         self.is_outside = !here.contains(&found.ip());
         (self.reached, self.first, self.has_moved) = (None, None, true);

@@ -48,7 +48,7 @@ const BEAT_MAX: usize = 8 + 10;
 #[derive(Debug)]
 pub struct Heartbeats {
     /// Detection is paused: this node sends heartbeats but reports no silence.
-    rests: bool,
+    is_paused: bool,
     count: u64,
     /// When the counter was last incremented.
     at: Instant,
@@ -100,7 +100,7 @@ impl Settings {
 impl Heartbeats {
     pub fn new(config: &Config, now: Instant) -> Heartbeats {
         Heartbeats {
-            rests: false,
+            is_paused: false,
             count: 0,
             at: now,
             watched: None,
@@ -128,8 +128,8 @@ impl Heartbeats {
         self.lost += lost;
     }
 
-    pub fn let_rest(&mut self, rests: bool) {
-        self.rests = rests;
+    pub fn let_rest(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
     }
 
     pub fn deadline(&self, config: &Config, members: &Members, now: Instant) -> Option<Instant> {
@@ -138,7 +138,7 @@ impl Heartbeats {
         }
         let next = self.next(config, members);
         let due =
-            self.check.filter(|_| config.detector == Detector::Phi && !self.rests).map_or(next, |at| at.min(next));
+            self.check.filter(|_| config.detector == Detector::Phi && !self.is_paused).map_or(next, |at| at.min(next));
         // A node that only now starts sending heartbeats is not late, however old its last one is.
         Some(due.max(now))
     }
@@ -319,7 +319,7 @@ impl Heartbeats {
     }
 
     fn overdue(&mut self, config: &Config, now: Instant) -> Option<Peer> {
-        if self.rests || config.detector != Detector::Phi || self.check.is_none_or(|at| now < at) {
+        if self.is_paused || config.detector != Detector::Phi || self.check.is_none_or(|at| now < at) {
             return None;
         }
         let silent = self.watches.iter_mut().flatten().find(|w| w.deadline.is_some_and(|at| at <= now));

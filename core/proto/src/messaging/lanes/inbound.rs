@@ -1,4 +1,4 @@
-//! One lane of incoming items: what is next, items that arrived early, and a message whose parts are still arriving.
+//! The receiving end of one lane: the next expected item, out-of-order items, and a partially reassembled message.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,17 +9,17 @@ use crate::time::Instant;
 use crate::wire::frame::Item;
 
 #[derive(Debug, Default)]
-pub(super) struct In {
+pub(super) struct Inbound {
     /// Whether anything has arrived.
     pub begun: bool,
     pub next: u64,
     pub held: BTreeMap<u64, EarlyItem>,
     pub held_bytes: usize,
     partial: Option<Partial>,
-    /// How many bytes have arrived since the last acknowledgement.
-    pub owed: usize,
+    /// The bytes received since the last acknowledgement.
+    pub unacknowledged: usize,
     pub ack: Option<Instant>,
-    /// The room that was granted last.
+    /// The most recently granted credit.
     pub granted: u64,
     /// Whether the last item arrived by stream. The acknowledgement goes the same way.
     pub by_stream: bool,
@@ -33,8 +33,8 @@ pub(super) struct EarlyItem {
     pub rest: u64,
 }
 
-/// The parts of a message that have arrived. Without `bytes` the message is larger than allowed, or than memory
-/// permits, and its parts are only counted.
+/// A partially received message. `bytes` is `None` if it exceeds the size limit or the available memory, and its parts
+/// are then discarded.
 #[derive(Debug)]
 pub(super) struct Partial {
     first: u64,
@@ -43,14 +43,13 @@ pub(super) struct Partial {
     bytes: Option<Vec<u8>>,
 }
 
-impl In {
-    /// A lane in which nothing has arrived, with the number of the next item.
-    pub(super) fn from(next: u64) -> In {
-        In { next, ..In::default() }
+impl Inbound {
+    /// An empty lane that expects item `next`.
+    pub(super) fn from(next: u64) -> Inbound {
+        Inbound { next, ..Inbound::default() }
     }
 
-    /// Where the sender has to go on if this lane is forgotten. Items that arrived early, and an incomplete message,
-    /// have to be sent again.
+    /// Where the sender must resume if this lane is forgotten. Out-of-order items and a partial message must be resent.
     pub(super) fn mark(&self) -> u64 {
         self.partial.as_ref().map_or(self.next, |partial| partial.first)
     }
@@ -70,7 +69,7 @@ impl In {
         if item.seq < self.next || self.held.contains_key(&item.seq) {
             return Fate::Copy;
         }
-        // There is always room for the next item. Otherwise the lane would be blocked.
+        // Always accept the next item, or the lane would deadlock.
         if item.seq > self.next && self.held_bytes + len > window {
             return Fate::Refused;
         }
@@ -82,11 +81,11 @@ impl In {
         Fate::Taken
     }
 
-    /// `Refused`: the item ends a message that was dropped. Its sender may have to be told.
+    /// Returns `Refused` if the item ends a dropped message, whose sender may need to be notified.
     pub(super) fn take(&mut self, item: &Item<'_>, max: usize, arrived: &mut Vec<ArrivedMessage>) -> Fate {
         let first = self.next;
         self.next += 1;
-        self.owed += item.topic.len() + item.data.len() + WEIGHT;
+        self.unacknowledged += item.topic.len() + item.data.len() + WEIGHT;
         let body = match self.partial.take() {
             None if item.rest == 0 => Some(Body::read(item.topic, item.data)),
             begun => {

@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::inbound::{EarlyItem, In};
-use super::out::Out;
+use super::inbound::{EarlyItem, Inbound};
+use super::outbound::Outbound;
 use super::waiting::{CLASSES, Class, Waiting};
 use super::{ArrivedMessage, Full, LaneItem, Room, SMALL_MAX};
 use crate::config::Config;
@@ -21,11 +21,11 @@ pub(super) const ANSWER: usize = Lane::Answer as usize;
 const LARGE_ANSWER: usize = Lane::LargeAnswer as usize;
 pub(super) const STREAM: usize = Lane::Stream as usize;
 
-/// After how many `probe_interval` this node asks whether a topic is still to be paused. The frame that frees it may
-/// have been lost.
+/// The number of `probe_interval`s after which this node asks whether a topic is still paused, in case the resume frame
+/// was lost.
 const ASK_AFTER: u32 = 8;
 
-/// How many topics are asked about at once.
+/// The maximum number of topics per such request.
 const ASKS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -34,24 +34,24 @@ pub(super) struct Pair {
     pub series: u64,
     /// The same for the incoming lanes.
     pub their_series: u64,
-    pub out: [Option<Out>; LANES],
-    pub inbound: [In; LANES],
+    pub out: [Option<Outbound>; LANES],
+    pub inbound: [Inbound; LANES],
     pub waiting: Waiting,
-    /// How much was exchanged with the member.
+    /// The traffic exchanged with the member.
     pub both_ways: BothWays,
-    /// Where a message was refused: small, large, and paused messages, and both lanes of answers.
+    /// Which queues refused a message: small, large and paused messages, and both answer lanes.
     refused: [bool; CLASSES + 2],
     /// When to ask about paused topics, and how many were asked about in this round.
     asks: Option<(Instant, usize)>,
     pub due: Option<Instant>,
-    /// The member was granted little room.
+    /// The member was granted little credit.
     pub is_starved: bool,
     /// Its part of [`Lanes::streaming`](super::Lanes::streaming).
     pub streaming: usize,
 }
 
-/// How much may arrive in that lane.
-pub(super) fn room_in(which: usize, room: Room, config: &Config) -> u64 {
+/// The receive credit for that lane.
+pub(super) fn credit_in(which: usize, room: Room, config: &Config) -> u64 {
     match which {
         SMALL | BULK => room.messages,
         ANSWER | LARGE_ANSWER => room.answers,
@@ -64,25 +64,25 @@ fn is_answer(kind: ItemKind) -> bool {
 }
 
 /// Whether the lane has a message with the same topic.
-fn has_topic(lane: &Option<Out>, letter: &LaneItem) -> bool {
-    lane.as_ref().is_some_and(|out| out.has_topic(&letter.body))
+fn has_topic(lane: &Option<Outbound>, message: &LaneItem) -> bool {
+    lane.as_ref().is_some_and(|out| out.has_topic(&message.body))
 }
 
 impl Pair {
-    /// The lanes of a member that is listed again, and how far they had come.
+    /// The lanes of a member that is listed again, at its remembered receive positions.
     pub(super) fn known(their_series: u64, next: [u64; LANES]) -> Pair {
-        Pair { their_series, inbound: next.map(In::from), ..Pair::default() }
+        Pair { their_series, inbound: next.map(Inbound::from), ..Pair::default() }
     }
 
-    /// How many bytes of messages wait for an acknowledgement.
+    /// The unacknowledged bytes of messages.
     pub(super) fn waiting(&self) -> usize {
         self.out[..STREAM].iter().flatten().map(|out| out.bytes).sum::<usize>() + self.waiting.all_bytes()
     }
 
-    /// All messages that wait, each once.
-    pub(super) fn letters(&self) -> impl Iterator<Item = &LaneItem> {
+    /// All pending messages, each once.
+    pub(super) fn messages(&self) -> impl Iterator<Item = &LaneItem> {
         let queued = self.out.iter().flatten().flat_map(|out| &out.queue);
-        queued.filter(|q| q.is_last()).map(|q| &q.letter).chain(self.waiting.letters())
+        queued.filter(|q| q.is_last()).map(|q| &q.message).chain(self.waiting.messages())
     }
 
     /// Begins a series if nothing is queued.
@@ -93,44 +93,44 @@ impl Pair {
         }
     }
 
-    pub(super) fn out(&mut self, which: usize) -> &mut Out {
-        self.out[which].get_or_insert_with(Out::new)
+    pub(super) fn out(&mut self, which: usize) -> &mut Outbound {
+        self.out[which].get_or_insert_with(Outbound::new)
     }
 
-    /// Queues a message. Refuses it if `most` bytes of its class wait already. An empty queue accepts any message. Returns
-    /// whether its lane has room, so that something can be sent now.
-    pub(super) fn push(&mut self, letter: LaneItem, most: usize) -> Result<bool, Full> {
-        let size = letter.body.len() + WEIGHT;
-        if is_answer(letter.kind) {
-            let which = if letter.body.len() > SMALL_MAX { LARGE_ANSWER } else { ANSWER };
+    /// Queues a message, unless that would take its class beyond `most` bytes. An empty queue accepts any message.
+    /// Returns whether its lane can send now.
+    pub(super) fn push(&mut self, message: LaneItem, most: usize) -> Result<bool, Full> {
+        let size = message.body.len() + WEIGHT;
+        if is_answer(message.kind) {
+            let which = if message.body.len() > SMALL_MAX { LARGE_ANSWER } else { ANSWER };
             let bytes = self.lane_bytes(which);
-            // A receipt is short, and the application could not send it again.
-            let most = if letter.kind == ItemKind::HEARD { 2 * most } else { most };
+            // Receipts are small, and the application could not resend them.
+            let most = if message.kind == ItemKind::HEARD { 2 * most } else { most };
             if bytes > 0 && bytes + size > most {
                 self.refused[CLASSES + which - ANSWER] = true;
                 return Err(Full::Queue);
             }
-            self.out(which).push(letter, 0, SMALL_MAX);
+            self.out(which).push(message, 0, SMALL_MAX);
             return Ok(true);
         }
-        let is_held = self.waiting.holds_any() && self.waiting.is_held(letter.body.topic());
-        let class = if is_held { Class::Held } else { Class::of(&letter) };
+        let is_held = self.waiting.holds_any() && self.waiting.is_held(message.body.topic());
+        let class = if is_held { Class::Held } else { Class::of(&message) };
         let bytes = self.bytes(class);
         if bytes > 0 && bytes + size > most {
             self.refused[class as usize] = true;
             return Err(if is_held { Full::Held } else { Full::Queue });
         }
-        let which = if class == Class::Large || has_topic(&self.out[BULK], &letter) { BULK } else { SMALL };
+        let which = if class == Class::Large || has_topic(&self.out[BULK], &message) { BULK } else { SMALL };
         let has_room = !is_held && self.takes(which);
         if has_room && self.waiting.is_clear() {
-            self.enter(which, letter);
+            self.enter(which, message);
         } else {
-            self.waiting.push(letter);
+            self.waiting.push(message);
         }
         Ok(has_room)
     }
 
-    /// Nothing more is sent to the member.
+    /// Discards everything queued for the member.
     pub(super) fn stop(&mut self) {
         (self.out, self.waiting, self.refused, self.asks) = Default::default();
     }
@@ -148,7 +148,7 @@ impl Pair {
         lane + self.waiting.bytes(class)
     }
 
-    /// Whether there is room again after a refusal.
+    /// Whether a queue that refused a message has space again.
     pub(super) fn has_room_again(&mut self, most: usize) -> bool {
         let classes = [Class::Small, Class::Large, Class::Held].map(|class| self.bytes(class));
         let answers = [ANSWER, LARGE_ANSWER].map(|which| self.lane_bytes(which));
@@ -163,37 +163,37 @@ impl Pair {
 
     /// Whether one more message could be sent at once.
     fn takes(&self, which: usize) -> bool {
-        self.out[which].as_ref().is_none_or(Out::wants_more)
+        self.out[which].as_ref().is_none_or(Outbound::wants_more)
     }
 
-    fn enter(&mut self, which: usize, letter: LaneItem) {
+    fn enter(&mut self, which: usize, message: LaneItem) {
         let after = match (which, &self.out[SMALL]) {
             (BULK, Some(small)) => small.base + small.queue.len() as u64,
             _ => 0,
         };
-        self.out(which).push(letter, after, SMALL_MAX);
+        self.out(which).push(message, after, SMALL_MAX);
     }
 
-    /// Moves waiting messages into the lanes, as far as there is room.
+    /// Moves waiting messages into the lanes while the credit allows.
     fn refill(&mut self) {
         while !self.waiting.is_clear() && self.takes(SMALL) {
             let bulk = &self.out[BULK];
-            let Some(letter) = self.waiting.pop_small(|letter| has_topic(bulk, letter)) else { break };
-            self.enter(SMALL, letter);
+            let Some(message) = self.waiting.pop_small(|message| has_topic(bulk, message)) else { break };
+            self.enter(SMALL, message);
         }
         while !self.waiting.is_clear() && self.takes(BULK) {
-            let Some(letter) = self.waiting.pop_large() else { break };
-            self.enter(BULK, letter);
+            let Some(message) = self.waiting.pop_large() else { break };
+            self.enter(BULK, message);
         }
     }
 
-    /// The items of the small lane for which no bulk message has to wait any more. A receiver that has lost its state
-    /// would wait for them in vain.
+    /// The small-lane position that bulk messages need no longer wait for. A receiver that lost its state would wait
+    /// for those items forever.
     fn small_acked(&self) -> u64 {
         self.out[SMALL].as_ref().map_or(0, |small| small.base)
     }
 
-    /// Sends what there is room for. Returns the way by which it went.
+    /// Sends what the credit allows. Returns the transport used.
     pub(super) fn flush(&mut self, cx: &mut Cx<'_>, to: Destination) -> Via {
         self.refill();
         let (mut via, series, small_acked) = (to.via, self.series, self.small_acked());
@@ -211,7 +211,7 @@ impl Pair {
             out.rewind();
             out.tries += 1;
             out.again = None;
-            // Without any room a single item asks whether there is some.
+            // Without credit, send a single item as a window probe.
             out.room = out.room.max(out.queue.get((out.acked - out.base) as usize).map_or(0, |q| q.len() as u64));
             out.flush(cx, to, Lane::ALL[which], series, small_acked);
         }
@@ -249,7 +249,7 @@ impl Pair {
         self.asks = self.asks.map(|(_, asked)| (cx.now.mono + cx.config.probe_interval * ASK_AFTER, asked));
     }
 
-    /// The link has ended, perhaps with a frame that frees a topic.
+    /// Brings the next check forward, because a closed link may have lost a resume frame.
     pub(super) fn ask_soon(&mut self, at: Instant) {
         self.asks = self.asks.map(|(before, asked)| (before.min(at), asked));
     }
@@ -268,15 +268,14 @@ impl Pair {
 
     // --- incoming items ---
 
-    /// Sends the acknowledgements that are due. With `via` it sends all of them, along with other frames that go that
-    /// way.
+    /// Sends the acknowledgements that are due. With `via`, piggybacks all pending ones on that transport.
     pub(super) fn acknowledge(&mut self, cx: &mut Cx<'_>, to: Destination, room: Room, via: Option<Via>) {
         for (which, inbound) in self.inbound.iter_mut().enumerate() {
             if inbound.ack.is_none_or(|at| via.is_none() && at > cx.now.mono) {
                 continue;
             }
-            let room = room_in(which, room, cx.config).saturating_sub(inbound.held_bytes as u64);
-            (inbound.ack, inbound.owed, inbound.granted) = (None, 0, room);
+            let room = credit_in(which, room, cx.config).saturating_sub(inbound.held_bytes as u64);
+            (inbound.ack, inbound.unacknowledged, inbound.granted) = (None, 0, room);
             self.is_starved |= room < cx.config.lane_window as u64 / 2;
             let lane = Lane::ALL[which];
             let ack = Frame::ItemAck { lane, series: self.their_series, upto: inbound.next, room };
@@ -285,7 +284,7 @@ impl Pair {
         }
     }
 
-    /// Delivers items that arrived early, as far as their turn has come.
+    /// Delivers the buffered items that are now in order.
     pub(super) fn take_held(&mut self, which: usize, max: usize, arrived: &mut Vec<ArrivedMessage>) {
         let small = self.inbound[SMALL].next;
         let inbound = &mut self.inbound[which];

@@ -121,9 +121,9 @@ impl Two {
         value
     }
 
-    fn push(&mut self, side: usize, letter: LaneItem) -> bool {
+    fn push(&mut self, side: usize, message: LaneItem) -> bool {
         let room = self.room[side];
-        self.at(side, |lanes, cx, _| lanes.push(cx, to(1 - side), letter, room)).is_ok()
+        self.at(side, |lanes, cx, _| lanes.push(cx, to(1 - side), message, room)).is_ok()
     }
 
     /// The next thing that happens, unless it is later than `until`.
@@ -454,8 +454,8 @@ fn a_paused_topic_waits_alone_and_is_asked_about_until_it_is_free() {
     two.run(Duration::from_secs(60));
     assert_eq!(two.got[1].iter().filter(|a| a.body.topic() == "a").count(), 1);
     assert!(two.asked.len() > 1 && two.asked.iter().all(|topic| topic == "a"), "{:?}", two.asked);
-    let is_roomy = two.at(0, |lanes, cx, _| lanes.free(cx, to(1), "a"));
-    assert!(is_roomy, "who was refused may go on");
+    let has_credit = two.at(0, |lanes, cx, _| lanes.free(cx, to(1), "a"));
+    assert!(has_credit, "who was refused may go on");
     two.run(LONG);
     assert_eq!(two.got[1].iter().filter(|a| a.body.topic() == "a").count(), 1 + taken);
     assert_eq!(two.lanes[0].deadline(), None, "there is nothing left to ask");

@@ -1,8 +1,7 @@
-//! Messages to one member that are in no lane yet: there is no room for them, or the member's application is behind
-//! with their topic.
+//! Messages to one member that have not entered a lane, for lack of credit or because their topic is paused.
 //!
-//! Each topic has a queue of its own, so its messages stay in order, and topics take turns. Topics that the member has
-//! paused are passed over, and no other topic waits for them.
+//! Each topic has its own FIFO queue, and topics are served round-robin. Paused topics are skipped, so they block no
+//! others.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -11,10 +10,11 @@ use alloc::vec::Vec;
 use super::{LaneItem, SMALL_MAX};
 use crate::message::WEIGHT;
 
-/// How many topics one member can pause here. A member that pauses more has that many slow handlers, or invents topics.
+/// The maximum number of topics that one member can pause. A member that pauses more has that many slow handlers, or is
+/// inventing topics.
 pub(super) const HELD_MAX: usize = 4096;
 
-/// How many empty queues are kept for the next message of their topic.
+/// The number of empty queues kept for reuse.
 const IDLE_MAX: usize = 64;
 
 /// The classes of waiting messages. Each has a limit of its own.
@@ -33,7 +33,7 @@ pub(super) struct Waiting {
     topics: Vec<Topic>,
     numbers: BTreeMap<Arc<str>, usize>,
     spare: Vec<usize>,
-    /// Topics that can go on, by the size of their next message: small, large.
+    /// The runnable topics, by the size of their next message: small, large.
     turns: [VecDeque<usize>; 2],
     bytes: [usize; CLASSES],
     held: usize,
@@ -44,20 +44,20 @@ pub(super) struct Waiting {
 #[derive(Debug, Default)]
 struct Topic {
     name: Arc<str>,
-    letters: VecDeque<LaneItem>,
+    messages: VecDeque<LaneItem>,
     is_held: bool,
     /// Whether the topic is in `turns`.
     has_turn: bool,
 }
 
 impl Class {
-    pub(super) fn of(letter: &LaneItem) -> Class {
-        if letter.body.len() > SMALL_MAX { Class::Large } else { Class::Small }
+    pub(super) fn of(message: &LaneItem) -> Class {
+        if message.body.len() > SMALL_MAX { Class::Large } else { Class::Small }
     }
 }
 
-fn weight(letter: &LaneItem) -> usize {
-    letter.body.len() + WEIGHT
+fn weight(message: &LaneItem) -> usize {
+    message.body.len() + WEIGHT
 }
 
 impl Waiting {
@@ -77,30 +77,29 @@ impl Waiting {
         self.held > 0
     }
 
-    /// Whether no message waits that could go on.
+    /// Whether no runnable message is waiting.
     pub(super) fn is_clear(&self) -> bool {
         self.turns.iter().all(VecDeque::is_empty)
     }
 
     /// All messages that wait.
-    pub(super) fn letters(&self) -> impl Iterator<Item = &LaneItem> {
-        self.topics.iter().flat_map(|topic| &topic.letters)
+    pub(super) fn messages(&self) -> impl Iterator<Item = &LaneItem> {
+        self.topics.iter().flat_map(|topic| &topic.messages)
     }
 
-    pub(super) fn push(&mut self, letter: LaneItem) {
-        let i = self.queue_of(letter.body.topic());
-        let class = if self.topics[i].is_held { Class::Held } else { Class::of(&letter) };
-        self.bytes[class as usize] += weight(&letter);
-        self.topics[i].letters.push_back(letter);
+    pub(super) fn push(&mut self, message: LaneItem) {
+        let i = self.queue_of(message.body.topic());
+        let class = if self.topics[i].is_held { Class::Held } else { Class::of(&message) };
+        self.bytes[class as usize] += weight(&message);
+        self.topics[i].messages.push_back(message);
         self.take_turn(i);
         self.last = Some(i);
     }
 
-    /// The next small message. A topic goes on in the lane for large messages if `must_follow` says that it has a
-    /// message there.
+    /// The next small message. A topic stays in the bulk lane if `must_follow` reports that it has a message there.
     pub(super) fn pop_small(&mut self, must_follow: impl Fn(&LaneItem) -> bool) -> Option<LaneItem> {
         while let Some(i) = self.next_turn(Class::Small) {
-            if self.topics[i].letters.front().is_some_and(&must_follow) {
+            if self.topics[i].messages.front().is_some_and(&must_follow) {
                 self.topics[i].has_turn = true;
                 self.turns[Class::Large as usize].push_back(i);
             } else {
@@ -116,7 +115,7 @@ impl Waiting {
         self.pop(i)
     }
 
-    /// The member's application is behind with this topic. False if the member has paused too many topics already.
+    /// Pauses a topic. Returns `false` if the member has already paused too many.
     pub(super) fn hold(&mut self, topic: &str) -> bool {
         if self.is_held(topic) {
             return true;
@@ -131,7 +130,7 @@ impl Waiting {
         true
     }
 
-    /// The topic may go on.
+    /// Resumes a topic.
     pub(super) fn free(&mut self, topic: &str) {
         if !self.is_held(topic) {
             return;
@@ -174,7 +173,7 @@ impl Waiting {
 
     fn take_turn(&mut self, i: usize) {
         let topic = &mut self.topics[i];
-        let Some(next) = topic.letters.front().filter(|_| !topic.has_turn && !topic.is_held) else { return };
+        let Some(next) = topic.messages.front().filter(|_| !topic.has_turn && !topic.is_held) else { return };
         self.turns[Class::of(next) as usize].push_back(i);
         topic.has_turn = true;
     }
@@ -190,16 +189,16 @@ impl Waiting {
     }
 
     fn pop(&mut self, i: usize) -> Option<LaneItem> {
-        let letter = self.topics[i].letters.pop_front()?;
-        self.bytes[Class::of(&letter) as usize] -= weight(&letter);
+        let message = self.topics[i].messages.pop_front()?;
+        self.bytes[Class::of(&message) as usize] -= weight(&message);
         self.take_turn(i);
         self.drop_if_idle(i);
-        Some(letter)
+        Some(message)
     }
 
     fn drop_if_idle(&mut self, i: usize) {
         let topic = &mut self.topics[i];
-        let is_idle = topic.letters.is_empty() && !topic.is_held && !topic.has_turn;
+        let is_idle = topic.messages.is_empty() && !topic.is_held && !topic.has_turn;
         if is_idle && self.numbers.len() > IDLE_MAX {
             self.numbers.remove(&core::mem::take(topic).name);
             self.spare.push(i);
@@ -209,11 +208,11 @@ impl Waiting {
 
     /// Moves the bytes of a topic to another class.
     fn recount(&mut self, i: usize, is_held: bool) {
-        for letter in &self.topics[i].letters {
-            let (own, held) = (Class::of(letter) as usize, Class::Held as usize);
+        for message in &self.topics[i].messages {
+            let (own, held) = (Class::of(message) as usize, Class::Held as usize);
             let (from, to) = if is_held { (own, held) } else { (held, own) };
-            self.bytes[from] -= weight(letter);
-            self.bytes[to] += weight(letter);
+            self.bytes[from] -= weight(message);
+            self.bytes[to] += weight(message);
         }
     }
 }
@@ -228,7 +227,7 @@ mod tests {
     use crate::message::Body;
     use crate::wire::frame::ItemKind;
 
-    fn letter(topic: &str, id: u64, size: usize) -> LaneItem {
+    fn message(topic: &str, id: u64, size: usize) -> LaneItem {
         LaneItem { kind: ItemKind::MESSAGE, id, status: 0, body: Body::new(topic, &vec![0; size]).unwrap() }
     }
 
@@ -251,14 +250,14 @@ mod tests {
     #[test]
     fn a_paused_topic_waits_and_the_others_go_on() {
         let mut waiting = Waiting::default();
-        (0..6).for_each(|id| waiting.push(letter(["a", "b"][id as usize % 2], id, 10)));
+        (0..6).for_each(|id| waiting.push(message(["a", "b"][id as usize % 2], id, 10)));
         assert!(waiting.hold("a") && waiting.hold("a"));
-        waiting.push(letter("a", 6, 10));
+        waiting.push(message("a", 6, 10));
         assert_eq!(drain(&mut waiting), [("b".into(), 1), ("b".into(), 3), ("b".into(), 5)]);
         assert_eq!((waiting.bytes(Class::Held), waiting.all_bytes()), (4 * (11 + WEIGHT), 4 * (11 + WEIGHT)));
-        assert_eq!((waiting.letters().count(), waiting.is_clear()), (4, true));
+        assert_eq!((waiting.messages().count(), waiting.is_clear()), (4, true));
         waiting.free("a");
-        waiting.push(letter("a", 7, 10));
+        waiting.push(message("a", 7, 10));
         assert_eq!(of("a", &drain(&mut waiting)), [0, 2, 4, 6, 7]);
         assert_eq!((waiting.all_bytes(), waiting.holds_any()), (0, false));
     }
@@ -269,7 +268,7 @@ mod tests {
         for id in 0..20 {
             for topic in ["a", "b", "c"] {
                 let size = if topic == "c" || id % 3 == 0 { SMALL_MAX + 1 } else { 10 };
-                waiting.push(letter(topic, id, size));
+                waiting.push(message(topic, id, size));
             }
         }
         let order = drain(&mut waiting);
@@ -283,8 +282,8 @@ mod tests {
     #[test]
     fn a_small_message_follows_what_its_topic_has_among_the_large_ones() {
         let mut waiting = Waiting::default();
-        waiting.push(letter("a", 1, 10));
-        waiting.push(letter("b", 2, 10));
+        waiting.push(message("a", 1, 10));
+        waiting.push(message("b", 2, 10));
         assert_eq!(waiting.pop_small(|l| l.body.topic() == "a").map(|l| l.id), Some(2));
         assert_eq!(waiting.pop_large().map(|l| l.id), Some(1));
     }
@@ -296,7 +295,7 @@ mod tests {
         assert!(!waiting.hold("one more") && waiting.hold("t0"));
         (0..HELD_MAX).for_each(|i| waiting.free(&format!("t{i}")));
         for i in 0..10_000 {
-            waiting.push(letter(&format!("u{i}"), i, 10));
+            waiting.push(message(&format!("u{i}"), i, 10));
             drain(&mut waiting);
         }
         assert!(waiting.topics.len() <= HELD_MAX + 1 && waiting.numbers.len() <= IDLE_MAX + 1);

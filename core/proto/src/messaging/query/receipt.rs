@@ -1,9 +1,8 @@
-//! Receipts of broadcasts, spread over time so that they do not flood the sender.
+//! Broadcast receipts, jittered to avoid an acknowledgement implosion at the sender.
 //!
-//! The applications of a thousand members receive a broadcast within milliseconds of each other. A thousand datagrams
-//! at once would overflow the buffer of one socket. So each member waits for a random time before it sends its receipt,
-//! and that time grows with the cluster. A sender gets about four receipts per millisecond, however many members there
-//! are.
+//! A thousand members receive a broadcast within milliseconds of each other, and a thousand simultaneous datagrams
+//! would overflow one socket's buffer. Each member therefore delays its receipt by a random time that grows with the
+//! cluster. The sender gets about four receipts per millisecond at any cluster size.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -12,29 +11,29 @@ use crate::id::RunId;
 use crate::rng::Rng;
 use crate::time::{Duration, Instant, nanos};
 
-/// How many receipts wait to be sent at most. If more broadcasts with a receipt arrive within a second, their receipts
-/// are dropped, and the senders count this member as not reached.
+/// The maximum number of pending receipts. Beyond it receipts are dropped, and their senders count this member as not
+/// reached.
 pub const RECEIPTS_MAX: usize = 4096;
 
-/// How many members may send their receipts at once.
+/// Clusters of up to this size send receipts without delay.
 const AT_ONCE: usize = 32;
 
-/// By how much each further member lengthens the time over which receipts are spread. Chosen: a socket's buffer of 200
-/// KiB holds some 250 datagrams, so the sender's thread may be late by 60 ms.
+/// The extra spread per additional member. Not derived: a 200 KiB socket buffer holds about 250 datagrams, so the
+/// sender's thread may be 60 ms late.
 const EACH: Duration = Duration::from_micros(250);
 
-/// How often a receipt is tried again, and how often the pause in between doubles. That is some ten minutes.
+/// The number of retries for a receipt, and of doublings of the delay between them: about ten minutes in total.
 const TRIES: u8 = 24;
 const DOUBLINGS: u8 = 5;
 
-/// One receipt: its receiver, the number of the broadcast, and 0 or the code of the reason why the application does not
-/// have it.
+/// A receipt: its receiver, the broadcast's id, and 0 or the error code that explains why the application did not get
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     pub to: RunId,
     pub id: u64,
     pub status: u32,
-    /// How often its receiver could not be reached.
+    /// The number of failed attempts to send it.
     pub tries: u8,
 }
 
@@ -53,15 +52,15 @@ impl Receipts {
         self.of.is_empty()
     }
 
-    /// Plans a receipt. `patience`: how long its receiver waits for receipts. The receipt is sent within a quarter of
-    /// that. False if [`RECEIPTS_MAX`] wait already. Then nothing is planned.
+    /// Schedules a receipt within a quarter of `patience`, its receiver's timeout. Returns `false`, scheduling nothing,
+    /// if [`RECEIPTS_MAX`] are pending.
     pub fn plan(&mut self, cx: &mut Cx<'_>, live: usize, receipt: Receipt, patience: Duration) -> bool {
         let at = cx.now.mono + delay(cx.rng, live, patience);
         self.of.len() < RECEIPTS_MAX && self.add(at, receipt)
     }
 
-    /// The receiver is not among the live members. It may not know that, and still wait, so it gets the receipt when it is back.
-    /// `pause`: until the first try. New receipts have precedence.
+    /// Schedules a retry for a receiver that is not live. It may be unaware of that and still waiting, so it gets the
+    /// receipt when it returns. `pause` is the initial delay. New receipts take priority.
     pub fn try_again(&mut self, now: Instant, pause: Duration, receipt: Receipt) {
         if receipt.tries < TRIES && self.of.len() < RECEIPTS_MAX / 2 {
             let at = now + pause * (1 << receipt.tries.min(DOUBLINGS));
@@ -69,7 +68,7 @@ impl Receipts {
         }
     }
 
-    /// It was on its way to a member that is considered dead now. New receipts have precedence here as well.
+    /// Requeues a receipt that was in flight to a member now considered dead. New receipts take priority.
     pub fn take_back(&mut self, receipt: Receipt) {
         if self.of.len() < RECEIPTS_MAX / 2 {
             self.add(Instant::default(), receipt);
@@ -85,14 +84,14 @@ impl Receipts {
         is_new
     }
 
-    /// The application does not accept that broadcast after all.
+    /// Turns a pending receipt into a refusal.
     pub fn refuse(&mut self, to: RunId, id: u64, status: u32) {
         if let Some((_, known, _)) = self.of.get_mut(&(to, id)) {
             *known = status;
         }
     }
 
-    /// That run is over, so nobody waits for its receipts.
+    /// Drops the receipts for a run that has ended.
     pub fn forget(&mut self, run: RunId) {
         let gone: alloc::vec::Vec<_> =
             self.of.range((run, 0)..=(run, u64::MAX)).map(|(&key, &(at, ..))| (key, at)).collect();
@@ -106,13 +105,13 @@ impl Receipts {
         self.due.first().map(|&(at, ..)| at)
     }
 
-    /// The next receipt whose time has come.
+    /// The next receipt that is due.
     pub fn on_deadline(&mut self, now: Instant) -> Option<Receipt> {
         self.due.first().filter(|(at, ..)| *at <= now)?;
         self.pop()
     }
 
-    /// The next receipt, whether its time has come or not.
+    /// The next receipt, due or not.
     pub fn pop(&mut self) -> Option<Receipt> {
         let (_, to, id) = self.due.pop_first()?;
         let (_, status, tries) = self.of.remove(&(to, id)).expect("both tables have the same receipts");

@@ -1,10 +1,10 @@
-//! AES-256-GCM, for packets between processors that have instructions for it. There it is about three times as fast as
-//! ChaCha20-Poly1305, as long as its key is prepared.
+//! AES-256-GCM, for packets between processors that accelerate it. With an expanded key it is about three times as fast
+//! as ChaCha20-Poly1305.
 //!
-//! Preparing a key takes longer than sealing a small packet, and the result has 17 times the size of the key. So only
-//! runs that exchange many packets use AES, and a quiet node pays nothing for it. The receiver *offers* it in a handshake:
-//! when a link begins, and after every [`OFFER_EVERY`] packets that AES would have opened faster. The sender remembers the
-//! latest [`Offers`]. Versions that know no AES never offer it.
+//! Expanding a key takes longer than sealing a small packet, and the result is 17 times the size of the key. Only runs
+//! that exchange many packets therefore use AES, and a quiet node pays nothing. The receiver *offers* it in a
+//! handshake: when a link opens, and after every [`OFFER_EVERY`] packets that AES would have opened faster. The sender
+//! remembers the latest [`Offers`]. Versions without AES never offer it.
 
 use core::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
@@ -15,25 +15,25 @@ use try_lock::TryLock;
 use crate::id::RunId;
 use crate::key_memory::{KeyMemory, KeyVec};
 
-/// Packets with fewer bytes of frames stay with ChaCha20. Probes are among them.
+/// Smaller payloads, including probes, always use ChaCha20.
 pub(super) const AES_MIN: usize = 128;
 
-/// A prime, so that senders that take turns all get an offer. Its size is not derived.
+/// A prime, so that all of several alternating senders get an offer. The magnitude is not derived.
 pub(super) const OFFER_EVERY: u32 = 251;
 
 /// One key seals 2^16 packets of at most 2^20 bytes. TLS 1.3 allows 2^38.5 bytes (RFC 8446 §5.5).
 pub(super) const PACKETS_PER_KEY: u64 = 1 << 16;
 
-/// How many offers and prepared keys are kept. Chosen: twice the largest number of neighbours. A run whose offer was
-/// dropped gets ChaCha20 until its next offer, and a dropped key is prepared again.
+/// The number of cached offers and expanded keys. Not derived: twice the largest active view. A run whose offer was
+/// evicted gets ChaCha20 until its next offer, and an evicted key is expanded again.
 pub(super) const KEPT: usize = 32;
 
-/// Which runs want AES from this node, and when this node asks for it.
+/// The runs that accept AES from this node, and the trigger for this node's own offers.
 #[derive(Default)]
 pub(super) struct Offers {
     runs: [AtomicU64; KEPT],
     next: AtomicUsize,
-    /// How many packets have arrived that AES would have opened faster.
+    /// The number of received packets that AES would have opened faster.
     slow: AtomicU32,
 }
 
@@ -49,13 +49,13 @@ impl Offers {
         }
     }
 
-    /// Counts a packet that AES would have opened faster. True: its sender gets an offer.
+    /// Counts a packet that AES would have opened faster. Returns whether to send an offer.
     pub(super) fn is_due(&self) -> bool {
         self.slow.fetch_add(1, Relaxed) % OFFER_EVERY == OFFER_EVERY - 1
     }
 }
 
-/// The keys that were prepared last.
+/// A cache of expanded keys.
 pub(super) struct PreparedKeys(TryLock<KeyVec<Prepared>>);
 
 struct Prepared {
@@ -71,8 +71,8 @@ impl PreparedKeys {
         PreparedKeys(TryLock::new(KeyVec::new_in(KeyMemory)))
     }
 
-    /// Calls `f` with the cipher of a packet. A new cipher is kept only if `f` succeeds, so forged packets displace none.
-    /// No thread waits here: if another one has the keys, it prepares its own.
+    /// Calls `f` with a packet's cipher. A new cipher is cached only if `f` succeeds, so forged packets evict nothing.
+    /// Never blocks: if another thread holds the cache, this one expands its own key.
     #[inline(never)]
     pub(super) fn with<T>(
         &self,
@@ -91,7 +91,7 @@ impl PreparedKeys {
         match place {
             Some(place) => kept[place] = key,
             None if kept.len() < KEPT => kept.push(key),
-            // Any key is displaced. Displacing the oldest one would keep none of 33 senders that take turns.
+            // Evict an arbitrary key. FIFO would always miss with 33 alternating senders.
             None => kept[counter as usize % KEPT] = key,
         }
         Some(result)

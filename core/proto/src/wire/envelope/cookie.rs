@@ -1,4 +1,4 @@
-//! Cookies, by which a stranger proves that it receives packets at its address.
+//! Stateless cookies, by which a stranger proves that it can receive packets at its address.
 
 use core::net::{IpAddr, SocketAddr};
 
@@ -7,12 +7,11 @@ use ring::hmac;
 use crate::id::RunId;
 use crate::time::{Duration, Now, nanos};
 
-/// Makes and checks cookies. A node that returns a cookie receives what is sent to its address. Nothing is stored for
-/// it.
+/// Issues and verifies cookies, without storing anything per peer.
 ///
-/// A cookie is HMAC-SHA-256 (period, IP address, run id) under a secret of this run, cut to 16 bytes, as in RFC 6347
-/// §4.2.1 and RFC 7296 §2.6. The port is left out, because a joiner continues by stream if datagrams are lost. A cookie
-/// is valid in its period of 10 s and in the next, so a joiner has at least 10 s to answer.
+/// A cookie is HMAC-SHA-256 (period, IP address, run id) under this run's secret, truncated to 16 bytes, as in RFC 6347
+/// §4.2.1 and RFC 7296 §2.6. It omits the port, because a joiner falls back to a stream if datagrams are lost. A cookie
+/// is valid in its 10 s period and the next, so a joiner has at least 10 s to answer.
 #[derive(Clone)]
 pub struct CookieJar {
     key: hmac::Key,
@@ -24,7 +23,7 @@ pub const COOKIE: usize = 16;
 const COOKIE_PERIOD: Duration = Duration::from_secs(10);
 
 impl CookieJar {
-    /// `secret`: 32 random bytes. May be the one that the envelope has.
+    /// `secret` is 32 random bytes, and may be the same as the envelope's.
     pub fn new(secret: [u8; 32]) -> CookieJar {
         CookieJar { key: hmac::Key::new(hmac::HMAC_SHA256, &secret) }
     }
@@ -36,7 +35,7 @@ impl CookieJar {
 
     pub fn accepts(&self, now: Now, addr: SocketAddr, run: RunId, cookie: &[u8]) -> bool {
         let this = period(now);
-        // Compares authentication codes of the cookies, so that the time does not depend on the content.
+        // Compare MACs of the cookies, so that the timing does not depend on their contents.
         let given = hmac::sign(&self.key, cookie);
         cookie.len() == COOKIE
             && [Some(this), this.checked_sub(1)]

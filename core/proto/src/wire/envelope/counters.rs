@@ -1,14 +1,12 @@
-//! The numbers of a run's packets. No number may be used for two different packets, because both would then be encrypted with
-//! the same key and nonce.
+//! A run's packet counters. A number must never be reused, because two packets would then share a key and nonce.
 //!
-//! Within a process counting is enough. But a virtual machine may be restored from a snapshot, and then the run continues from
-//! an earlier number, while others have recorded what it has sent since. No system tells a program reliably that this has
-//! happened. But somebody puts the wall clock of a restored machine right, and the other clock goes on as it was. So when the wall
-//! clock jumps forward, the numbers do too: as if a million packets a second had left meanwhile, and by a random number on top.
-//! The random number parts several copies of one snapshot, whose clocks jump alike. It comes from the system, whose generator
-//! the hypervisor makes different in each copy.
+//! Counting is enough within a process. But a virtual machine restored from a snapshot resumes from an earlier number,
+//! while an observer may have recorded what it sent since. No OS reports a restore reliably, but a restored machine's
+//! wall clock gets corrected while its monotonic clock continues unchanged. So when the wall clock jumps forward, the
+//! counters jump too: by a million per second of the jump, plus a random offset. The offset separates several clones of
+//! one snapshot, whose clocks jump equally. It comes from the OS, whose generator the hypervisor reseeds in each clone.
 //!
-//! A clock that somebody sets also causes this. It does no harm, as receivers accept any higher number.
+//! Setting the clock by hand has the same effect, which is harmless because receivers accept any higher number.
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -16,20 +14,20 @@ use super::COUNTER_END;
 use super::header::Lane;
 use crate::time::Now;
 
-/// A smaller change of the clocks against each other is none, in ms: they are not read at the same moment.
+/// The smallest shift between the clocks, in ms, that counts as a jump. They are not read at the same instant.
 const JUMP: u64 = 1000;
 
-/// How many packets may have left in a millisecond, at most.
+/// An upper bound on the packets sent per millisecond.
 const RATE: u64 = 1000;
 
-/// The random numbers are below this one. Chosen: two copies that send 10^8 packets each meet in one of 1,400 cases, and a run
-/// can see its clock jump 1,000 times.
+/// The range of the random offset. Not derived: two clones that send 10^8 packets each overlap in one case in 1,400,
+/// and a run can survive 1,000 clock jumps.
 const APART: u64 = 1 << 38;
 
 pub(super) struct Counters {
     /// By lane.
     pub(super) next: [AtomicU64; 2],
-    /// How many milliseconds the wall clock is ahead of the other one. 0: no packet was sealed yet.
+    /// The offset of the wall clock from the monotonic clock, in ms. 0 before the first packet.
     ahead: AtomicU64,
 }
 
@@ -38,7 +36,7 @@ impl Counters {
         Counters { next: [AtomicU64::new(1), AtomicU64::new(1)], ahead: AtomicU64::new(0) }
     }
 
-    /// At [`COUNTER_END`] and beyond, nothing may be sealed any more.
+    /// Takes the next number. Nothing may be sealed once it reaches [`COUNTER_END`].
     #[inline]
     pub(super) fn take(&self, lane: Lane) -> u64 {
         self.next[lane as usize].fetch_add(1, Relaxed)
@@ -62,12 +60,12 @@ impl Counters {
         if before != 0 && ahead > before {
             let lost = (ahead - before).saturating_mul(RATE).saturating_add(random() % APART);
             for next in &self.next {
-                // A clock that was years behind must not use up all numbers.
+                // A clock that was years behind must not exhaust the counter.
                 let skip = |next: u64| Some(next + lost.min(COUNTER_END.saturating_sub(next) / 64));
                 let _ = next.fetch_update(Relaxed, Relaxed, skip);
             }
         }
-        // Last: another thread that seals meanwhile also skips.
+        // Store this last, so that a thread that seals concurrently also skips.
         self.ahead.store(ahead, Relaxed);
     }
 }
@@ -106,7 +104,7 @@ mod tests {
         original.follow_clock(at(3605, 3605), || unreachable!("no clock has jumped"));
         let mut all = taken(&original, 10_000);
         for (copy, random) in copies {
-            // The machine goes on where it was, and somebody corrects its clock.
+            // The machine resumes from the snapshot, and its clock is corrected.
             copy.follow_clock(at(6, 7205), || random);
             copy.follow_clock(at(7, 7206), || unreachable!("it has jumped already"));
             let more = taken(&copy, 10_000);

@@ -1,8 +1,8 @@
-//! For `fuzz/`: packets of a sender that has the key, and does not follow the rules.
+//! For `fuzz/`: packets from a sender that has the key but violates the protocol.
 
 use alloc::vec::Vec;
 
-use super::header::{AES, Bound, Header, INTRODUCES, Lane, PAIR};
+use super::header::{AES, AssociatedData, Header, INTRODUCES, Lane, PAIR};
 use super::pairs::INTRODUCTION;
 use super::{COUNTER_END, Envelope};
 use crate::id::RunId;
@@ -24,10 +24,10 @@ impl Envelope {
             counter: counter % COUNTER_END,
         };
         let (header, mut body) = (head.bytes(), body.to_vec());
-        let bound = Bound::new(&header, head.more, (!head.stranger).then_some(to));
+        let associated = AssociatedData::new(&header, head.more, (!head.stranger).then_some(to));
         let tag = match own {
-            None => bound.checksum(&self.ring.checksum, &head, &body),
-            Some((_, key)) => bound.encrypt(&self.ring.sealing, key, &head, &mut body),
+            None => associated.checksum(&self.ring.checksum, &head, &body),
+            Some((_, key)) => associated.encrypt(&self.ring.sealing, key, &head, &mut body),
         };
         let rest = [head.more; INTRODUCTION + 1];
         [&header[..], &body, &tag, &rest[..head.rest()]].concat()

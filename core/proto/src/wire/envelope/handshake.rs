@@ -1,4 +1,4 @@
-//! The handshake: what two runs exchange before one accepts frames of the other.
+//! The handshake that two runs exchange before one accepts the other's frames.
 //!
 //! ```text
 //! size  field      content (integers are little-endian), after the frames and sealed with them
@@ -24,14 +24,14 @@ use crate::id::RunId;
 pub struct Handshake {
     pub challenge: u64,
     pub answer: u64,
-    /// The receiver's keys are older than ours, so ours are sent.
+    /// Include our keys, because the receiver's are older.
     pub(super) sends_keys: bool,
-    /// Our keys are older. The receiver sees that by `changed`.
+    /// Our keys are older, which the receiver sees from `changed`.
     pub(super) requests_keys: bool,
-    /// The key with which the receiver seals, if that is not ours: it may have no other. As in
+    /// The receiver's sealing key if it differs from ours, since it may have no other. Encoded as in
     /// [`SessionKey`](super::sessions::SessionKey).
     pub(super) under: u64,
-    /// The receiver does not know this run's public key. The packet introduces it, whatever the handshake says.
+    /// The receiver does not know this run's public key, so a packet must be sent to introduce it.
     pub(super) introduces: bool,
     /// The receiver sends many packets, and should seal them with AES.
     pub(super) offers_aes: bool,
@@ -48,17 +48,17 @@ pub(super) struct HandshakeFields<'a> {
     pub offers_aes: bool,
 }
 
-/// How many bytes the fields take without keys and abilities.
+/// The size of the fields without keys and abilities.
 const FULL: usize = 31;
-/// How many bytes a handshake adds to a packet at most.
+/// The maximum size of a handshake.
 const HANDSHAKE_MAX: usize = FULL + 32 * KEYS_MAX + 2;
-/// How many keys a handshake carries at most.
+/// The maximum number of keys in a handshake.
 pub const KEYS_MAX: usize = 6;
 
 const _: () = assert!(HANDSHAKE_MAX <= 255, "the length is a byte");
 
 impl Handshake {
-    /// With a challenge, and the answer to another one. 0: none.
+    /// A handshake with a challenge and an answer. 0 means none.
     pub fn new(challenge: u64, answer: u64) -> Handshake {
         Handshake { challenge, answer, ..Handshake::default() }
     }
@@ -85,7 +85,7 @@ impl Handshake {
         if self.sends_keys { HANDSHAKE_MAX } else { FULL + 2 }
     }
 
-    /// With `full` all fields are written: the answer to a stranger's packet is then never larger than the packet.
+    /// `full` writes all fields, so that the reply to a stranger's packet is never larger than that packet.
     pub(super) fn write(
         &self,
         since: u64,
@@ -127,7 +127,7 @@ impl Handshake {
     }
 }
 
-/// The handshakes for the senders of a turn's packets. They go with the packets that the turn sends to them anyway.
+/// The pending handshakes for the senders of a turn's packets. They are piggybacked on the turn's outgoing packets.
 #[derive(Debug, Default)]
 pub struct Replies(Vec<Reply>);
 
@@ -141,7 +141,8 @@ struct Reply {
 }
 
 impl Replies {
-    /// `stranger`: the packet was a HELLO. If the HELLO gets no answer, no handshake is needed.
+    /// Queues a handshake. `stranger` means that the packet was a HELLO, whose handshake is needed only if it gets a
+    /// reply.
     pub fn note(&mut self, to: RunId, at: SocketAddr, handshake: Handshake, stranger: bool) {
         if handshake.is_empty() {
             return;
@@ -160,7 +161,7 @@ impl Replies {
         place.map_or(Handshake::default(), |place| self.0.swap_remove(place).handshake)
     }
 
-    /// The handshakes that must be sent although the turn had no packet for their receivers.
+    /// The handshakes that need their own packet, because the turn had none for their receivers.
     pub fn rest(&mut self) -> impl Iterator<Item = (RunId, SocketAddr, Handshake)> {
         self.0.drain(..).filter(|reply| reply.matters).map(|reply| (reply.to, reply.at, reply.handshake))
     }

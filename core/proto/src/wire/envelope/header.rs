@@ -1,4 +1,4 @@
-//! The header of a packet, and the data that its tag authenticates.
+//! The packet header, and the associated data that its tag authenticates.
 
 use ring::aead::{self, LessSafeKey, UnboundKey};
 
@@ -21,8 +21,8 @@ pub(super) const INTRODUCES: u8 = 1 << 1;
 pub(super) const AES: u8 = 1 << 2;
 const KNOWN_MORE: u8 = PAIR | INTRODUCES | AES;
 
-/// One of a sender's two counters. The number is the first byte of the nonce. It is not sent: the receiver knows by
-/// which transport a packet arrived, and a packet that was sealed for the other one fails its tag.
+/// One of a sender's two counters. The discriminant is the first byte of the nonce. It is not sent: the receiver knows
+/// the transport, and a packet sealed for the other one fails authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
     Datagram = 0,
@@ -90,7 +90,7 @@ impl Header {
         })
     }
 
-    /// How many bytes the packet has behind its tag.
+    /// The number of bytes after the tag.
     pub(super) fn rest(&self) -> usize {
         match self.more {
             0 => 0,
@@ -112,17 +112,17 @@ impl Header {
     }
 }
 
-/// What the tag authenticates besides the frames: the header, and after it the receiver.
-pub(super) struct Bound([u8; HEADER + 8]);
+/// The AEAD's associated data: the header, followed by the receiver's run id.
+pub(super) struct AssociatedData([u8; HEADER + 8]);
 
-impl Bound {
-    /// `header`: as it is sent. The further flags share the byte of the version.
-    pub(super) fn new(header: &[u8; HEADER], more: u8, to: Option<RunId>) -> Bound {
+impl AssociatedData {
+    /// `header` is in wire form. The extra flags are folded into the version byte.
+    pub(super) fn new(header: &[u8; HEADER], more: u8, to: Option<RunId>) -> AssociatedData {
         let mut bytes = [0; HEADER + 8];
         bytes[..HEADER].copy_from_slice(header);
         bytes[0] |= more << 4;
         bytes[HEADER..].copy_from_slice(&to.map_or(0, RunId::get).to_le_bytes());
-        Bound(bytes)
+        AssociatedData(bytes)
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
@@ -139,7 +139,7 @@ impl Bound {
         bytes
     }
 
-    /// False if the tag is wrong. Then `frames` are zeros.
+    /// Returns `false`, and zeroes `frames`, if the tag is wrong.
     #[inline(always)]
     pub(super) fn decrypt(
         &self,
@@ -168,8 +168,8 @@ impl Bound {
     }
 }
 
-/// Calls `f` with the cipher of a packet. ChaCha20 is made for each packet: that takes 25 ns, and a stored one would be 16
-/// times as large as its key.
+/// Calls `f` with a packet's cipher. ChaCha20 is set up per packet: that takes 25 ns, and a cached cipher would be 16
+/// times the size of its key.
 #[inline(always)]
 fn with_cipher<T>(
     aes: &PreparedKeys,

@@ -1,8 +1,7 @@
-//! Changes of the cluster's keys, as members send them to each other. The latest change wins.
+//! Cluster-wide key rotation. The latest change wins.
 //!
-//! A change for all members goes out as a query, with the whole keyring and the time of the change. A member that was
-//! away at that time gets the change from the first member that it communicates with: see `compare_keys` in the
-//! envelope.
+//! A change is sent as a query with the whole keyring and a timestamp. A member that was offline gets it from the first
+//! member that it talks to; see `compare_keys` in the envelope.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,7 +14,7 @@ use crate::key_memory::KeyMemory;
 pub const KEYS_TOPIC: &str = "bruit/keys";
 
 impl Keyring {
-    /// The change in a query of another member. `None`: the member only asks for keys.
+    /// The keyring in another member's query, or `None` if the query only lists keys.
     pub fn in_query(data: &[u8]) -> Option<Keyring> {
         let (changed, keys) = data.split_first_chunk()?;
         let keys = keys.as_chunks().0;
@@ -26,7 +25,7 @@ impl Keyring {
 }
 
 impl Envelope {
-    /// Applies a change of the cluster's keys. False: this node has the same keys, or newer ones.
+    /// Applies a cluster-wide key change. Returns `false` if this node has the same keys or newer ones.
     pub fn adopt_keys(&mut self, mut ring: Keyring) -> bool {
         let own = self.keyring();
         if ring.changed < own.changed || ring.keys.is_empty() || ring == *own {
@@ -37,8 +36,8 @@ impl Envelope {
         true
     }
 
-    /// This node was away while the cluster changed its keys. If the node has started since then, its configuration may
-    /// be the newer one. So the keys of the configuration stay until the next change.
+    /// Applies a key change that this node missed. If the node has restarted since, its configuration may be newer, so
+    /// the configured keys are kept until the next change.
     pub fn catch_up_keys(&mut self, mut ring: Keyring) -> bool {
         let own = self.keyring();
         if ring.changed <= own.changed {
@@ -54,7 +53,7 @@ impl Envelope {
         self.adopt_keys(ring)
     }
 
-    /// The answer to a query about keys: 1 if the first key seals, otherwise 0; then the keys' numbers.
+    /// The answer to a key query: 1 if the first key seals and otherwise 0, followed by the key ids.
     pub fn answer_about_keys(&self) -> Vec<u8> {
         let mut answer = vec![self.keyring().seals().into()];
         self.key_ids().for_each(|id| answer.extend_from_slice(&id.to_le_bytes()));

@@ -1,7 +1,7 @@
-//! The cluster's keys, as one node has them. They can change while the node runs.
+//! One node's copy of the cluster's keys, which can change at run time.
 //!
-//! Counters and replay windows belong to a run, and not to a key. If a key was removed and comes back, they are still
-//! there. So no nonce is used twice, and no recorded packet counts as new.
+//! Counters and replay windows belong to a run, not to a key, so they survive a key's removal and return. No nonce is
+//! reused, and no recorded packet is accepted again.
 
 use core::fmt;
 use core::net::SocketAddr;
@@ -10,7 +10,7 @@ use ring::hkdf;
 use zeroize::Zeroize;
 
 use super::aes::PreparedKeys;
-use super::header::{Bound, Header};
+use super::header::{AssociatedData, Header};
 use super::sessions::{SessionKey, Sessions};
 use super::{Reject, TAG};
 use crate::config::Plaintext;
@@ -26,17 +26,16 @@ const SUITE: u8 = 1;
 pub struct Keyring {
     /// All of them open packets. The first one seals, unless `plaintext` is [`Plaintext::Sent`].
     pub keys: KeyVec<[u8; 32]>,
-    /// What happens with packets that are not encrypted. If there are no keys, all packets are such.
+    /// The policy for unencrypted packets. Without keys, all packets are unencrypted.
     pub plaintext: Plaintext,
-    /// When the keys were last changed for the whole cluster, in milliseconds since 1970; 0: never. The latest change
-    /// holds for all members.
+    /// The time of the last cluster-wide key change, in milliseconds since 1970, or 0. The latest change wins.
     pub changed: u64,
-    /// This node's configuration has changed the keys since. Then the node does not send its keys to others, because an
-    /// old key may have leaked.
+    /// The local configuration has changed the keys since. The node then never sends its keys to peers, because an old
+    /// key may have leaked.
     pub is_private: bool,
 }
 
-/// No key stays in memory that is not used any more.
+/// Zeroes the keys.
 impl Drop for Keyring {
     fn drop(&mut self) {
         self.keys.iter_mut().for_each(Zeroize::zeroize);
@@ -60,10 +59,10 @@ impl Keyring {
     }
 }
 
-/// In the place of a generation: the key belongs to a pair of runs. No packet has this generation.
+/// A reserved generation that marks a pairwise key. No packet uses it.
 const OF_PAIR: u8 = 15;
 
-/// Makes the key of a pair from the session key of the sender.
+/// Derives a pairwise key from the sender's session key.
 pub(super) type PairKey<'a> = &'a mut dyn FnMut(&[u8; 32]) -> Result<[u8; 32], Reject>;
 
 /// Whether a session key belongs to a pair.
@@ -77,10 +76,10 @@ impl Drop for Ring {
     }
 }
 
-/// A keyring, ready for use.
+/// A keyring with its derived keys.
 pub(super) struct Ring {
     pub from: Keyring,
-    /// The checksum after the label.
+    /// The CRC state after hashing the label.
     pub checksum: crc32fast::Hasher,
     /// Our session key, and the id of the key that it is derived from. `None`: packets are sent in clear.
     pub own: Option<(u64, [u8; 32])>,
@@ -88,7 +87,7 @@ pub(super) struct Ring {
     /// not sealed, or if two keys have that id.
     pub usual: Option<(u16, u64)>,
     pub keys: KeyVec<Key>,
-    /// Keys for AES. There are two sets, because one thread seals while another one opens.
+    /// Expanded AES keys. There are two caches, because one thread seals while another opens.
     pub sealing: PreparedKeys,
     pub opening: PreparedKeys,
 }
@@ -125,14 +124,14 @@ impl Ring {
     pub(super) fn check(
         &self,
         head: &Header,
-        bound: &Bound,
+        associated: &AssociatedData,
         frames: &[u8],
         tag: &[u8; TAG],
     ) -> Result<SessionKey, Reject> {
         match () {
             () if !self.from.opens_plaintext() => Err(Reject::Mode),
             () if head.key_id != 0 => Err(Reject::Key),
-            () if bound.checksum(&self.checksum, head, frames) != *tag => Err(Reject::Checksum),
+            () if associated.checksum(&self.checksum, head, frames) != *tag => Err(Reject::Checksum),
             () => Ok(SessionKey { of: 0, key: [0; 32] }),
         }
     }
@@ -148,7 +147,7 @@ impl Ring {
         (sessions, known): (&mut Sessions, Option<u32>),
         (now, from): (Instant, SocketAddr),
         head: &Header,
-        bound: &Bound,
+        associated: &AssociatedData,
         frames: &mut [u8],
         tag: &[u8; TAG],
         mut pair: Option<PairKey<'_>>,
@@ -157,7 +156,7 @@ impl Ring {
             return Err(Reject::Flags);
         }
         let mut verdict = if self.keys.is_empty() { Reject::Mode } else { Reject::Key };
-        // Two keys of a ring have the same id in one of 65,536 rings. Then both are tried.
+        // In one keyring in 65,536, two keys share an id. Try both.
         let mut candidates = self.keys.iter().filter(|key| key.id as u16 == head.key_id).peekable();
         while let Some(key) = candidates.next() {
             let generation = if pair.is_some() { OF_PAIR } else { head.generation };
@@ -183,7 +182,7 @@ impl Ring {
             };
             // Decrypting with a wrong key destroys the frames, so the next key needs a copy.
             let kept = candidates.peek().map(|_| frames.to_vec());
-            if bound.decrypt(&self.opening, &session_key, head, frames, tag) {
+            if associated.decrypt(&self.opening, &session_key, head, frames, tag) {
                 return Ok(SessionKey { of, key: session_key });
             }
             kept.iter().for_each(|kept| frames.copy_from_slice(kept));

@@ -1,8 +1,9 @@
-//! Pairs of runs that have proved themselves to each other seal their packets with keys that only the two have.
+//! Pairwise keys: two runs that have authenticated each other seal their packets with keys that only they have.
 //!
-//! With the option `identity` each run has an X25519 key pair, which it makes at its start and never stores. The run id is
-//! a hash of the public key. So nobody else can use the run id, although everybody who has the cluster's key could derive
-//! the run's session key. When both processes have ended, nobody can open recorded packets any more, whatever leaks later.
+//! With the option `identity`, each run generates an ephemeral X25519 key pair at startup, and its run id is a hash of
+//! the public key. No other party can use that run id, even though any holder of the cluster key can derive the run's
+//! session key. This also gives forward secrecy: once both processes have exited, no later leak can decrypt recorded
+//! packets.
 //!
 //! ```text
 //! run id     SHA-256("bruit run" ‖ public key), its first 8 bytes (0 becomes 1)
@@ -10,11 +11,11 @@
 //! pair key   HMAC-SHA256(shared, "pair" ‖ session key of the sender)
 //! ```
 //!
-//! The session key is part of it, so a pair changes its keys when the cluster does.
+//! The session key is an input, so a pair rekeys whenever the cluster does.
 //!
-//! A node knows the public keys of listed members from their records. Until it has received a packet from the other run,
-//! its own packets end with an *introduction*: its public key, and a tag by which the receiver sees that it comes from a
-//! member. Without that tag strangers could make this node compute for them.
+//! A node learns the public keys of listed members from their records. Until it hears from the other run, its packets
+//! end with an *introduction*: its public key, and a tag that proves membership. Without that tag, strangers could make
+//! the receiver perform key agreements.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -24,17 +25,17 @@ use x25519_dalek::{PublicKey, StaticSecret};
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
 use super::TAG;
-use super::header::Bound;
+use super::header::AssociatedData;
 use crate::id::RunId;
 use crate::key_memory::{KeyMemory, KeyVec};
 
-/// How many bytes an introduction has.
+/// The size of an introduction.
 pub(super) const INTRODUCTION: usize = 32 + TAG;
 
-/// After so many packets without one from the other run, packets carry introductions again. That run may have forgotten us.
+/// Introductions resume after this many packets without a reply, because the other run may have forgotten this one.
 const UNHEARD_MAX: u32 = 8;
 
-/// How many runs are remembered that are not listed.
+/// The maximum number of pairs with unlisted runs.
 const MET_MAX: usize = 1024;
 
 /// The public key of a run with that secret, and its run id.
@@ -51,7 +52,7 @@ pub fn run_of(public: &[u8; 32]) -> RunId {
     RunId::new(id.max(1)).expect("at least one")
 }
 
-/// Another run, and what this run shares with it.
+/// Another run, and the secret shared with it.
 #[derive(ZeroizeOnDrop)]
 pub struct Met {
     #[zeroize(skip)]
@@ -65,7 +66,7 @@ pub(super) struct Pairs {
     all: KeyVec<Pair>,
     /// Places in `all`.
     index: BTreeMap<RunId, usize>,
-    /// Those that are not listed, the oldest first.
+    /// The unlisted runs, oldest first.
     met: VecDeque<RunId>,
 }
 
@@ -74,7 +75,7 @@ pub(super) struct Pair {
     #[zeroize(skip)]
     run: RunId,
     shared: [u8; 32],
-    /// What this run seals with for the other one.
+    /// The key for packets to the other run.
     pub seal: [u8; 32],
     #[zeroize(skip)]
     unheard: AtomicU32,
@@ -152,7 +153,7 @@ impl Pairs {
         }
     }
 
-    /// This run has another session key.
+    /// Rederives the pairwise keys after this run's session key changed.
     pub fn rekey(&mut self, session: &[u8; 32]) {
         self.all.iter_mut().for_each(|pair| pair.seal = pair_key(&pair.shared, session));
     }
@@ -185,14 +186,14 @@ fn pair_key(shared: &[u8; 32], session: &[u8; 32]) -> [u8; 32] {
 }
 
 /// The tag of an introduction. `session`: the session key of the run that introduces itself.
-pub(super) fn tag(session: &[u8; 32], bound: &Bound, public: &[u8; 32]) -> [u8; TAG] {
-    *mac(session, &[b"introduction", bound.bytes(), public]).first_chunk().expect("32 bytes")
+pub(super) fn tag(session: &[u8; 32], associated: &AssociatedData, public: &[u8; 32]) -> [u8; TAG] {
+    *mac(session, &[b"introduction", associated.bytes(), public]).first_chunk().expect("32 bytes")
 }
 
 /// The public key in an introduction, if its tag is right. `rest`: the bytes behind the packet's own tag.
-pub(super) fn introduced<'a>(session: &[u8; 32], bound: &Bound, rest: &'a [u8]) -> Option<&'a [u8; 32]> {
+pub(super) fn introduced<'a>(session: &[u8; 32], associated: &AssociatedData, rest: &'a [u8]) -> Option<&'a [u8; 32]> {
     let (public, given) = rest.split_first_chunk()?;
-    given.starts_with(&tag(session, bound, public)).then_some(public)
+    given.starts_with(&tag(session, associated, public)).then_some(public)
 }
 
 fn mac(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {

@@ -1,16 +1,15 @@
-//! The replay window: it remembers which packets of a run were received, so that none is acted on twice.
+//! The replay window: records which of a run's packets were received, so that none is processed twice.
 //!
-//! This file only answers whether a packet was received before. `wire/envelope.rs` (`open_in`) refuses such a packet
-//! with `Reject::Replay`.
+//! `Envelope::open_in` rejects a packet that the window has seen with `Reject::Replay`.
 
 use alloc::boxed::Box;
 
-/// The counters of one run that were received last, in blocks of 64. Everything older counts as received.
+/// A run's most recently received counters, in blocks of 64. Everything older counts as received.
 ///
-/// A sender has one counter for all its receivers, so a receiver of a busy sender gets counters that lie far apart.
-/// Packets for others would push a window of fixed width forward (RFC 4303 §3.4.3, RFC 6479). Departure: only blocks in
-/// which something was received take room. `B` blocks are the last `64 * B` counters of a sender that talks to nobody
-/// else. Of any other sender they are at least the last `B` packets, however many it sends elsewhere.
+/// A sender uses one counter for all its receivers, so each receiver of a busy sender sees sparse counters, and packets
+/// to others would advance a fixed-width window (RFC 4303 §3.4.3, RFC 6479). Departure: only non-empty blocks are
+/// stored. `B` blocks cover the last `64 * B` counters of a sender with a single receiver, and at least the last `B`
+/// packets of any other sender.
 pub(super) struct Window<const B: usize> {
     /// This counter and all lower ones count as received. `CLOSED`: all counters do.
     floor: u64,
@@ -42,7 +41,7 @@ impl<const B: usize> Window<B> {
         self.floor != CLOSED
     }
 
-    /// True also for counters that are too old to tell, and for 0, which nobody sends.
+    /// Also true for counters that are too old to tell, and for 0, which is never sent.
     #[inline]
     pub(super) fn has_seen(&self, counter: u64) -> bool {
         if counter <= self.floor {
@@ -78,7 +77,8 @@ impl<const B: usize> Window<B> {
         }
     }
 
-    /// No packet is on its way any more that is older than the newest one. They all count as received, which takes no memory.
+    /// Marks everything up to the newest counter as received, and frees the blocks. Call it once no older packet can be
+    /// in flight.
     pub(super) fn settle(&mut self) {
         if let Some(newest) = core::mem::take(&mut self.blocks).first() {
             self.floor = self.floor.max(newest.number * 64 + u64::from(newest.seen.ilog2()));

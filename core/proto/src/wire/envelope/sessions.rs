@@ -1,8 +1,8 @@
-//! The known senders: for each run its derived key and its replay windows. So no packet is acted on twice.
+//! Per-sender sessions: each run's derived key and replay windows.
 //!
-//! Packets of a run count once it has answered a fresh challenge ([`Challenges`]). A member need not answer if none of
-//! its sessions can have been dropped: then no packet of it was ever accepted, so none can be a replay. A table of
-//! hashes remembers which runs had a session that was dropped. Two runs with the same hash cost each other a handshake.
+//! A run's packets are accepted once it has answered a fresh challenge ([`Challenges`]). A member is exempt if none of
+//! its sessions can have been evicted: none of its packets was ever accepted, so none can be a replay. A hash-indexed
+//! table records which runs had a session evicted. A collision costs an extra handshake.
 
 use alloc::vec::Vec;
 use core::hash::Hasher;
@@ -23,40 +23,40 @@ use crate::id::RunId;
 use crate::key_memory::{KeyMemory, KeyVec};
 use crate::time::{Duration, Instant, nanos};
 
-/// The sessions: for each sender its derived key and its replay windows.
+/// The session table.
 ///
-/// Sessions of members stay. Those of others stay until there are `max_sessions` and they are the least recently used.
-/// A session takes about 120 bytes, and up to 256 more while its sender is active.
+/// Members' sessions are pinned. The others are evicted in LRU order beyond `max_sessions`. A session takes about 120
+/// bytes, and up to 256 more while its sender is active.
 pub struct Sessions {
     slots: Vec<Session>,
-    /// By slot. They lie apart, because leak detectors do not search the memory for keys, and sessions have pointers.
+    /// Indexed by slot. Stored separately because leak detectors do not scan key memory, and sessions contain pointers.
     keys: KeyVec<SessionKey>,
     /// Slot numbers by run id.
     index: HashTable<u32>,
-    /// The sender of the last usual packet, and its slot. Packets come in bursts, so this saves most hashes.
+    /// The sender and slot of the last fast-path packet. Packets arrive in bursts, so this avoids most hashing.
     latest: Option<(RunId, u32)>,
     members: HashTable<RunId>,
     challenges: Challenges,
     limits: Limits,
-    /// The ends of the list of non-members, in the order in which they were used.
+    /// The ends of the LRU list of non-members.
     newest: u32,
     oldest: u32,
     /// Length of that list.
     evictable: usize,
-    /// First of the unused slots, chained through `older`.
+    /// The head of the free list, linked through `older`.
     vacant: u32,
-    /// Sessions that were dropped, by a hash of their run. Empty until that happens.
+    /// Evictions, indexed by a hash of the run. Empty until the first one.
     dropped: Vec<Dropped>,
-    /// Key derivations, by a hash of the network that caused them. Buckets that are full are left out.
+    /// Rate limits for key derivation, by a hash of the source network. Full buckets are omitted.
     derivations: Vec<(usize, Bucket)>,
-    /// When [`Sessions::settle`] last looked at the sessions.
+    /// When [`Sessions::settle`] last ran.
     settled: Instant,
     /// The last keys that were derived for runs without a session.
     derived: KeyVec<(RunId, SessionKey)>,
     pub(super) held: WaitingPackets,
     /// Runs that have introduced themselves. The caller passes each to [`Envelope::meet`](super::Envelope::meet).
     pub met: KeyVec<Met>,
-    /// How many packets did not count, because their sender has an identity and they do not prove it.
+    /// The number of packets ignored because they did not prove their sender's identity.
     pub unproven: u64,
 }
 
@@ -74,13 +74,13 @@ struct Session {
     newer: u32,
     older: u32,
     member: bool,
-    /// A packet has arrived since [`Sessions::settle`] last looked.
+    /// A packet has arrived since [`Sessions::settle`] last ran.
     is_active: bool,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Dropped {
-    /// The period of the last one, or 0.
+    /// The period of the last eviction, or 0.
     period: u32,
     count: u32,
 }
@@ -101,27 +101,27 @@ const _: () = assert!(
 /// No slot.
 const NONE: u32 = u32::MAX;
 
-/// How many places the table of dropped sessions has: 32 KiB.
+/// The size of the eviction table: 32 KiB.
 const DROPPED: usize = 4096;
 
-/// How many buckets networks are hashed into. Two networks in the same bucket share its rate.
+/// The number of buckets that networks are hashed into. Networks in the same bucket share its rate.
 const SOURCES: usize = 256;
 
-/// Makes the numbers that others must repeat. Nothing is stored for them.
+/// Generates and verifies stateless challenges.
 #[derive(Clone, Copy)]
 pub(super) struct Challenges {
-    /// It is also the key of the session table's hash, so that nobody can choose run ids that collide.
+    /// Also keys the session table's hash, so that an attacker cannot choose colliding run ids.
     pub key: [u64; 2],
 }
 
-/// How many derived keys are kept for runs without a session.
+/// The number of derived keys cached for runs without a session.
 const DERIVED: usize = 32;
 
-/// Who has to answer a challenge.
+/// The party that must answer a challenge.
 pub(super) enum Responder {
-    /// The node that answers a HELLO, whichever it is.
+    /// Whichever node answers a HELLO.
     Anybody,
-    /// This run. The number counts its dropped sessions, so an answer that has opened one session opens no later one.
+    /// A run and its eviction count, so that an answer that opened one session cannot open a later one.
     Run(RunId, u32),
     /// The other end of a link, by the link's number.
     Link(u64),
@@ -185,13 +185,13 @@ impl Sessions {
         is_of_pair(&self.keys[slot as usize])
     }
 
-    /// Sessions of members are never dropped. This may be called before the session exists.
+    /// Pins or unpins a run's session, which need not exist yet.
     pub fn set_member(&mut self, now: Instant, run: RunId, member: bool) {
         self.mark(run, member);
         self.shrink_to(now, self.limits.max_sessions);
     }
 
-    /// The run has ended. It is no member any more, and its session is the first to be dropped when room is needed.
+    /// Unpins the session of a run that has ended, and makes it the next to be evicted.
     pub fn forget(&mut self, now: Instant, run: RunId) {
         self.mark(run, false);
         if let Some(slot) = self.find(run) {
@@ -201,8 +201,8 @@ impl Sessions {
         self.shrink_to(now, self.limits.max_sessions);
     }
 
-    /// Frees the replay windows of runs that have been silent for a whole period. A packet that is delayed for longer than that,
-    /// behind a later one, then counts as a replay. Call it now and then; it works once in a period.
+    /// Frees the replay windows of runs that have been silent for a whole period. A reordered packet that is delayed
+    /// longer than that then counts as a replay. Call it regularly; it does its work once per period.
     pub fn settle(&mut self, now: Instant) {
         if now.since(self.settled) < PERIOD {
             return;
@@ -268,8 +268,9 @@ impl Sessions {
         Some(self.keys[slot as usize]).filter(|key| key.of == of).map(|key| key.key)
     }
 
-    /// The same for a run without a session. Members go on sending to the run that had this node's port before. Those packets fail
-    /// their tag, so they open no session, and would use up the derivations that joiners need.
+    /// The same for a run without a session. Members keep sending to the run that previously had this node's port.
+    /// Those packets fail authentication and open no session, so without this cache they would exhaust the derivations
+    /// that joiners need.
     pub(super) fn derived(&self, run: RunId, of: u64) -> Option<[u8; 32]> {
         self.derived.iter().find(|(known, key)| *known == run && key.of == of).map(|(_, key)| key.key)
     }
@@ -281,7 +282,7 @@ impl Sessions {
         self.derived.push((run, key));
     }
 
-    /// Packets to strangers have no replay window: they are sent to any node, and anybody can repeat them.
+    /// Packets to strangers have no replay window, because they are valid at any node and can be replayed freely.
     #[inline(always)]
     pub(super) fn has_seen(&self, slot: u32, head: &Header) -> bool {
         let session = self.at(slot);
@@ -292,12 +293,11 @@ impl Sessions {
             }
     }
 
-    /// Whether a key may be derived for a packet. A flood from one network delays only new senders of that network.
-    /// Members have other buckets than strangers, so invented run ids at a member's address do not keep it out when
-    /// this node is new. There is no limit for all networks together: a derivation costs about as much as receiving a
-    /// packet.
+    /// Takes a token for one key derivation. A flood from one network delays only that network's new senders. Members
+    /// and strangers use separate buckets, so forged run ids at a member's address cannot lock it out of a new node.
+    /// There is no global limit, because a derivation costs about as much as receiving a packet.
     ///
-    /// Not inlined, because the hash would be prepared for every packet.
+    /// Not inlined, because the hash would then be prepared for every packet.
     #[inline(never)]
     pub(super) fn may_derive(&mut self, now: Instant, run: RunId, from: IpAddr) -> bool {
         let mut hasher = SipHasher13::new_with_keys(self.challenges.key[0], self.challenges.key[1]);
@@ -312,7 +312,7 @@ impl Sessions {
         self.derivations[at].1.take(now, self.limits.derive_rate)
     }
 
-    /// The challenge that the run has to answer before its packets count.
+    /// The challenge that the run must answer before its packets are accepted.
     pub(super) fn challenge(&self, now: Instant, run: RunId) -> u64 {
         self.challenges.number(&Responder::Run(run, self.dropped_of(run).count), period(now))
     }
@@ -331,8 +331,7 @@ impl Sessions {
         is_usual
     }
 
-    /// Decides whether a packet with a valid tag counts. `on_link`: the packet answers the challenge of the link on
-    /// which it arrived.
+    /// Decides whether to accept an authenticated packet. `on_link` means that it answers its link's challenge.
     pub(super) fn accept(
         &mut self,
         now: Instant,
@@ -343,7 +342,7 @@ impl Sessions {
         on_link: bool,
     ) -> bool {
         if let Some(slot) = known.filter(|&slot| is_of_pair(&key) && !self.is_of_pair(slot)) {
-            // So far anybody with the cluster's key may have sealed the packets of this run.
+            // Until now, any holder of the cluster key may have sealed this run's packets.
             let session = self.at_mut(slot);
             (session.datagrams, session.records) = (Window::closed(), Window::closed());
             self.keys[slot as usize] = key;
@@ -355,12 +354,12 @@ impl Sessions {
             || (is_new && self.challenges.accepts(&Responder::Anybody, now, fields.answer));
         if let Some(slot) = known.filter(|&slot| self.at(slot).is_open(head.lane)) {
             if self.held.has(head.run, head.lane) {
-                // The run has answered in the other lane meanwhile. A record must not overtake the earlier ones of its
-                // link, so it waits until a record answers. A datagram may be lost.
+                // The run has since answered in the other lane. A record must not overtake earlier ones on its link, so
+                // it is held until a record answers. A datagram may be lost.
                 if head.lane == Lane::Record && !answers {
                     return false;
                 }
-                // It may wait itself: then it counts once.
+                // A copy of this packet may be among the held ones. Accept it only once.
                 self.at_mut(slot).mark(head);
                 self.release(slot, head, if answers { since } else { u64::MAX });
             }
@@ -389,8 +388,7 @@ impl Sessions {
             Lane::Datagram => session.datagrams.open_after(floor),
             Lane::Record => session.records.open_after(floor),
         }
-        // `since` reaches back some time. If the session was dropped within that time, a waiting packet may be a
-        // replay.
+        // `since` reaches into the past. If the session was evicted within that time, a held packet may be a replay.
         let since = if is_new || dropped.period + 3 < period(now) { since } else { u64::MAX };
         self.at_mut(slot).mark(head);
         self.release(slot, head, since);
@@ -449,8 +447,8 @@ impl Sessions {
         slot
     }
 
-    /// Drops the oldest sessions of non-members. So a flood of strangers with the key costs older strangers their
-    /// sessions, and this node no memory.
+    /// Evicts the least recently used non-members. A flood of strangers with the key thus displaces older strangers,
+    /// but does not grow memory.
     fn shrink_to(&mut self, now: Instant, evictable: usize) {
         while self.evictable > evictable {
             let slot = self.oldest;
@@ -492,7 +490,7 @@ impl Sessions {
         self.evictable -= 1;
     }
 
-    /// Makes two sessions neighbours in the list. `NONE` stands for its end.
+    /// Links two sessions in the LRU list. `NONE` stands for its end.
     fn join(&mut self, newer: u32, older: u32) {
         match newer {
             NONE => self.newest = older,
@@ -540,8 +538,7 @@ impl Session {
     }
 }
 
-/// The addresses that one machine can use as its own: an IPv4 address, or all IPv6 addresses with the same first 64
-/// bits.
+/// Identifies the addresses that one machine can use: an IPv4 address, or an IPv6 /64.
 pub fn network(ip: IpAddr) -> u64 {
     match ip {
         IpAddr::V4(ip) => u32::from(ip).into(),
@@ -549,7 +546,7 @@ pub fn network(ip: IpAddr) -> u64 {
     }
 }
 
-/// A token bucket that holds the tokens of one second, stored as the time at which it will be full again.
+/// A token bucket with a burst size of one second, stored as the time at which it will be full again.
 #[derive(Clone, Copy, Default)]
 struct Bucket {
     full: Instant,

@@ -838,7 +838,7 @@ fn a_pair_has_keys_of_its_own_and_others_cannot_speak_for_it() {
     assert_eq!(b.open(&next).unwrap().2, b"news");
     assert_eq!(b.open(&next), Err(Reject::Replay));
 
-    // Somebody else has the cluster's key and uses a's run id, also with the highest possible number.
+    // An attacker has the cluster key and uses a's run id, including with the highest possible counter.
     let forger = Node::of("test", &[KEY], run_a.get(), LIMITS);
     for counter in [1, 100, COUNTER_END - 1] {
         forger.envelope.counters.next[0].store(counter, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! Packets of runs that have yet to answer a challenge. Nobody acts on them before the answer, and they are handed over
-//! after it. So the handshake costs the sender time, and no packet.
+//! Holds the packets of runs that have not yet answered a challenge, and releases them after the answer. The handshake
+//! thus delays a sender but loses none of its packets.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,8 +8,8 @@ use core::net::SocketAddr;
 use super::header::Lane;
 use crate::id::RunId;
 
-/// How many bytes and packets wait at most, of all runs together. Beyond that the oldest are dropped. Chosen: the
-/// largest record of a stranger fits twice.
+/// The limits on held bytes and packets, across all runs. The oldest are dropped. Not derived: a stranger's largest
+/// record fits twice.
 const BYTES_MAX: usize = 256 << 10;
 const PACKETS_MAX: usize = 256;
 
@@ -59,8 +59,8 @@ impl WaitingPackets {
         self.bytes = self.waiting.iter().map(|held| held.frames.len()).sum();
     }
 
-    /// The run has answered. Packets with a counter from `since` on are handed over, and older ones are dropped. `seen`
-    /// gets each of those counters, and returns whether the packet was received before.
+    /// Releases the packets of a run that has answered, dropping those with a counter below `since`. `seen` is called
+    /// with each remaining counter, and returns whether that packet was already received.
     pub(super) fn release(&mut self, run: RunId, lane: Lane, since: u64, mut seen: impl FnMut(u64) -> bool) {
         if !self.has(run, lane) {
             return;

@@ -1,4 +1,4 @@
-//! Writes the fields of each frame, and reads and checks them.
+//! Encodes, decodes and validates the fields of each frame.
 
 use alloc::vec::Vec;
 
@@ -55,7 +55,7 @@ impl<'a> Frame<'a> {
             }
             Frame::Ping { seq, beat, fingerprint } | Frame::Ack { seq, beat, fingerprint } => {
                 w.varint(seq);
-                // They may be missing only because nothing follows them. A field added after them brings them back.
+                // These may be omitted only because they are last. A field added after them would make them mandatory.
                 if beat != 0 || fingerprint != 0 {
                     w.varint(beat);
                 }
@@ -205,7 +205,7 @@ impl<'a> Frame<'a> {
     #[inline]
     fn read_body(kind: u8, r: &mut Reader<'a>) -> Read<Option<Frame<'a>>> {
         Ok(Some(match kind {
-            // A HELLO without its padding is refused, because the answer could be larger.
+            // Reject an unpadded HELLO, because the reply could amplify it.
             HELLO if r.len() < HELLO_LEN => return Err(Malformed),
             HELLO => {
                 let (protocol, app) = ((r.short()?, r.short()?), (r.short()?, r.short()?));
@@ -283,7 +283,7 @@ impl<'a> Frame<'a> {
                     1 => Hold::Held,
                     3 => Hold::Stuck,
                     4 => Hold::StuckToo,
-                    // The answer to an unknown word of a later version is the state of the topic.
+                    // Treat an unknown code from a later version as a query for the topic's state.
                     _ => Hold::Ask,
                 };
                 Frame::Topic { hold, topic: topic(r)? }
@@ -336,7 +336,7 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// All frames of a packet. The whole packet is checked before the first frame is handed over, so no packet is ever half
+/// The frames of a packet. The whole packet is validated before the first frame is returned, so no packet is ever half
 /// applied.
 #[derive(Clone, Copy, Debug)]
 pub struct Frames<'a> {
@@ -344,12 +344,12 @@ pub struct Frames<'a> {
     unknown: Unknown,
 }
 
-/// What a later version has sent, and this one has skipped.
+/// Counts of skipped data from later versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unknown {
-    /// How many frames are of unknown kinds.
+    /// Frames of unknown kinds.
     pub frames: u32,
-    /// How many frames, or parts of them, have more fields than this version knows.
+    /// Frames, or parts of frames, with unknown trailing fields.
     pub fields: u32,
 }
 
@@ -364,8 +364,8 @@ impl<'a> Frames<'a> {
     }
 }
 
-/// Decodes a packet while it checks it, for a caller who keeps frames, so that they need not be decoded again. No frame may be
-/// acted on before [`Parser::rest`] has returned: it checks the packet to its end.
+/// Validates a packet and keeps its decoded frames, so that they need not be decoded twice. No frame may be acted on
+/// until [`Parser::rest`] has validated the remainder.
 #[derive(Debug)]
 pub struct Parser<'a> {
     reader: Reader<'a>,
@@ -377,7 +377,7 @@ impl<'a> Parser<'a> {
         Parser { reader: Reader::new(bytes), unknown_frames: 0 }
     }
 
-    /// Stores the next frames in `kept`, as many as it has room for, and returns them.
+    /// Decodes as many frames as fit into `kept`, and returns them.
     pub fn keep<'b>(&mut self, kept: &'b mut [Frame<'a>]) -> Read<&'b [Frame<'a>]> {
         let mut n = 0;
         while n < kept.len() && !self.reader.is_empty() {
@@ -399,7 +399,7 @@ impl<'a> Parser<'a> {
         self.reader.is_empty()
     }
 
-    /// Checks the frames that are not kept, and returns them.
+    /// Validates the remaining frames, and returns them.
     pub fn rest(mut self) -> Read<Frames<'a>> {
         let rest = Reader::new(self.reader.rest());
         while !self.reader.is_empty() {
@@ -423,7 +423,7 @@ impl<'a> Iterator for Frames<'a> {
     }
 }
 
-/// `None`: the kind is unknown, and the frame is skipped.
+/// Returns `None` for a skipped frame of an unknown kind.
 #[inline]
 fn read_frame<'a>(r: &mut Reader<'a>) -> Read<Option<Frame<'a>>> {
     let kind = r.byte()?;

@@ -1,4 +1,4 @@
-//! One line for traces and transcripts.
+//! One-line rendering of frames, for traces and transcripts.
 
 use core::fmt;
 

@@ -1,5 +1,5 @@
-//! The lists in a frame. The elements lie one after another in its bytes. They are checked when the frame is read, and
-//! decoded again when they are used.
+//! The lists inside frames. Their elements stay in wire form: they are validated when the frame is read, and decoded
+//! again on use.
 
 use alloc::vec::Vec;
 
@@ -8,15 +8,15 @@ use super::{BEATS_MAX, CONTACTS_MAX, Contact, MARKS_MAX, SPANS_MAX};
 use crate::config::is_meta_key;
 use crate::id::{COUNTER_MAX, Epoch, Incarnation, RunId, Version};
 
-/// Elements one after another, each with its length.
+/// A list of length-prefixed elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Entries<'a>(pub &'a [u8]);
 
-/// Run ids one after another.
+/// A list of run ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Runs<'a>(pub &'a [u8]);
 
-/// How many heartbeats members have sent, one after another.
+/// A list of heartbeat counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Beats<'a>(pub &'a [u8]);
 
@@ -37,15 +37,15 @@ pub struct SummaryEntry {
     pub version: Version,
 }
 
-/// Contacts one after another, each with its length.
+/// A list of length-prefixed contacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Contacts<'a>(pub &'a [u8]);
 
-/// Spans of a sequence, (first, last), one after another.
+/// A list of inclusive ranges of sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Spans<'a>(pub &'a [u8]);
 
-/// The highest sequence of each origin, one after another.
+/// A list of origins, each with its highest sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Marks<'a>(pub &'a [u8]);
 
@@ -221,7 +221,7 @@ fn mark(r: &mut Reader<'_>) -> Read<(RunId, u64)> {
     Ok((r.run()?, r.counter()?))
 }
 
-/// Checks elements that lie one after another.
+/// Validates a list of at most `max` elements.
 fn count<'a, T>(bytes: &'a [u8], max: usize, read: impl Fn(&mut Reader<'a>) -> Read<T>) -> Read<()> {
     let (mut rest, mut count) = (Reader::new(bytes), 0);
     while !rest.is_empty() {

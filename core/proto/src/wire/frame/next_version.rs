@@ -1,7 +1,7 @@
-//! How a later version of bruit may speak. Simulated members do so, and tests show how members of this version react.
+//! Emulates a future version of the protocol, so that simulations can test forward compatibility.
 //!
-//! A later version sends all that this version sends, and more wherever the format has room: frames of new kinds,
-//! further fields at the end of frames and records, and extensions of the owner of a record or a broadcast.
+//! The emulated version sends everything that this one does, and extends it wherever the format allows: new frame
+//! kinds, trailing fields in frames and records, and extensions on records and broadcasts.
 
 use alloc::vec::Vec;
 

@@ -1,21 +1,20 @@
-//! How a new broadcast goes on. There are two ways, and this file is where they differ.
+//! Forwards new broadcasts, either along a tree or as rumors. The two modes differ only in this module.
 //!
 //! | | `broadcast = tree` | `broadcast = rumor` |
 //! |---|---|---|
-//! | it goes to | eager neighbours | `rumor_fanout` random members in each round; with `membership = partial`, neighbours that may not have it |
-//! | when | at once | in rounds of a [`GossipSchedule`]: soon for the first time, then each `gossip_interval` |
-//! | how often | once | `rumor_mult` · ⌈log10(n + 1)⌉ times. In one round only, if this node had missed it. A broadcast that is too large for a datagram, at most as often as there are other members besides its origin |
-//! | by | the link to that neighbour | a datagram, if it fits; at most `rumor_batch` bytes to each member in a round |
-//! | announced to | lazy neighbours | no member: comparing vectors finds what all have missed |
-//! | a gap is requested after | `gossip_flush` | two `gossip_interval`, because the broadcast is most likely on its way |
-//! | too much is on its way while | a neighbour has yet to confirm it ([`flow`](super::flow)) | it was sent to no member |
+//! | targets | eager neighbours | `rumor_fanout` random members per round; with `membership = partial`, neighbours that may lack it |
+//! | when | immediately | in rounds of a [`GossipSchedule`]: promptly at first, then every `gossip_interval` |
+//! | how often | once | `rumor_mult` · ⌈log10(n + 1)⌉ times. A repaired broadcast gets one round. One too large for a datagram is sent at most as often as there are other members besides its origin |
+//! | transport | the neighbour's link | a datagram if it fits; at most `rumor_batch` bytes per member and round |
+//! | announced to | lazy neighbours | no member: the vector exchange finds what the rumors missed |
+//! | a gap is requested after | `gossip_flush` | two `gossip_interval`, because the broadcast is probably in flight |
+//! | counts as in flight until | the neighbours acknowledge it ([`flow`](super::flow)) | it is first sent to a member |
 //!
-//! Rumors work as in Demers et al. (PODC 1987) and memberlist: those that were sent least often go first, and no member
-//! says that it knows one already. With a table of all members they need no overlay, so it sleeps. Everything else is
-//! the same: sequences, windows, order, verdicts, and repair.
+//! Rumors follow Demers et al. (PODC 1987) and memberlist: least-sent first, and without feedback from receivers. With
+//! a full member table they need no overlay, so it stays asleep. Sequence numbers, retention, ordering, validation and
+//! repair are the same in both modes.
 //!
-//! Members of both kinds work together. A broadcast that arrives along a tree is passed on as a rumor, and a rumor is
-//! pushed along the tree.
+//! The modes interoperate: a member forwards every broadcast in its own mode, however it arrived.
 
 use alloc::collections::BTreeMap;
 use core::ops::Bound;
@@ -31,15 +30,15 @@ use crate::outbox::{Destination, Via};
 use crate::time::{Duration, Instant, nanos};
 use crate::wire::frame::{Frame, Way};
 
-/// How many rumors wait to be sent again at most. Beyond that, those that were sent most often are dropped: by now they
-/// are known, or found by comparing vectors.
+/// The maximum number of active rumors. Beyond it the most-sent ones are dropped; by then they have spread, or the
+/// vector exchange finds them.
 pub const HOT_MAX: usize = 65_536;
 
-/// The rumors that still spread.
+/// The active rumors.
 #[derive(Debug, Default)]
 pub(super) struct Rumors {
     gossip_schedule: GossipSchedule,
-    /// By how often each was sent, and then in the order in which they arrived.
+    /// Ordered by transmit count, then by arrival.
     hot: BTreeMap<(u32, u64), ActiveRumor>,
     turns: u64,
 }
@@ -47,11 +46,11 @@ pub(super) struct Rumors {
 #[derive(Clone, Copy, Debug)]
 struct ActiveRumor {
     id: (RunId, u64),
-    /// Other members most likely have it, so one round is enough.
+    /// Other members probably have it, so one round is enough.
     repair: bool,
 }
 
-/// For how long a gap may be nothing but a changed order.
+/// How long a gap may be mere reordering.
 pub(super) fn patience(config: &Config) -> Duration {
     match config.broadcast {
         Broadcast::Tree => config.gossip_flush,
@@ -59,7 +58,7 @@ pub(super) fn patience(config: &Config) -> Duration {
     }
 }
 
-/// A member that gets rumors in a round, and which of our links leads to it.
+/// A target of one rumor round, and the slot of its link, if any.
 #[derive(Clone, Copy, Debug)]
 struct RumorTarget {
     to: Destination,
@@ -90,8 +89,8 @@ impl Rumors {
 }
 
 impl Plumtree {
-    /// Keeps a broadcast for members that miss it, and passes it on.
-    pub(super) fn pass_on(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64, way: Way, mut kept: KeptBroadcast) {
+    /// Retains a broadcast for repairs, and forwards it.
+    pub(super) fn forward(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64, way: Way, mut kept: KeptBroadcast) {
         // If the broadcast had to wait, its origin may be gone.
         let Some(origin) = self.origins.get_mut(&run) else { return };
         origin.passed += kept.body.len() as u64;
@@ -120,22 +119,22 @@ impl Plumtree {
 
     // --- along a tree ---
 
-    /// Sends a broadcast to the eager neighbours at once. The others get an announcement.
+    /// Pushes a broadcast to the eager neighbours. The others get an announcement.
     fn push(&mut self, cx: &mut Cx<'_>, run: RunId, seq: u64, way: Way, kept: &mut KeptBroadcast) {
         let (now, Way { own, repair, .. }) = (cx.now.mono, way);
         let Some(origin) = self.origins.get_mut(&run) else { return };
         if !own && !repair {
-            // The origin has sent nothing for a while, and begins anew.
+            // The origin was idle for a while, so it returns to the shared tree.
             origin.lazy = None;
         }
         let lazy = *lazy_in(&mut self.shared, origin, own);
-        // The neighbour that pushes to this node most likely has a repaired broadcast.
+        // The upstream neighbour probably has a repaired broadcast already.
         let skip = kept.had | if repair { origin.via.map_or(0, |via| 1 << via) } else { 0 };
         let is_unsettled = now.since(origin.pruned) < cx.config.gossip_interval * 10;
         let eager = |slot: usize| (lazy | skip) >> slot & 1 == 0;
         if kept.body.len() > LARGE && kept.hops > 0 && is_unsettled {
             for (_, link) in self.links.iter().enumerate().filter(|&(slot, _)| eager(slot)) {
-                // Sent before the payload, so that neighbours which have yet to get it from others do not send it here.
+                // Sent ahead of the payload, so that neighbours that receive it elsewhere first do not send it here.
                 link.iter().for_each(|link| cx.out.send(link.to, &Frame::Idontwant { origin: run, seq }));
             }
         }
@@ -159,8 +158,8 @@ impl Plumtree {
         }
     }
 
-    /// A neighbour has made its link eager. If broadcasts of that tree came by while the GRAFT was on its way, they were not
-    /// pushed there, and now they would not be announced there either. The last one of each origin follows now.
+    /// Catches up a neighbour that has just made its link eager. Broadcasts that passed while its GRAFT was in flight
+    /// were not pushed to it, and would no longer be announced either, so send the last one of each origin.
     pub(super) fn push_late(&mut self, cx: &mut Cx<'_>, of: RunId, slot: u8, own: bool) {
         let Some(link) = &self.links[slot as usize] else { return };
         for &run in if own { core::slice::from_ref(&of) } else { &self.fresh } {
@@ -181,18 +180,18 @@ impl Plumtree {
     // --- by rumors ---
 
     /// Sends a round of rumors, if one is due.
-    pub(super) fn tell_rumors(&mut self, cx: &mut Cx<'_>, members: &Members) {
+    pub(super) fn send_rumor_round(&mut self, cx: &mut Cx<'_>, members: &Members) {
         if !self.rumors.gossip_schedule.is_due(cx.now.mono, cx.config) {
             return;
         }
         let mut told_all = self.rumors.hot.is_empty();
         if !told_all {
             let targets = self.targets(cx, members);
-            // Members that join later compare their vectors.
+            // Members that join later catch up through the vector exchange.
             told_all = targets[0].is_none();
             self.counts.rounds += u64::from(!told_all);
             for RumorTarget { to, slot } in targets.into_iter().flatten() {
-                self.tell_one(cx, members, to, slot);
+                self.send_rumors(cx, members, to, slot);
             }
         }
         if told_all {
@@ -206,8 +205,7 @@ impl Plumtree {
         self.told = kept.map_or(passed, |kept| kept.at - kept.body.len() as u64);
     }
 
-    /// The members that get rumors in this round: random ones of all, or of the neighbours if the table does not list
-    /// all.
+    /// This round's targets: random members or, with `membership = partial`, random neighbours.
     fn targets(&self, cx: &mut Cx<'_>, members: &Members) -> [Option<RumorTarget>; DRAW_MAX] {
         let (mut targets, mut n) = ([None; DRAW_MAX], 0);
         let mut add = |listener| {
@@ -232,7 +230,7 @@ impl Plumtree {
     }
 
     /// Sends rumors to one member.
-    fn tell_one(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination, slot: Option<u8>) {
+    fn send_rumors(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination, slot: Option<u8>) {
         let (me, limit) = (members.local().run, gossip_schedule::times(cx.config.rumor_mult, members.live_len()));
         let linked = self.links.iter().enumerate().fold(0, |all, (slot, link)| all | u16::from(link.is_some()) << slot);
         let (mut at, mut bytes, last) = (Bound::Unbounded, 0, self.rumors.turns);
@@ -267,7 +265,7 @@ impl Plumtree {
             self.counts.pushed += 1;
             self.rumors.hot.remove(&place);
             let most = if hot.repair { limit.min(cx.config.rumor_fanout) } else { limit };
-            // A link loses nothing, so in a small cluster each member needs the broadcast only once.
+            // Links are reliable, so in a small cluster each member needs the broadcast only once.
             let most = if by_link { most.min(others) } else { most };
             if (told as usize) + 1 < most {
                 self.rumors.put(told + 1, hot);

@@ -1,8 +1,8 @@
-//! Broadcasts that are ready for the application, in the order in which they arrived.
+//! The queue of broadcasts for the application, in arrival order.
 //!
-//! The application has at most `inbox_bytes` of broadcasts that it has not finished with. The others wait here, within
-//! `broadcast_window`, and hold up no other member: the tree goes on. Beyond that the oldest are given up, a quarter at
-//! once. So a slow reader gets few large gaps, and not many small ones.
+//! The application holds at most `inbox_bytes` of unfinished broadcasts. The rest wait here, up to `broadcast_window`,
+//! without slowing the tree or any other member. On overflow the oldest quarter is dropped, so a slow reader sees a few
+//! large gaps instead of many small ones.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -11,15 +11,15 @@ use super::Lost;
 use crate::message::{DATA_TOPIC, Delivery, Manner, WEIGHT};
 
 #[derive(Debug, Default)]
-pub(super) struct Ready {
+pub(super) struct DeliveryQueue {
     data: Vec<Delivery>,
     waiting: VecDeque<Delivery>,
-    /// The bytes of broadcasts that wait, and of those that the application has.
+    /// The bytes queued here, and the bytes that the application holds.
     bytes: usize,
     handed: usize,
 }
 
-impl Ready {
+impl DeliveryQueue {
     pub fn push(&mut self, delivery: Delivery) {
         if delivery.body.is_under(DATA_TOPIC) {
             return self.data.push(delivery);
@@ -32,14 +32,14 @@ impl Ready {
         self.data.is_empty() && self.waiting.is_empty()
     }
 
-    /// What collections get. It is taken at the end of each turn.
+    /// Broadcasts for collections, drained at the end of each turn.
     pub fn data(&mut self) -> &mut Vec<Delivery> {
         &mut self.data
     }
 
-    /// The next broadcast, if the application has less than `room` bytes.
-    pub fn next(&mut self, room: usize) -> Option<Delivery> {
-        if self.handed >= room {
+    /// The next broadcast, if the application holds less than `quota` bytes.
+    pub fn next(&mut self, quota: usize) -> Option<Delivery> {
+        if self.handed >= quota {
             return None;
         }
         let delivery = self.waiting.pop_front()?;
@@ -48,12 +48,12 @@ impl Ready {
         Some(delivery)
     }
 
-    /// The application is given a broadcast that did not wait here.
+    /// Accounts for a broadcast that bypassed the queue.
     pub fn hand_over(&mut self, delivery: &Delivery) {
         self.handed += delivery.weight().broadcasts;
     }
 
-    /// The application has finished with this many bytes.
+    /// Records that the application has finished with this many bytes.
     pub fn consumed(&mut self, bytes: usize) {
         self.handed = self.handed.saturating_sub(bytes);
     }
@@ -62,7 +62,7 @@ impl Ready {
         self.bytes
     }
 
-    /// Gives up the oldest broadcasts if there are more than `max` bytes.
+    /// Drops the oldest broadcasts if the queue exceeds `max` bytes.
     pub fn trim(&mut self, max: usize) -> Vec<Lost> {
         if self.bytes <= max {
             return Vec::new();
@@ -72,7 +72,7 @@ impl Ready {
             && let Some(delivery) = self.waiting.pop_front()
         {
             self.bytes -= size(&delivery);
-            // Queries are not reported as lost, because their senders wait for a while only.
+            // Queries are not reported as lost, because their senders time out.
             let Manner::Broadcast { seq } = delivery.manner else { continue };
             let origin = delivery.run;
             let of_it = lost.entry(origin).or_insert(Lost { origin, first: seq, last: seq, count: 0 });
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn the_application_gets_what_it_has_room_for_and_the_rest_later() {
-        let mut ready = Ready::default();
+        let mut ready = DeliveryQueue::default();
         (1..=5).for_each(|seq| ready.push(said(1, seq)));
         assert_eq!((ready.next(2 * EACH), ready.next(2 * EACH)), (Some(said(1, 1)), Some(said(1, 2))));
         assert_eq!((ready.next(2 * EACH), ready.bytes()), (None, 3 * EACH));
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn the_oldest_broadcasts_are_given_up_first_and_reported_by_origin() {
-        let mut ready = Ready::default();
+        let mut ready = DeliveryQueue::default();
         for seq in 1..=8 {
             ready.push(said(2, seq));
             ready.push(said(1, 10 * seq));

@@ -1,9 +1,9 @@
-//! Compares with neighbours, and now and then with random members, up to which sequence each origin's broadcasts have
-//! arrived.
+//! Anti-entropy for broadcasts: exchanges the highest received sequence number of each origin (VECTOR) with neighbours,
+//! and occasionally with random members.
 
+use super::forwarding::patience;
 use super::links::Link;
 use super::origins::OriginLookup;
-use super::spread::patience;
 use super::{Cx, Plumtree};
 use crate::config::Broadcast;
 use crate::id::RunId;
@@ -12,12 +12,12 @@ use crate::outbox::Destination;
 use crate::time::{Duration, nanos};
 use crate::wire::frame::{Frame, MARKS_MAX, Marks};
 
-/// How many comparisons follow the last new broadcast at least: some ten minutes. The number is not derived.
+/// The minimum number of exchanges after the last new broadcast: about ten minutes' worth. Not derived.
 const COMPARISONS: u32 = 24;
 
 impl Plumtree {
-    /// There is a new broadcast that others may have missed, or the overlay has just woken and this node may have
-    /// missed some.
+    /// Resets the exchange backoff, because peers may have missed a new broadcast, or because the overlay just woke and
+    /// this node may have missed some.
     pub fn stir(&mut self, cx: &mut Cx<'_>) {
         let soon = cx.config.gossip_interval * 10;
         self.comparisons = COMPARISONS;
@@ -28,16 +28,15 @@ impl Plumtree {
         }
     }
 
-    /// A member is newly listed, or back. Neighbours compare vectors as soon as there is a link. With rumors the next
-    /// comparison has to be soon, because it picks a random member.
+    /// Handles a new or recovered member. Neighbours exchange vectors as soon as they link. With rumors the next
+    /// exchange must come soon, because it picks a random member.
     pub fn on_newcomer(&mut self, cx: &mut Cx<'_>) {
         if cx.config.broadcast == Broadcast::Rumor && !self.origins.is_empty() {
             self.stir(cx);
         }
     }
 
-    /// Whether it is time to compare vectors with a member. That happens less and less often after the last broadcast,
-    /// and never if there was none.
+    /// Whether a vector exchange is due. Exchanges back off after the last broadcast, and never start without one.
     pub fn compares(&mut self, cx: &mut Cx<'_>, members: &Members) -> bool {
         if self.compare.is_none_or(|at| at > cx.now.mono) {
             return false;
@@ -45,7 +44,7 @@ impl Plumtree {
         let pause = self.pause;
         self.pause = (pause * 2).min(cx.config.sync_interval.max(pause));
         let jitter = Duration::from_nanos(cx.rng.below(nanos(self.pause) / 4 + 1));
-        // Kept broadcasts are worth comparing. Afterwards it is still worth comparing that they existed.
+        // Keep exchanging while broadcasts are retained, and for a while afterwards so that peers learn of losses.
         self.comparisons = self.comparisons.saturating_sub(1);
         let goes_on = self.comparisons > 0 || !self.window.is_empty();
         self.compare = goes_on.then_some(cx.now.mono + self.pause - jitter);
@@ -53,8 +52,8 @@ impl Plumtree {
         true
     }
 
-    /// Sends up to which sequence this node has received each origin. Also for origins without kept broadcasts, so that
-    /// members that missed one learn that it is lost.
+    /// Sends the highest received sequence number of each origin. Origins without retained broadcasts are included, so
+    /// that a member that missed one learns of the loss.
     pub fn tell(&mut self, cx: &mut Cx<'_>, to: Destination, ask: bool, neighbour: bool) {
         self.scratch.clear();
         let mut n = 0;
@@ -66,7 +65,7 @@ impl Plumtree {
                 break;
             }
             if origin.by_ring && cx.now.mono.since(origin.heard) < cx.config.gossip_flush {
-                // The ring most likely brings its latest broadcast there just now. An announcement follows.
+                // The ring is probably delivering the latest broadcast right now, and an announcement follows.
                 continue;
             }
             Marks::push(&mut self.scratch, run, origin.seen.top());
@@ -80,13 +79,13 @@ impl Plumtree {
 
     pub fn on_vector(&mut self, cx: &mut Cx<'_>, members: &Members, from: Destination, ask: bool, marks: Marks<'_>) {
         let Some(by) = from.run else { return };
-        // Broadcasts from before the link existed are not on their way along it.
+        // Broadcasts that predate the link are not in flight on it.
         let is_new = |link: &Link| cx.now.mono.since(link.since) < cx.config.gossip_interval;
         let wait = if self.link(by).is_some_and(is_new) { Duration::ZERO } else { patience(cx.config) };
         for (run, seq) in marks.iter() {
             if run == members.local().run {
-                self.on_taken(cx, members, by, run, (seq, seq));
-            } else if matches!(self.know(cx, members, run), OriginLookup::Found) {
+                self.on_acknowledged(cx, members, by, run, (seq, seq));
+            } else if matches!(self.find_or_add_origin(cx, members, run), OriginLookup::Found) {
                 self.miss(cx, run, Some((by, seq)), wait);
             }
         }

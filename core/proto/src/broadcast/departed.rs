@@ -1,9 +1,7 @@
-//! Remembers which broadcasts arrived from members that are gone, so that none is delivered twice if such a member
-//! comes back.
+//! Deduplication state for departed members, so that no broadcast is delivered twice if one of them returns.
 //!
-//! A copy of a broadcast can survive in a network queue, on a link that is stuck, or in a member that was stopped. No
-//! time limits that. So this memory is only dropped if there is no room, and the member that left first is dropped
-//! first.
+//! A copy of a broadcast can survive indefinitely in a network queue, on a stuck link, or in a suspended member.
+//! Entries therefore never expire, and are evicted, oldest first, only when space runs out.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -11,13 +9,13 @@ use super::seen::SeenSequences;
 use crate::id::RunId;
 
 #[derive(Debug, Default)]
-pub(super) struct GoneOrigins {
+pub(super) struct DepartedOrigins {
     seen: BTreeMap<RunId, SeenSequences>,
-    /// In the order in which they left.
+    /// In order of departure.
     order: VecDeque<RunId>,
 }
 
-impl GoneOrigins {
+impl DepartedOrigins {
     pub fn len(&self) -> usize {
         self.seen.len()
     }
@@ -32,14 +30,14 @@ impl GoneOrigins {
         }
     }
 
-    /// The member is back.
+    /// Removes and returns the state of a member that has returned.
     pub fn take(&mut self, origin: RunId) -> Option<SeenSequences> {
         let seen = self.seen.remove(&origin)?;
         self.order.retain(|&run| run != origin);
         Some(seen)
     }
 
-    /// Forgets members until `most` are left. Returns how many were forgotten.
+    /// Evicts members until `most` remain. Returns the number evicted.
     pub fn trim(&mut self, most: usize) -> usize {
         let over = self.seen.len().saturating_sub(most);
         for origin in self.order.drain(..over) {
@@ -55,17 +53,17 @@ mod tests {
 
     #[test]
     fn the_member_that_left_first_is_forgotten_first_and_one_that_is_back_is_removed() {
-        let (mut past, run) = (GoneOrigins::default(), |id| RunId::new(id).unwrap());
+        let (mut departed, run) = (DepartedOrigins::default(), |id| RunId::new(id).unwrap());
         for id in 1..=5 {
             let mut seen = SeenSequences::default();
             seen.skip(id);
-            past.put(run(id), seen);
+            departed.put(run(id), seen);
         }
-        assert_eq!(past.take(run(2)).map(|seen| seen.next()), Some(3));
-        assert_eq!((past.trim(3), past.len()), (1, 3));
-        let known: alloc::vec::Vec<bool> = (1..=5).map(|id| past.contains(run(id), 1)).collect();
+        assert_eq!(departed.take(run(2)).map(|seen| seen.next()), Some(3));
+        assert_eq!((departed.trim(3), departed.len()), (1, 3));
+        let known: alloc::vec::Vec<bool> = (1..=5).map(|id| departed.contains(run(id), 1)).collect();
         assert_eq!(known, [false, false, true, true, true]);
-        past.put(run(2), SeenSequences::default());
-        assert_eq!((past.trim(2), past.contains(run(3), 1), past.contains(run(5), 5)), (2, false, true));
+        departed.put(run(2), SeenSequences::default());
+        assert_eq!((departed.trim(2), departed.contains(run(3), 1), departed.contains(run(5), 5)), (2, false, true));
     }
 }

@@ -1,4 +1,4 @@
-//! One lane of outgoing items: what waits, what is under way, and when that is sent again.
+//! The sending end of one lane: queued items, items in flight, and retransmission.
 
 use alloc::collections::VecDeque;
 
@@ -9,11 +9,11 @@ use crate::outbox::{Destination, Via};
 use crate::time::{Duration, Instant};
 use crate::wire::frame::{Frame, Item, Lane};
 
-/// How much may be on its way before the receiver has granted any room.
-const ROOM_FIRST: u64 = 64 << 10;
+/// The initial credit, before the receiver has granted any.
+const INITIAL_CREDIT: u64 = 64 << 10;
 
 #[derive(Debug)]
-pub(super) struct Out {
+pub(super) struct Outbound {
     /// The number of `queue[0]`, which is the first part of a message.
     pub base: u64,
     /// All items before this one are acknowledged, by the latest ITEM_ACK.
@@ -22,38 +22,38 @@ pub(super) struct Out {
     sent: u64,
     pub queue: VecDeque<QueuedItem>,
     pub bytes: usize,
-    /// How many bytes there are from `acked` to `sent`.
-    pub under_way: usize,
-    /// How many bytes there are from `sent` on.
+    /// The bytes from `acked` to `sent`.
+    pub in_flight: usize,
+    /// The bytes from `sent` on.
     unsent: usize,
     pub room: u64,
-    /// The single item that is under way went by datagram.
+    /// The single item in flight went by datagram.
     by_datagram: bool,
     pub tries: u32,
-    /// How many links have ended since the last acknowledgement.
+    /// The number of links that closed since the last acknowledgement.
     pub severed: u32,
     pub again: Option<Instant>,
 }
 
 #[derive(Debug)]
 pub(super) struct QueuedItem {
-    pub letter: LaneItem,
+    pub message: LaneItem,
     from: usize,
     to: usize,
     after: u64,
 }
 
-impl Out {
-    pub(super) fn new() -> Out {
-        Out {
+impl Outbound {
+    pub(super) fn new() -> Outbound {
+        Outbound {
             base: 0,
             acked: 0,
             sent: 0,
             queue: VecDeque::new(),
             bytes: 0,
-            under_way: 0,
+            in_flight: 0,
             unsent: 0,
-            room: ROOM_FIRST,
+            room: INITIAL_CREDIT,
             by_datagram: false,
             tries: 0,
             severed: 0,
@@ -62,14 +62,14 @@ impl Out {
     }
 
     /// Queues a message in parts of at most `part` bytes.
-    pub(super) fn push(&mut self, letter: LaneItem, after: u64, part: usize) {
-        let len = letter.body.data().len();
+    pub(super) fn push(&mut self, message: LaneItem, after: u64, part: usize) {
+        let len = message.body.data().len();
         let mut from = 0;
         while len - from > part {
-            self.add(QueuedItem { letter: letter.clone(), from, to: from + part, after });
+            self.add(QueuedItem { message: message.clone(), from, to: from + part, after });
             from += part;
         }
-        self.add(QueuedItem { letter, from, to: len, after });
+        self.add(QueuedItem { message, from, to: len, after });
     }
 
     fn add(&mut self, part: QueuedItem) {
@@ -78,16 +78,16 @@ impl Out {
         self.queue.push_back(part);
     }
 
-    /// Whether one more message could be sent at once, or the queue is empty. An empty queue needs a message to ask for
-    /// room.
+    /// Whether another message could be sent immediately, or the queue is empty. An empty queue needs a message with
+    /// which to probe for credit.
     pub(super) fn wants_more(&self) -> bool {
-        self.queue.is_empty() || ((self.under_way + self.unsent) as u64) < self.room
+        self.queue.is_empty() || ((self.in_flight + self.unsent) as u64) < self.room
     }
 
     pub(super) fn has_topic(&self, body: &Body) -> bool {
         let mut first = 0;
         while let Some(part) = self.queue.get(first) {
-            if part.letter.body.is_under_topic_of(body) {
+            if part.message.body.is_under_topic_of(body) {
                 return true;
             }
             first += part.parts();
@@ -109,7 +109,7 @@ impl Out {
             return None;
         }
         let is_small = matches!(lane, Lane::Small | Lane::Answer);
-        let alone = self.under_way == 0 && unsent == 1 && is_small && self.tries == 0;
+        let alone = self.in_flight == 0 && unsent == 1 && is_small && self.tries == 0;
         if self.by_datagram {
             self.rewind();
         }
@@ -117,7 +117,7 @@ impl Out {
         let via = if alone { Via::Datagram } else { Via::Stream };
         while let Some(item) = self.queue.get((self.sent - self.base) as usize) {
             let len = item.len();
-            if (self.under_way + len) as u64 > self.room {
+            if (self.in_flight + len) as u64 > self.room {
                 break;
             }
             let mut frame = item.item(lane, series, self.sent, self.sent - self.base);
@@ -125,7 +125,7 @@ impl Out {
                 frame.after = 0;
             }
             cx.out.send(Destination { via, ..to }, &Frame::Item(frame));
-            self.under_way += len;
+            self.in_flight += len;
             self.unsent -= len;
             self.sent += 1;
         }
@@ -136,27 +136,27 @@ impl Out {
         Some(via)
     }
 
-    /// Sets when to send again, if nothing is acknowledged until then.
+    /// Arms the retransmission timer.
     pub(super) fn arm(&mut self, now: Instant, pause: Duration) {
         self.again = (!self.queue.is_empty()).then(|| now + pause * (1 << self.tries.min(DOUBLINGS)));
     }
 
-    /// Everything that is under way will be sent again.
+    /// Marks everything in flight for retransmission.
     pub(super) fn rewind(&mut self) {
-        self.unsent += self.under_way;
-        (self.sent, self.under_way, self.by_datagram) = (self.acked, 0, false);
+        self.unsent += self.in_flight;
+        (self.sent, self.in_flight, self.by_datagram) = (self.acked, 0, false);
     }
 
-    /// Removes acknowledged messages. True if this acknowledges more than before.
+    /// Removes acknowledged messages. Returns whether the acknowledgement advanced.
     pub(super) fn forget(&mut self, upto: u64) -> bool {
         let before = self.acked;
         let upto = upto.min(self.base + self.queue.len() as u64);
         let len = |seq: u64| self.queue[(seq - self.base) as usize].len();
         if upto < before {
             // This acknowledgement is outdated, or the receiver has lost the beginning of a message.
-            self.under_way += (upto..before).map(len).sum::<usize>();
+            self.in_flight += (upto..before).map(len).sum::<usize>();
         } else {
-            self.under_way -= (before..upto.min(self.sent)).map(len).sum::<usize>();
+            self.in_flight -= (before..upto.min(self.sent)).map(len).sum::<usize>();
             self.unsent -= (self.sent.max(before)..upto).map(len).sum::<usize>();
             self.sent = self.sent.max(upto);
         }
@@ -168,7 +168,7 @@ impl Out {
             self.bytes -= self.queue.drain(..parts).map(|part| part.len()).sum::<usize>();
             self.base += parts as u64;
         }
-        self.by_datagram &= self.under_way > 0;
+        self.by_datagram &= self.in_flight > 0;
         if self.queue.is_empty() {
             self.again = None;
         }
@@ -182,16 +182,16 @@ impl QueuedItem {
     }
 
     pub(super) fn is_last(&self) -> bool {
-        self.to == self.letter.body.data().len()
+        self.to == self.message.body.data().len()
     }
 
-    /// How many parts the message has of which this is the first.
+    /// The number of parts in the message that this item starts.
     fn parts(&self) -> usize {
-        if self.is_last() { 1 } else { self.letter.body.data().len().div_ceil(self.to) }
+        if self.is_last() { 1 } else { self.message.body.data().len().div_ceil(self.to) }
     }
 
     fn item(&self, lane: Lane, series: u64, seq: u64, behind: u64) -> Item<'_> {
-        let LaneItem { kind, id, status, body } = &self.letter;
+        let LaneItem { kind, id, status, body } = &self.message;
         Item {
             lane,
             series,
