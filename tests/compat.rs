@@ -238,7 +238,7 @@ fn rust_types_that_came_later_can_grow() {
             let (attributes, item) = item.split_at(at + 1);
             let name = &words(item)[2];
             let is_of_runtime =
-                ["node/", "delivery/", "types.rs", "stats.rs"].iter().any(|start| file.starts_with(start));
+                ["api/", "node/", "delivery/", "types.rs", "stats.rs"].iter().any(|start| file.starts_with(start));
             if known.contains(name) || !(is_for_applications || is_of_runtime && reexported.contains(name)) {
                 continue;
             }

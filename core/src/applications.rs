@@ -133,12 +133,12 @@ fn work<A: App>(mut app: A, mut node: RealNode<A>, inputs: &Receiver<Input<A>>) 
 
 fn deliver<A: App>(app: &mut A, node: &mut RealNode<A>, message: &Message) {
     let is_broadcast = matches!(message.manner(), Manner::Broadcast { .. });
-    let letter = Letter::new(message.sender(), message.topic(), message.data(), is_broadcast);
+    let incoming = Letter::new(message.sender(), message.topic(), message.data(), is_broadcast);
     if !message.is_request() && !message.is_query() {
-        return app.on_message(node, &letter);
+        return app.on_message(node, &incoming);
     }
-    // An error says that the member that asked does not wait any more.
-    let _ = match app.on_request(node, &letter) {
+    // An error means that the member that asked does not wait any more.
+    let _ = match app.on_request(node, &incoming) {
         Ok(data) => message.reply(&data),
         Err((code, text)) => message.fail(code, &text),
     };

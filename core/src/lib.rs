@@ -30,33 +30,42 @@
 //! | [`session`] | one open collection or log: batching, waits, flushes and the hand-over |
 //! | [`membership`] [`messaging`] [`broadcast`] [`consensus`] | SWIM and HyParView; ordered lanes, requests and streams; Plumtree; Raft, leases and locks. None calls another |
 //! | [`engine`] | the only place where protocols meet |
-//! | [`executor`] | carries out the sessions' actions, for the runtime and the simulator alike |
+//! | [`executor`] | carries out the sessions' actions, for the runtime, the simulator and the endpoint |
 //! | [`endpoint`] | the public sans-I/O member |
 //!
 //! | `bruit-core` | |
 //! |---|---|
-//! | `discovery` | host names, SRV records, mDNS |
-//! | `delivery` | inboxes, callbacks, subscriptions, and the messages and streams that applications hold |
-//! | `net` | the event loop, links, proxies, WebSockets |
-//! | `admin` | metrics and the HTTP server |
-//! | `node` | the handle, its lifecycle, the engine's lock, and the calls of each feature |
+//! | `delivery` | routes the engine's output to inboxes, queues and callbacks; the messages and streams that applications hold |
+//! | `pending` | operations in flight, and the callers that wait for them; under the engine's lock |
+//! | `context` | what a service may ask of its node |
+//! | `net` | the event loop, links, the dialer, proxies, WebSockets |
+//! | `discovery` | seeds, remembered members, host names, SRV records, mDNS |
+//! | `files` | the data directory and the identity file |
+//! | `node` | the handle, its lifecycle, the engine's lock, and the turn, which dispatches to the services |
+//! | `api` | the public methods and handles, by subject |
+//! | `admin` | metrics, the HTTP server, and the command server for the CLI |
+//! | `assembly` | creates a node from these layers |
 //! | [`runtime`] | the public surface |
+//!
+//! A service, such as the dialer or the seed search, owns its state and its locks, and sees the node only through a narrow trait.
+//! Only `node` has methods on the state that a node's threads share.
 //!
 //! # The path of a packet
 //!
 //! ```text
-//! net/driver            reads a batch of datagrams, or a record from a link
-//! wire/envelope         authenticates and decrypts it, and rejects replays                  outside the lock
-//! engine                handle(now, Packet, &mut outbox)                                    ── lock ──
-//!   wire/frame            validates the whole packet before any frame takes effect
-//!   engine/frames         dispatches each frame to its protocol
-//!   membership/…          updates its state, queues frames, and returns its conclusion
-//!   engine/news           updates the member table, starts rumors, reports events
-//!   engine/gossip         sends due rumors, and piggybacks them on other packets
-//!                                                                                           ── unlock ──
-//! wire/envelope         seals each packet in place
-//! net/sockets           sends the batch
-//! delivery              passes events and messages to the application
+//! net/driver                   reads a batch of datagrams, or a record from a link
+//! wire/envelope                authenticates and decrypts it, and rejects replays                  outside the lock
+//! engine                       handle(now, Packet, &mut outbox)                                    ── lock ──
+//!   wire/frame                 validates the whole packet before any frame takes effect
+//!   engine/frames              dispatches each frame to its protocol
+//!   membership/…               updates its state, queues frames, and returns its conclusion
+//!   engine/membership/updates  updates the member table, starts rumors, reports events
+//!   engine/membership/gossip   sends due rumors, and piggybacks them on other packets
+//!   node/output                queues events and messages, and completes pending operations
+//!                                                                                                  ── unlock ──
+//! wire/envelope                seals each packet in place
+//! net/sockets                  sends the batch
+//! node/deliver                 wakes the readers and the dispatcher
 //! ```
 //!
 //! There is no queue between the socket and the engine, and none between protocols.
@@ -96,11 +105,19 @@
 #[cfg(feature = "std")]
 mod admin;
 #[cfg(feature = "std")]
+mod api;
+#[cfg(feature = "std")]
 pub mod applications;
+#[cfg(feature = "std")]
+mod assembly;
+#[cfg(feature = "std")]
+mod context;
 #[cfg(feature = "std")]
 mod delivery;
 #[cfg(feature = "std")]
 mod discovery;
+#[cfg(feature = "std")]
+mod files;
 #[cfg(all(feature = "std", feature = "testing"))]
 pub mod fuzzing;
 #[cfg(feature = "std")]
@@ -109,6 +126,8 @@ mod net;
 mod node;
 #[cfg(feature = "json")]
 pub mod objects;
+#[cfg(feature = "std")]
+mod pending;
 #[cfg(feature = "std")]
 pub mod runtime;
 #[cfg(feature = "std")]

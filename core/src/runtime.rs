@@ -1,5 +1,20 @@
 //! The public surface of the runtime: [`Node`], and the types that its calls take and return.
 
+pub use crate::admin::tools;
+pub use crate::api::agreed::election::{AgreedChange, Leader};
+pub use crate::api::agreed::locks::Claimed;
+pub use crate::api::agreed::watch::AgreedWatch;
+pub use crate::api::agreed::{AgreedEntry, AgreedKeys, AgreedWrite};
+pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, SharedText, Watch};
+pub use crate::api::gossip::GossipWatch;
+pub use crate::api::keys::{KeyId, KeyReport, KeyScope, MemberKeys};
+pub use crate::api::log::{ActivityReader, EventLog, LogEvent, LogNews, LogReader, Place};
+pub use crate::api::messages::{Each, Parcel, Sent, To};
+pub use crate::api::metadata::{MetaChange, MetaWatch};
+pub use crate::api::queries::Query;
+pub use crate::api::queues::{EventQueue, Heard, MessageQueue, MixedQueue, Reader};
+pub use crate::api::requests::PendingRequest;
+pub use crate::api::testing;
 pub use crate::applications;
 pub use crate::delivery::answer::{Progress, Reply};
 pub use crate::delivery::callbacks::LogSink;
@@ -9,18 +24,15 @@ pub use crate::delivery::message::Message;
 pub use crate::delivery::stream::{FAIL_TEXT_MAX, Stream};
 #[doc(hidden)]
 pub use crate::delivery::task;
+pub use crate::files::identity::{certify, identity};
 #[cfg(feature = "testing")]
 pub use crate::fuzzing;
+pub use crate::net::dialer::check_connection;
 pub use crate::net::packing::unpack;
-pub use crate::node::testing;
-pub use crate::node::tools;
-pub use crate::node::{
-    ActivityReader, AgreedChange, AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Change, Claimed, Collection,
-    DataEntry, Each, EntryView, EventLog, EventQueue, GossipWatch, Heard, KeyId, KeyReport, KeyScope, Leader, LogEvent,
-    LogNews, LogReader, MemberKeys, MessageQueue, MetaChange, MetaWatch, MixedQueue, Node, Parcel, PendingRequest,
-    Place, Position, Query, Reader, Runtime, Sent, SharedText, To, Watch, WeakNode, Work, certify, check_connection,
-    identity,
-};
+pub use crate::node::handle::WeakNode;
+pub use crate::node::replicas::Position;
+pub use crate::node::work::Work;
+pub use crate::node::{Node, Runtime};
 #[cfg(feature = "json")]
 pub use crate::objects;
 pub use crate::stats::{RuntimeCounters, StatDesc, Stats};

@@ -29,7 +29,7 @@ thread_local! {
 }
 
 /// Subscriptions are numbered from here on and requests from 1, so no number belongs to both kinds: an application that
-/// confuses them gets `E_NOT_FOUND`. Nobody sends 2^40 requests, and a double can hold the number.
+/// confuses them gets `E_NOT_FOUND`. No node sends 2^40 requests, and a double can hold the number.
 const FIRST_SUBSCRIPTION: u64 = 1 << 40;
 
 pub(crate) type EventFn = Box<dyn FnMut(&Event) + Send>;

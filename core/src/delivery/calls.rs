@@ -15,7 +15,7 @@ use bruit_os::spawn;
 /// How many calls run at once. Chosen: as many as the threads for host names.
 const CALLS_MAX: usize = 16;
 
-/// How many calls may wait for a thread. Nobody derived the number.
+/// How many calls may wait for a thread. Not derived.
 const WAITING_MAX: usize = 1024;
 
 type Call = Box<dyn FnOnce() + Send>;

@@ -43,7 +43,7 @@ impl Carrier {
         !self.has_begun.swap(true, Relaxed)
     }
 
-    /// Queues a packet. False: there is no room, and it is lost.
+    /// Queues a packet. False: there is no space, and it is lost.
     pub(crate) fn send(&self, to: SocketAddr, kind: Kind, sealed: &[u8]) -> bool {
         let mut leaving = self.leaving.lock();
         if leaving.closed || leaving.bytes + sealed.len() > LEAVING_MAX {

@@ -32,7 +32,7 @@ impl Freed {
             self.bytes.iter().zip([weight.messages, weight.queries, weight.answers, weight.broadcasts])
         {
             if bytes > 0 && freed.fetch_add(bytes, Relaxed) + bytes >= self.worth {
-                // After the bytes, so that whoever sees this takes them.
+                // After the bytes, so that a thread that sees the flag also takes them.
                 self.is_worth.store(true, Release);
             }
         }

@@ -3,7 +3,7 @@
 //! They outlive the calls that created them, and report back what the application does with them. A trait keeps them
 //! independent of the node's internals.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::stats::Tally;
 use bruit_proto::engine::AnswerContent;
@@ -11,7 +11,7 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::message::{Account, Chunk, Delivery, Manner, StreamId, ValidationResult, Weight};
 
-pub(crate) trait Host: Send + Sync {
+pub(crate) trait Host: Send + Sync + 'static {
     fn tally(&self) -> &Tally;
 
     /// Returns `E_FORKED` in a forked child. Call it before taking any lock.
@@ -33,6 +33,12 @@ pub(crate) trait Host: Send + Sync {
     fn name_of(self: Arc<Self>, run: RunId) -> Option<NodeName>;
 
     fn use_stream(self: Arc<Self>, id: StreamId, call: StreamCall<'_>) -> Result<()>;
+}
+
+/// Returns the reference to its node that a message or a stream holds.
+pub(crate) fn downgrade<N: Host>(node: &Arc<N>) -> Weak<dyn Host> {
+    let weak: Weak<N> = Arc::downgrade(node);
+    weak
 }
 
 /// The calls of an application on its end of a stream.

@@ -82,7 +82,7 @@ pub(crate) struct Inbox {
     state: Mutex<State>,
     /// `wakeup` was called, and no reader has noticed it yet. Outside the lock, because a signal handler sets it.
     woken: AtomicBool,
-    bell: Bell,
+    event_count: Bell,
     level: Level,
     on_ready: OnceLock<ReadyFn>,
     tasks: Tasks,
@@ -132,7 +132,7 @@ impl Inbox {
         Inbox {
             state: Mutex::new(state),
             woken: AtomicBool::new(false),
-            bell: Bell::default(),
+            event_count: Bell::default(),
             level: Level::default(),
             on_ready: OnceLock::new(),
             tasks: Tasks::default(),
@@ -232,7 +232,7 @@ impl Inbox {
     pub(crate) fn announce(&self) {
         self.level();
         if self.wants_reader() {
-            self.bell.ring();
+            self.event_count.ring();
             self.call_ready();
         }
     }
@@ -348,13 +348,13 @@ impl Inbox {
     pub(crate) fn wakeup(&self) {
         self.woken.store(true, SeqCst);
         self.level.raise();
-        self.bell.ring();
+        self.event_count.ring();
     }
 
     pub(crate) fn close(&self) {
         self.state.lock().closed = true;
         self.level();
-        self.bell.ring();
+        self.event_count.ring();
         self.call_ready();
     }
 
@@ -365,11 +365,11 @@ impl Inbox {
     /// Waits until `deadline` (`None`: without a limit), or until a signal handler has run on this thread.
     pub(crate) fn wait(&self, deadline: Option<Instant>) -> Woke {
         loop {
-            let count = self.bell.count();
+            let count = self.event_count.count();
             if let Some(woke) = self.look() {
                 return woke;
             }
-            match self.bell.sleep(count, deadline) {
+            match self.event_count.sleep(count, deadline) {
                 Slept::Rung => {}
                 Slept::Late => return self.look().unwrap_or(Woke::Timeout),
                 // In a forked child the lock may be held by a thread that does not exist there.
@@ -924,7 +924,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_leaves_room_for_events_between_the_news_of_it() {
+    fn a_flood_leaves_capacity_for_events_between_the_news_of_it() {
         let inbox = inbox(10, 100);
         let flood = || (0..30).for_each(|_| inbox.push(&Event::new(EventKind::Joined, 0)));
         let mut told = Vec::new();

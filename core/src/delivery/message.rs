@@ -199,7 +199,7 @@ impl Message {
         if self.0.settled.swap(true, AcqRel) {
             return Err(Error::new(Code::State, "the request has already been answered"));
         }
-        // After a reply that could not be sent (too large, no room) another one may be tried.
+        // After a reply that could not be sent (too large, queue full) another one may be tried.
         node.answer(self.run(), self.manner(), answer).inspect_err(|error| {
             self.0.unsent.store(error.code as i32, Release);
             self.0.settled.store(false, Release);

@@ -2,6 +2,10 @@
 //!
 //! | file | |
 //! |---|---|
+//! | `router` | routes the engine's output to the inbox and the queues |
+//! | `queue`, `registry` | a queue that the application reads itself; all of them, indexed by topic |
+//! | `history`, `admission` | listeners that await a replay; joiners that await a verdict |
+//! | `view_watches`, `gossip_watches` | the watches of the member table and of gossip |
 //! | `message` | messages, with their replies and verdicts |
 //! | `answer` | the results of a query |
 //! | `stream_compression` | the lz4 blocks of byte streams |
@@ -11,6 +15,7 @@
 //! | `notifier` | wakes the threads, tasks and callback that wait for a subscription or a claim |
 //! | `task` | calls that wait for the cluster, for threads and event loops alike |
 //! | `oneshot` | the channel that carries a result to such a call |
+//! | `receive` | a blocking receive that survives a fork |
 //! | `watch` | the coalescing queue behind a subscription |
 //! | `backlog` | the bounded queue of an observer |
 //! | `inbox` | the bounded queue of events and messages for one reader |
@@ -25,6 +30,7 @@
 //! | `hybrid_clock` | stamps for an application's own data |
 //! | `host` | how messages, streams and subscriptions reach their node |
 
+pub(crate) mod admission;
 pub(crate) mod answer;
 pub(crate) mod backlog;
 pub(crate) mod callbacks;
@@ -32,6 +38,8 @@ pub(crate) mod calls;
 pub(crate) mod carrier;
 pub(crate) mod finders;
 pub(crate) mod freed;
+pub(crate) mod gossip_watches;
+pub(crate) mod history;
 pub(crate) mod host;
 pub(crate) mod hybrid_clock;
 pub(crate) mod inbox;
@@ -40,10 +48,15 @@ pub(crate) mod logging;
 pub(crate) mod message;
 pub(crate) mod notifier;
 pub(crate) mod oneshot;
+pub(crate) mod queue;
+pub(crate) mod receive;
+pub(crate) mod registry;
+pub(crate) mod router;
 pub(crate) mod stream;
 pub(super) mod stream_compression;
 pub(super) mod stream_messages;
 pub(crate) mod subscription;
 pub mod task;
 pub(crate) mod topics;
+pub(crate) mod view_watches;
 pub(crate) mod watch;

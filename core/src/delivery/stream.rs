@@ -450,7 +450,7 @@ impl Pipe {
         }
     }
 
-    /// `None`: there is no room yet.
+    /// `None`: there is no credit yet.
     fn try_write(&self, data: &[u8]) -> Result<Option<usize>> {
         let lens = {
             let mut state = self.state.lock();
@@ -529,11 +529,11 @@ impl Pipe {
 
     // --- the parts ---
 
-    /// Sleeps until the bell has rung since that count. Returns an error if the time is over and the condition is still
+    /// Sleeps until there has been a wake-up since that count. Returns an error if the time is over and the condition is still
     /// false.
     fn wait(
         &self,
-        (bell, count): (&Bell, u32),
+        (event_count, count): (&Bell, u32),
         wait: Wait,
         deadline: Option<Instant>,
         is_so: fn(&State) -> bool,
@@ -542,7 +542,7 @@ impl Pipe {
         if wait == Wait::Now {
             return Err(Error::new(Code::Busy, text));
         }
-        match bell.sleep(count, deadline) {
+        match event_count.sleep(count, deadline) {
             Slept::Signal if self.born.elsewhere() => Err(forked()),
             Slept::Late if !is_so(&self.state.lock()) => Err(Error::new(Code::Timeout, text)),
             Slept::Rung | Slept::Late | Slept::Signal => Ok(()),
@@ -635,12 +635,12 @@ impl State {
         self.error.clone().map_or(Ok(()), Err)
     }
 
-    /// Reserves as much room as there is. Returns the lengths of the parts.
+    /// Reserves the available credit. Returns the lengths of the parts.
     fn reserve(&mut self, len: usize) -> Vec<usize> {
         let (mut lens, mut left) = (Vec::new(), len);
         while left > 0 {
-            let room = ((self.limit - self.sent) as usize).saturating_sub(WEIGHT);
-            let part = left.min(CHUNK_MAX).min(room);
+            let credit = ((self.limit - self.sent) as usize).saturating_sub(WEIGHT);
+            let part = left.min(CHUNK_MAX).min(credit);
             if part < left.min(WORTH) {
                 break;
             }

@@ -47,7 +47,7 @@ pub(crate) struct Answer {
     pub lifetime: Duration,
 }
 
-/// The service records of a name. The error says what is wrong, for people. `has_ended`: nobody waits for the answer any more.
+/// The service records of a name. The error says what is wrong, for people. `has_ended`: the answer is no longer needed.
 pub(crate) fn look_up(name: &str, server: Option<SocketAddr>, has_ended: impl Fn() -> bool) -> Result<Answer, String> {
     let system = match server {
         Some(_) => resolv_conf::Config::new(),

@@ -44,7 +44,7 @@ const LIFETIME: u32 = 120;
 /// The least time between two answers (§6).
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How many members are remembered. Nobody derived it: any one of them is enough to join.
+/// How many members are remembered. Not derived: any one of them is enough to join.
 const MEMBERS_MAX: usize = 256;
 
 /// How many known members a question lists, so that it fits into a datagram.
@@ -123,7 +123,7 @@ impl Link {
             }
             talk.on_time(now, &here);
             let timeout = talk.deadline().map(|at| at.saturating_duration_since(Instant::now()));
-            // An error says that the program has closed the descriptor.
+            // An error means that the program has closed the descriptor.
             if self.poller.wait(&mut events, timeout).is_err() {
                 self.state.lock().has_ended = true;
                 return;
@@ -283,7 +283,7 @@ impl Talk<'_> {
         }
     }
 
-    /// Sends to the group on every interface where the node listens. An error says that the interface has no multicast, or is down.
+    /// Sends to the group on every interface where the node listens. An error means that the interface has no multicast, or is down.
     fn say(&self, message: &[u8]) {
         for face in &self.faces {
             let _ = send(face.ip(), message);
@@ -359,7 +359,7 @@ fn number_at(face: IpAddr) -> io::Result<u32> {
 #[derive(Debug, PartialEq, Eq)]
 enum Read {
     Nothing,
-    /// Somebody looks for this node.
+    /// Another node is querying for members.
     Question,
     /// Other members: each with its name on the link, its port, and how many seconds that is valid.
     Members(Vec<(String, u16, u32)>),
@@ -377,12 +377,12 @@ impl Names {
 
     /// Asks for members. Those that are known do not answer.
     fn question<'a>(&self, known: impl Iterator<Item = &'a str>) -> Vec<u8> {
-        let builder = MessageBuilder::from_target(TreeCompressor::new(Vec::new())).expect("a Vec has room");
+        let builder = MessageBuilder::from_target(TreeCompressor::new(Vec::new())).expect("a Vec can grow");
         let mut message = builder.question();
-        message.push((&self.service, Rtype::PTR)).expect("a Vec has room");
+        message.push((&self.service, Rtype::PTR)).expect("a Vec can grow");
         let mut message = message.answer();
         for name in known.filter_map(|name| name.parse::<Name<Vec<u8>>>().ok()) {
-            message.push((&self.service, LIFETIME, Ptr::new(name))).expect("a Vec has room");
+            message.push((&self.service, LIFETIME, Ptr::new(name))).expect("a Vec can grow");
         }
         message.finish().into_target()
     }
@@ -392,22 +392,22 @@ impl Names {
         // §10.2: the top bit of the class says that these are all records with this name.
         let only = Class::from_int(0x8001);
         let port = faces.first().map_or(0, SocketAddr::port);
-        let mut builder = MessageBuilder::from_target(TreeCompressor::new(Vec::new())).expect("a Vec has room");
+        let mut builder = MessageBuilder::from_target(TreeCompressor::new(Vec::new())).expect("a Vec can grow");
         builder.header_mut().set_qr(true);
         builder.header_mut().set_aa(true);
         let mut message = builder.answer();
-        message.push((&self.service, lifetime, Ptr::new(&self.own))).expect("a Vec has room");
+        message.push((&self.service, lifetime, Ptr::new(&self.own))).expect("a Vec can grow");
         let mut message = message.additional();
-        message.push((&self.own, only, lifetime, Srv::new(0, 0, port, &self.host))).expect("a Vec has room");
+        message.push((&self.own, only, lifetime, Srv::new(0, 0, port, &self.host))).expect("a Vec can grow");
         let none = Txt::from_octets(&[0][..]).expect("one empty text is valid");
-        message.push((&self.own, only, lifetime, none)).expect("a Vec has room");
+        message.push((&self.own, only, lifetime, none)).expect("a Vec can grow");
         // Other programs that look for the service need them.
         for face in faces {
             let pushed = match face.ip() {
                 IpAddr::V4(ip) => message.push((&self.host, only, lifetime, A::new(ip))),
                 IpAddr::V6(ip) => message.push((&self.host, only, lifetime, Aaaa::new(ip))),
             };
-            pushed.expect("a Vec has room");
+            pushed.expect("a Vec can grow");
         }
         message.finish().into_target()
     }

@@ -14,10 +14,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicPtr, Ordering::*};
 use std::time::{Duration, Instant};
 
+use crate::context::ResolvedFn;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::{fork, spawn};
 
-/// How many look-ups run at once. A system's resolver gives up after 10 to 30 seconds. Nobody derived the number.
+/// How many look-ups run at once. A system's resolver gives up after 10 to 30 seconds. Not derived.
 const THREADS_MAX: usize = 16;
 
 /// How many requests may wait. Further ones get an error at once, and nodes request the names of their seeds again
@@ -27,11 +28,9 @@ const WAITING_MAX: usize = 1024;
 /// How long a thread waits for the next name before it ends.
 const IDLE: Duration = Duration::from_secs(10);
 
-pub(crate) type Done = Box<dyn FnOnce(io::Result<Vec<SocketAddr>>) + Send>;
-
 struct Question {
     port: u16,
-    done: Done,
+    done: ResolvedFn,
 }
 
 struct Resolver {
@@ -59,7 +58,7 @@ static CURRENT: AtomicPtr<Resolver> = AtomicPtr::new(std::ptr::null_mut());
 
 /// Calls `done` with the addresses, on a thread of the resolver. It calls it on the caller's thread for `localhost`,
 /// and if there is no thread for the request.
-pub(crate) fn resolve(host: String, port: u16, done: Done) {
+pub(crate) fn resolve(host: String, port: u16, done: ResolvedFn) {
     if is_localhost(&host) {
         return done(Ok(localhost().into_iter().map(|ip| SocketAddr::new(ip, port)).collect()));
     }

@@ -10,9 +10,8 @@
 //! a thread has accepted ──────────▶ Command::Accepted { socket, from }
 //! ```
 //!
-//! `Shared::dial` (`node/dial.rs`) decides who connects, and a new transport begins there. Its thread answers each
-//! attempt once, by `Shared::dialed`, and passes on what it has accepted by `Shared::accepted`. The driver drops a
-//! connection that comes too late. A thread that waits for long asks [`Attempt::is_over`] now and then.
+//! [`dialer`](super::dialer) chooses the transport, so a new one plugs in there. Its thread reports each attempt once, and
+//! the driver drops a connection that arrives too late. A thread that blocks for long checks [`Attempt::is_over`] periodically.
 //!
 //! A thread need not wait for a proxy. It begins to connect, and the driver says the [`Greeting`] when the socket is ready.
 //!
@@ -27,7 +26,7 @@ use crate::net::proxy::Greeting;
 use bruit_os::clock;
 use bruit_proto::time::Instant;
 
-/// Who connects.
+/// Which thread connects.
 pub(crate) enum Dialing {
     /// The driver, by TCP.
     Directly,
@@ -62,7 +61,7 @@ impl Attempt {
         Attempt { to, until, wanted: Arc::downgrade(wanted) }
     }
 
-    /// Nobody waits for the connection any more: its time is over, or the node has stopped.
+    /// Returns whether the connection is no longer wanted: the attempt has timed out, or the node has stopped.
     pub(crate) fn is_over(&self) -> bool {
         self.wanted.strong_count() == 0 || clock::mono() >= self.until
     }

@@ -11,8 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use super::dial::{Attempt, Dialing};
 use super::outgoing::Outgoing;
 use super::sockets::Sockets;
-use crate::delivery::carrier::Carrier;
-use crate::stats::Tally;
+use crate::context::Context;
 use bruit_os::lock::Mutex;
 use bruit_os::poll::Poller;
 use bruit_os::udp::Called;
@@ -21,10 +20,8 @@ use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Instant, Now};
 use bruit_proto::wire::envelope::{Keyring, Reject, Replies};
 
-pub(crate) trait Driven: Send + Sync + Sized + 'static {
+pub(crate) trait Driven: Context {
     fn io(&self) -> &IoState;
-
-    fn tally(&self) -> &Tally;
 
     /// One turn of the engine: `f` gives it input under its lock, and its output is handled afterwards. Returns the
     /// engine's next deadline, or `None` if the engine does not exist any more. Each sender in `called` gets its
@@ -41,11 +38,8 @@ pub(crate) trait Driven: Send + Sync + Sized + 'static {
     /// The engine's deadline after another thread has changed it.
     fn deadline(self: &Arc<Self>) -> Option<Instant>;
 
-    /// Decides who connects to an address: see [`dial`](super::dial).
+    /// Chooses how to connect to an address: see [`dial`](super::dial).
     fn dial(self: &Arc<Self>, attempt: Attempt) -> io::Result<Dialing>;
-
-    /// The node starts. If the application carries its packets, the thread for that starts as well.
-    fn begin_carrying(self: &Arc<Self>) -> io::Result<Option<Arc<Carrier>>>;
 
     /// Another thread could not connect, or took too long.
     fn dial_failed(self: &Arc<Self>, to: SocketAddr, why: &io::Error);
@@ -64,11 +58,6 @@ pub(crate) trait Driven: Send + Sync + Sized + 'static {
 
     /// Another member has newer keys.
     fn catch_up_keys(self: &Arc<Self>, sockets: &Sockets, keyring: Keyring);
-
-    fn log(self: &Arc<Self>, level: i32, target: &'static str, text: impl FnOnce() -> String);
-
-    /// Reports a WARNING event and writes a log line.
-    fn warn(self: &Arc<Self>, text: String);
 
     /// Runs at most `max` callbacks. Returns whether more are waiting.
     fn run_callbacks(self: &Arc<Self>, max: usize) -> bool;

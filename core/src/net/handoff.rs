@@ -31,7 +31,7 @@ use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_os::spawn;
 use bruit_proto::error::Result;
 
-/// A thread that waits again within this time is in a loop. Nobody derived it: it is much longer than a short handler
+/// A thread that waits again within this time is in a loop. Not derived: it is much longer than a short handler
 /// takes, and much shorter than PATIENCE.
 const SOON: Duration = Duration::from_micros(100);
 
@@ -41,7 +41,7 @@ const SOON: Duration = Duration::from_micros(100);
 const PATIENCE: Duration = Duration::from_micros(500);
 
 /// After a guest was too slow, threads must first wait again in time this often before one gets the event loop. The
-/// number doubles each time, as long as guests keep the loop for fewer than RUN messages in a row. Nobody derived it:
+/// number doubles each time, as long as guests keep the loop for fewer than RUN messages in a row. Not derived:
 /// about one message in a thousand then has to wait for PATIENCE.
 const CAUTION: u64 = 32;
 const CAUTION_MAX: u64 = 1024;
@@ -388,10 +388,10 @@ mod tests {
     }
 
     fn meet(node: &Node, count: usize) {
-        let arrivals = node.queue(EventKind::Join.bit(), 10).unwrap();
+        let joins = node.queue(EventKind::Join.bit(), 10).unwrap();
         while node.members().unwrap().members.len() < count {
-            assert!(arrivals.wait(LONG), "they find each other");
-            while arrivals.try_next().is_some() {}
+            assert!(joins.wait(LONG), "they find each other");
+            while joins.try_next().is_some() {}
         }
     }
 

@@ -9,23 +9,31 @@
 //! | `driver/asleep` | other threads write to links while the event loop waits |
 //! | `burst` | which packets they write themselves |
 //! | `channel` | how other threads reach the driver |
-//! | `dial` | connections that other threads make and accept |
+//! | `dial`, `dialer` | connections that other threads make and accept; the choice among TCP, a proxy, a WebSocket and a custom dialer |
+//! | `transport_thread` | the thread that calls a custom packet transport |
 //! | `callback_thread` | the thread that runs callbacks |
+//! | `bind` | binding a node's port, or adopting the application's sockets |
 //! | `sockets` | the sockets of one node: sealing and sending |
 //! | `tcp`, `proxy`, `websocket` | links that carry records: direct, through a proxy, or over HTTP |
 //! | `outgoing` | packets for links, which wait for the driver |
 //! | `packing` | compression of packets |
+//! | `key_rotation` | changes of the cluster's keys |
+//! | `throughput`, `trace`, `foreign` | rates and their peaks; log lines for each frame; log lines for packets under an unknown key |
 //! | `cuts` | tests of applications break the network between nodes |
 //! | `driven` | what the threads need of a node |
 
+pub(crate) mod bind;
 pub(crate) mod burst;
 pub(crate) mod callback_thread;
 mod channel;
 pub(crate) mod cuts;
 pub(crate) mod dial;
+pub(crate) mod dialer;
 pub(crate) mod driven;
 pub(crate) mod driver;
+pub(crate) mod foreign;
 pub(crate) mod handoff;
+pub(crate) mod key_rotation;
 pub(crate) mod outgoing;
 pub(crate) mod packing;
 pub(crate) mod pairing;
@@ -33,5 +41,8 @@ pub(crate) mod proxy;
 pub(crate) mod sockets;
 pub(crate) mod tcp;
 pub(crate) mod threads;
+pub(crate) mod throughput;
+pub(crate) mod trace;
+mod transport_thread;
 #[cfg(feature = "websocket")]
 pub(crate) mod websocket;

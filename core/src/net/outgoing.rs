@@ -33,7 +33,7 @@ pub(crate) struct Outgoing {
 
 impl Outgoing {
     /// Takes the packet, or appends its frames to the last packet for the same destination. `packet` has a buffer
-    /// afterwards. Returns false if there is no room.
+    /// afterwards. Returns false if there is no space.
     pub(crate) fn add(&mut self, packet: &mut Packet) -> bool {
         let len = packet.frames().len();
         if self.bytes + len > OUTGOING_MAX {

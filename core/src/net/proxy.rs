@@ -7,7 +7,7 @@
 //!
 //! A [`Greeting`] does no I/O: it says what to write, and gets what was read. An answer is at most [`ANSWER_MAX`] long.
 //!
-//! The kind of an error says who is at fault. `ConnectionRefused`, `HostUnreachable` and the like: the member is away, as
+//! The kind of an error identifies the cause. `ConnectionRefused`, `HostUnreachable` and the like: the member is away, as
 //! far as the proxy knows. All others: the proxy, or how it is configured here.
 
 use std::io::{self, ErrorKind};

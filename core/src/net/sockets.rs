@@ -126,9 +126,9 @@ impl Sockets {
             let envelope = self.sealing(now);
             for packet in out.packets().iter_mut().filter(|packet| packet.is_datagram()) {
                 self.packing.pack(tally, packet);
-                let room = self.datagram_max.saturating_sub(packet.buf.len() + TAG);
+                let space = self.datagram_max.saturating_sub(packet.buf.len() + TAG);
                 let handshake = match packet.to.run {
-                    Some(run) => replies.take(run, room),
+                    Some(run) => replies.take(run, space),
                     None => envelope.hello(now.mono),
                 };
                 envelope.seal_with(handshake, packet.to.run, &mut packet.buf);

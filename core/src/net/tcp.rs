@@ -89,7 +89,7 @@ pub(crate) struct Link {
     greeting: Option<Box<Greeting>>,
     end: LinkEnd,
     /// Whether the poller reports when the socket can be written.
-    pub awaits_room: bool,
+    pub wants_write: bool,
     /// When the driver checks the link next. It is never later than the deadline, and changes only at such a check.
     pub armed: Instant,
     /// Sealed records that are not completely written.
@@ -138,7 +138,7 @@ pub(crate) enum Flow {
 pub(crate) struct Written {
     pub records: u64,
     pub bytes: u64,
-    /// How many records the application had no room for.
+    /// How many records the application had no space for.
     pub lost: u64,
 }
 
@@ -149,7 +149,7 @@ impl Link {
             connection,
             greeting: None,
             end: LinkEnd::new(peer, stage, now),
-            awaits_room: matches!(stage, Stage::Connecting { .. }),
+            wants_write: matches!(stage, Stage::Connecting { .. }),
             armed: now,
             records: VecDeque::new(),
             written: 0,
@@ -188,7 +188,7 @@ impl Link {
     }
 
     /// Goes on talking to the proxy. [`Link::is_greeting`] says whether more is to be said, and the result whether that
-    /// waits until the socket has room.
+    /// waits until the socket is writable.
     pub(crate) fn greet(&mut self) -> io::Result<Flow> {
         let (Some(greeting), Connection::Made(socket)) = (&mut self.greeting, &self.connection) else {
             return Ok(Flow::Drained);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 use std::thread::JoinHandle;
 
-use super::burst;
 use super::callback_thread::Dispatcher;
 pub(crate) use super::channel::Command;
 use super::channel::{Channel, Key};
@@ -13,6 +12,7 @@ use super::driven::Driven;
 use super::driver::{Asleep, Driver};
 use super::handoff::{Awaited, Handoff};
 use super::sockets::Sockets;
+use super::{burst, transport_thread};
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::spawn;
 use bruit_proto::error::Result;
@@ -126,7 +126,7 @@ impl<N: Driven> Threads<N> {
 
     /// Passes a node and its sockets to the driver. Returns the node's number.
     pub(crate) fn add(&self, node: &Arc<N>, sockets: Arc<Sockets>) -> io::Result<usize> {
-        if let Some(carrier) = node.begin_carrying()? {
+        if let Some(carrier) = transport_thread::start(node)? {
             let _ = sockets.carrier.set(carrier);
         }
         let slot = self.channel.new_slot();

@@ -1,17 +1,16 @@
-//! Starting and stopping a node.
+//! Starting, stopping and failing a node.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::time::{Duration, Instant as Clock};
 
-use super::agreed::Agreements;
 use super::open::{self, Opened};
 use super::runtime::Threads;
-use super::{Control, Last, Live, Phase, Shared, Started};
+use super::{Last, Live, Shared, Started};
 use crate::delivery::logging::level;
+use crate::pending::Pending;
 use crate::types::{NodeState, Wait};
 use bruit_os::random::random;
 use bruit_os::{clock, interfaces};
@@ -20,11 +19,37 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::view::{Event, EventKind};
 
-/// How long a stop waits for the log sink. Chosen. A handler that blocks until the node stops delays the stop by that much.
+/// How long a stop waits for the log sink. A handler that blocks until the node stops delays the stop by this much. Not derived.
 const LOG_FLUSH_MAX: Duration = Duration::from_secs(2);
 
+/// The progress of a start or a stop, and the threads that the node runs on.
+#[derive(Default)]
+pub(super) struct Control {
+    phase: Phase,
+    pub threads: Option<Arc<Threads>>,
+    /// The driver was told to release the node.
+    removed: bool,
+    /// The driver has released the node.
+    driver_done: bool,
+    /// The runtime's threads, if they end with this node.
+    ending: Option<Arc<Threads>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    New,
+    /// The sockets are being opened, outside the lock. A concurrent stop takes effect at the end of the start.
+    Starting {
+        stop: bool,
+    },
+    Live,
+    Stopping,
+    Stopped,
+}
+
 impl Shared {
-    pub(super) fn start(self: &Arc<Self>) -> Result<()> {
+    pub fn start(self: &Arc<Self>) -> Result<()> {
         self.check()?;
         {
             let mut control = self.control.lock();
@@ -37,40 +62,39 @@ impl Shared {
             }
             control.phase = Phase::Starting { stop: false };
         }
-        self.recall_members();
+        self.services.remembered.recall(&self.config);
         let config = self.config.lock().clone();
         // Children of a fork must not use the random name that their parent generated.
-        let is_drawn_anew = config.name.is_empty() && std::process::id() != self.maker;
+        let needs_new_name = config.name.is_empty() && std::process::id() != self.creator;
         let (mut websockets, mut without_data_dir) = (None, None);
-        let name = if is_drawn_anew { automatic_name() } else { Ok(self.first_name.clone()) };
+        let name = if needs_new_name { automatic_name() } else { Ok(self.first_name.clone()) };
         let opened = name.and_then(|name| {
-            without_data_dir = self.data_dir.lock_at_start(&config.data_dir)?;
+            without_data_dir = self.services.data_dir.lock_at_start(&config.data_dir)?;
             let keys = self.keys.lock().clone();
-            let look_up = |host: String, port, done| self.look_up(host, port, done);
-            let opened = open::open(&config, keys, self.adopt, &name, &look_up)?;
-            websockets = self.open_websockets(&config)?;
+            let opened = open::open(self, &config, keys, self.adopt, &name)?;
+            websockets = self.services.dialer.websockets.bind(self, &config)?;
             Ok((name, opened))
         });
         let begun = self.begin(opened)?;
-        websockets.into_iter().for_each(|listener| self.listen_for_websockets(listener));
+        websockets.into_iter().for_each(|listener| self.services.dialer.websockets.listen(self, listener));
         without_data_dir.into_iter().for_each(|text| self.warn(text));
         if let Some(why) = begun.open_to_all {
             let text =
                 format!("{why}: anybody who can reach this node can join the cluster, read messages and forge them");
-            self.tell(&Event::new(EventKind::Warning, 0).text(text.as_str()));
+            self.emit(&Event::new(EventKind::Warning, 0).text(text.as_str()));
             self.log(level::WARNING, "bruit::node", || text);
         }
         let tls_key = Some(&config.websocket_key).filter(|path| !path.is_empty()).and_then(exposure);
         for text in config.exposed_key().map(String::from).into_iter().chain(tls_key) {
             self.log(level::WARNING, "bruit::node", || text);
         }
-        self.remember_members();
+        self.services.remembered.start(self);
         self.log(level::INFO, "bruit::node", || format!("{} started at {}", self.name(), begun.address));
-        // An error here means that another thread has stopped the node already.
         self.update_validation();
+        // An error means that another thread has already stopped the node.
         let _ = self.call(|live, out, now| live.engine.start(now, out));
-        if self.late_listeners.any() {
-            self.begin_histories();
+        if self.delivery.late_listeners.any() {
+            self.begin_replays();
         }
         Ok(())
     }
@@ -79,7 +103,7 @@ impl Shared {
     fn begin(self: &Arc<Self>, opened: Result<(NodeName, Opened)>) -> Result<Begun> {
         let mut control = self.control.lock();
         if control.phase == (Phase::Starting { stop: true }) {
-            self.data_dir.release();
+            self.services.data_dir.release();
             control.phase = Phase::Stopped;
             self.changed.notify_all();
             return Err(Error::new(Code::Canceled, "the node was stopped during startup"));
@@ -99,32 +123,19 @@ impl Shared {
             begun
         });
         if begun.is_err() {
-            self.data_dir.unlock();
+            self.services.data_dir.unlock();
         }
         control.phase = if begun.is_ok() { Phase::Live } else { Phase::New };
         begun
     }
 
     fn begin_on(self: &Arc<Self>, threads: &Arc<Threads>, name: NodeName, opened: Opened) -> Result<Begun> {
-        if !self.is_manual && (self.callbacks.any() || self.log.wants(level::CRITICAL)) {
+        if !self.delivery.is_manual && (self.delivery.callbacks.any() || self.delivery.log.wants(level::CRITICAL)) {
             threads.start_dispatcher().map_err(|e| Error::io("cannot start a thread", &e))?;
         }
         let Opened { sockets, engine, address, open_to_all } = opened;
         let sockets = Arc::new(sockets);
-        let mut live = Live {
-            engine,
-            sockets: sockets.clone(),
-            joins: BTreeMap::new(),
-            leavers: Vec::new(),
-            settlers: BTreeMap::new(),
-            askers: BTreeMap::new(),
-            gatherers: BTreeMap::new(),
-            writers: BTreeMap::new(),
-            blocked: None,
-            streams: BTreeMap::new(),
-            agreements: Agreements::default(),
-            armed: None,
-        };
+        let mut live = Live { engine, sockets: sockets.clone(), pending: Pending::default(), armed: None };
         self.version.store(live.engine.view_version(), Release);
         {
             // Options that were set while the sockets were being opened. Later changes go to the engine directly.
@@ -145,11 +156,11 @@ impl Shared {
         Ok(Begun { address, open_to_all })
     }
 
-    pub(super) fn stop(self: &Arc<Self>, wait: Wait) -> Result<()> {
+    pub fn stop(self: &Arc<Self>, wait: Wait) -> Result<()> {
         self.check()?;
-        if self.callbacks.inside() {
+        if self.delivery.callbacks.inside() {
             if wait != Wait::Now {
-                return self.check_outside();
+                return self.check_not_in_callback();
             }
             self.work_while_callbacks_run();
             self.begin_stop();
@@ -169,21 +180,21 @@ impl Shared {
 
     /// A stop discards queued log lines, and the last ones may be the only report of lost writes.
     fn await_warnings(&self, deadline: Option<Clock>) {
-        if !self.is_manual && self.control.lock().phase == Phase::Live {
+        if !self.delivery.is_manual && self.control.lock().phase == Phase::Live {
             let half = deadline.map(|at| at.saturating_duration_since(Clock::now()) / 2);
-            self.log.await_warnings(half.map_or(LOG_FLUSH_MAX, |half| half.min(LOG_FLUSH_MAX)));
+            self.delivery.log.await_warnings(half.map_or(LOG_FLUSH_MAX, |half| half.min(LOG_FLUSH_MAX)));
         }
     }
 
-    pub(super) fn release(self: &Arc<Self>) {
+    pub fn release(self: &Arc<Self>) {
         self.work_while_callbacks_run();
         self.begin_stop();
-        self.callbacks.clear_if_idle();
+        self.delivery.callbacks.clear_if_idle();
     }
 
-    /// From here on the node accepts no new calls. Never blocks.
+    /// Makes the node refuse new calls. Never blocks.
     fn begin_stop(self: &Arc<Self>) {
-        // Tells members that wait for an answer of this node. An error says that there is no engine.
+        // Fails the requests that members have sent to this node. An error means that there is no engine.
         let _ = self.call(|live, out, now| live.engine.abort(now, out));
         let threads = {
             let mut control = self.control.lock();
@@ -200,18 +211,17 @@ impl Shared {
             self.set_state(NodeState::Stopped);
             control.threads.take()
         };
-        self.close_websockets();
-        self.callbacks.close();
+        self.services.dialer.websockets.close();
+        self.delivery.callbacks.close();
         // The threads that flush collections and logs keep the directory locked until they are done.
-        self.data_dir.release();
-        self.replicas.stop(self);
-        self.meta_watches.close();
-        self.tools.close();
-        self.inbox.close();
-        self.close_queues();
+        self.services.data_dir.release();
+        self.services.replicas.stop(self);
+        self.delivery.view_watches.close();
+        self.services.admin.close();
+        self.delivery.close(&self.tally);
         let live = self.live.lock().take();
         self.end_engine(live);
-        self.remembered.end(self.last.lock().view.as_deref());
+        self.services.remembered.end(self.last.lock().view.as_deref());
         threads.iter().for_each(|threads| threads.call_all());
     }
 
@@ -225,13 +235,10 @@ impl Shared {
     /// Drops the engine, and keeps its last view and counters, which the application may still read. Threads that wait
     /// for a completion wake up, because the sending ends are dropped with the engine.
     fn end_engine(&self, live: Option<Live>) {
-        self.sources.end();
+        self.services.seeds.end();
         let Some(mut live) = live else { return };
         let now = clock::now();
-        for pipe in std::mem::take(&mut live.streams).into_values() {
-            pipe.end(self.interrupted());
-            pipe.announce();
-        }
+        live.pending.streams.end(|| self.interrupted());
         let _ = catch_unwind(AssertUnwindSafe(|| {
             let view = live.engine.view(now);
             *self.last.lock() = Last { view: Some(view), counters: Some(Box::new(live.engine.counters())) };
@@ -240,10 +247,10 @@ impl Shared {
     }
 
     fn finish_stop(&self, deadline: Option<Clock>) -> bool {
-        if !self.tools_are_done(deadline)
-            || !self.callbacks.clear(deadline)
-            || !self.replicas.join(deadline)
-            || !self.remembered.join(deadline)
+        if !self.services.admin.join_tools(deadline)
+            || !self.delivery.callbacks.clear(deadline)
+            || !self.services.replicas.join(deadline)
+            || !self.services.remembered.join(deadline)
         {
             return false;
         }
@@ -260,7 +267,7 @@ impl Shared {
         }
         let ending = control.ending.clone();
         drop(control);
-        if !self.have_websockets_ended(deadline) || !ending.is_none_or(|threads| threads.join(deadline)) {
+        if !self.services.dialer.websockets.join(deadline) || !ending.is_none_or(|threads| threads.join(deadline)) {
             return false;
         }
         let mut control = self.control.lock();
@@ -270,13 +277,13 @@ impl Shared {
     }
 
     /// The driver has closed the node's sockets on its side.
-    pub(crate) fn driver_is_done(&self) {
+    pub(super) fn driver_is_done(&self) {
         self.control.lock().driver_done = true;
         self.changed.notify_all();
     }
 
     /// The driver thread has ended, or cannot serve this node.
-    pub(crate) fn driver_failed(self: &Arc<Self>, text: &str) {
+    pub(super) fn driver_failed(self: &Arc<Self>, text: &str) {
         let mut guard = self.live.lock();
         let live = guard.take();
         if live.is_some() {
@@ -286,18 +293,17 @@ impl Shared {
         }
     }
 
-    /// The engine panicked under its lock: this node has failed, and other nodes continue.
+    /// Fails this node after a panic under the engine's lock. Other nodes continue.
     pub(super) fn fail(self: &Arc<Self>, live: Option<Live>, text: &str) {
         self.end_as_failed(live, format!("a bug in bruit: {text}"));
     }
 
     fn end_as_failed(self: &Arc<Self>, live: Option<Live>, text: String) {
         self.end_engine(live);
-        self.tell(&Event::new(EventKind::Fatal, self.version.load(Acquire)).text(text.as_str()));
+        self.emit(&Event::new(EventKind::Fatal, self.version.load(Acquire)).text(text.as_str()));
         self.log(level::CRITICAL, "bruit::node", || text);
         // The application can still read what is queued, but nothing is added.
-        self.inbox.close();
-        self.close_queues();
+        self.delivery.close(&self.tally);
         self.with_threads(|threads| threads.call_all());
         self.remove_from_driver(&mut self.control.lock());
     }
@@ -308,7 +314,7 @@ struct Begun {
     open_to_all: Option<&'static str>,
 }
 
-/// host-pid-random, so that workers forked from one parent never share a name.
+/// Returns `HOST-PID-RANDOM`, so that workers forked from one parent never share a name.
 pub(super) fn automatic_name() -> Result<NodeName> {
     let [a, b, c, d] = random::<4>()?;
     NodeName::new(&format!("{}-{}-{a:02x}{b:02x}{c:02x}{d:02x}", interfaces::hostname(), std::process::id()))

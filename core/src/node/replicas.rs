@@ -22,13 +22,8 @@ use std::sync::atomic::{AtomicBool, Ordering::*};
 use std::time::Instant as Clock;
 
 use self::collections::Collections;
-pub(super) use self::edits::{Reading, Step};
 use self::logs::Logs;
-pub use self::open_collection::Position;
-pub(super) use self::open_collection::{BEGINNING, OpenCollection};
-pub(super) use self::open_log::OpenLog;
-pub(super) use self::waiters::{Caller, Handle as OpenHandle, HandleId};
-use super::{Live, Node, Shared};
+use super::{Live, Shared};
 use crate::delivery::logging::level;
 use crate::stats::RuntimeCounters;
 use crate::types::NodeState;
@@ -48,11 +43,17 @@ use bruit_proto::session::{Home, Phase, Report, Severity};
 use bruit_proto::time::{Duration, Now};
 use bruit_proto::view::{Event, EventKind};
 
+pub(crate) use self::edits::{Reading, Step};
+pub use self::open_collection::Position;
+pub(crate) use self::open_collection::{BEGINNING, OpenCollection};
+pub(crate) use self::open_log::OpenLog;
+pub(crate) use self::waiters::{Caller, Handle as OpenHandle, HandleId};
+
 /// An open collection or log.
 type Replicated = Open<Arc<OpenCollection>, Arc<OpenLog>>;
 
 #[derive(Default)]
-pub(super) struct Replicas {
+pub(crate) struct Replicas {
     pub collections: Collections,
     pub logs: Logs,
     hand_overs: HandOvers,
@@ -65,17 +66,7 @@ pub(super) struct Replicas {
 
 /// A node as the executor sees it.
 #[derive(Clone, Copy)]
-pub(super) struct Member<'a>(pub &'a Arc<Shared>);
-
-impl Node {
-    /// Whether this node has written to a collection or a log that it keeps only in memory. [`Node::leave`] hands such writes
-    /// over, and [`Node::stop`] may lose them.
-    pub fn has_volatile_writes(&self) -> bool {
-        let is_volatile =
-            |open: &Replicated| open.session(|session| session.home() == Home::Memory && session.has_written());
-        self.shared().check().is_ok() && executor::all(&Member(self.shared())).iter().any(is_volatile)
-    }
-}
+pub(crate) struct Member<'a>(pub &'a Arc<Shared>);
 
 impl Replicas {
     /// Runs under the engine's lock in each turn, and takes the messages for collections and logs. Returns whether the caller must
@@ -84,6 +75,13 @@ impl Replicas {
     pub fn note_turn(&self, node: &Shared, live: &Live, out: &mut Outbox) -> bool {
         self.logs.note_turn(node, &live.engine, out);
         self.collections.note_turn(&live.engine, out)
+    }
+
+    /// Returns whether this node has written to a collection or log that it keeps only in memory.
+    pub fn has_volatile_writes(&self, node: &Arc<Shared>) -> bool {
+        let is_volatile =
+            |open: &Replicated| open.session(|session| session.home() == Home::Memory && session.has_written());
+        executor::all(&Member(node)).iter().any(is_volatile)
     }
 
     pub fn on_state_change(&self) {
@@ -183,22 +181,22 @@ impl Host for Member<'_> {
     type Log = Arc<OpenLog>;
 
     fn collections(&self) -> Vec<Arc<OpenCollection>> {
-        self.0.replicas.collections.all()
+        self.0.services.replicas.collections.all()
     }
 
     fn logs(&self) -> Vec<Arc<OpenLog>> {
-        self.0.replicas.logs.all()
+        self.0.services.replicas.logs.all()
     }
 
     fn unlist(&self, open: &Replicated) {
         match open {
-            Open::Collection(collection) => self.0.replicas.collections.unlist(self.0, collection),
-            Open::Log(log) => self.0.replicas.logs.unlist(self.0, log),
+            Open::Collection(collection) => self.0.services.replicas.collections.unlist(self.0, collection),
+            Open::Log(log) => self.0.services.replicas.logs.unlist(self.0, log),
         }
     }
 
     fn hand_overs(&self) -> &HandOvers {
-        &self.0.replicas.hand_overs
+        &self.0.services.replicas.hand_overs
     }
 
     fn now(&self) -> Now {
@@ -218,7 +216,7 @@ impl Host for Member<'_> {
     }
 
     fn wake(&self, wake: Wake) {
-        let Replicas { collections, logs, progress, .. } = &self.0.replicas;
+        let Replicas { collections, logs, progress, .. } = &self.0.services.replicas;
         match wake {
             Wake::CollectionTimer => collections.rearm(self.0),
             Wake::Collections => {
@@ -232,17 +230,17 @@ impl Host for Member<'_> {
     }
 
     fn wait(&self, timeout: Duration, is_done: impl FnMut() -> bool) -> bool {
-        self.0.replicas.progress.wait(Some(timeout), is_done)
+        self.0.services.replicas.progress.wait(Some(timeout), is_done)
     }
 
     fn start_reaper(&self) -> bool {
-        let Replicas { has_reaper, progress, .. } = &self.0.replicas;
+        let Replicas { has_reaper, progress, .. } = &self.0.services.replicas;
         if has_reaper.swap(true, SeqCst) {
             progress.advance();
             return true;
         }
         let node = self.0.clone();
-        let is_started = spawn::spawn("bruit-close", move || node.replicas.run_reaper(&node)).is_ok();
+        let is_started = spawn::spawn("bruit-close", move || node.services.replicas.run_reaper(&node)).is_ok();
         if !is_started {
             has_reaper.store(false, SeqCst);
         }
@@ -257,7 +255,7 @@ impl Host for Member<'_> {
         let node = self.0;
         node.tally.hand_overs_failed.fetch_add(1, Relaxed);
         if is_loss {
-            node.replicas.loss.lock().get_or_insert_with(|| text.clone());
+            node.services.replicas.loss.lock().get_or_insert_with(|| text.clone());
         }
         let level = match severity {
             // Every program that runs a single node ends this way, and its standard error should stay empty.
@@ -266,7 +264,7 @@ impl Host for Member<'_> {
             // Python shows only errors by default, and the end of `with` raises nothing.
             Severity::Error => level::ERROR,
         };
-        node.tell(&Event::new(EventKind::Warning, node.version.load(Acquire)).text(text.as_str()));
+        node.emit(&Event::new(EventKind::Warning, node.version.load(Acquire)).text(text.as_str()));
         node.log(level, "bruit::node", || text);
     }
 
@@ -283,9 +281,9 @@ impl Host for Member<'_> {
 
 /// Fails unless the node is running.
 #[inline]
-pub(super) fn check_running(node: &Shared) -> Result<()> {
+pub(crate) fn check_running(node: &Shared) -> Result<()> {
     node.check()?;
-    if node.state() == NodeState::Running { Ok(()) } else { Err(node.why_not()) }
+    if node.state() == NodeState::Running { Ok(()) } else { Err(node.state_error()) }
 }
 
 /// `what`: "collection" or "log".

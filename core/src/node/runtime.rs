@@ -19,7 +19,7 @@ pub struct Runtime(Arc<Handle>);
 
 struct Handle(Option<Arc<Inner>>);
 
-/// Outlives the `Runtime` handles as long as a node uses it.
+/// The runtime's state. It outlives the `Runtime` handles as long as a node uses it.
 pub(crate) struct Inner {
     born: Born,
     state: Mutex<State>,
@@ -56,7 +56,7 @@ impl std::fmt::Debug for Runtime {
 impl Drop for Handle {
     fn drop(&mut self) {
         let inner = self.0.take();
-        if inner.as_ref().is_some_and(|inner| inner.is_elsewhere()) {
+        if inner.as_ref().is_some_and(|inner| inner.is_forked()) {
             // A forked child must not touch anything that the parent's threads may have locked.
             std::mem::forget(inner);
         } else if let Some(inner) = inner {
@@ -75,7 +75,7 @@ impl Inner {
     }
 
     /// True in a forked child: the threads belong to the parent process.
-    pub(crate) fn is_elsewhere(&self) -> bool {
+    pub(crate) fn is_forked(&self) -> bool {
         self.born.elsewhere()
     }
 

@@ -1,11 +1,11 @@
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::*;
+use std::sync::atomic::Ordering::Acquire;
 use std::sync::{Arc, OnceLock};
 
-use super::Node;
-use super::runtime::Runtime;
+use super::{Node, Runtime};
 use crate::delivery::callbacks::LogSink;
 use crate::delivery::logging::level;
+use crate::discovery::remembered::Remembered;
 use crate::discovery::resolver::tests::hold;
 use crate::net::driven::Driven;
 use crate::net::threads::Command;
@@ -57,7 +57,7 @@ fn a_panic_under_the_lock_fails_its_node_and_no_other() {
 }
 
 #[test]
-fn what_was_queued_before_a_node_failed_is_read_and_then_nobody_waits() {
+fn what_was_queued_before_a_node_failed_is_read_and_no_wait_blocks() {
     let node = node("a", &Runtime::new().unwrap());
     let queue = node.queue(u32::MAX, 10).unwrap();
     let _ = node.shared().call(|_, _, _| std::panic::resume_unwind(Box::new("on purpose")));
@@ -72,16 +72,16 @@ fn what_was_queued_before_a_node_failed_is_read_and_then_nobody_waits() {
 }
 
 #[test]
-fn a_driver_that_panics_fails_all_its_nodes_and_leaves_nobody_waiting() {
+fn a_driver_that_panics_fails_all_its_nodes_and_ends_all_waits() {
     let runtime = Runtime::new().unwrap();
     let nodes = ["a", "b"].map(|name| node(name, &runtime));
     let addresses = nodes.each_ref().map(|node| node.address().unwrap());
     let waiting = std::thread::scope(|scope| {
         let waiting = scope.spawn(|| nodes[0].join(&[&dead_end().to_string()], Wait::Forever));
-        while nodes[0].shared().peek(|live| live.joins.is_empty()).unwrap() {
+        while nodes[0].shared().peek(|live| live.pending.membership.count() == 0).unwrap() {
             std::thread::yield_now();
         }
-        nodes[0].shared().with_threads(|threads| _ = threads.command(Command::Panic));
+        nodes[0].shared().command(Command::Panic);
         waiting.join().unwrap()
     });
     assert_eq!(waiting.unwrap_err().code, Code::Failed);
@@ -110,7 +110,7 @@ fn a_panic_on_the_driver_fails_its_node_and_no_other() {
     let [bad, good] = ["bad", "good"].map(|name| node(name, &runtime));
     let waiting = std::thread::scope(|scope| {
         let waiting = scope.spawn(|| bad.join(&[&dead_end().to_string()], Wait::Forever));
-        while bad.shared().peek(|live| live.joins.is_empty()).unwrap() {
+        while bad.shared().peek(|live| live.pending.membership.count() == 0).unwrap() {
             std::thread::yield_now();
         }
         let mut out = Outbox::new(1400);
@@ -184,14 +184,14 @@ fn a_seed_whose_name_resolves_slowly_is_asked_for_once() {
     let node = Node::new(&config, None).unwrap();
     let silence = hold("slow.test");
     for _ in 0..3 {
-        assert!(node.shared().resolve_seeds(&[0]).is_empty());
+        assert!(node.shared().services.seeds.resolve(node.shared(), &[0], &Remembered::default()).is_empty());
     }
     assert_eq!(Arc::weak_count(node.shared()), 1, "one question");
     drop(silence);
     while Arc::weak_count(node.shared()) > 0 {
         std::thread::yield_now();
     }
-    assert!(node.shared().asked.lock().is_empty(), "it may be asked again");
+    assert!(node.shared().services.seeds.is_idle(), "it may be asked again");
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn a_node_does_not_wait_for_a_name_longer_than_for_a_member() {
 }
 
 #[test]
-fn a_log_sink_that_causes_lines_keeps_nobody_for_ever() {
+fn a_log_sink_that_causes_lines_does_not_trap_the_dispatcher() {
     let own = Arc::new(OnceLock::<Node>::new());
     let node = own.clone();
     let sink = LogSink::new(level::INFO, move |_, _, _| {
@@ -223,15 +223,15 @@ fn a_log_sink_that_causes_lines_keeps_nobody_for_ever() {
 
 #[test]
 fn a_stop_delivers_the_errors_that_were_logged_before_it() {
-    let (tell, told) = std::sync::mpsc::channel();
-    let sink = LogSink::new(level::ERROR, move |_, _, text| _ = tell.send(text.to_owned()));
+    let (tx, rx) = std::sync::mpsc::channel();
+    let sink = LogSink::new(level::ERROR, move |_, _, text| _ = tx.send(text.to_owned()));
     let mut config = settings("a");
     config.set("dispatch", "thread").unwrap();
     let node = Node::new_with(&config, None, Adopt::default(), Some(sink)).unwrap();
     node.start().unwrap();
     (0..1000).for_each(|i| node.shared().log(level::ERROR, "test", || i.to_string()));
     node.free().unwrap();
-    assert_eq!(told.iter().count(), 1000);
+    assert_eq!(rx.iter().count(), 1000);
 }
 
 /// An address that receives datagrams and never answers.

@@ -1,30 +1,101 @@
-//! The node as messages and streams see it ([`Host`]), and as the threads see it ([`Driven`]).
+//! The node as the layers below it see it. Each trait has only this implementation.
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use super::Shared;
-use super::turn::Who;
-use crate::delivery::carrier::Carrier;
+use super::turn::Origin;
+use crate::context::{Context, ResolvedFn};
+use crate::delivery::callbacks::Callbacks;
 use crate::delivery::host::{Host, StreamCall};
+use crate::discovery::names;
+use crate::discovery::seeds::{SeedHost, Seeds};
 use crate::net::dial::{Attempt, Dialing};
+use crate::net::dialer::{DialHost, Dialer};
 use crate::net::driven::{Driven, IoState};
 use crate::net::sockets::Sockets;
+use crate::net::threads::Command;
+use crate::net::{key_rotation, trace};
 use crate::stats::Tally;
 use bruit_os::udp::Called;
+use bruit_proto::config::Config;
 use bruit_proto::engine::{AnswerContent, Engine, Inbound};
-use bruit_proto::error::{Error, Result};
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::message::{Account, Delivery, Manner, StreamId, ValidationResult, Weight};
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Instant, Now};
 use bruit_proto::wire::envelope::{Keyring, Reject, Replies};
 
-impl Shared {
-    pub(super) fn host(self: &Arc<Self>) -> Weak<dyn Host> {
-        let own: Weak<Shared> = Arc::downgrade(self);
-        own
+impl Context for Shared {
+    fn config(&self) -> Arc<Config> {
+        self.config.lock().clone()
+    }
+
+    fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    fn callbacks(&self) -> &Callbacks {
+        &self.delivery.callbacks
+    }
+
+    fn view_version(&self) -> u64 {
+        Shared::view_version(self)
+    }
+
+    fn logs(&self, level: i32) -> bool {
+        self.delivery.log.wants(level)
+    }
+
+    fn log(self: &Arc<Self>, level: i32, target: &'static str, text: impl FnOnce() -> String) {
+        Shared::log(self, level, target, text);
+    }
+
+    fn warn(self: &Arc<Self>, text: String) {
+        Shared::warn(self, text);
+    }
+
+    fn with_engine<T>(self: &Arc<Self>, f: impl FnOnce(&mut Engine) -> T) -> Option<T> {
+        self.peek(|live| f(&mut live.engine))
+    }
+
+    fn call_engine<T>(self: &Arc<Self>, f: impl FnOnce(&mut Engine, &mut Outbox, Now) -> T) -> Result<T> {
+        self.call(|live, out, now| f(&mut live.engine, out, now))
+    }
+
+    fn look_up(self: &Arc<Self>, host: String, port: u16, done: ResolvedFn) {
+        // Before the start, only this machine's own names are looked up, so the proxy is not involved.
+        match self.started.get().and_then(|_| self.services.dialer.proxied_address(&**self, &host, port)) {
+            Some(addr) => done(Ok(vec![addr])),
+            None => names::look_up(self, host, port, done),
+        }
+    }
+}
+
+impl DialHost for Shared {
+    fn dialer(&self) -> &Dialer {
+        &self.services.dialer
+    }
+
+    fn command(&self, command: Command<Shared>) {
+        Shared::command(self, command);
+    }
+}
+
+impl SeedHost for Shared {
+    fn seeds(&self) -> &Seeds {
+        &self.services.seeds
+    }
+
+    #[cfg(feature = "discovery")]
+    fn joinable_sockets(self: &Arc<Self>) -> Option<Arc<Sockets>> {
+        use crate::types::NodeState::{Leaving, Left};
+        if matches!(self.state(), Leaving | Left) {
+            return None;
+        }
+        self.peek(|live| live.sockets.clone())
     }
 }
 
@@ -42,15 +113,25 @@ impl Host for Shared {
     }
 
     fn free(&self, weight: Weight, account: Account) {
-        self.freed.add(weight, account);
+        self.delivery.freed.add(weight, account);
     }
 
     fn answer(self: Arc<Self>, run: RunId, manner: Manner, said: AnswerContent<'_>) -> Result<()> {
-        Shared::answer(&self, run, manner, said)
+        self.check()?;
+        if let (Ok(data), Manner::Request { .. }) = (said, manner) {
+            self.check_message(data)?;
+        }
+        let origin = if matches!(manner, Manner::Request { .. }) { Origin::Sender } else { Origin::Application };
+        self.call_as(origin, |live, out, now| match manner {
+            Manner::Request { id } => live.engine.reply(now, run, id, said, out),
+            Manner::Query(query) => live.engine.answer_query(now, run, query, said, out),
+            _ => Err(Error::new(Code::State, "this message expects no answer: only requests and queries do")),
+        })?
     }
 
     fn validated(self: Arc<Self>, broadcast: &Delivery, result: ValidationResult) -> Result<()> {
-        Shared::validated(&self, broadcast, result)
+        let Manner::Broadcast { seq } = broadcast.manner else { return Ok(()) };
+        self.call(|live, out, now| live.engine.end_validation(now, broadcast.run, seq, result, out))
     }
 
     fn name_of(self: Arc<Self>, run: RunId) -> Option<NodeName> {
@@ -58,17 +139,16 @@ impl Host for Shared {
     }
 
     fn use_stream(self: Arc<Self>, id: StreamId, call: StreamCall<'_>) -> Result<()> {
-        Shared::use_stream(&self, id, call)
+        self.check()?;
+        let called = self.call(|live, out, now| live.pending.streams.call(&mut live.engine, now, id, call, out));
+        // The node was running when the stream was opened, so it has ended since.
+        called.map_err(|_| self.interrupted())?
     }
 }
 
 impl Driven for Shared {
     fn io(&self) -> &IoState {
         &self.io
-    }
-
-    fn tally(&self) -> &Tally {
-        &self.tally
     }
 
     fn turn(
@@ -80,12 +160,12 @@ impl Driven for Shared {
         f: impl FnOnce(&mut Engine, &mut Outbox),
     ) -> Option<Option<Instant>> {
         let mut tools = Vec::new();
-        let turned = self.turn_as(Who::Driver, out, now, called, replies, |live, out| {
+        let turned = self.turn_as(Origin::Driver, out, now, called, replies, |live, out| {
             f(&mut live.engine, out);
             tools = std::mem::take(&mut out.tools);
         });
         if !tools.is_empty() {
-            self.on_tools(tools);
+            self.services.admin.on_tool_input(self, tools);
         }
         turned.map(|((), deadline)| deadline)
     }
@@ -95,44 +175,32 @@ impl Driven for Shared {
     }
 
     fn dial(self: &Arc<Self>, attempt: Attempt) -> io::Result<Dialing> {
-        Shared::dial(self, attempt)
-    }
-
-    fn begin_carrying(self: &Arc<Self>) -> io::Result<Option<Arc<Carrier>>> {
-        Shared::begin_carrying(self)
+        self.services.dialer.dial(self, attempt)
     }
 
     fn dial_failed(self: &Arc<Self>, to: SocketAddr, why: &io::Error) {
-        Shared::dial_failed(self, to, why);
+        self.services.dialer.on_failure(self, to, why);
     }
 
     fn measure(self: &Arc<Self>) {
-        Shared::measure(self);
+        self.services.throughput.measure(self);
     }
 
     fn log_stats(self: &Arc<Self>) -> Option<Instant> {
-        Shared::log_stats(self)
+        self.services.throughput.log_stats(self)
     }
 
     fn log_received(self: &Arc<Self>, packet: &Inbound<'_>) {
-        self.note_url(packet);
-        Shared::log_received(self, packet);
+        self.services.dialer.websockets.note_url(packet);
+        trace::log_received(self, packet);
     }
 
     fn reject(self: &Arc<Self>, now: Instant, from: SocketAddr, reject: Reject) {
-        Shared::reject(self, now, from, reject);
+        self.services.foreign.on_reject(self, now, from, reject);
     }
 
     fn catch_up_keys(self: &Arc<Self>, sockets: &Sockets, keyring: Keyring) {
-        Shared::catch_up_keys(self, sockets, keyring);
-    }
-
-    fn log(self: &Arc<Self>, level: i32, target: &'static str, text: impl FnOnce() -> String) {
-        Shared::log(self, level, target, text);
-    }
-
-    fn warn(self: &Arc<Self>, text: String) {
-        Shared::warn(self, text);
+        key_rotation::catch_up(self, sockets, keyring);
     }
 
     fn run_callbacks(self: &Arc<Self>, max: usize) -> bool {

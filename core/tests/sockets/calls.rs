@@ -1,5 +1,5 @@
 //! How a waiting call ends when what it waits for cannot happen: only its own thread could do it, the reader has gone,
-//! a signal has arrived, or the process has forked. The tests beside `node/waits.rs` show how calls end with
+//! a signal has arrived, or the process has forked. The tests in `core/src/api/tests.rs` show how calls end with
 //! their node.
 
 use std::net::{TcpListener, UdpSocket};

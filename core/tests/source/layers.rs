@@ -37,10 +37,25 @@ const PROTO: Layers = &[
     "endpoint",
 ];
 
-const RUNTIME: Layers =
-    &["types", "stats", "discovery", "delivery", "net", "admin", "node", "objects", "fuzzing", "applications"];
+const RUNTIME: Layers = &[
+    "types",
+    "stats",
+    "delivery",
+    "pending",
+    "context",
+    "net",
+    "discovery",
+    "files",
+    "node",
+    "api",
+    "admin",
+    "assembly",
+    "objects",
+    "fuzzing",
+    "applications",
+];
 
-/// Protocols meet only in the engine. Of the other subjects, each may use just these modules.
+/// Protocols meet only in the engine. They may share only these modules.
 const PROTOCOLS: &[&str] = &["membership", "messaging", "broadcast", "consensus"];
 const SHARED_BY_PROTOCOLS: &[&str] = &["table", "metadata", "entry_frames", "gossip_schedule"];
 
@@ -133,21 +148,21 @@ fn split(list: &str) -> impl Iterator<Item = &str> {
     items.into_iter().map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// Why `user` must not use `path`, or `None`.
+/// Returns why `user` must not use `path`, if it must not.
 fn violation(layers: Layers, user: &[String], path: &[String]) -> Option<String> {
     let (from, to) = (user.first()?.as_str(), path.first()?.as_str());
-    let says = |why: &str| Some(format!("{} uses {}: {why}", user.join("::"), path.join("::")));
+    let because = |why: &str| Some(format!("{} uses {}: {why}", user.join("::"), path.join("::")));
     let layer = |name: &str| layers.iter().position(|layer| *layer == name);
-    let Some(own) = layer(from) else { return says("add the module to its crate's layers") };
+    let Some(own) = layer(from) else { return because("add the module to its crate's layers") };
     // Anything else is a re-export or a macro at the crate's root.
     if layer(to)? > own {
-        return says("upward");
+        return because("upward");
     }
     let is_shared = path.get(1).is_some_and(|module| SHARED_BY_PROTOCOLS.contains(&module.as_str()));
     let is_other =
         from != to || ["membership", "messaging"].contains(&from) && user.len() > 1 && user.get(1) != path.get(1);
     if PROTOCOLS.contains(&from) && PROTOCOLS.contains(&to) && is_other && !is_shared {
-        return says("protocols meet only in the engine");
+        return because("protocols meet only in the engine");
     }
     None
 }
@@ -172,6 +187,22 @@ fn no_module_uses_a_layer_above_its_own() {
     }
 }
 
+/// A feature that needs state gets a struct of its own, not more methods on the state that a node's threads share.
+#[test]
+fn only_the_node_module_implements_shared() {
+    let (source, mut sources) = (root().join("src"), Vec::new());
+    files(&source, &mut sources);
+    sources.retain(|file| implements_shared(&fs::read_to_string(file).unwrap()));
+    assert!(!sources.is_empty(), "the type has been renamed");
+    sources.retain(|file| file.parent() != Some(&source.join("node")));
+    assert!(sources.is_empty(), "{sources:#?}");
+}
+
+fn implements_shared(text: &str) -> bool {
+    let mut headers = text.lines().map(str::trim).filter(|line| line.starts_with("impl"));
+    headers.any(|header| header.contains(" Shared {") || header.contains("::Shared {"))
+}
+
 #[test]
 fn the_paths_of_imports_are_read_correctly() {
     let path = |text: &str| text.split("::").map(str::to_owned).collect::<Vec<_>>();
@@ -190,26 +221,28 @@ fn the_paths_of_imports_are_read_correctly() {
     assert!(violation(RUNTIME, &path("delivery::inbox"), &path("delivery::message::Message")).is_none());
 }
 
-/// Folders whose files import each other in one direction only: each path with the prefix of its modules.
-const WITHOUT_CIRCLES: &[(&str, &[&str])] = &[
+/// The directories whose imports are acyclic, each with the path of its module.
+const ACYCLIC: &[(&str, &[&str])] = &[
     ("os/src", &[]),
     ("src/delivery", &["delivery"]),
     ("src/net", &["net"]),
     ("src/node", &["node"]),
+    ("src/discovery", &["discovery"]),
+    ("src/api", &["api"]),
     ("../ffi", &[]),
     ("../python/rust", &[]),
 ];
 
 #[test]
-fn the_files_of_these_folders_do_not_import_each_other_in_a_circle() {
-    for (folder, prefix) in WITHOUT_CIRCLES {
-        let folder = root().join(folder);
+fn the_imports_within_these_directories_are_acyclic() {
+    for (directory, prefix) in ACYCLIC {
+        let directory = root().join(directory);
         let mut sources = Vec::new();
-        files(&folder, &mut sources);
+        files(&directory, &mut sources);
         // `driver/links.rs` counts as `driver`.
         let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for file in &sources {
-            let parts = file.strip_prefix(&folder).unwrap().with_extension("");
+            let parts = file.strip_prefix(&directory).unwrap().with_extension("");
             let module: Vec<String> = prefix.iter().map(|part| (*part).to_owned()).chain(names(&parts)).collect();
             let own = module[prefix.len()].clone();
             let used = paths(&module, &code(&fs::read_to_string(file).unwrap()));
@@ -217,14 +250,14 @@ fn the_files_of_these_folders_do_not_import_each_other_in_a_circle() {
             let siblings = siblings.filter_map(|path| path.into_iter().nth(prefix.len())).filter(|name| *name != own);
             imports.entry(own.clone()).or_default().extend(siblings);
         }
-        assert!(imports.values().any(|used| !used.is_empty()), "{} has imports", folder.display());
+        assert!(imports.values().any(|used| !used.is_empty()), "{} has imports", directory.display());
         imports.retain(|name, _| !["lib", "mod"].contains(&&**name));
         // Remove files that import no others, until none is left.
         while let Some(name) = imports.iter().find(|(_, used)| used.iter().all(|used| !imports.contains_key(used))) {
             let name = name.0.clone();
             imports.remove(&name);
         }
-        assert!(imports.is_empty(), "{} has a circle in {imports:#?}", folder.display());
+        assert!(imports.is_empty(), "{} has a cycle in {imports:#?}", directory.display());
     }
 }
 

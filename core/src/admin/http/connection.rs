@@ -20,7 +20,7 @@ const REQUEST_TIME: Duration = Duration::from_secs(5);
 /// How long a client may read nothing while something waits for it.
 const READ_TIME: Duration = Duration::from_secs(15);
 
-/// How long the client may take to close. Without this wait, data that it has sent and nobody has read would end the connection
+/// How long the client may take to close. Without this wait, data that it has sent and the server has not read would end the connection
 /// before the answer has arrived.
 const FAREWELL_TIME: Duration = Duration::from_secs(2);
 
@@ -36,7 +36,7 @@ pub(super) struct Connection {
     /// When the connection ends, or its feed sends a comment.
     pub until: Instant,
     /// What the poller waits for.
-    pub awaits_room: bool,
+    pub wants_write: bool,
 }
 
 enum Stage {
@@ -58,7 +58,7 @@ impl From<io::Error> for Over {
 impl Connection {
     pub fn new(socket: Listed<Socket>, now: Instant) -> Connection {
         let stage = Stage::Request(Vec::new());
-        Connection { socket, stage, out: Vec::new(), written: 0, until: now + REQUEST_TIME, awaits_room: false }
+        Connection { socket, stage, out: Vec::new(), written: 0, until: now + REQUEST_TIME, wants_write: false }
     }
 
     /// How many bytes wait for the client.
@@ -161,8 +161,8 @@ impl Connection {
 fn read(socket: &Socket, into: &mut Vec<u8>, most: usize) -> Result<bool, Over> {
     let mut buf = [0; 2048];
     while into.len() < most {
-        let room = buf.len().min(most - into.len());
-        match (&*socket).read(&mut buf[..room]) {
+        let limit = buf.len().min(most - into.len());
+        match (&*socket).read(&mut buf[..limit]) {
             Ok(0) => return Ok(false),
             Ok(n) => into.extend_from_slice(&buf[..n]),
             Err(e) if e.kind() == ErrorKind::WouldBlock => break,

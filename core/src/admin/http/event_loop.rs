@@ -110,17 +110,17 @@ impl EventLoop {
         if connection.advance(clock::mono(), self.only_local, answer).is_err() {
             return self.close(key);
         }
-        self.wait_for_room(key);
+        self.update_interest(key);
     }
 
     /// Tells the poller what the connection waits for.
-    fn wait_for_room(&mut self, key: usize) {
+    fn update_interest(&mut self, key: usize) {
         let Some(connection) = self.connections.get_mut(&key) else { return };
-        let awaits_room = connection.waiting() > 0;
-        if connection.awaits_room != awaits_room {
-            connection.awaits_room = awaits_room;
+        let wants_write = connection.waiting() > 0;
+        if connection.wants_write != wants_write {
+            connection.wants_write = wants_write;
             // A client that sends more than its request is not read meanwhile.
-            let interest = Interest { key, readable: !awaits_room, writable: awaits_room };
+            let interest = Interest { key, readable: !wants_write, writable: wants_write };
             let _ = self.poller.modify(&*connection.socket, interest);
         }
     }
@@ -136,7 +136,7 @@ impl EventLoop {
             if is_over {
                 self.close(key);
             } else {
-                self.wait_for_room(key);
+                self.update_interest(key);
             }
         }
     }

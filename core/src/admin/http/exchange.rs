@@ -23,7 +23,7 @@ pub(super) enum Request {
 
 impl Request {
     /// `only_local`: the server listens on a loopback address. Then a name that is not this machine's own was made to lead here by
-    /// somebody else, so that a page of theirs can read the answer (DNS rebinding).
+    /// an attacker, so that a page of theirs can read the answer (DNS rebinding).
     pub(super) fn read(head: &[u8], only_local: bool) -> Request {
         let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
         let mut request = httparse::Request::new(&mut fields);

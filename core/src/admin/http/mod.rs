@@ -18,7 +18,7 @@
 //! | clients that follow a feed | [`FOLLOWERS_MAX`] | further ones get a 503 |
 //! | bytes of answers that wait for their readers | [`WAITING_MAX`] | further requests get a 503 |
 //! | a request's head | 8 KiB, 64 fields, 5 s | 431, or the connection is closed |
-//! | an answer that nobody reads | 15 s without progress | the connection is closed |
+//! | an unread answer | 15 s without progress | the connection is closed |
 
 mod connection;
 mod event_loop;

@@ -41,7 +41,7 @@ impl<N: Driven> Io<N> {
     ) -> bool {
         // For frames that were compressed.
         let mut plain: [Vec<u8>; MOST] = [const { Vec::new() }; MOST];
-        let rooms = &mut plain.iter_mut();
+        let buffers = &mut plain.iter_mut();
         let mut opened: [Option<Inbound<'_>>; MOST] = [const { None }; MOST];
         let places = &mut opened.iter_mut();
         let (mut called, mut callers) = ([NOBODY; MOST], 0);
@@ -58,9 +58,9 @@ impl<N: Driven> Io<N> {
             let frames = match self.sockets.packing.unpacked(self.node.tally(), &inbound) {
                 Some(Cow::Borrowed(frames)) => frames,
                 Some(Cow::Owned(frames)) => {
-                    let room = rooms.next().expect("there is one for each place");
-                    *room = frames;
-                    room
+                    let buffer = buffers.next().expect("there is one for each place");
+                    *buffer = frames;
+                    buffer
                 }
                 None => continue,
             };

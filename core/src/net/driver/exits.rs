@@ -40,7 +40,7 @@ impl<N: Driven> Driver<N> {
     ) -> Vec<(RunId, ExitHandle)> {
         let Some(io) = self.nodes.get_mut(slot).and_then(Option::as_mut) else { return Vec::new() };
         let over: Vec<_> = io.exits.extract_if(.., |(run, handle)| is_over(*run, handle)).collect();
-        // An error says that the program has closed the descriptor.
+        // An error means that the program has closed the descriptor.
         over.iter().for_each(|(_, handle)| _ = self.channel.poller.delete(handle));
         over
     }

@@ -139,7 +139,7 @@ impl<N: Driven> Driver<N> {
     }
 
     fn dial(&mut self, slot: usize, addr: SocketAddr) -> Option<usize> {
-        self.make_room(slot);
+        self.evict(slot);
         let now = clock::mono();
         let io = self.nodes.get(slot)?.as_ref()?;
         let (until, tally) = (now + io.sockets.links.timeout, io.node.tally());
@@ -175,7 +175,7 @@ impl<N: Driven> Driver<N> {
             return;
         };
         let connected = made.and_then(|made| link.connect(made.socket, made.greeting));
-        let interest = Key::Link(id).interest(true, link.awaits_room);
+        let interest = Key::Link(id).interest(true, link.wants_write);
         let watched = connected.and_then(|()| link.socket().map_or(Ok(()), |s| self.channel.poller.add(s, interest)));
         match watched {
             // The proxy comes first, as soon as the socket can be written.
@@ -203,16 +203,16 @@ impl<N: Driven> Driver<N> {
         let Some(link) = self.links.get(id) else { return };
         match link.greet() {
             Ok(_) if !link.is_greeting() => self.connected(id),
-            Ok(flow) => self.await_room(id, flow == Flow::Blocked),
+            Ok(flow) => self.set_write_interest(id, flow == Flow::Blocked),
             Err(e) => self.unconnected(id, &e),
         }
     }
 
-    /// Sets whether the poller reports when the link's socket has room.
-    fn await_room(&mut self, id: usize, awaits_room: bool) {
-        let Some(link) = self.links.get(id).filter(|link| link.awaits_room != awaits_room) else { return };
-        link.awaits_room = awaits_room;
-        let interest = Key::Link(id).interest(true, awaits_room);
+    /// Sets whether the poller reports when the link's socket is writable.
+    fn set_write_interest(&mut self, id: usize, wants_write: bool) {
+        let Some(link) = self.links.get(id).filter(|link| link.wants_write != wants_write) else { return };
+        link.wants_write = wants_write;
+        let interest = Key::Link(id).interest(true, wants_write);
         let _ = link.socket().map(|socket| self.channel.poller.modify(socket, interest));
     }
 
@@ -242,7 +242,7 @@ impl<N: Driven> Driver<N> {
         }
         let io = self.nodes.get_mut(slot)?.as_mut()?;
         let id = self.links.next_id();
-        let interest = Key::Link(id).interest(true, link.awaits_room);
+        let interest = Key::Link(id).interest(true, link.wants_write);
         let watched = link.socket().map_or(Ok(()), |socket| self.channel.poller.add(socket, interest));
         if let Err(e) = watched {
             io.node.tally().links_broken.fetch_add(1, Relaxed);
@@ -261,7 +261,7 @@ impl<N: Driven> Driver<N> {
 
     /// Closes a link if `max_links` is reached: first one whose peer has not answered the challenge, and otherwise the
     /// least recently used one. Accepted connections without a valid record have a limit of their own.
-    fn make_room(&mut self, slot: usize) {
+    fn evict(&mut self, slot: usize) {
         let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) else { return };
         if io.peers.by_addr.len().saturating_sub(io.peers.strangers) < io.sockets.links.links.max(1) {
             return;
@@ -357,7 +357,7 @@ impl<N: Driven> Driver<N> {
         }
     }
 
-    /// Makes room for one more connection from this address.
+    /// Evicts a connection if necessary, to admit one more connection from this address.
     fn send_stranger_away(&mut self, slot: usize, from: IpAddr) {
         let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) else { return };
         if io.peers.strangers < STRANGERS_OF_ONE {
@@ -482,7 +482,7 @@ impl<N: Driven> Driver<N> {
                 if done.bytes > 0 {
                     link.last = clock::mono();
                 }
-                self.await_room(id, flow == Flow::Blocked);
+                self.set_write_interest(id, flow == Flow::Blocked);
             }
             Err(e) => self.broken(id, &e),
         }
@@ -544,7 +544,7 @@ impl<N: Driven> Driver<N> {
             if foreign {
                 return false;
             }
-            // A packet without an addressed run may be a replay, so it does not prove who has the other end of this
+            // A packet without an addressed run may be a replay, so it does not prove which peer has the other end of this
             // connection.
             if !stranger {
                 owner = Some(run);
@@ -592,15 +592,15 @@ impl<N: Driven> Driver<N> {
         } else if after_gap {
             self.broken(id, &"the nodes were cut off from each other, and records are lost");
         }
-        self.make_room_after(slot, has_changed);
+        self.evict_after(slot, has_changed);
         self.send_streams(slot);
     }
 
     /// An accepted link counts towards `max_links` as soon as a run has claimed it.
-    fn make_room_after(&mut self, slot: usize, grew: bool) {
+    fn evict_after(&mut self, slot: usize, grew: bool) {
         let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) else { return };
         if grew && io.peers.by_addr.len().saturating_sub(io.peers.strangers) > io.sockets.links.links.max(1) {
-            self.make_room(slot);
+            self.evict(slot);
         }
     }
 

@@ -13,8 +13,8 @@ use bruit_proto::time::Now;
 use bruit_proto::wire::envelope::{HEADER, Opened, sender_of};
 use bruit_proto::wire::frame::Frame;
 
-/// How deep packets may lie in each other. Between two members that nobody can connect to it is two, one for the relay of
-/// each. A member could pack thousands, and each takes room on this thread's stack.
+/// How deep packets may lie in each other. Between two members that accept no connections it is two, one for the relay of
+/// each. A member could pack thousands, and each takes space on this thread's stack.
 const NESTED_MAX: u8 = 2;
 
 impl<N: Driven> Io<N> {
@@ -84,7 +84,7 @@ impl<N: Driven> Driver<N> {
         link.is_some_and(|link| matches!(link.stage, Stage::Stranger { .. } | Stage::Claimed { .. }))
     }
 
-    /// A link has begun or ended. If nobody can connect to this node, its engine chooses relays among the links.
+    /// A link has begun or ended. If this node accepts no connections, its engine chooses relays among the links.
     pub(super) fn report_links(&mut self, slot: usize, now: Now) {
         let Some(io) = self.nodes.get(slot).and_then(Option::as_ref).filter(|io| !io.sockets.is_reachable) else {
             return;

@@ -90,7 +90,7 @@ struct Open {
     /// A message from the network, of which the node has got the first `passed` bytes.
     message: Bytes,
     passed: usize,
-    /// Bytes wait for room in the network's socket, or in the link.
+    /// Bytes wait for space in the network's socket, or in the link.
     is_full: bool,
     is_stuck: bool,
     /// The node has closed the link.
@@ -236,7 +236,7 @@ impl Connection {
         }
     }
 
-    /// Closes a connection of a stranger to make room for another one.
+    /// Closes a connection of a stranger to admit another one.
     pub(super) fn displace(self, cx: &Context<'_>) {
         if let Stage::Opening(Opening { side: Side::Server { from }, .. }) = &self.stage {
             fail(cx, *from, "evicted to make room for newer connections");
@@ -462,7 +462,7 @@ fn broken(e: Error) -> End {
     })
 }
 
-/// Writes a head, or a short answer. The socket is new, so it has room for all of it.
+/// Writes a head, or a short answer. The socket is new, so its buffer takes all of it.
 fn say(wire: &mut Wire, text: &str) -> io::Result<()> {
     if wire.write(text.as_bytes())? < text.len() {
         return Err(io::Error::other("the socket did not accept a short write"));

@@ -25,7 +25,7 @@ const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 // --- the server's side ---
 
-/// Decides who is let in.
+/// Decides which requests are accepted.
 pub(super) struct Door {
     path: String,
     token: Option<Token>,

@@ -398,13 +398,13 @@ impl Thread {
             let Ok(wire) = wire else { continue };
             let id = self.next;
             self.next += 1;
-            self.make_room();
+            self.evict();
             self.add(id, Connection::accepted(id, wire, from, now + self.patience));
         }
     }
 
     /// Closes the oldest connection without a link if there are too many.
-    fn make_room(&mut self) {
+    fn evict(&mut self) {
         let mut strangers = self.connections.iter().filter(|(_, it)| it.is_without_link()).map(|(&id, _)| id);
         let oldest = strangers.next();
         if let Some(id) = oldest.filter(|_| strangers.count() + 1 >= STRANGERS_MAX) {

@@ -130,7 +130,7 @@ impl Wire {
         Ok(Wire { socket, tls: Some(Box::new(tls.into())), is_finished: false })
     }
 
-    /// Whether bytes wait for room in the socket.
+    /// Whether bytes wait for space in the socket.
     pub(super) fn is_full(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }

@@ -50,7 +50,7 @@ impl Deref for Watched {
 
 impl Drop for Watched {
     fn drop(&mut self) {
-        // An error says that the program has closed the socket.
+        // An error means that the program has closed the socket.
         let _ = self.want(false, false);
     }
 }

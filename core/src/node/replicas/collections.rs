@@ -9,7 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::time::Instant as Clock;
 
 use super::flusher::Flusher;
-use super::{Member, OpenCollection, Shared, check_opening, opening};
+use super::{Member, OpenCollection, check_opening, opening};
+use crate::files::data_dir::warn_if_ignored;
+use crate::node::Shared;
 use crate::stats::RuntimeCounters;
 use bruit_os::lock::Mutex;
 use bruit_proto::config::Config;
@@ -26,7 +28,7 @@ use bruit_proto::session::Phase;
 use bruit_proto::time::Instant;
 
 #[derive(Default)]
-pub(in crate::node) struct Collections {
+pub(crate) struct Collections {
     open: Mutex<BTreeMap<CollectionId, Arc<OpenCollection>>>,
     /// Held while a collection is opened or closed, because the engine is called in between.
     pub(super) opening: Mutex<()>,
@@ -75,10 +77,10 @@ impl Collections {
         check_kind(&host, (kind, window), name)?;
         let config = node.config.lock().clone();
         let opening = opening(node, name, &config, options)?;
-        node.warn_of_ignored_data_dir(name, options);
+        warn_if_ignored(node, name, options);
         let flusher = self.flusher(node, &config.data_dir)?;
         let ownership =
-            flusher.as_ref().map(|flusher| flusher.ownership().ok_or_else(|| node.why_not())).transpose()?;
+            flusher.as_ref().map(|flusher| flusher.ownership().ok_or_else(|| node.state_error())).transpose()?;
         let (session, journal) =
             open_collection(&host, (kind, window), &opening, flusher.as_ref().map(|one| one.files()))?;
         drop(ownership);

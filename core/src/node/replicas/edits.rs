@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::open_collection::{CHANGES_MAX, Inner};
-use super::{BEGINNING, OpenCollection, Position, Shared};
+use super::open_collection::{BEGINNING, CHANGES_MAX, Inner, OpenCollection, Position};
 use crate::delivery::watch::{Note, WatchQueue};
+use crate::node::Shared;
 use bruit_proto::crdt::blob::Blob;
 use bruit_proto::crdt::replica::Replica;
 use bruit_proto::crdt::text::order::Edit;
@@ -19,23 +19,23 @@ pub(super) struct Edits {
     first: u64,
     last: VecDeque<Edit>,
     bytes: usize,
-    /// There was a watch. Before, nobody can have a position.
+    /// A watch has existed. Until then no reader can have a position, so no edits are kept.
     is_read: bool,
 }
 
-/// What the reader of a text gets next.
+/// The state of a text's reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) enum Reading {
+pub(crate) enum Reading {
     /// The whole text.
     Whole,
-    /// What has changed since that position.
+    /// The edits after this position.
     After(u64),
 }
 
 /// One step of a reader.
-pub(in crate::node) enum Step {
+pub(crate) enum Step {
     Edit(Edit),
-    /// The edits after its position are not known any more.
+    /// The edits after its position are no longer kept.
     Gap,
 }
 
@@ -104,7 +104,7 @@ impl OpenCollection {
         is_ready
     }
 
-    /// What follows for a reader, and the position after it. `None`: it has read everything.
+    /// Returns a reader's next step and the position after it, or `None` if it has caught up.
     pub fn next_edit(&self, reading: &mut Reading) -> Option<(Step, Position)> {
         let inner = self.inner.lock();
         let (edits, next) = (&inner.edits, inner.edits.next());

@@ -4,8 +4,9 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant as Clock;
 
-use super::{Member, Shared};
-use crate::node::data_dir::Ownership;
+use super::Member;
+use crate::files::data_dir::Ownership;
+use crate::node::Shared;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::{clock, spawn};
 use bruit_proto::error::{Error, Result};
@@ -34,7 +35,7 @@ struct State {
 impl Flusher {
     /// `E_IO` if the directory cannot be created or written, `E_BUSY` if another node uses it.
     pub fn start(node: &Arc<Shared>, data_dir: &str) -> Result<Arc<Flusher>> {
-        let ownership = node.data_dir.share()?;
+        let ownership = node.services.data_dir.share()?;
         let flusher = Arc::new(Flusher {
             files: Arc::new(Directory::of_owner(ownership.directory(data_dir)?)),
             ownership: Arc::downgrade(&ownership),
@@ -123,8 +124,8 @@ impl Flusher {
 }
 
 fn flush_all(node: &Arc<Shared>, is_last: bool) {
-    for collection in node.replicas.collections.all() {
+    for collection in node.services.replicas.collections.all() {
         collections::flush(&Member(node), &*collection, is_last)
-            .unwrap_or_else(|error| node.data_dir.report_at_stop(error));
+            .unwrap_or_else(|error| node.services.data_dir.report_at_stop(error));
     }
 }

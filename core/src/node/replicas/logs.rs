@@ -9,8 +9,9 @@ use std::thread::JoinHandle;
 use std::time::Instant as Clock;
 
 use super::collections::has_new_members;
-use super::{Member, OpenLog, Shared, check_opening, opening};
-use crate::node::data_dir::Ownership;
+use super::{Member, OpenLog, check_opening, opening};
+use crate::files::data_dir::{Ownership, warn_if_ignored};
+use crate::node::Shared;
 use crate::stats::RuntimeCounters;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::{clock, spawn};
@@ -34,7 +35,7 @@ use bruit_store::memory::Memory;
 const ARRIVED_MAX: usize = 32 << 20;
 
 #[derive(Default)]
-pub(in crate::node) struct Logs {
+pub(crate) struct Logs {
     open: Mutex<BTreeMap<CollectionId, Arc<OpenLog>>>,
     /// Held while a log is opened or closed, because the engine is called in between.
     pub(super) opening: Mutex<()>,
@@ -87,7 +88,7 @@ impl Logs {
         let config = node.config.lock().clone();
         let opening = opening(node, name, &config, options)?;
         check_order(&host, opening.options)?;
-        let ownership = node.data_dir.share()?;
+        let ownership = node.services.data_dir.share()?;
         let home = match store {
             Some(store) => LogHome::Application(store),
             None if config.data_dir.is_empty() => LogHome::Memory(Arc::new(Memory::default())),
@@ -96,7 +97,7 @@ impl Logs {
                 LogHome::Directory(segments.clone(), segments.files())
             }
         };
-        node.warn_of_ignored_data_dir(name, options);
+        warn_if_ignored(node, name, options);
         let (session, storage) = open_log(&host, &opening, access, home)?;
         let log = Arc::new(OpenLog::new(session, storage));
         self.open.lock().insert(log.id(), log.clone());
@@ -113,8 +114,8 @@ impl Logs {
         let mut thread = self.thread.lock();
         if thread.is_none() {
             // A node stops when its last handle is dropped, and then the thread ends.
-            let (node, ownership) = (node.clone(), node.data_dir.share()?);
-            let started = spawn::spawn("bruit-log", move || node.replicas.logs.run(&node, ownership));
+            let (node, ownership) = (node.clone(), node.services.data_dir.share()?);
+            let started = spawn::spawn("bruit-log", move || node.services.replicas.logs.run(&node, ownership));
             *thread = Some(started.map_err(|e| Error::io("cannot start a thread", &e))?);
         }
         Ok(())
@@ -138,7 +139,7 @@ impl Logs {
         tally.event_log_pages.fetch_add(counts.pages, Relaxed);
         tally.event_log_gaps.fetch_add(counts.gaps, Relaxed);
         tally.event_log_mended.fetch_add(counts.mended, Relaxed);
-        node.data_dir.close_log(log.name());
+        node.services.data_dir.close_log(log.name());
     }
 
     /// Adds the counters of the listed logs.
@@ -234,7 +235,7 @@ impl Logs {
             next = logs::work(&host, arrived);
         }
         // A program may end without closing its logs.
-        logs::stop(&host).into_iter().for_each(|error| node.data_dir.report_at_stop(error));
+        logs::stop(&host).into_iter().for_each(|error| node.services.data_dir.report_at_stop(error));
         drop(ownership);
         self.work.lock().has_ended = true;
         self.changed.notify_all();

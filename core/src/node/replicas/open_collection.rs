@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use super::Member;
 use super::edits::Edits;
 use super::flusher::Flusher;
 use super::waiters::Waiters;
-use super::{Member, Shared};
 use crate::delivery::watch::{Note, WatchQueue};
+use crate::node::Shared;
 use bruit_os::clock;
 use bruit_os::lock::{Mutex, MutexGuard};
 use bruit_proto::crdt::blob::Blob;
@@ -28,7 +29,7 @@ pub(super) const CHANGES_MAX: usize = 4096;
 
 /// The position of entries that existed when a watch began. A watch that resumes from it starts over, because its reader has not
 /// seen all of them.
-pub(in crate::node) const BEGINNING: u64 = 0;
+pub(crate) const BEGINNING: u64 = 0;
 
 thread_local! {
     /// When this thread last wrote to any collection. A burst can go to many collections in turn, so that none of them sees it.
@@ -36,7 +37,7 @@ thread_local! {
 }
 
 /// All handles of a node share it.
-pub(in crate::node) struct OpenCollection {
+pub(crate) struct OpenCollection {
     id: CollectionId,
     pub kind: Kind,
     pub name: String,
@@ -52,14 +53,14 @@ pub(in crate::node) struct OpenCollection {
 pub(super) struct Inner {
     pub session: Session<Replica>,
     changes: Changes,
-    /// Of a text.
+    /// Used only by a text.
     pub edits: Edits,
     pub watches: Vec<Arc<WatchQueue>>,
 }
 
 /// A position in the changes of this node's replica, from which a watch can resume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position(pub(in crate::node) u64);
+pub struct Position(pub(crate) u64);
 
 impl From<Position> for u64 {
     fn from(position: Position) -> u64 {
@@ -189,7 +190,7 @@ impl OpenCollection {
         }
     }
 
-    /// Queues the news for the watches, releases the lock, and wakes their readers and the waiting callers.
+    /// Queues the changes for the watches, releases the lock, and wakes their readers and the waiting callers.
     fn deliver(&self, mut inner: MutexGuard<'_, Inner>) {
         let Some(News { changed, edits, confirmed, exchanged, flush_at, is_complete, is_closed, .. }) =
             inner.session.take_news()

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use super::waiters::Waiters;
-use super::{Member, Shared, check_running};
+use super::{Member, check_running};
 use crate::delivery::log_activity::{Observer, report_events, report_exchanges};
 use crate::delivery::watch::WatchQueue;
+use crate::node::Shared;
 use bruit_os::clock;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_proto::crdt::messages::CollectionId;
@@ -18,7 +19,7 @@ use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Replicated, Session};
 
 /// All handles of a node share it.
-pub(in crate::node) struct OpenLog {
+pub(crate) struct OpenLog {
     id: CollectionId,
     pub storage: Storage,
     pub is_ordered: bool,
@@ -125,7 +126,7 @@ impl OpenLog {
         self.progressed.notify_all();
     }
 
-    /// Queues the news under the lock, so that observers get events in order. Then releases it, and wakes their readers.
+    /// Queues the changes under the lock, so that observers get events in order. Then releases it, and wakes their readers.
     fn deliver(&self, mut inner: MutexGuard<'_, Inner>) {
         let Some(news) = inner.log.session.take_news() else { return };
         let mut ready = report_exchanges(&inner.observers, &news.exchanged);

@@ -21,7 +21,7 @@ fn a_collection_that_is_opened_while_the_worker_runs_learns_the_members() {
     let _first = node.collection(Kind::Map, "first").unwrap();
 
     // This thread plays the worker, which has listed the open collections just before another one is opened.
-    let collections = &node.shared().replicas.collections;
+    let collections = &node.shared().services.replicas.collections;
     while collections.is_working.swap(true, SeqCst) {
         std::thread::yield_now();
     }

@@ -8,8 +8,11 @@ use std::sync::Arc;
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
-use super::{Member, OpenCollection, OpenLog, Replicated, Shared};
-use crate::node::receive;
+use super::open_collection::OpenCollection;
+use super::open_log::OpenLog;
+use super::{Member, Replicated};
+use crate::delivery::receive::receive;
+use crate::node::Shared;
 use crate::types::Wait;
 use bruit_os::lock::Mutex;
 use bruit_proto::error::{Code, Error, Result};
@@ -24,7 +27,7 @@ type ExchangedFn = Box<dyn FnOnce(Result<Exchange>) + Send>;
 
 /// Distinguishes the handles of one collection or log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) struct HandleId(pub usize);
+pub(crate) struct HandleId(pub usize);
 
 /// By the session's numbers. Locked after the session's lock.
 #[derive(Default)]
@@ -53,13 +56,13 @@ impl Waiters {
 }
 
 /// The calls that handles of collections and logs have in common.
-pub(in crate::node) struct Caller<'a> {
+pub(crate) struct Caller<'a> {
     node: &'a Arc<Shared>,
     open: Replicated,
     handle: &'a dyn Handle,
 }
 
-pub(in crate::node) trait Handle {
+pub(crate) trait Handle {
     fn id(&self) -> HandleId;
     /// Fails if the handle or the node is closed.
     fn check(&self) -> Result<()>;
@@ -89,15 +92,15 @@ impl<'a> Caller<'a> {
 
     pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
         let deadline = wait.deadline();
-        let (tell, told) = bounded(1);
-        let Some(id) = self.wait_start(write, copies, Box::new(move || _ = tell.try_send(())))? else { return Ok(()) };
-        match receive(&told, deadline) {
+        let (tx, rx) = bounded(1);
+        let Some(id) = self.wait_start(write, copies, Box::new(move || _ = tx.try_send(())))? else { return Ok(()) };
+        match receive(&rx, deadline) {
             Ok(()) => Ok(()),
             Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
             Err(RecvTimeoutError::Timeout) => {
                 self.stop_waiting(id);
                 // The confirmation may have arrived just now.
-                told.try_recv().map_err(|_| self.open.session(|session| session.unconfirmed(write, copies)))
+                rx.try_recv().map_err(|_| self.open.session(|session| session.unconfirmed(write, copies)))
             }
         }
     }
@@ -121,15 +124,15 @@ impl<'a> Caller<'a> {
 
     pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
         let deadline = wait.deadline();
-        let (tell, told) = bounded(1);
-        let id = self.exchange_start(with, Box::new(move |result| _ = tell.try_send(result)))?;
-        match receive(&told, deadline) {
+        let (tx, rx) = bounded(1);
+        let id = self.exchange_start(with, Box::new(move |result| _ = tx.try_send(result)))?;
+        match receive(&rx, deadline) {
             Ok(result) => result,
             Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
             Err(RecvTimeoutError::Timeout) => {
                 self.stop_exchange(id);
                 // The result may have arrived just now.
-                told.try_recv().unwrap_or_else(|_| {
+                rx.try_recv().unwrap_or_else(|_| {
                     Err(Error::new(Code::Timeout, "the exchange has begun, and continues in the background"))
                 })
             }

@@ -1,0 +1,159 @@
+//! The data of the status page.
+//!
+//! The engine is locked only to copy values, a few hundred members at a time, so that a large cluster does not delay probes.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::health::trouble;
+use crate::node::{Node, Shared};
+use bruit_os::clock;
+use bruit_proto::error::Result;
+use bruit_proto::view::about::About;
+use bruit_proto::view::{Listed, MemberState, View};
+
+/// The maximum number of members on the page, which reports how many it omits. A heuristic.
+const SHOWN_MAX: usize = 5000;
+
+/// The number of members read per engine lock.
+const AT_ONCE: usize = 256;
+
+/// The maximum number of locks and elections on the page.
+const HELD_MAX: usize = 100;
+
+/// The counters that the page shows.
+const SHOWN: &[&str] = &[
+    "views",
+    "health",
+    "bytes_in_rate",
+    "bytes_out_rate",
+    "messages_in_rate",
+    "messages_out_rate",
+    "broadcasts_missing",
+    "collections_behind",
+    "event_logs_behind",
+    "inbox_waiting",
+    "messages_waiting",
+    "collections",
+    "event_logs",
+];
+
+/// What the page shows.
+#[derive(Serialize)]
+pub(super) struct Status {
+    name: String,
+    cluster: String,
+    version: &'static str,
+    /// Why the node is not healthy.
+    trouble: Option<String>,
+    /// How many members there are in each state.
+    states: Vec<(&'static str, usize)>,
+    voters: Vec<String>,
+    leader: Option<LeaderShown>,
+    held: Vec<HeldShown>,
+    counters: Vec<(&'static str, u64)>,
+    members: Vec<Row>,
+}
+
+#[derive(Serialize)]
+struct LeaderShown {
+    name: Option<String>,
+    age: f64,
+    elections: u64,
+}
+
+/// A held lock or election.
+#[derive(Serialize)]
+struct HeldShown {
+    group: String,
+    key: String,
+    holders: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    #[serde(flatten)]
+    member: Listed,
+    heard: Option<f64>,
+    reliability: u32,
+    queued_messages: u64,
+    queued_bytes: u64,
+    accusers: Vec<String>,
+    lists_differ: bool,
+}
+
+pub(super) fn status(handle: &Node) -> Result<Status> {
+    let (node, view, stats, now) = (handle.shared(), handle.members()?, handle.stats()?, clock::now());
+    let look = node.peek(|live| {
+        let voters: Vec<String> = live.engine.roster().seats.iter().map(ToString::to_string).collect();
+        (live.engine.overview(now), voters, live.engine.held_keys(HELD_MAX))
+    });
+    let (overview, voters, held) = look.ok_or_else(|| node.state_error())?;
+    let held = held.into_iter().map(|entry| {
+        let (group, key) = group_and_key(&entry.key);
+        HeldShown { group, key, holders: entry.holders.iter().map(|(name, _)| name.to_string()).collect() }
+    });
+    let leader = overview.voting.map(|voting| LeaderShown {
+        name: voting.leader.map(|name| name.to_string()),
+        age: voting.age.as_secs_f64(),
+        elections: voting.elections,
+    });
+    // Read separately: a temporary guard in the struct below would deadlock `trouble`.
+    let cluster = node.config.lock().cluster.clone();
+    Ok(Status {
+        name: node.name().to_string(),
+        cluster,
+        version: env!("CARGO_PKG_VERSION"),
+        trouble: trouble(node),
+        states: MemberState::ALL.iter().map(|state| state.name()).zip(overview.members).collect(),
+        voters,
+        leader,
+        held: held.collect(),
+        counters: SHOWN.iter().map(|&name| (name, stats.get(name).unwrap_or(0))).collect(),
+        members: rows(node, &view),
+    })
+}
+
+/// If there are too many members, those that are not alive come first.
+fn rows(node: &Arc<Shared>, view: &View) -> Vec<Row> {
+    let mut shown: Vec<usize> = (0..view.members.len()).collect();
+    if shown.len() > SHOWN_MAX {
+        shown.sort_by_key(|&at| (at != view.local, view.members[at].state == MemberState::Alive));
+        shown.truncate(SHOWN_MAX);
+        shown.sort_unstable();
+    }
+    let mut rows = Vec::with_capacity(shown.len());
+    for some in shown.chunks(AT_ONCE) {
+        let now = clock::now();
+        let about = node.peek(|live| {
+            some.iter().map(|&at| live.engine.about(now, &view.members[at].name).ok()).collect::<Vec<_>>()
+        });
+        let about = about.into_iter().flatten().chain(std::iter::repeat(None));
+        rows.extend(some.iter().zip(about).map(|(&at, about)| Row::new(view.listed(at), about)));
+    }
+    rows
+}
+
+impl Row {
+    /// `about` is `None` if the member has just been forgotten.
+    fn new(member: Listed, about: Option<About>) -> Row {
+        let about = about.unwrap_or_else(|| About::new(member.member.name.clone()));
+        Row {
+            heard: about.heard.map(|ago| ago.as_secs_f64()),
+            reliability: about.reliability,
+            queued_messages: about.queued.messages,
+            queued_bytes: about.queued.bytes,
+            accusers: about.accusers.iter().map(ToString::to_string).collect(),
+            lists_differ: about.lists_differ,
+            member,
+        }
+    }
+}
+
+/// The parts of an agreed key: see [`AgreedKeys`](crate::runtime::AgreedKeys), whose prefix is the length of a name and the name.
+fn group_and_key(whole: &[u8]) -> (String, String) {
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let parts = whole.split_first().and_then(|(&len, rest)| rest.split_at_checked(len.into()));
+    parts.map_or_else(|| (String::new(), text(whole)), |(group, key)| (text(group), text(key)))
+}

@@ -1,0 +1,215 @@
+//! Handles read-only CLI requests.
+
+use serde_json::{Map, Value, json};
+
+use super::job::Job;
+use super::request::Request;
+use crate::api::keys::{KeyReport, KeyScope};
+use crate::api::queues::Heard;
+use crate::node::Node;
+use crate::stats::Stats;
+use crate::types::Wait;
+use bruit_os::clock;
+use bruit_proto::config::{Config, Seed};
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::NodeName;
+use bruit_proto::message::Manner;
+use bruit_proto::time::Duration;
+use bruit_proto::view::{EventKind, Member, MemberState};
+use bruit_proto::wire::PROTOCOL_MAX;
+
+/// How many events may wait for a tool.
+const EVENTS_MAX: usize = 8192;
+
+/// How long members have to say which keys they have.
+const ASKING: Duration = Duration::from_secs(5);
+
+pub(super) fn answer(node: &Node, job: &mut Job, request: Request) -> Result<()> {
+    match request {
+        Request::Info {} => job.item(&info(node)?),
+        Request::Members { about } => members(node, job, about),
+        Request::Stats {} => {
+            let stats = node.stats()?;
+            let all = Stats::all().iter().map(|desc| (desc.name.into(), desc.get(&stats).into()));
+            job.item(&Value::Object(all.collect()))
+        }
+        Request::Options {} => job.item(&options(node)),
+        Request::Events { kinds, topics } => events(node, job, &kinds, &topics),
+        Request::Ping { member, timeout_ms } => {
+            job.begin()?;
+            let took = node.ping(&member, Wait::For(Duration::from_millis(timeout_ms)))?;
+            job.item(&json!({ "from": &*node.name(), "to": member, "rtt": took.as_secs_f64() }))
+        }
+        Request::Suspicions { member } => suspicions(node, job, member.as_deref()),
+        Request::Keys {} => {
+            job.begin()?;
+            keys(job, &node.keys(KeyScope::Everywhere(Wait::For(ASKING)))?)
+        }
+        _ => Err(Error::new(Code::Unsupported, "unsupported request")),
+    }
+}
+
+fn info(node: &Node) -> Result<Value> {
+    let (shared, view) = (node.shared(), node.members()?);
+    let (config, local) = (shared.config.lock().clone(), view.local());
+    let count = |state| view.iter().filter(|member| member.state == state).count();
+    let states = MemberState::ALL.iter().map(|&state| (state.name().into(), count(state).into()));
+    let is_sealed = shared.peek(|live| live.sockets.envelope().keyring().seals());
+    let voting = shared.peek(|live| live.engine.overview(clock::now()).voting).flatten();
+    let stats = node.stats()?;
+    let sum = |names: &[&str]| names.iter().filter_map(|name| stats.get(name)).sum::<u64>();
+    Ok(json!({
+        "name": &*local.name,
+        "address": local.address.to_string(),
+        "state": format!("{:?}", node.state()).to_lowercase(),
+        "cluster": config.cluster,
+        "version": env!("CARGO_PKG_VERSION"),
+        "protocol": PROTOCOL_MAX,
+        "app_version": local.app_version,
+        "system": format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
+        "pid": std::process::id(),
+        "running": view.taken.since(local.since).as_secs_f64(),
+        "members": Value::Object(states.collect()),
+        "view": view.version,
+        "health": sum(&["health"]),
+        "behind": sum(&["broadcasts_missing", "collections_behind", "event_logs_behind"]),
+        "inbox": sum(&["inbox_waiting"]),
+        "sealed": is_sealed.unwrap_or(false),
+        "membership": config.get("membership")?,
+        "transport": config.get("transport")?,
+        "max_datagram": config.max_datagram,
+        "tools": config.get("tools")?,
+        "voters": names(&node.voters().unwrap_or_default()),
+        "leader": voting.as_ref().and_then(|voting| voting.leader.as_deref()),
+        "leader_age": voting.as_ref().map(|voting| voting.age.as_secs_f64()),
+        "elections": voting.as_ref().map(|voting| voting.elections),
+        "tags": tags(local),
+        "wall": clock::wall().0,
+    }))
+}
+
+fn names(names: &[NodeName]) -> Vec<&str> {
+    names.iter().map(|name| &**name).collect()
+}
+
+/// Metadata as texts. A value that is no text is shown with its size.
+fn tags(member: &Member) -> Value {
+    let text = |value: &[u8]| match std::str::from_utf8(value) {
+        Ok(text) => text.to_owned(),
+        Err(_) => format!("({} bytes)", value.len()),
+    };
+    Value::Object(member.meta.iter().map(|(key, value)| (key.to_string(), text(value).into())).collect())
+}
+
+fn members(node: &Node, job: &mut Job, about: bool) -> Result<()> {
+    let view = node.members()?;
+    for (at, member) in view.iter().enumerate() {
+        let mut item = serde_json::to_value(view.listed(at)).expect("members have a JSON form");
+        let fields = item.as_object_mut().expect("a member has fields");
+        fields.insert("tags".into(), tags(member));
+        fields.remove("meta");
+        // A member may have been forgotten since the view was taken.
+        if about && let Ok(about) = node.about(&member.name) {
+            let accusers = node.shared().peek(|live| live.engine.accusers(member.run));
+            fields.insert("accusers".into(), json!(names(&accusers.unwrap_or_default())));
+            fields.insert("heard".into(), json!(about.heard.map(|heard| heard.as_secs_f64())));
+            fields.insert("reliability".into(), about.reliability.into());
+            fields.insert("queued".into(), about.queued.messages.into());
+            fields.insert("queued_bytes".into(), about.queued.bytes.into());
+        }
+        job.item(&item)?;
+    }
+    Ok(())
+}
+
+/// `Config::get` never shows keys.
+fn options(node: &Node) -> Value {
+    let config = node.shared().config.lock().clone();
+    let hidden = |key: &str| ["token", "password", "secret", "proxy"].iter().any(|word| key.contains(word));
+    let value = |key: &str| match config.get(key).unwrap_or_default() {
+        text if hidden(key) && !text.is_empty() => "(hidden)".into(),
+        text => Value::String(text),
+    };
+    let all = Config::descs().iter().map(|desc| (desc.key.to_owned(), value(desc.key)));
+    let mut all: Map<String, Value> = all.collect();
+    // A command that asks a cloud for addresses often has a token among its words.
+    let seed = |seed: &String| match Seed::parse(seed) {
+        Ok(Seed::Command(_)) => "exec:(hidden)".into(),
+        _ => without_query(seed),
+    };
+    all.insert("seeds".into(), config.seeds.iter().map(seed).collect());
+    Value::Object(all)
+}
+
+/// The query of a URL may have a token.
+fn without_query(url: &str) -> String {
+    url.split_once('?').map_or_else(|| url.into(), |(start, _)| format!("{start}?(hidden)"))
+}
+
+fn events(node: &Node, job: &mut Job, kinds: &[String], topics: &[String]) -> Result<()> {
+    let bit = |kind: &String| {
+        let known = EventKind::ALL.iter().find(|known| known.name().eq_ignore_ascii_case(kind));
+        known.map(|known| known.bit()).ok_or_else(|| {
+            let all: Vec<_> = EventKind::ALL.iter().map(|kind| kind.name()).collect();
+            Error::new(Code::Invalid, format!("event {kind:?}: expected one of {}", all.join(", ")))
+        })
+    };
+    let mut mask = kinds.iter().try_fold(0, |mask, kind| Ok::<u32, Error>(mask | bit(kind)?))?;
+    if kinds.is_empty() && topics.is_empty() {
+        mask = u32::MAX;
+    }
+    let queue = node.mixed_queue(mask, EVENTS_MAX)?;
+    topics.iter().try_for_each(|topic| queue.listen(topic))?;
+    queue.on_ready(job.waker());
+    job.begin()?;
+    while !queue.is_closed() {
+        while let Some(heard) = queue.try_next() {
+            match heard {
+                Heard::Event(event) => job.item(&event)?,
+                Heard::Message(message) => {
+                    let manner = match message.manner() {
+                        Manner::Broadcast { .. } => "broadcast",
+                        Manner::Query(_) => "query",
+                        Manner::Request { .. } => "request",
+                        _ => "message",
+                    };
+                    let (member, topic) = (&**message.sender(), message.topic());
+                    let item = json!({ "kind": "MESSAGE", "manner": manner, "member": member, "topic": topic });
+                    job.item_with(&item, message.data())?;
+                }
+                Heard::Stream(_) | Heard::Question(_) => {}
+            }
+        }
+        job.flush()?;
+        job.wait(None)?;
+    }
+    Ok(())
+}
+
+fn suspicions(node: &Node, job: &mut Job, member: Option<&str>) -> Result<()> {
+    let shared = node.shared();
+    let kept = shared.peek(|live| live.engine.remembered_suspicions()).ok_or_else(|| shared.state_error())?;
+    for suspicion in kept.iter().filter(|kept| member.is_none_or(|member| *kept.member == *member)) {
+        let accusers = suspicion.accusers.iter().map(|(name, at)| json!({ "name": &**name, "at": at.0 }));
+        job.item(&json!({
+            "by": &*node.name(),
+            "member": &*suspicion.member,
+            "run": format!("{:016x}", suspicion.run.get()),
+            "incarnation": suspicion.incarnation.0,
+            "begun": suspicion.begun.0,
+            "accusers": accusers.collect::<Vec<_>>(),
+            "finding": suspicion.finding.map(|found| json!({ "asked": found.asked, "nacks": found.nacks })),
+            "declared_by": suspicion.declared_by.as_deref(),
+            "end": suspicion.end.map(|(state, at)| json!({ "state": state.name(), "at": at.0 })),
+        }))?;
+    }
+    Ok(())
+}
+
+pub(super) fn keys(job: &mut Job, report: &KeyReport) -> Result<()> {
+    for member in &report.members {
+        let opens: Vec<String> = member.opens.iter().map(|key| key.to_string()).collect();
+        job.item(&json!({ "name": &*member.name, "opens": opens, "seals": member.seals.map(|key| key.to_string()) }))?;
+    }
+    report.silent.iter().try_for_each(|name| job.item(&json!({ "name": &**name, "silent": true })))
+}

@@ -1,0 +1,241 @@
+//! The command server: serves command-line tools, which connect through the node's port.
+//!
+//! The engine forwards TOOL frames unparsed. Each request runs on its own thread and uses the public API, so a tool
+//! cannot delay a protocol or a handler. `wire/tools.rs` defines the framing.
+//!
+//! This file manages those threads and authorizes requests. `request` lists the requests, `job` streams the responses,
+//! `relay` forwards to another member, and the other files are the handlers.
+
+mod answers;
+mod changes;
+mod data;
+mod job;
+mod relay;
+mod request;
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread::JoinHandle;
+use std::time::Instant as Clock;
+
+use self::job::{Flow, Job, error_text, send_frame};
+use self::relay::Relays;
+use crate::delivery::callbacks::panic_text;
+use crate::node::Shared;
+use crate::node::handle::InternalHandle;
+use bruit_os::lock::{Condvar, Mutex};
+use bruit_os::spawn;
+use bruit_proto::config::{Plaintext, Tools as Allowed};
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::RunId;
+use bruit_proto::outbox::{Destination, ToolNews};
+use bruit_proto::wire::tools::{Item, Tool};
+
+pub use self::request::{KeyChange, Request};
+
+/// The maximum number of concurrent requests. Further ones are refused.
+const JOBS_MAX: usize = 32;
+
+#[derive(Default)]
+pub(super) struct CommandServer {
+    work: Mutex<Work>,
+    ended: Condvar,
+    relays: Relays,
+}
+
+#[derive(Default)]
+struct Work {
+    /// The node is stopping.
+    is_closed: bool,
+    /// The requests in progress, by the tool's run and its request ID.
+    jobs: BTreeMap<(RunId, u64), Arc<Flow>>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl CommandServer {
+    /// Handles the input from tools that a turn has produced. The driver calls this, so it never blocks.
+    pub fn on_input(self: &Arc<Self>, node: &Arc<Shared>, input: Vec<ToolNews>) {
+        for input in input {
+            match input {
+                ToolNews::Gone(run) => self.end_all_of(run),
+                ToolNews::Frame { from, body } => self.on_frame(node, from, &body),
+            }
+        }
+    }
+
+    /// Refuses further requests, and cancels those in progress.
+    pub fn close(&self) {
+        let mut work = self.work.lock();
+        work.is_closed = true;
+        work.jobs.values().for_each(|flow| flow.give_up());
+        self.relays.close();
+    }
+
+    /// Waits for all request threads. Returns false if the deadline passes first.
+    pub fn join(&self, deadline: Option<Clock>) -> bool {
+        let mut work = self.work.lock();
+        // A request may itself have stopped the node.
+        let own = work.threads.iter().any(spawn::is_current);
+        while work.jobs.len() > usize::from(own) {
+            match deadline {
+                None => self.ended.wait(&mut work),
+                Some(at) => {
+                    if self.ended.wait_until(&mut work, at).timed_out() {
+                        return work.jobs.len() <= usize::from(own);
+                    }
+                }
+            }
+        }
+        let threads = std::mem::take(&mut work.threads);
+        drop(work);
+        let others = threads.into_iter().filter(|thread| !spawn::is_current(thread));
+        others.for_each(|thread| _ = thread.join());
+        true
+    }
+
+    fn on_frame(self: &Arc<Self>, node: &Arc<Shared>, from: Destination, body: &[u8]) {
+        let (Some(run), Ok(tool)) = (from.run, Tool::read(body)) else {
+            node.tally.tools_refused.fetch_add(1, Relaxed);
+            return;
+        };
+        match tool {
+            Tool::Ask { id, question, data } => {
+                if let Err(e) = self.begin_answer(node, from, (run, id), question, data) {
+                    node.tally.tools_refused.fetch_add(1, Relaxed);
+                    refuse(node, from, id, &e);
+                }
+            }
+            Tool::Read { id, upto } => {
+                self.job((run, id)).into_iter().for_each(|flow| flow.on_read(upto));
+            }
+            Tool::End { id } => self.job((run, id)).into_iter().for_each(|flow| flow.end()),
+            Tool::Part { id, at, is_last, bytes } => self.relays.on_part(&node.tally, run, id, (at, is_last), bytes),
+        }
+    }
+
+    fn begin_answer(
+        self: &Arc<Self>,
+        node: &Arc<Shared>,
+        from: Destination,
+        job: (RunId, u64),
+        question: &str,
+        data: &[u8],
+    ) -> Result<()> {
+        let mut work = self.work.lock();
+        if work.is_closed {
+            return Err(Error::new(Code::Canceled, "the node is stopping"));
+        }
+        if work.jobs.len() >= JOBS_MAX {
+            let text = format!("the node is already serving {JOBS_MAX} tool requests: end one, or try again");
+            return Err(Error::new(Code::Limit, text));
+        }
+        if work.jobs.contains_key(&job) {
+            return Err(Error::new(Code::Invalid, "a request with this ID is already in progress"));
+        }
+        let threads = std::mem::take(&mut work.threads).into_iter();
+        let (ended, running): (Vec<_>, Vec<_>) = threads.partition(JoinHandle::is_finished);
+        work.threads = running;
+        let (server, node, flow) = (self.clone(), node.clone(), Arc::<Flow>::default());
+        let (question, data) = (question.to_owned(), data.to_owned());
+        work.jobs.insert(job, flow.clone());
+        let thread = spawn::spawn("bruit-tool", move || {
+            let mut answer = Job::new(&node, from, job.1, flow);
+            let answered = catch_unwind(AssertUnwindSafe(|| server.answer(&node, &mut answer, from, &question, &data)));
+            let panicked =
+                |panic: Box<dyn std::any::Any + Send>| Err(Error::new(Code::Panic, panic_text(&*panic).as_str()));
+            answer.end(answered.unwrap_or_else(panicked));
+            server.work.lock().jobs.remove(&job);
+            server.ended.notify_all();
+        });
+        match thread {
+            Ok(thread) => work.threads.push(thread),
+            Err(e) => {
+                work.jobs.remove(&job);
+                return Err(Error::io("cannot start a thread", &e));
+            }
+        }
+        drop(work);
+        // These threads have finished, so this does not block.
+        ended.into_iter().for_each(|thread| _ = thread.join());
+        Ok(())
+    }
+
+    fn answer(
+        &self,
+        shared: &Arc<Shared>,
+        job: &mut Job,
+        from: Destination,
+        question: &str,
+        data: &[u8],
+    ) -> Result<()> {
+        let request: Request = serde_json::from_str(question).map_err(|e| {
+            let text = format!("version {} of bruit does not support this request: {e}", env!("CARGO_PKG_VERSION"));
+            Error::new(Code::Unsupported, text)
+        })?;
+        authorize(shared, from, &request)?;
+        shared.tally.tools_answered.fetch_add(1, Relaxed);
+        let node = InternalHandle::new(shared);
+        let request = match request {
+            Request::Relay { member, request } if *member == *node.name() => *request,
+            request => request,
+        };
+        match request {
+            Request::Relay { member, request } => self.relays.relay(&node, job, &member, &request, data),
+            request if request.is_about_data() => data::answer(&node, &self.relays, job, request, data),
+            request if request.changes() => changes::answer(&node, job, request, data),
+            request => answers::answer(&node, job, request),
+        }
+    }
+
+    fn job(&self, job: (RunId, u64)) -> Option<Arc<Flow>> {
+        self.work.lock().jobs.get(&job).cloned()
+    }
+
+    /// Cancels the requests of a tool that has disconnected.
+    fn end_all_of(&self, run: RunId) {
+        let work = self.work.lock();
+        work.jobs.range((run, 0)..=(run, u64::MAX)).for_each(|(_, flow)| flow.give_up());
+    }
+}
+
+/// Sends an error without blocking. It is lost if the driver's queue is full.
+fn refuse(node: &Arc<Shared>, to: Destination, id: u64, e: &Error) {
+    let mut bytes = Vec::new();
+    Item { text: &error_text(e), data: &[] }.write(&mut bytes);
+    send_frame(node, to, &Tool::Part { id, at: 0, is_last: true, bytes: &bytes });
+}
+
+/// A tool that has the key could join and do all of this as a member, so it is trusted. Without a key, only this machine may make
+/// changes. The same holds if the node has an identity, because no other machine may then act in its name.
+fn authorize(node: &Arc<Shared>, from: Destination, request: &Request) -> Result<()> {
+    let (allowed, has_identity) = {
+        let config = node.config.lock();
+        (config.tools, !config.identity.is_empty())
+    };
+    let refused = |text: &str| Err(Error::new(Code::Refused, format!("{}: {text}", node.name())));
+    match allowed {
+        Allowed::None => return refused("the program does not answer tools (tools = none)"),
+        _ if !request.changes() => return Ok(()),
+        Allowed::Read => return refused("tools have read-only access (tools = read)"),
+        Allowed::All => {}
+    }
+    if from.addr.ip().to_canonical().is_loopback() {
+        return Ok(());
+    }
+    let is_open = node.peek(|live| {
+        let envelope = live.sockets.envelope();
+        let keyring = envelope.keyring();
+        keyring.keys.is_empty() || keyring.plaintext != Plaintext::Refused
+    });
+    if is_open.unwrap_or(true) {
+        return refused("members accept plaintext, so only tools on the same machine may make changes");
+    }
+    // A member passes on what it could write itself.
+    let is_member = || from.run.and_then(|run| node.peek(|live| live.engine.name_of(run))?).is_some();
+    if has_identity && !(request.is_about_data() && is_member()) {
+        return refused("the member has an identity, so only tools on the same machine may act in its name");
+    }
+    Ok(())
+}

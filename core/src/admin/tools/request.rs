@@ -1,0 +1,206 @@
+//! The requests that tools send, as JSON: `{"do":"members"}`. Later versions may add requests and fields. A node
+//! answers an unknown request with `E_UNSUPPORTED`, and ignores unknown fields.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "do", rename_all = "snake_case")]
+pub enum Request {
+    // --- looking ---
+    /// One item: the identity and state of this node.
+    Info {},
+    /// An item for each member. `about`: also what this node knows of its dealings with them.
+    Members {
+        #[serde(default)]
+        about: bool,
+    },
+    /// One item with all counters.
+    Stats {},
+    /// One item with all options, without keys and passwords.
+    Options {},
+    /// Events as they happen, of these kinds or of all, and messages under these topics.
+    Events {
+        #[serde(default)]
+        kinds: Vec<String>,
+        #[serde(default)]
+        topics: Vec<String>,
+    },
+    /// One item: how long a member takes to answer.
+    Ping {
+        member: String,
+        timeout_ms: u64,
+    },
+    /// Suspicions that this node remembers, against one member or all, the oldest first.
+    Suspicions {
+        member: Option<String>,
+    },
+    /// An item for each member, with the numbers of its keys.
+    Keys {},
+
+    // --- shared data ---
+    MapGet {
+        map: String,
+        key: String,
+    },
+    /// An item for each key with that prefix, and then for each change, if `follow` is set.
+    MapList {
+        map: String,
+        #[serde(default)]
+        prefix: String,
+        #[serde(default)]
+        follow: bool,
+    },
+    /// The data are the value.
+    MapPut {
+        map: String,
+        key: String,
+        life_ms: Option<u64>,
+    },
+    MapDelete {
+        map: String,
+        key: String,
+    },
+    /// `new`: only events that are written from now on.
+    LogRead {
+        log: String,
+        #[serde(default)]
+        prefix: String,
+        #[serde(default)]
+        follow: bool,
+        #[serde(default)]
+        new: bool,
+    },
+    /// The data are those of the event.
+    LogAppend {
+        log: String,
+        #[serde(default)]
+        topic: String,
+    },
+    /// An item for each agreed key under a name. Its holders are those of the lock, or the leader of the election.
+    Agreed {
+        name: String,
+    },
+    /// Holds a lock until the tool ends the question. An item comes when the lock is granted, and with each renewal: the fence,
+    /// and how long the lease lasts. `wait_ms`: how long to wait for it; without it, indefinitely.
+    Lock {
+        name: String,
+        wait_ms: Option<u64>,
+    },
+
+    // --- changing ---
+    /// The data are those of the message.
+    Send {
+        to: String,
+        topic: String,
+        #[serde(default)]
+        receipt: bool,
+        timeout_ms: u64,
+    },
+    /// Sends a request. One item, with the reply as data.
+    Ask {
+        to: String,
+        topic: String,
+        timeout_ms: u64,
+    },
+    Broadcast {
+        topic: String,
+        timeout_ms: u64,
+    },
+    /// An item for each answer and acknowledgement.
+    Query {
+        topic: String,
+        #[serde(default)]
+        names: Vec<String>,
+        #[serde(default)]
+        tags: Vec<String>,
+        timeout_ms: Option<u64>,
+        #[serde(default)]
+        acks: bool,
+        #[serde(default)]
+        relay: usize,
+    },
+    /// Changes this member's metadata.
+    Tags {
+        #[serde(default)]
+        set: BTreeMap<String, String>,
+        #[serde(default)]
+        delete: Vec<String>,
+    },
+    /// Changes the keys of all members. The data are the key, 32 bytes.
+    ChangeKeys {
+        change: KeyChange,
+    },
+    Forget {
+        member: String,
+    },
+
+    /// Asks another member, and passes its answer on.
+    Relay {
+        member: String,
+        request: Box<Request>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyChange {
+    Install,
+    Use,
+    Remove,
+}
+
+impl Request {
+    /// Whether it does more than look.
+    pub fn changes(&self) -> bool {
+        use Request::*;
+        match self {
+            Info {} | Members { .. } | Stats {} | Options {} | Events { .. } | Ping { .. } | Suspicions { .. } => false,
+            Keys {} | MapGet { .. } | MapList { .. } | LogRead { .. } | Agreed { .. } => false,
+            MapPut { .. } | MapDelete { .. } | LogAppend { .. } | Lock { .. } => true,
+            Send { .. } | Ask { .. } | Broadcast { .. } | Query { .. } | Tags { .. } => true,
+            ChangeKeys { .. } | Forget { .. } => true,
+            Relay { request, .. } => request.changes(),
+        }
+    }
+
+    pub(super) fn is_about_data(&self) -> bool {
+        use Request::*;
+        matches!(
+            self,
+            MapGet { .. }
+                | MapList { .. }
+                | MapPut { .. }
+                | MapDelete { .. }
+                | LogRead { .. }
+                | LogAppend { .. }
+                | Agreed { .. }
+                | Lock { .. }
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_questions_and_unknown_fields_are_read() {
+        let read = |text| serde_json::from_str::<Request>(text);
+        assert_eq!(read(r#"{"do":"members"}"#).unwrap(), Request::Members { about: false });
+        assert_eq!(read(r#"{"do":"info","later":[1]}"#).unwrap(), Request::Info {});
+        assert!(read(r#"{"do":"dance"}"#).unwrap_err().to_string().contains("unknown variant `dance`"));
+    }
+
+    #[test]
+    fn a_relayed_question_changes_as_much_as_the_question() {
+        let relayed = |request| Request::Relay { member: "b".into(), request: Box::new(request) };
+        assert!(!relayed(Request::Info {}).changes());
+        let forget = relayed(Request::Forget { member: "c".into() });
+        assert!(forget.changes());
+        let text = serde_json::to_string(&forget).unwrap();
+        assert_eq!(text, r#"{"do":"relay","member":"b","request":{"do":"forget","member":"c"}}"#);
+        assert_eq!(serde_json::from_str::<Request>(&text).unwrap(), forget);
+    }
+}

@@ -1,0 +1,207 @@
+//! The public handle of Raft-backed keys: small values, and the base of locks, semaphores and elections.
+
+pub(crate) mod delegation;
+pub(crate) mod election;
+pub(crate) mod locks;
+mod operation;
+mod voters;
+pub(crate) mod watch;
+
+use std::sync::{Arc, OnceLock};
+
+use self::operation::{await_decision, submit};
+use crate::delivery::oneshot;
+use crate::delivery::task::block_on;
+use crate::node::{Live, Node, Shared};
+use crate::pending::agreements::refused;
+use crate::types::Wait;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::NodeName;
+use bruit_proto::wire::agreement::{Answer, Bytes, Entry, Write};
+
+/// A namespace in the Raft-backed key-value store, with locks and elections. Members share it by name.
+///
+/// A majority of the voters (option `quorum`) commits every change. Without a quorum nothing changes, and calls return
+/// `E_NO_QUORUM`. To start, and after losing their majority, the voters must all be up.
+///
+/// Reads are local and may be stale. The first read starts the replication, so it may find nothing. Call
+/// [`AgreedKeys::refresh`] first for a linearizable read.
+#[derive(Clone)]
+pub struct AgreedKeys(Arc<Keys>);
+
+struct Keys {
+    node: Arc<Shared>,
+    prefix: Bytes,
+    /// This node keeps a copy from the first read on.
+    is_copied: OnceLock<()>,
+}
+
+impl Drop for Keys {
+    fn drop(&mut self) {
+        if self.is_copied.get().is_some() && !self.node.is_forked() {
+            self.node.peek(|live| live.pending.agreements.end_copy(&mut live.engine, &self.prefix));
+        }
+    }
+}
+
+/// A snapshot of an agreed key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AgreedEntry {
+    pub key: Vec<u8>,
+    /// `None` if the key is held but has no value.
+    pub value: Option<Vec<u8>>,
+    /// Increases with every change to the key. If the last change was a grant, this is its fencing token.
+    pub version: u64,
+    /// The member that wrote the value.
+    pub writer: Option<NodeName>,
+    /// The key's holders and their fencing tokens.
+    pub holders: Vec<(NodeName, u64)>,
+    /// The value predates the loss of a majority of the voters, so newer writes may have been lost.
+    pub is_old: bool,
+}
+
+/// One operation in an [`AgreedKeys::write`] transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AgreedWrite<'a> {
+    pub key: &'a [u8],
+    /// `None` deletes the key.
+    pub value: Option<&'a [u8]>,
+    /// The expected version, for compare-and-set. 0 requires a key that has neither a value nor a holder.
+    pub if_version: Option<u64>,
+}
+
+impl<'a> AgreedWrite<'a> {
+    /// Creates an unconditional write, or a deletion if `value` is `None`.
+    pub fn new(key: &'a [u8], value: Option<&'a [u8]>) -> AgreedWrite<'a> {
+        AgreedWrite { key, value, if_version: None }
+    }
+
+    /// Makes the write conditional on the key's version (compare-and-set).
+    pub fn if_version(mut self, version: Option<u64>) -> AgreedWrite<'a> {
+        self.if_version = version;
+        self
+    }
+}
+
+impl Node {
+    /// Opens a namespace of agreed keys. The name has 1 to 255 bytes and no control characters (`E_INVALID` otherwise).
+    ///
+    /// Calls on the result return `E_STATE` unless the node is running and `quorum` names the voters.
+    pub fn agreed(&self, name: &str) -> Result<AgreedKeys> {
+        let shared = self.shared();
+        shared.check()?;
+        let invalid =
+            |_| Error::new(Code::Invalid, format!("name {name:?}: expected 1 to 255 bytes without control characters"));
+        let (node, name) = (shared.clone(), NodeName::new(name).map_err(invalid)?);
+        let prefix: Vec<u8> = [&[name.len() as u8], name.as_bytes()].concat();
+        Ok(AgreedKeys(Arc::new(Keys { node, prefix: prefix.into(), is_copied: OnceLock::new() })))
+    }
+}
+
+impl AgreedKeys {
+    /// Writes keys in one atomic transaction. Returns the new version of the last key.
+    ///
+    /// # Errors
+    ///
+    /// - `E_CHANGED`: a key does not have the expected version. Nothing was written.
+    /// - `E_LIMIT`: the store is full. Nothing was written.
+    /// - `E_TOO_BIG`: keys and values exceed 16 KiB. Nothing was written.
+    /// - `E_NO_QUORUM`, `E_TIMEOUT`: the outcome is unknown, and the write may still commit.
+    pub fn write(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {
+        block_on(self.write_task(writes, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn write_task(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {
+        let write = |w: &AgreedWrite<'_>| Write {
+            key: self.key(w.key),
+            expected: w.if_version,
+            value: w.value.map(Bytes::from),
+        };
+        let writes: Vec<Write> = writes.iter().map(write).collect();
+        let answer =
+            submit(&self.0.node, wait, |engine, now, out| engine.write_agreed(now, writes, out).map(Some)).await?;
+        match answer {
+            Some(Answer::Written(version)) => Ok(version),
+            Some(answer) => Err(refused(answer)),
+            None => Ok(0),
+        }
+    }
+
+    pub fn put(&self, key: &[u8], value: &[u8], wait: Wait) -> Result<u64> {
+        self.write(&[AgreedWrite::new(key, Some(value))], wait)
+    }
+
+    pub fn delete(&self, key: &[u8], wait: Wait) -> Result<u64> {
+        self.write(&[AgreedWrite::new(key, None)], wait)
+    }
+
+    /// Returns a key's entry from the local copy, which may be stale.
+    pub fn get(&self, key: &[u8]) -> Result<Option<AgreedEntry>> {
+        let wanted = self.key(key);
+        Ok(self.read(|entry| entry.key == wanted)?.pop())
+    }
+
+    /// Returns the entries whose keys start with `prefix` from the local copy, which may be stale.
+    pub fn list(&self, prefix: &[u8]) -> Result<Vec<AgreedEntry>> {
+        let prefix = self.key(prefix);
+        self.read(|entry| entry.key.starts_with(&prefix))
+    }
+
+    /// A read barrier: waits until the local copy has every change committed before the call, so the next read is
+    /// linearizable. Can fail with `E_NO_QUORUM` or `E_TIMEOUT`.
+    pub fn refresh(&self, wait: Wait) -> Result<()> {
+        block_on(self.refresh_task(wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn refresh_task(&self, wait: Wait) -> Result<()> {
+        let Keys { node, prefix, .. } = &*self.0;
+        self.copy()?;
+        let (tx, rx) = oneshot::channel();
+        node.call(|live, out, now| live.pending.agreements.refresh(&mut live.engine, now, prefix, tx, out))?;
+        await_decision(node, rx, wait.deadline()).await
+    }
+
+    fn key(&self, key: &[u8]) -> Bytes {
+        [&self.0.prefix, key].concat().into()
+    }
+
+    fn node(&self) -> &Arc<Shared> {
+        &self.0.node
+    }
+
+    fn read(&self, is_wanted: impl Fn(&Entry) -> bool) -> Result<Vec<AgreedEntry>> {
+        let Keys { node, prefix, .. } = &*self.0;
+        self.copy()?;
+        let skip = prefix.len();
+        let read =
+            |live: &mut Live| live.engine.agreed(prefix).filter(|e| is_wanted(e)).map(|e| entry(e, skip)).collect();
+        node.peek(read).ok_or_else(|| node.state_error())
+    }
+
+    /// Starts replicating the namespace to this node, unless this handle already has.
+    fn copy(&self) -> Result<()> {
+        let Keys { node, prefix, is_copied } = &*self.0;
+        node.check()?;
+        if is_copied.get().is_none() {
+            node.call(|live, out, now| {
+                live.pending.agreements.begin_copy(&mut live.engine, now, prefix, is_copied, out)
+            })??;
+        }
+        Ok(())
+    }
+}
+
+fn entry(entry: &Entry, skip: usize) -> AgreedEntry {
+    AgreedEntry {
+        key: entry.key[skip..].to_vec(),
+        value: entry.value.as_ref().map(|(_, value)| value.to_vec()),
+        version: entry.version,
+        writer: entry.value.as_ref().map(|(name, _)| name.clone()),
+        holders: entry.holders.clone(),
+        is_old: entry.is_old,
+    }
+}

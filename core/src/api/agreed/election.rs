@@ -1,0 +1,239 @@
+//! Leader election, and change handlers for agreed keys.
+//!
+//! ```text
+//! the claim waits ──granted──▶ this node leads ──lost, or handed over──▶ a new claim waits
+//! ```
+//! The voters report other leaders. Only its own claim tells this node that it leads: the claim expires with its lease, even during a
+//! partition.
+//!
+//! A candidate can have a condition on this member, which is checked again when the member's metadata changes. Without a claim the
+//! node still learns which member leads.
+
+use std::sync::Arc;
+
+use super::locks::Claimed;
+use super::watch::KeyChanges;
+use super::{AgreedEntry, AgreedKeys};
+use crate::api::handlers::WatchHandler;
+use crate::api::metadata::ViewWatch;
+use crate::delivery::callbacks::WatchFn;
+use crate::delivery::watch::{Note, WatchQueue};
+use crate::node::Shared;
+use bruit_proto::crdt::blob::Blob;
+use bruit_proto::engine::Claim;
+use bruit_proto::error::{Code, Result};
+use bruit_proto::id::NodeName;
+use bruit_proto::view::{Member, Meta};
+
+/// A notification for an [`AgreedKeys::on_change`] handler.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AgreedChange {
+    /// The key was written, or its holders changed.
+    Put(AgreedEntry),
+    /// The key has neither a value nor a holder.
+    Gone(Vec<u8>),
+    /// The initial snapshot is complete.
+    Ready,
+}
+
+/// The leader of an election, as far as this node knows.
+#[derive(Clone)]
+#[non_exhaustive]
+pub enum Leader {
+    /// This node, for as long as [`Claimed::check`] succeeds, with its fencing token.
+    Me(Arc<Claimed>, u64),
+    /// Another member, with its fencing token.
+    Other(NodeName, u64),
+    Nobody,
+}
+
+/// Decides whether this member may lead.
+type MayLead = Box<dyn FnMut(&Member) -> bool + Send>;
+
+impl AgreedKeys {
+    /// Calls a handler with the keys that start with `prefix`, then [`AgreedChange::Ready`], then every change. A slow
+    /// handler gets only the latest state of each key. [`Node::unsubscribe`](crate::Node::unsubscribe) removes it.
+    pub fn on_change(&self, prefix: &[u8], mut f: Box<dyn FnMut(AgreedChange) + Send>) -> Result<u64> {
+        self.handle(prefix, |queue| {
+            let (keys, watch) = (self.clone(), self.watch_with(queue.clone(), true)?);
+            Ok(Box::new(move || {
+                let change = match watch.pop() {
+                    Some(Note::Key(key)) => match keys.get(&key) {
+                        Ok(entry) => entry.map_or_else(|| AgreedChange::Gone(key.to_vec()), AgreedChange::Put),
+                        // The node is stopping.
+                        Err(_) => return,
+                    },
+                    Some(Note::Ready) => AgreedChange::Ready,
+                    _ => return,
+                };
+                f(change);
+            }))
+        })
+    }
+
+    /// Joins the leader election for `key`, and calls `f` whenever the leader changes or there is none. If this node
+    /// loses the leadership, it becomes a candidate again. [`Node::unsubscribe`](crate::Node::unsubscribe) withdraws it
+    /// and steps down.
+    ///
+    /// Fails like [`AgreedKeys::claim`].
+    pub fn stand(&self, key: &[u8], f: Box<dyn FnMut(Leader) + Send>) -> Result<u64> {
+        self.stand_with(key, 0, f)
+    }
+
+    /// Like [`AgreedKeys::stand`], with a priority: a vacant leadership goes to the candidate with the highest. The
+    /// current leader is never preempted.
+    pub fn stand_with(&self, key: &[u8], priority: u32, f: Box<dyn FnMut(Leader) + Send>) -> Result<u64> {
+        self.stand_under(key, priority, None, f)
+    }
+
+    /// Like [`AgreedKeys::stand_with`], but this node is a candidate only while `may_lead` returns true for it. The
+    /// predicate runs during this call, and on `f`'s thread after each change to this node's metadata.
+    ///
+    /// When a leader becomes ineligible, `f` is first called with no leader, and the node steps down after `f` returns.
+    /// `f` also reports leaders while this node is not a candidate.
+    ///
+    /// ```no_run
+    /// use bruit_core::{Node, view::Filter};
+    /// # fn f(node: &Node) -> bruit_proto::Result<()> {
+    /// let databases = Filter::new(&["role=db"])?;
+    /// let may_lead = Box::new(move |me: &_| databases.matches(me));
+    /// node.agreed("writer")?.stand_if(b"", 0, may_lead, Box::new(|leader| { /* … */ }))?;
+    /// # Ok(()) }
+    /// ```
+    pub fn stand_if(
+        &self,
+        key: &[u8],
+        priority: u32,
+        may_lead: Box<dyn FnMut(&Member) -> bool + Send>,
+        f: Box<dyn FnMut(Leader) + Send>,
+    ) -> Result<u64> {
+        self.stand_under(key, priority, Some(may_lead), f)
+    }
+
+    fn stand_under(
+        &self,
+        key: &[u8],
+        priority: u32,
+        may_lead: Option<MayLead>,
+        f: Box<dyn FnMut(Leader) + Send>,
+    ) -> Result<u64> {
+        let how = Claim { priority, ..Claim::default() };
+        self.handle(key, |queue| {
+            let mut condition = may_lead.map(|may_lead| Condition {
+                may_lead,
+                meta: None,
+                holds: false,
+                notes: ViewWatch::new(self.node(), queue),
+            });
+            let stands = condition.as_mut().is_none_or(|condition| condition.holds(self.node()));
+            let claim = if stands { Some(Arc::new(self.claim_for(key, how, Some(queue.clone()))?)) } else { None };
+            let watch = self.watch_with(queue.clone(), false)?;
+            // Another member may lead already, and then nothing changes.
+            queue.push(0, Note::Key(Blob::new(key)));
+            let (keys, queue) = (self.clone(), queue.clone());
+            let mut candidate = Candidate { keys, how, condition, watch, queue, claim, last: (None, 0), f };
+            Ok(Box::new(move || candidate.next()))
+        })
+    }
+
+    /// Registers a handler that is called for each note in a queue.
+    fn handle(&self, prefix: &[u8], make: impl FnOnce(&Arc<WatchQueue>) -> Result<WatchFn>) -> Result<u64> {
+        let node = self.node();
+        node.check()?;
+        node.start_dispatcher()?;
+        let (handler, ready) = WatchHandler::new(node);
+        let queue = Arc::new(WatchQueue::new(prefix, ready));
+        let id = handler.register(0, &queue, make(&queue)?)?;
+        queue.announce();
+        Ok(id)
+    }
+}
+
+struct Candidate {
+    keys: AgreedKeys,
+    how: Claim,
+    condition: Option<Condition>,
+    watch: KeyChanges,
+    queue: Arc<WatchQueue>,
+    /// `None` if this node is ineligible, or the voters have refused the claim. The next change claims again.
+    claim: Option<Arc<Claimed>>,
+    /// The last leader that was reported.
+    last: (Option<NodeName>, u64),
+    f: Box<dyn FnMut(Leader) + Send>,
+}
+
+/// Decides whether this node is a candidate.
+struct Condition {
+    may_lead: MayLead,
+    /// The metadata for which `may_lead` was asked last.
+    meta: Option<Arc<Meta>>,
+    holds: bool,
+    notes: ViewWatch,
+}
+
+impl Condition {
+    fn holds(&mut self, node: &Arc<Shared>) -> bool {
+        // A node that is stopping does not stand.
+        let Some(me) = node.peek(|live| live.engine.local()) else { return false };
+        if self.meta.as_ref() != Some(&me.meta) {
+            self.meta = Some(me.meta.clone());
+            // If the program's function panics, the node does not stand, and the next call gives the lead back.
+            self.holds = false;
+            self.notes.renotify();
+            self.holds = (self.may_lead)(&me);
+        }
+        self.holds
+    }
+}
+
+impl Candidate {
+    /// Called when something has changed.
+    fn next(&mut self) {
+        if self.watch.pop().is_none() {
+            return;
+        }
+        let me = self.keys.node().name();
+        if self.condition.as_mut().is_some_and(|condition| !condition.holds(self.keys.node())) {
+            let claim = self.claim.take();
+            self.report(self.other(&me));
+            // The program has stopped its work as a leader, so another member may begin. An error means that the node is stopping.
+            claim.iter().for_each(|claim| _ = claim.cancel());
+            return;
+        }
+        let leader = match self.claim.as_ref().map(|claim| (claim, claim.check())) {
+            Some((claim, Ok(fence))) => Leader::Me(claim.clone(), fence),
+            Some((_, Err(e))) if e.code == Code::Busy => self.other(&me),
+            Some((_, Err(e))) if e.code != Code::Lost => {
+                self.claim = None;
+                self.other(&me)
+            }
+            _ => {
+                let again = self.keys.claim_for(self.queue.prefix(), self.how, Some(self.queue.clone()));
+                // An error means that the node is stopping.
+                self.claim = again.ok().map(Arc::new);
+                self.other(&me)
+            }
+        };
+        self.report(leader);
+    }
+
+    fn report(&mut self, leader: Leader) {
+        let now = match &leader {
+            Leader::Me(_, fence) => (Some(self.keys.node().name()), *fence),
+            Leader::Other(name, fence) => (Some(name.clone()), *fence),
+            Leader::Nobody => (None, 0),
+        };
+        if self.last != now {
+            self.last = now;
+            (self.f)(leader);
+        }
+    }
+
+    /// The copy may still name this node, though its claim has ended.
+    fn other(&self, me: &NodeName) -> Leader {
+        let entry = self.keys.get(self.queue.prefix()).ok().flatten();
+        let other = entry.and_then(|entry| entry.holders.into_iter().find(|(name, _)| name != me));
+        other.map_or(Leader::Nobody, |(name, fence)| Leader::Other(name, fence))
+    }
+}

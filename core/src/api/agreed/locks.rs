@@ -1,0 +1,230 @@
+//! Claims on agreed keys: locks, semaphore permits and leaderships.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::*};
+
+use super::AgreedKeys;
+use super::operation::{submit, timeout_error};
+use crate::delivery::task::block_on;
+use crate::delivery::watch::WatchQueue;
+use crate::node::work::Work;
+use crate::node::{Live, Node, Shared};
+use crate::pending::agreements::{ClaimState, refused};
+use crate::types::Wait;
+use bruit_os::clock;
+use bruit_proto::engine::Claim;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::outbox::Outbox;
+use bruit_proto::wire::agreement::{Answer, Bytes};
+
+/// How long a try-lock waits for the voters to respond.
+const TRY_LOCK_TIMEOUT: bruit_proto::time::Duration = bruit_proto::time::Duration::from_secs(5);
+
+/// A held or pending lock, semaphore permit or leadership, backed by a lease. Dropping it releases it.
+pub struct Claimed {
+    pub(super) node: Arc<Shared>,
+    pub(super) claim: u64,
+    state: Arc<ClaimState>,
+    valid_until: Arc<AtomicU64>,
+}
+
+impl Node {
+    /// Marks the start of work that depends on this node's locks. The work ends when you drop the guard.
+    ///
+    /// [`Node::leave`] waits for it, as for a running handler. If `leave` times out or the node is stopped, the claims
+    /// are invalidated but not released: other members acquire them when the lease expires.
+    pub fn begin_work(&self) -> Result<Work> {
+        self.shared().begin_work()
+    }
+}
+
+impl AgreedKeys {
+    /// Claims a key without blocking. [`Claimed::wait`] waits for the grant.
+    ///
+    /// Can fail with `E_STATE`, `E_TOO_BIG`, `E_LIMIT` or `E_UNSUPPORTED`.
+    pub fn claim(&self, key: &[u8], how: Claim) -> Result<Claimed> {
+        self.claim_for(key, how, None)
+    }
+
+    /// Like [`AgreedKeys::claim`], and notifies `queue` when the claim is granted or ends.
+    pub(super) fn claim_for(&self, key: &[u8], how: Claim, queue: Option<Arc<WatchQueue>>) -> Result<Claimed> {
+        Claimed::new(&self.0.node, self.key(key), how, queue)
+    }
+
+    /// Acquires a lock. Waiters acquire it in FIFO order.
+    ///
+    /// # Errors
+    ///
+    /// A failed call leaves no claim behind.
+    ///
+    /// - `E_TIMEOUT`: the lock was still held when `wait` expired.
+    /// - `E_BUSY`: with `Wait::Now`, the lock is held, or a new Raft group is waiting out one lease.
+    /// - `E_NO_QUORUM`: too few voters are reachable.
+    pub fn lock(&self, key: &[u8], wait: Wait) -> Result<Claimed> {
+        let waits = wait != Wait::Now;
+        // Even a try-lock needs a round trip to the voters.
+        let wait = if waits { wait } else { Wait::For(TRY_LOCK_TIMEOUT) };
+        let claimed = self.claim(key, Claim { waits, ..Claim::default() })?;
+        claimed.wait(wait)?;
+        Ok(claimed)
+    }
+
+    /// Async form of [`AgreedKeys::lock`], for any executor. The claim is submitted immediately, and errors surface when
+    /// you await the future.
+    ///
+    /// The future waits indefinitely, also without a quorum, so use your executor's timeout. Dropping it withdraws the
+    /// claim, or releases the lock if it has just been granted.
+    ///
+    /// ```no_run
+    /// # async fn f(node: bruit_core::Node) -> bruit_proto::Result<()> {
+    /// let lock = node.agreed("jobs")?.lock_async(b"nightly").await?;
+    /// println!("fencing token {}", lock.check()?);
+    /// # Ok(()) }
+    /// ```
+    pub fn lock_async(&self, key: &[u8]) -> impl Future<Output = Result<Claimed>> + Send + use<> {
+        let claimed = self.claim(key, Claim { waits: true, ..Claim::default() });
+        async move {
+            let claimed = claimed?;
+            claimed.wait_async().await?;
+            Ok(claimed)
+        }
+    }
+}
+
+impl Claimed {
+    pub(super) fn new(node: &Arc<Shared>, key: Bytes, how: Claim, queue: Option<Arc<WatchQueue>>) -> Result<Claimed> {
+        node.check()?;
+        let state = Arc::<ClaimState>::default();
+        let (claim, valid_until, is_marked) = node.call(|live, out, now| {
+            let claim = live.engine.claim(now, &key, how, out)?;
+            let valid_until = live.pending.agreements.add_claim(claim, state.clone(), queue);
+            Ok((claim, valid_until, live.sockets.marker.get().is_some()))
+        })??;
+        if !is_marked {
+            node.mark_process();
+        }
+        Ok(Claimed { node: node.clone(), claim, state, valid_until })
+    }
+
+    /// Returns the fencing token if the claim is not known to be lost and its lease is valid by this node's clock. The
+    /// check is local and cheap.
+    ///
+    /// A process can pause at any time, including right after this call. To be safe, the protected resource must reject
+    /// tokens lower than the highest that it has seen.
+    ///
+    /// # Errors
+    ///
+    /// - `E_LOST`: the claim has ended.
+    /// - `E_BUSY`: the claim is still pending, or a handover is undecided.
+    pub fn check(&self) -> Result<u64> {
+        if let Some(end) = self.state.end.get() {
+            return Err(end.clone());
+        }
+        match self.state.fence.load(Acquire) {
+            0 => Err(Error::new(Code::Busy, "the claim is pending: it has not been granted yet")),
+            _ if self.valid_until.load(Acquire) <= clock::mono().as_nanos() => Err(Error::new(
+                Code::Lost,
+                "the lease has expired: this node was cut off from the voters, or paused, for longer than a lease",
+            )),
+            _ if self.state.is_moving.load(Acquire) => {
+                Err(Error::new(Code::Busy, "the claim is being handed over, and the voters have not answered yet"))
+            }
+            fence => Ok(fence),
+        }
+    }
+
+    /// Waits for the grant and returns its fencing token.
+    ///
+    /// # Errors
+    ///
+    /// - `E_TIMEOUT`: the key is held, and the claim is still pending.
+    /// - `E_NO_QUORUM`: too few voters are reachable, and the claim is still pending.
+    /// - `E_BUSY`: the key is held, and this claim does not queue.
+    /// - `E_LOST`: the claim has ended.
+    pub fn wait(&self, wait: Wait) -> Result<u64> {
+        self.state.notifier.block(wait, || self.grant())?.ok_or_else(|| timeout_error(&self.node))
+    }
+
+    /// Async form of [`Claimed::wait`], for any executor. It has no timeout. Dropping the future leaves the claim pending;
+    /// drop the `Claimed` to withdraw it.
+    pub fn wait_async(&self) -> impl Future<Output = Result<u64>> + Send {
+        self.state.notifier.future(|| self.grant())
+    }
+
+    /// Returns the fencing token, or `None` while the voters may still grant the claim.
+    fn grant(&self) -> Result<Option<u64>> {
+        match self.check() {
+            Err(e) if e.code == Code::Busy => {}
+            checked => return checked.map(Some),
+        }
+        let is_interrupted = self.state.is_withdrawn.load(Acquire) || self.node.is_forked();
+        match self.state.end.get() {
+            Some(end) => Err(end.clone()),
+            None if is_interrupted => Err(self.node.interrupted()),
+            None => Ok(None),
+        }
+    }
+
+    /// Cancels the claim. A blocked [`Claimed::wait`] returns `E_CANCELED`.
+    pub fn cancel(&self) -> Result<()> {
+        self.node.check()?;
+        let _ = self.state.end.set(Error::new(Code::Canceled, "the claim was canceled by another thread"));
+        let end = |live: &mut Live, out: &mut Outbox, now| {
+            live.engine.release(now, self.claim, out);
+            live.pending.agreements.remove_claim(self.claim)
+        };
+        let ended = self.node.call(end).map(drop);
+        self.state.notifier.notify();
+        ended
+    }
+
+    /// Releases the key, and waits until others can acquire it. Returns `E_LOST` if the claim had already ended.
+    pub fn release(self, wait: Wait) -> Result<()> {
+        let answer = block_on(submit(&self.node, wait, |engine, now, out| Ok(engine.release(now, self.claim, out))))?;
+        match answer {
+            None | Some(Answer::Ended) => Ok(()),
+            Some(answer) => Err(refused(answer)),
+        }
+    }
+
+    /// Transfers the key to a waiting member, ahead of all other waiters.
+    ///
+    /// [`Claimed::check`] returns `E_BUSY` until the voters respond. It then returns `E_LOST`, or the fencing token if
+    /// they rejected the transfer.
+    ///
+    /// # Errors
+    ///
+    /// - `E_NOT_FOUND`: the member is not waiting for the key.
+    /// - `E_LOST`: this claim does not hold the key.
+    /// - `E_TIMEOUT`, `E_NO_QUORUM`: the transfer is undecided. [`Claimed::wait`] waits for the outcome.
+    pub fn hand_over(&self, to: &str, wait: Wait) -> Result<()> {
+        block_on(self.hand_over_task(to, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn hand_over_task(&self, to: &str, wait: Wait) -> Result<()> {
+        let answer = submit(&self.node, wait, |engine, now, out| {
+            let number = engine.hand_over(now, self.claim, to, out)?;
+            self.state.is_moving.store(true, Release);
+            Ok(Some(number))
+        })
+        .await?;
+        match answer {
+            None | Some(Answer::Ended) => Ok(()),
+            Some(answer) => Err(refused(answer)),
+        }
+    }
+}
+
+impl Drop for Claimed {
+    fn drop(&mut self) {
+        if !self.node.is_forked() {
+            let _ = self.node.call(|live, out, now| {
+                live.pending.agreements.remove_claim(self.claim);
+                live.engine.release(now, self.claim, out);
+            });
+            // A waker outlives its future, and Python's event loop relies on it to learn that another task released the claim.
+            self.state.notifier.notify();
+        }
+    }
+}

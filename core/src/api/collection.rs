@@ -1,0 +1,331 @@
+//! The public handle of a collection: a CRDT map, set or counter that members share by name.
+
+mod text;
+mod watch;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::*};
+
+use crate::node::replicas::{Caller, HandleId, OpenCollection, OpenHandle, check_running};
+use crate::node::{Node, Shared};
+use crate::types::Wait;
+use bruit_os::clock;
+use bruit_proto::config::Config;
+use bruit_proto::crdt::batch::{Operation, Write};
+use bruit_proto::crdt::blob::Blob;
+use bruit_proto::crdt::exchange::Exchange;
+use bruit_proto::crdt::replica::{Kind, Replica};
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::replication::partners::Choice;
+use bruit_proto::replication::peers::Copies;
+use bruit_proto::time::Duration;
+
+pub use self::text::SharedText;
+pub use self::watch::{Change, Watch};
+pub use bruit_proto::crdt::entry_view::{DataEntry, EntryView};
+
+/// A replicated map, set or counter (a CRDT). It closes when its last handle is closed or dropped.
+///
+/// Reads and writes are local and eventually consistent. A write updates this node's replica before it returns, and is
+/// sent to the other members immediately. [`Collection::wait`] waits for their acknowledgements.
+#[derive(Clone)]
+pub struct Collection(Arc<Handle>);
+
+struct Handle {
+    node: Arc<Shared>,
+    opened: Arc<OpenCollection>,
+    is_closed: AtomicBool,
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        if !self.node.is_forked() {
+            self.close().unwrap_or_else(|error| self.node.services.data_dir.report_at_stop(error));
+        }
+    }
+}
+
+impl OpenHandle for Handle {
+    fn id(&self) -> HandleId {
+        HandleId(&raw const *self as usize)
+    }
+
+    #[inline]
+    fn check(&self) -> Result<()> {
+        check_running(&self.node)?;
+        if self.is_closed.load(SeqCst) {
+            Err(Error::new(Code::State, "the collection is closed; nothing changed"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn interrupted(&self) -> Error {
+        match self.check() {
+            Err(e) if e.code != Code::State => e,
+            _ if self.is_closed.load(SeqCst) => Error::new(Code::Canceled, "the collection was closed during the call"),
+            _ => self.node.interrupted(),
+        }
+    }
+}
+
+impl Handle {
+    fn caller(&self) -> Caller<'_> {
+        Caller::of_collection(&self.node, &self.opened, self)
+    }
+
+    /// Runs a local write, and counts it if a limit refuses it.
+    fn write<T>(&self, f: impl FnOnce(&OpenCollection, &Arc<Shared>) -> Result<T>) -> Result<T> {
+        self.check()?;
+        f(&self.opened, &self.node).inspect_err(|error| {
+            if error.code == Code::Limit {
+                self.node.tally.collection_writes_refused.fetch_add(1, Relaxed);
+            }
+        })
+    }
+
+    fn close(&self) -> Result<()> {
+        if self.is_closed.swap(true, SeqCst) {
+            return Ok(());
+        }
+        self.caller().stop_all();
+        self.node.delivery.callbacks.remove_watches(self.id().0);
+        self.node.services.replicas.collections.close(&self.node, &self.opened)
+    }
+}
+
+impl Node {
+    /// Opens a collection. Members that open the same kind under the same name share it.
+    ///
+    /// The name has 1 to 255 bytes and no control characters. Other members' data arrives in the background;
+    /// [`Collection::watch`] reports when it is complete.
+    ///
+    /// # Errors
+    ///
+    /// - `E_STATE`: the node is not running, or has the name open as another kind.
+    /// - `E_INVALID`: the name is invalid, or `max_message` is below 1 MiB.
+    /// - `E_UNSUPPORTED`: `membership` is `partial`.
+    /// - `E_LIMIT`: 1024 collections are already open.
+    pub fn collection(&self, kind: Kind, name: &str) -> Result<Collection> {
+        self.collection_with(kind, name, None)
+    }
+
+    /// Like [`Node::collection`], with per-collection options.
+    ///
+    /// - `collection_bytes` and `collection_own_bytes` are ignored if this node already has the collection open.
+    /// - `window` turns a counter into a sliding-window counter, for rate limits. An addition counts for at least the
+    ///   window and at most a tenth longer. Counters with different windows are independent, even under the same name.
+    ///   Setting it for another kind returns `E_INVALID`.
+    pub fn collection_with(&self, kind: Kind, name: &str, options: Option<&Config>) -> Result<Collection> {
+        let node = self.shared().clone();
+        let opened = node.services.replicas.collections.open(&node, kind, name, options)?;
+        Ok(Collection(Arc::new(Handle { node, opened, is_closed: AtomicBool::new(false) })))
+    }
+}
+
+impl Collection {
+    pub fn kind(&self) -> Kind {
+        self.0.opened.kind
+    }
+
+    pub fn name(&self) -> &str {
+        &self.0.opened.name
+    }
+
+    /// Returns this counter's sliding window, or zero if additions never expire.
+    pub fn window(&self) -> Duration {
+        self.0.opened.window
+    }
+
+    /// Closes this handle and its clones. Closing twice has no effect.
+    ///
+    /// Calls blocked on them return `E_CANCELED`, and their handlers are dropped as by [`Node::unsubscribe`]. You can
+    /// still read the entries. Closing the last handle closes the collection, and hands its writes over to another
+    /// replica in the background.
+    ///
+    /// `E_IO` means that the collection is closed, but its file in `data_dir` lacks the latest changes. If you drop the
+    /// last handle instead, [`Node::stop`] returns this error.
+    pub fn close(&self) -> Result<()> {
+        self.0.node.check()?;
+        self.0.close()
+    }
+
+    // --- writing ---
+
+    /// Writes a value to a map, replacing every value of the key that this node has seen. `life` is its TTL. Returns
+    /// the write's sequence number, for [`Collection::wait`].
+    ///
+    /// # Errors
+    ///
+    /// A failed call changes nothing.
+    ///
+    /// - `E_UNSUPPORTED`: the collection is not a map.
+    /// - `E_TOO_BIG`: the key exceeds 4 KiB, or the value 256 KiB.
+    /// - `E_LIMIT`: the write would exceed `collection_bytes` or `collection_own_bytes`.
+    /// - `E_STATE`: the node is not running.
+    pub fn put(&self, key: &[u8], value: &[u8], life: Option<Duration>) -> Result<u64> {
+        self.write([key], |replica, _| replica.put(clock::now(), key, value, life))
+    }
+
+    /// Writes a value if the key still has `version` (0 for an absent key), and returns `E_CHANGED` otherwise.
+    ///
+    /// This compare-and-set checks only the local replica. If another member writes concurrently, the last writer wins.
+    pub fn put_if_local(&self, key: &[u8], version: u64, value: &[u8], life: Option<Duration>) -> Result<u64> {
+        let mut write = Write::new(key, Operation::Put(value));
+        (write.life, write.if_version) = (life, Some(version));
+        self.write_all(&[write])
+    }
+
+    /// Adds an element to a set, with the TTL `life`. Fails like [`Collection::put`].
+    pub fn insert(&self, element: &[u8], life: Option<Duration>) -> Result<u64> {
+        self.write([element], |replica, _| replica.insert(clock::now(), element, life))
+    }
+
+    /// Adds to a counter. Returns `E_LIMIT` if the sum of this member's additions would overflow 64 bits.
+    pub fn add(&self, key: &[u8], number: i64) -> Result<u64> {
+        self.write([key], |replica, _| replica.add(clock::now(), key, number))
+    }
+
+    /// Deletes a map key or a set element. A concurrent write by another member survives. Returns `None` if there was
+    /// nothing to delete, and `E_UNSUPPORTED` for a counter.
+    pub fn delete(&self, key: &[u8]) -> Result<Option<u64>> {
+        self.write([key], |replica, _| replica.delete(clock::now(), key))
+    }
+
+    /// Applies a batch of writes, all or none. Local readers see the batch atomically; readers on other members may
+    /// briefly see part of it.
+    ///
+    /// Returns the sequence number of the last write, for [`Collection::wait`]: a member that has this write has the
+    /// whole batch.
+    ///
+    /// Returns `E_CHANGED` if a key does not have its expected version, and otherwise fails like the individual writes.
+    /// A failed call changes nothing.
+    pub fn write_all(&self, writes: &[Write<'_>]) -> Result<u64> {
+        // The replica finds the keys that begin with a prefix.
+        let keys = writes.iter().filter(|write| write.operation != Operation::DeleteAll).map(|write| write.key);
+        self.write(keys, |replica, gone| replica.write_all(clock::now(), writes, gone))
+    }
+
+    /// `f` adds keys that it has changed besides `keys`.
+    fn write<'a, T>(
+        &self,
+        keys: impl IntoIterator<Item = &'a [u8]>,
+        f: impl FnOnce(&mut Replica, &mut Vec<Blob>) -> Result<T>,
+    ) -> Result<T> {
+        self.0.write(|opened, node| opened.write(node, keys, f))
+    }
+
+    /// Waits until `copies` members have `write`, and every earlier write since the collection was opened. Pass 0 for
+    /// all of this node's writes, including those loaded from `data_dir`.
+    ///
+    /// # Errors
+    ///
+    /// - `E_TIMEOUT`: too few members have acknowledged the write so far, though more may have it.
+    /// - `E_CANCELED`: the node or the collection was closed during the call.
+    /// - `E_INVALID`: there is no such write.
+    pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
+        self.0.caller().wait(write, copies, wait)
+    }
+
+    /// Non-blocking form of [`Collection::wait`]: calls `f`, which must not block, once enough members have the write.
+    /// If the node or the collection closes first, `f` is dropped uncalled.
+    ///
+    /// Returns an ID for [`Collection::stop_waiting`], or `None` without calling `f` if the members already have the
+    /// write.
+    pub fn wait_start(&self, write: u64, copies: Copies, f: impl FnOnce() + Send + 'static) -> Result<Option<u64>> {
+        self.0.caller().wait_start(write, copies, Box::new(f))
+    }
+
+    /// Cancels a [`Collection::wait_start`], dropping its callback if it has not run yet.
+    pub fn stop_waiting(&self, id: u64) {
+        self.0.caller().stop_waiting(id);
+    }
+
+    /// Runs an anti-entropy exchange with a member now, after which each side has what the other had. With `None`, the
+    /// node picks the member. Exchanges also run automatically every `sync_interval`.
+    ///
+    /// # Errors
+    ///
+    /// - `E_NOT_FOUND`: the member is not known to have the collection open.
+    /// - `E_UNREACHABLE`: the member is gone.
+    /// - `E_TIMEOUT`: the member does not respond, or `wait` expired. Missing data then arrives in the background.
+    pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
+        self.0.caller().exchange(with, wait)
+    }
+
+    /// Non-blocking form of [`Collection::exchange`]: passes the result to `f`, which must not block. If the node or
+    /// the collection closes first, `f` is dropped uncalled. Returns an ID for [`Collection::stop_exchange`].
+    pub fn exchange_start(&self, with: Option<&str>, f: Box<dyn FnOnce(Result<Exchange>) + Send>) -> Result<u64> {
+        self.0.caller().exchange_start(with, f)
+    }
+
+    /// Cancels a [`Collection::exchange_start`], dropping its callback if it has not run yet.
+    pub fn stop_exchange(&self, id: u64) {
+        self.0.caller().stop_exchange(id);
+    }
+
+    /// Sets how this node selects peers for automatic exchanges, and for those that name no member. The default is
+    /// [`Choice::Random`]. Other members are not affected.
+    pub fn choose_by(&self, choice: Choice) -> Result<()> {
+        self.0.caller().choose_by(choice)
+    }
+
+    // --- reading ---
+
+    /// Returns a key's entry from the local replica.
+    pub fn get(&self, key: &[u8]) -> Result<Option<DataEntry>> {
+        self.read(key, |view| view.into())
+    }
+
+    /// Like [`Collection::get`], without copying. `f` runs under the collection's lock, so it must be short and must
+    /// not use the collection.
+    pub fn read<T>(&self, key: &[u8], f: impl FnOnce(EntryView<'_>) -> T) -> Result<Option<T>> {
+        let Handle { node, opened, .. } = &*self.0;
+        node.check()?;
+        self.kind().check_keys()?;
+        Ok(opened.read(|replica| replica.view(replica.entries().get(key)?, clock::mono).map(f)))
+    }
+
+    /// Returns a snapshot of the entries whose keys start with `prefix`, in key order.
+    pub fn list(&self, prefix: &[u8]) -> Result<Vec<DataEntry>> {
+        self.read_all(prefix, |view| view.into())
+    }
+
+    /// Like [`Collection::list`], without copying. `f` runs under the collection's lock, so it must be short and must
+    /// not use the collection.
+    pub fn read_all<T>(&self, prefix: &[u8], mut f: impl FnMut(EntryView<'_>) -> T) -> Result<Vec<T>> {
+        let Handle { node, opened, .. } = &*self.0;
+        node.check()?;
+        self.kind().check_keys()?;
+        let now = clock::mono();
+        Ok(opened.read(|replica| {
+            let entries = replica.entries().with_prefix(prefix);
+            entries.filter_map(|entry| replica.view(entry, || now).map(&mut f)).collect()
+        }))
+    }
+
+    /// Returns all concurrently written values of a key, newest first. [`Collection::get`] returns the first of them.
+    pub fn siblings(&self, key: &[u8]) -> Result<Vec<DataEntry>> {
+        let Handle { node, opened, .. } = &*self.0;
+        node.check()?;
+        self.kind().check_keys()?;
+        let now = clock::mono();
+        Ok(opened.read(|replica| replica.siblings(now, key).into_iter().map(|item| replica.data_entry(item)).collect()))
+    }
+
+    /// Returns the number of keys, which may include keys that have just expired.
+    pub fn len(&self) -> usize {
+        self.0.opened.read(Replica::len)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns whether the initial sync is complete: this node has everything that the other members had when it opened
+    /// the collection, or no other live member has it open. It stays false on a node that starts without data and
+    /// cannot reach its seeds.
+    pub fn is_complete(&self) -> bool {
+        self.0.opened.read(Replica::is_complete)
+    }
+}

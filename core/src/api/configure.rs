@@ -1,0 +1,55 @@
+//! Runtime reconfiguration: reads or changes one option, or applies a whole configuration.
+//!
+//! Some options constrain each other, such as `probe_timeout < probe_interval`, so changing them one at a time may be
+//! invalid in every order. [`Node::configure`] validates them together, and the engine applies them atomically.
+
+use crate::node::Node;
+use bruit_proto::config::{self, Config};
+use bruit_proto::error::Result;
+
+impl Node {
+    /// Changes a live option at runtime. Returns `E_STATE` for an option that the reference does not mark as live.
+    pub fn set(&self, key: &str, value: &str) -> Result<()> {
+        self.shared().set_option(key, value)
+    }
+
+    /// Atomically applies a new configuration: all live options, the seeds, the keys and the metadata. Returns the
+    /// names of changed options that need a restart; they keep their old values, in [`Node::get`] too.
+    ///
+    /// To rotate keys without downtime, finish each step on all members before the next: append the new key, move it to
+    /// the front, then remove the old one. Changes made by [`Node::install_key`], [`Node::use_key`] or
+    /// [`Node::remove_key`] persist until a configuration's keys differ from the previous configuration's.
+    ///
+    /// New seeds are contacted immediately. Peers get a single UPDATE event for all metadata changes. Metadata set only
+    /// by [`Node::set_meta`] is kept.
+    ///
+    /// Fails like [`Config::validate`], including when a live option conflicts with an old value that needs a restart
+    /// to change. Returns `E_STATE` if the node has left or stopped.
+    pub fn configure(&self, config: &Config) -> Result<Vec<&'static str>> {
+        self.shared().check()?;
+        let mut config = config.clone();
+        let keys = config.take_keys();
+        self.shared().reconfigure(config, keys)
+    }
+
+    /// Returns an option's value in the format of [`Config::get`], or `E_NOT_FOUND` for an unknown key.
+    ///
+    /// You can also read `seeds`, `meta` and `meta.KEY`. Metadata is returned as peers currently see it, and `http`
+    /// with the port that was bound.
+    pub fn get(&self, key: &str) -> Result<String> {
+        let shared = self.shared();
+        shared.check()?;
+        if let Some(at) = shared.services.admin.http_address().filter(|_| key == "http") {
+            return Ok(at.to_string());
+        }
+        let config = shared.config.lock().clone();
+        if !config::is_about_meta(key) {
+            return config.get(key);
+        }
+        let mut config = Config::clone(&config);
+        if let Ok(view) = self.members() {
+            config.meta = view.local().meta.iter().map(|(key, value)| (key.to_string(), value.to_vec())).collect();
+        }
+        config.get(key)
+    }
+}

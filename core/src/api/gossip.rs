@@ -1,0 +1,110 @@
+//! Lets applications observe gossip rounds and anti-entropy exchanges.
+
+use std::sync::{Arc, Weak};
+
+use super::handlers::WatchHandler;
+use crate::delivery::backlog::Backlog;
+use crate::delivery::subscription::{Source, Subscription};
+use crate::delivery::watch::{ReadyFn, WatchQueue};
+use crate::node::{Node, Shared};
+use crate::types::Wait;
+use bruit_proto::error::Result;
+use bruit_proto::view::about::GossipEvent;
+
+impl Node {
+    /// Calls a handler for each gossip round and anti-entropy exchange, until [`Node::unsubscribe`]. While exchanges
+    /// are observed, each costs up to three extra pings.
+    pub fn on_gossip(&self, mut f: Box<dyn FnMut(&GossipEvent) + Send>) -> Result<u64> {
+        let shared = self.shared();
+        shared.check()?;
+        let (handler, ready) = WatchHandler::new(shared);
+        let observed = Observed::new(shared, ready);
+        let queue = observed.backlog.queue.clone();
+        let next = move || observed.pop().iter().for_each(&mut f);
+        let id = handler.register(0, &queue, Box::new(next))?;
+        queue.announce();
+        shared.start_dispatcher().map(|()| id).inspect_err(|_| _ = shared.delivery.callbacks.remove(id))
+    }
+
+    /// Like [`Node::on_gossip`], but returns a queue to read.
+    pub fn watch_gossip(&self) -> Result<GossipWatch> {
+        let shared = self.shared();
+        shared.check()?;
+        Ok(GossipWatch(Subscription::new(shared.clone(), |ready| Observed::new(shared, ready))))
+    }
+}
+
+/// A queue of gossip events, for one reader. Created by [`Node::watch_gossip`].
+pub struct GossipWatch(Subscription<Observed>);
+
+impl GossipWatch {
+    /// Returns the next event without blocking, or `None` if there is none.
+    pub fn try_next(&self) -> Option<GossipEvent> {
+        self.0.source.pop()
+    }
+
+    /// Returns the next event, or `None` if `wait` expires. Returns `E_CANCELED` if the watch was closed or the node
+    /// has stopped.
+    pub fn next(&self, wait: Wait) -> Result<Option<GossipEvent>> {
+        self.0.next(wait)
+    }
+
+    /// Async form of [`GossipWatch::next`], for any executor. It is cancel-safe: dropping the future loses no event.
+    pub fn next_async(&self) -> impl Future<Output = Result<GossipEvent>> + Send {
+        self.0.next_async()
+    }
+
+    /// Sets a readiness callback, which must not block. It is called immediately, whenever an event arrives after
+    /// [`GossipWatch::try_next`] found none, and when the watch ends.
+    pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
+        self.0.on_ready(f);
+    }
+
+    /// Closes the watch and wakes its reader.
+    pub fn close(&self) {
+        self.0.close();
+    }
+
+    /// Returns whether the watch is closed or the node has stopped.
+    pub fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+}
+
+/// A backlog that receives the node's gossip events until this is dropped.
+struct Observed {
+    node: Weak<Shared>,
+    backlog: Arc<Backlog<GossipEvent>>,
+}
+
+impl Observed {
+    fn new(node: &Arc<Shared>, ready: ReadyFn) -> Observed {
+        let backlog = Arc::new(Backlog::new(ready));
+        node.delivery.gossip_watches.add(&backlog);
+        Observed { node: Arc::downgrade(node), backlog }
+    }
+
+    fn pop(&self) -> Option<GossipEvent> {
+        self.backlog.pop()
+    }
+}
+
+impl Source for Observed {
+    type Item = GossipEvent;
+
+    fn queue(&self) -> &WatchQueue {
+        &self.backlog.queue
+    }
+
+    fn try_next(&self) -> Result<Option<GossipEvent>> {
+        Ok(self.pop())
+    }
+}
+
+impl Drop for Observed {
+    fn drop(&mut self) {
+        if let Some(node) = self.node.upgrade().filter(|node| !node.is_forked()) {
+            node.delivery.gossip_watches.remove(&self.backlog);
+        }
+    }
+}

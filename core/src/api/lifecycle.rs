@@ -1,0 +1,96 @@
+//! Starting, stopping and pausing a node.
+
+use std::net::SocketAddr;
+
+use crate::node::Node;
+use crate::types::{NodeState, Wait};
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::NodeName;
+
+impl Node {
+    /// Opens the sockets, starts the threads and begins joining the seeds, which it retries indefinitely.
+    ///
+    /// After an error the node is still NEW. Returns `E_STATE` for a stopped node, which cannot restart, and `E_BUSY`
+    /// if another process is using the `data_dir`.
+    pub fn start(&self) -> Result<()> {
+        let shared = self.shared();
+        shared.services.admin.start(shared, &|| shared.start())
+    }
+
+    /// Stops the node immediately, without notifying the cluster. You can call it more than once.
+    ///
+    /// After `Ok`, no callback is running, all callbacks are dropped and the threads have exited. `Wait::Now` only
+    /// initiates the shutdown and is safe in any context; it returns `E_TIMEOUT` if the shutdown is still in progress.
+    ///
+    /// With `data_dir`, it flushes collections and logs and unlocks the directory. `E_IO`, returned once, means that
+    /// the node has stopped but the file named in the message lacks the latest changes.
+    pub fn stop(&self, wait: Wait) -> Result<()> {
+        let (shared, deadline) = (self.shared(), wait.deadline());
+        shared.stop(wait)?;
+        if !shared.services.admin.join_http(deadline) {
+            return Err(Error::new(Code::Timeout, "the node is still stopping; call stop again to wait for it"));
+        }
+        shared.services.data_dir.take_report()
+    }
+
+    /// Equivalent to `stop(Wait::Forever)`. Returns `E_DEADLOCK` in one of this node's callbacks.
+    pub fn free(&self) -> Result<()> {
+        self.stop(Wait::Forever)
+    }
+
+    /// Initiates shutdown without blocking. No further callback starts. Safe in any context.
+    pub fn release(&self) {
+        if !self.shared().is_forked() {
+            self.shared().release();
+        }
+    }
+
+    pub fn state(&self) -> NodeState {
+        self.shared().state()
+    }
+
+    pub fn name(&self) -> NodeName {
+        self.shared().name()
+    }
+
+    /// Returns the advertised address, which can change unless it is configured. Returns `E_STATE` before
+    /// [`Node::start`].
+    pub fn address(&self) -> Result<SocketAddr> {
+        let shared = self.shared();
+        shared.check()?;
+        shared.address().ok_or_else(|| shared.state_error())
+    }
+
+    /// Suspends background traffic: the node stops probing, gossiping about members, contacting seeds and lost members,
+    /// and declaring members dead. It still responds, so peers do not declare it dead. Application traffic, locks and
+    /// elections continue.
+    ///
+    /// Use it during a measurement, on a metered link or under a debugger. The member table may go stale.
+    /// [`Node::leave`] ends the pause.
+    ///
+    /// Returns `E_STATE` unless the node is running. Pausing twice has no effect.
+    pub fn pause(&self) -> Result<()> {
+        let shared = self.shared();
+        shared.check()?;
+        shared.call(|live, _, now| live.engine.pause(now))?
+    }
+
+    /// Ends a pause and immediately syncs the member table with a peer. The paused time does not count against any
+    /// member. Returns `E_STATE` unless the node is running, and has no effect if it is not paused.
+    pub fn resume(&self) -> Result<()> {
+        let shared = self.shared();
+        shared.check()?;
+        shared.call(|live, _, now| live.engine.resume(now))?
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.shared().peek(|live| live.engine.is_paused()).unwrap_or(false)
+    }
+
+    /// Whether this node has written to a collection or a log that it keeps only in memory. [`Node::leave`] hands such writes
+    /// over, and [`Node::stop`] may lose them.
+    pub fn has_volatile_writes(&self) -> bool {
+        let shared = self.shared();
+        shared.check().is_ok() && shared.services.replicas.has_volatile_writes(shared)
+    }
+}

@@ -1,0 +1,338 @@
+//! The public handle of an event log.
+//!
+//! `reader` drives readers, and `activity` reports to observers.
+
+mod activity;
+mod reader;
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use self::reader::Cursor;
+use super::handlers::WatchHandler;
+use crate::node::replicas::{Caller, HandleId, OpenHandle, OpenLog, check_running};
+use crate::node::{Node, Shared};
+use crate::types::Wait;
+use bruit_proto::config::Config;
+use bruit_proto::crdt::exchange::Exchange;
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::logs::{self, LogLock};
+use bruit_proto::id::NodeName;
+use bruit_proto::log::access::Access;
+use bruit_proto::log::causality::compare;
+use bruit_proto::log::replica::Log;
+use bruit_proto::log::store::{Store, StoreError};
+use bruit_proto::replication::partners::Choice;
+use bruit_proto::replication::peers::Copies;
+use bruit_proto::replication::version_vector::Dot;
+
+pub use activity::ActivityReader;
+pub use reader::LogReader;
+
+pub use bruit_proto::log::reader::{LogEvent, LogNews, Place};
+
+/// A replicated, append-only event log that members share by name. It closes when its last handle is closed or dropped.
+///
+/// An event is stored before [`EventLog::append`] returns and before it is sent. Every member that has the log open
+/// gets each event once, in causal order: never before an event that its writer had read.
+#[derive(Clone)]
+pub struct EventLog(Arc<Handle>);
+
+struct Handle {
+    node: Arc<Shared>,
+    log: Arc<OpenLog>,
+    is_closed: AtomicBool,
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        if !self.node.is_forked() {
+            // There is no caller to return the error to.
+            self.close().unwrap_or_else(|error| self.node.warn(error.text));
+        }
+    }
+}
+
+impl OpenHandle for Handle {
+    fn id(&self) -> HandleId {
+        HandleId(&raw const *self as usize)
+    }
+
+    #[inline]
+    fn check(&self) -> Result<()> {
+        check_running(&self.node)?;
+        if self.is_closed.load(SeqCst) {
+            Err(Error::new(Code::State, "the log is closed; nothing changed"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn interrupted(&self) -> Error {
+        match self.check() {
+            Err(e) if e.code != Code::State => e,
+            _ if self.is_closed.load(SeqCst) => Error::new(Code::Canceled, "the log was closed during the call"),
+            _ => self.node.interrupted(),
+        }
+    }
+}
+
+impl Handle {
+    fn caller(&self) -> Caller<'_> {
+        Caller::of_log(&self.node, &self.log, self)
+    }
+
+    fn close(&self) -> Result<()> {
+        if self.is_closed.swap(true, SeqCst) {
+            return Ok(());
+        }
+        self.caller().stop_all();
+        self.node.delivery.callbacks.remove_watches(self.id().0);
+        self.node.services.replicas.logs.close(&self.node, &self.log)
+    }
+}
+
+pub(super) fn io(error: &StoreError) -> Error {
+    Error::new(Code::Io, error.0.as_str())
+}
+
+impl Node {
+    /// Opens an event log. Members that open the same name share it. With `data_dir`, events are stored on disk.
+    ///
+    /// The name has 1 to 255 bytes and no control characters.
+    ///
+    /// # Errors
+    ///
+    /// - `E_STATE`: the node is not running.
+    /// - `E_INVALID`: the name is invalid, or `max_message` is below 1 MiB.
+    /// - `E_UNSUPPORTED`: `membership` is `partial`.
+    /// - `E_LIMIT`: 1024 logs and collections are already open.
+    /// - `E_IO`: the store cannot be opened.
+    /// - `E_BUSY`: another node owns the `data_dir`.
+    pub fn log(&self, name: &str) -> Result<EventLog> {
+        self.log_with(name, None, None)
+    }
+
+    /// Like [`Node::log`], with a custom store.
+    pub fn log_in(&self, name: &str, store: Arc<dyn Store>) -> Result<EventLog> {
+        self.log_with(name, None, Some(store))
+    }
+
+    /// Like [`Node::log`], with per-log options: retention (`keep_time`, `keep_bytes`, `keep_events`), compaction
+    /// (`keep_of_topic`, `keep_of_member`) and total order (`one_order`). They are ignored if the log is already open.
+    pub fn log_with(&self, name: &str, options: Option<&Config>, store: Option<Arc<dyn Store>>) -> Result<EventLog> {
+        self.log_for(name, Access::default(), options, store)
+    }
+
+    /// Like [`Node::log_with`], with access rules that restrict which members can read and write each topic. All
+    /// members must use the same rules.
+    ///
+    /// A member receives events that it may not read without their data, and its readers skip them. See
+    /// `docs/guides/event-log.md` for what the rules do not protect against. Returns `E_STATE` if this node has the log
+    /// open with different rules.
+    pub fn log_for(
+        &self,
+        name: &str,
+        access: Access,
+        options: Option<&Config>,
+        store: Option<Arc<dyn Store>>,
+    ) -> Result<EventLog> {
+        let node = self.shared().clone();
+        let log = node.services.replicas.logs.open(&node, name, access, options, store)?;
+        Ok(EventLog(Arc::new(Handle { node, log, is_closed: AtomicBool::new(false) })))
+    }
+}
+
+impl EventLog {
+    pub fn name(&self) -> &str {
+        self.0.log.name()
+    }
+
+    /// Closes this handle and its clones, and removes their handlers. Closing twice has no effect. Closing the last
+    /// handle closes the log, and hands its events over to another replica in the background.
+    ///
+    /// `E_IO` means that the log is closed, but the offsets of its named readers were not saved, so they will get some
+    /// events again.
+    pub fn close(&self) -> Result<()> {
+        self.0.node.check()?;
+        self.0.close()
+    }
+
+    /// Appends an event, and returns its sequence number once it is stored. [`EventLog::wait`] waits for replication.
+    ///
+    /// # Errors
+    ///
+    /// Nothing is appended after any error but `E_IO`.
+    ///
+    /// - `E_INVALID`: the topic exceeds 64 bytes or contains control characters.
+    /// - `E_TOO_BIG`: the data exceeds 256 KiB.
+    /// - `E_REFUSED`: this member may not write the topic (see [`Node::log_for`]).
+    /// - `E_STATE`: the log is closed.
+    /// - `E_IO`: the store failed. The message says what happened to the event. Appends fail until you reopen the log.
+    pub fn append(&self, topic: &str, data: &[u8]) -> Result<u64> {
+        self.append_all(&[(topic, data)])
+    }
+
+    /// Appends a batch of `(topic, data)` events in order, and returns the last sequence number. This is much faster
+    /// than appending them one by one.
+    ///
+    /// The batch is atomic: after an error or a crash, the log has all of it or none. Other members deliver it only
+    /// once they have all of it, within the limits given in `docs/guides/event-log.md`.
+    pub fn append_all(&self, events: &[(&str, &[u8])]) -> Result<u64> {
+        self.0.check()?;
+        self.0.log.append(&self.0.node, events)
+    }
+
+    /// Waits until `copies` members have stored `event` and all earlier events of this node. Pass 0 for all of its
+    /// events, including those from before the log was reopened. Fails like
+    /// [`Collection::wait`](crate::runtime::Collection::wait).
+    pub fn wait(&self, event: u64, copies: Copies, wait: Wait) -> Result<()> {
+        self.0.caller().wait(event, copies, wait)
+    }
+
+    /// Non-blocking form of [`EventLog::wait`]: calls `f`, which must not block, once enough members have the event. If
+    /// the node or the log closes first, `f` is dropped uncalled.
+    ///
+    /// Returns an ID for [`EventLog::stop_waiting`], or `None` without calling `f` if the members already have the
+    /// event.
+    pub fn wait_start(&self, event: u64, copies: Copies, f: impl FnOnce() + Send + 'static) -> Result<Option<u64>> {
+        self.0.caller().wait_start(event, copies, Box::new(f))
+    }
+
+    /// Cancels an [`EventLog::wait_start`], dropping its callback if it has not run yet.
+    pub fn stop_waiting(&self, id: u64) {
+        self.0.caller().stop_waiting(id);
+    }
+
+    /// Runs an anti-entropy exchange with a member now, after which each side has what the other had. With `None`, the
+    /// node picks the member. Exchanges also run automatically, soon after each event and every `sync_interval`.
+    ///
+    /// # Errors
+    ///
+    /// - `E_NOT_FOUND`: the member is not known to have the log open.
+    /// - `E_UNREACHABLE`: the member is gone.
+    /// - `E_TIMEOUT`: the member does not respond, or `wait` expired. Missing events then arrive in the background.
+    pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
+        self.0.caller().exchange(with, wait)
+    }
+
+    /// Non-blocking form of [`EventLog::exchange`]: passes the result to `f`, which must not block. If the node or the
+    /// log closes first, `f` is dropped uncalled. Returns an ID for [`EventLog::stop_exchange`].
+    pub fn exchange_start(&self, with: Option<&str>, f: Box<dyn FnOnce(Result<Exchange>) + Send>) -> Result<u64> {
+        self.0.caller().exchange_start(with, f)
+    }
+
+    /// Cancels an [`EventLog::exchange_start`], dropping its callback if it has not run yet.
+    pub fn stop_exchange(&self, id: u64) {
+        self.0.caller().stop_exchange(id);
+    }
+
+    /// Sets how this node selects peers for automatic exchanges, and for those that name no member. The default is
+    /// [`Choice::Random`]. Other members are not affected.
+    pub fn choose_by(&self, choice: Choice) -> Result<()> {
+        self.0.caller().choose_by(choice)
+    }
+
+    /// Compares two events by the happened-before relation: `Less` if the writer of `b` had `a` when it wrote, and
+    /// `None` if they are concurrent. Returns `E_NOT_FOUND` if this replica lacks either event.
+    pub fn compare(&self, a: Dot, b: Dot) -> Result<Option<Ordering>> {
+        self.0.node.check()?;
+        let log = &self.0.log;
+        let place = |dot| log.read(|log| log.place_of(dot));
+        compare(&*log.storage.store, &place, (a, b)).map_err(|e| io(&e))?.map_err(|missing| {
+            Error::new(Code::NotFound, format!("the log has no event {missing:?}, or no longer retains it"))
+        })
+    }
+
+    /// Returns whether the initial sync is complete: this member has every event that the others retained when it
+    /// opened the log, or no other member has it open.
+    pub fn is_complete(&self) -> bool {
+        self.0.log.read(Log::is_complete)
+    }
+
+    /// Returns the approximate number of events in this replica.
+    pub fn len(&self) -> u64 {
+        self.0.log.read(|log| log.size().0)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Creates a reader of the events whose topic starts with `prefix`. It starts at `from`, or at the oldest retained
+    /// event.
+    pub fn read(&self, prefix: &str, from: Option<Place>) -> Result<LogReader> {
+        self.0.check()?;
+        Ok(LogReader::new(&self.0, prefix, from))
+    }
+
+    /// Like [`EventLog::read`], but resumes a named reader at the offset last committed with [`EventLog::done`].
+    pub fn follow(&self, reader: &str, prefix: &str) -> Result<LogReader> {
+        self.read(prefix, self.place(reader)?)
+    }
+
+    /// Returns a named reader's committed offset, or `None` if it has never called [`EventLog::done`].
+    pub fn place(&self, reader: &str) -> Result<Option<Place>> {
+        self.0.check()?;
+        check_reader(reader)?;
+        Ok(logs::place(&*self.0.log, reader).map_err(|e| io(&e))?.map(Place::from))
+    }
+
+    /// Commits a named reader's offset: the place after the last event that it has processed.
+    ///
+    /// The offset is saved within a second, and when the log closes. After a crash, the reader may get that second's
+    /// events again.
+    pub fn done(&self, reader: &str, place: Place) -> Result<()> {
+        // The handle may be closing, and wait for the handler that calls this.
+        check_running(&self.0.node)?;
+        check_reader(reader)?;
+        self.0.log.lock(|log| log.set_place(reader, place.into()))
+    }
+
+    /// Like [`EventLog::read`], but calls a handler with each event and the offset after it. [`Node::unsubscribe`] and
+    /// [`EventLog::close`] remove the handler.
+    pub fn on_event(&self, prefix: &str, from: Option<Place>, mut f: NewsFn) -> Result<u64> {
+        let node = &self.0.node;
+        self.0.check()?;
+        node.start_dispatcher()?;
+        let (handler, ready) = WatchHandler::new(node);
+        let mut cursor = Cursor::new(&self.0, prefix, from, ready);
+        let (queue, log, weak) = (cursor.queue.clone(), self.0.log.clone(), Arc::downgrade(node));
+        let (own, mut last_error) = (queue.clone(), None);
+        let next = move || {
+            own.pop();
+            match cursor.next() {
+                Ok(Some((news, place))) => {
+                    // There may be more. The queue has this note until there is not.
+                    own.note_news();
+                    f(news, place);
+                }
+                Ok(None) => {}
+                // A failed store gives the same error at every wake-up.
+                Err(e) if last_error.replace(e.text.clone()).is_some_and(|last| last == e.text) => {}
+                Err(e) => {
+                    weak.upgrade().into_iter().for_each(|node| node.warn(format!("log {:?}: {e}", cursor.log.name())))
+                }
+            }
+        };
+        let id = handler.register(self.0.id().0, &queue, Box::new(next))?;
+        log.add_reader(&queue);
+        if let Err(e) = self.0.check() {
+            // A thread that closed the handle in the meantime may have looked for handlers before this one was registered.
+            node.delivery.callbacks.remove(id);
+            return Err(e);
+        }
+        Ok(id)
+    }
+}
+
+fn check_reader(reader: &str) -> Result<()> {
+    if NodeName::is_valid(reader) {
+        return Ok(());
+    }
+    Err(Error::new(Code::Invalid, format!("reader {reader:?}: expected 1 to 255 bytes without control characters")))
+}
+
+/// A handler of events. It gets each with the place after it.
+type NewsFn = Box<dyn FnMut(LogNews, Place) + Send>;

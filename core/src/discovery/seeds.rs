@@ -1,0 +1,232 @@
+//! Turns seeds, and the contacts of a join, into addresses.
+//!
+//! A seed's last good result is cached, and used when a later lookup fails or is empty.
+
+pub(crate) mod lists;
+#[cfg(feature = "discovery")]
+mod local_link;
+#[cfg(not(feature = "discovery"))]
+mod no_dns;
+mod search;
+#[cfg(feature = "discovery")]
+mod srv;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use self::search::{Purpose, Search};
+use super::remembered::Remembered;
+use crate::context::Context;
+use crate::net::dialer::DialHost;
+use bruit_os::address::Target;
+use bruit_os::command::Commands;
+use bruit_os::lock::{Condvar, Mutex};
+use bruit_proto::config::{REMEMBERED, SEED_FUNCTION, Seed};
+
+#[cfg(not(feature = "discovery"))]
+use self::no_dns::{Links, Services};
+pub(crate) use self::search::JoinSearch;
+#[cfg(feature = "discovery")]
+use self::{local_link::Links, srv::Services};
+
+/// The maximum number of consecutive warnings about the discovery callback, each with a different cause. Not derived.
+const CAUSES_MAX: usize = 4;
+
+/// What seed searches and their threads need of a node.
+pub(crate) trait SeedHost: DialHost {
+    fn seeds(&self) -> &Seeds;
+
+    /// Returns the sockets through which other nodes can join, or `None` if this node is leaving or not running.
+    #[cfg(feature = "discovery")]
+    fn joinable_sockets(self: &Arc<Self>) -> Option<Arc<crate::net::sockets::Sockets>>;
+}
+
+#[derive(Default)]
+pub(crate) struct Seeds {
+    /// The seeds that are being searched. A slow one is never searched twice in parallel.
+    in_progress: Mutex<BTreeSet<String>>,
+    results: Mutex<BTreeMap<String, LastResult>>,
+    commands: Commands,
+    services: Services,
+    links: Links,
+    has_ended: Mutex<bool>,
+    ended: Condvar,
+}
+
+#[derive(Default)]
+struct LastResult {
+    /// The addresses of the last successful search.
+    addrs: Vec<SocketAddr>,
+    /// The number of consecutive failed searches, and their causes that have been reported.
+    problems: u32,
+    causes: Vec<String>,
+}
+
+impl Seeds {
+    /// Takes indices into the configured seeds, and returns the addresses that are known immediately. The others reach the driver
+    /// as they are found.
+    pub fn resolve(
+        &self,
+        node: &Arc<impl SeedHost>,
+        seeds: &[usize],
+        remembered: &Remembered,
+    ) -> Vec<(String, Vec<SocketAddr>)> {
+        let config = node.config();
+        let mut known = Vec::new();
+        // A new configuration may have removed seeds in the meantime.
+        for seed in seeds.iter().filter_map(|&seed| config.seeds.get(seed)) {
+            if seed == REMEMBERED {
+                known.push((seed.clone(), remembered.members()));
+            } else if let Some(addr) = literal(seed) {
+                known.push((seed.clone(), vec![addr]));
+            } else if self.in_progress.lock().insert(seed.clone()) {
+                let search = Search::new(node, seed, Purpose::Seed);
+                match &**seed {
+                    SEED_FUNCTION => lists::from_callback(node, &search),
+                    _ => self.seek(node, search, seed),
+                }
+            }
+        }
+        known
+    }
+
+    /// Searches for the contacts of the join `id`. They are numbered after its `known` literal addresses.
+    pub fn resolve_contacts(
+        &self,
+        node: &Arc<impl SeedHost>,
+        id: u64,
+        known: usize,
+        contacts: &[&str],
+    ) -> Arc<JoinSearch> {
+        let all = Arc::new(JoinSearch::new(known, contacts.len()));
+        for (at, contact) in contacts.iter().enumerate() {
+            let purpose = Purpose::Join { contact: (id, known + at), all: all.clone() };
+            self.seek(node, Search::new(node, contact, purpose), contact);
+        }
+        all
+    }
+
+    /// Cancels all searches, because the node has ended.
+    pub fn end(&self) {
+        *self.has_ended.lock() = true;
+        self.ended.notify_all();
+        self.commands.end();
+        self.links.end();
+    }
+
+    #[cfg(test)]
+    pub fn is_idle(&self) -> bool {
+        self.in_progress.lock().is_empty()
+    }
+
+    /// Dispatches a seed to its source. A source that may block gets its own thread.
+    fn seek<N: SeedHost>(&self, node: &Arc<N>, search: Arc<Search<N>>, seed: &str) {
+        match Seed::parse(seed) {
+            Ok(Seed::Address(text)) => match Target::contact(text) {
+                Ok(Target::Literal(addr)) => search.found(vec![addr]),
+                Ok(Target::Name { host, port }) => search.resolve(node, text, host, port),
+                Err(e) => search.failed(&e.text),
+            },
+            Ok(Seed::WebSocket(url)) => search.found(vec![node.dialer().websockets.address_of_url(url)]),
+            Ok(Seed::Link(name)) => self.links.query(node, search, name),
+            Ok(_) => {
+                let (own, part, seed) = (node.clone(), search.clone(), seed.to_owned());
+                let read = move || match Seed::parse(&seed) {
+                    Ok(Seed::Service(name)) => own.seeds().services.query(&own, &part, name),
+                    Ok(Seed::File(path)) => lists::from_file(&own, &part, path),
+                    Ok(Seed::Command(command)) => lists::from_command(&own, &part, command),
+                    _ => {}
+                };
+                if let Err(e) = node.callbacks().finders.run(read) {
+                    search.failed(&e.to_string());
+                }
+            }
+            Err(e) => search.failed(&e.text),
+        }
+    }
+
+    /// Caches the result of a seed's search and reports its failure. Returns the addresses to fall back on if it found none.
+    fn finish(
+        &self,
+        node: &Arc<impl Context>,
+        seed: &str,
+        addrs: Vec<SocketAddr>,
+        cause: Option<String>,
+    ) -> Option<Vec<SocketAddr>> {
+        self.in_progress.lock().remove(seed);
+        let is_alone = node.with_engine(|engine| engine.is_alone()).unwrap_or(true);
+        let has_found = !addrs.is_empty();
+        let (last, warning) = {
+            let config = node.config();
+            let mut results = self.results.lock();
+            results.retain(|seed, _| config.seeds.contains(seed));
+            let result = results.entry(seed.into()).or_default();
+            let last = if has_found { Vec::new() } else { result.addrs.clone() };
+            if has_found {
+                result.addrs = addrs;
+            }
+            // A node that is alone and has no address reports all of its seeds in one later warning.
+            let is_quiet = is_alone && !has_found && last.is_empty();
+            (last, result.warning(seed, cause.as_deref(), is_quiet))
+        };
+        if let Some(cause) = warning {
+            let rest =
+                if last.is_empty() { "" } else { "; the node keeps using the addresses of the last good answer" };
+            node.warn(format!("{cause}{rest}"));
+        }
+        if has_found {
+            return None;
+        }
+        if last.is_empty() && seed != SEED_FUNCTION {
+            let cause = cause.unwrap_or_else(|| match Seed::parse(seed) {
+                Ok(Seed::Link(_)) => format!("{seed}: no other member answers on this link"),
+                _ => format!("{seed} names no address"),
+            });
+            node.with_engine(|engine| engine.explain(seed, cause));
+        }
+        Some(last)
+    }
+
+    fn has_ended(&self) -> bool {
+        *self.has_ended.lock()
+    }
+
+    /// Sleeps for `time`, or until the node ends.
+    #[cfg(feature = "discovery")]
+    fn pause(&self, time: std::time::Duration) {
+        let until = std::time::Instant::now() + time;
+        let mut has_ended = self.has_ended.lock();
+        while !*has_ended && !self.ended.wait_until(&mut has_ended, until).timed_out() {}
+    }
+}
+
+impl LastResult {
+    /// Records the outcome of a search, and returns its cause if a warning is due. With `is_quiet`, another warning will cover it.
+    fn warning(&mut self, seed: &str, cause: Option<&str>, is_quiet: bool) -> Option<String> {
+        let Some(cause) = cause else {
+            (self.problems, self.causes) = (0, Vec::new());
+            return None;
+        };
+        self.problems += 1;
+        let (most, is_due) = match Seed::parse(seed) {
+            _ if seed == SEED_FUNCTION => (CAUSES_MAX, true),
+            // A name server may fail for a moment.
+            Ok(Seed::Address(_) | Seed::Service(_)) => (1, !is_quiet && self.problems > 1),
+            _ => (1, !is_quiet),
+        };
+        let is_new = self.causes.len() < most && !self.causes.iter().any(|known| known == cause);
+        (is_due && is_new).then(|| {
+            self.causes.push(cause.into());
+            cause.into()
+        })
+    }
+}
+
+/// Returns the address of a seed that needs no lookup.
+pub(crate) fn literal(seed: &str) -> Option<SocketAddr> {
+    match (Seed::parse(seed), Target::contact(seed)) {
+        (Ok(Seed::Address(_)), Ok(Target::Literal(addr))) => Some(addr),
+        _ => None,
+    }
+}

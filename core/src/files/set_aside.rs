@@ -1,0 +1,75 @@
+//! Saves the keys of a Raft group that lost a merge, so that an operator can restore them.
+//!
+//! The file is `agreed-keys-GENERATION.jsonl` in `data_dir`, with one JSON object per key. bruit never reads it.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde_json::{Map, Value};
+
+use super::data_dir::Ownership;
+use super::identity::hex;
+use crate::context::Context;
+use crate::delivery::logging::level;
+use bruit_os::{durable, spawn};
+use bruit_proto::error::Result;
+use bruit_proto::wire::agreement::Entry;
+
+/// Saves the entries on a new thread, because the caller may be the event loop. That thread calls `share` to keep the directory
+/// locked while it writes.
+pub(crate) fn save<N: Context>(
+    node: &Arc<N>,
+    share: fn(&N) -> Result<Arc<Ownership>>,
+    generation: u32,
+    entries: Vec<Entry>,
+) {
+    let data_dir = node.config().data_dir.clone();
+    if data_dir.is_empty() || entries.is_empty() {
+        return;
+    }
+    let failed = |node: &Arc<N>, cause: String| {
+        node.warn(format!("the agreed keys of the abandoned quorum group could not be saved: {cause}"));
+    };
+    let own = node.clone();
+    let save = move || {
+        let ownership = share(&own);
+        let directory = ownership.as_ref().map_err(Clone::clone).and_then(|owner| owner.directory(&data_dir));
+        let saved = directory.map_err(|e| e.text).and_then(|directory| {
+            let path = directory.join(format!("agreed-keys-{generation}.jsonl"));
+            write(&path, &entries).map(|()| path.clone()).map_err(|e| format!("{}: {e}", path.display()))
+        });
+        match saved {
+            Ok(path) => own.log(level::WARNING, "bruit::node", || {
+                format!("{} agreed keys of the abandoned quorum group are saved in {}", entries.len(), path.display())
+            }),
+            Err(cause) => failed(&own, cause),
+        }
+    };
+    if let Err(e) = spawn::spawn("bruit-set-aside", save) {
+        failed(node, e.to_string());
+    }
+}
+
+fn write(path: &Path, entries: &[Entry]) -> io::Result<()> {
+    let text: String = entries.iter().map(|entry| line(entry).to_string() + "\n").collect();
+    let unfinished = path.with_extension("new");
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    durable::rename(&unfinished, path)
+}
+
+/// Bytes that are not UTF-8 are written in hex, under a field name that ends in `_hex`.
+fn line(entry: &Entry) -> Value {
+    let (length, rest) = entry.key.split_first().unwrap_or((&0, &[]));
+    let (name, key) = rest.split_at(rest.len().min((*length).into()));
+    let value = entry.value.as_ref().map_or(&[][..], |(_, value)| value);
+    let field = |(field, bytes): (&str, &[u8])| match std::str::from_utf8(bytes) {
+        Ok(text) => (field.to_owned(), Value::from(text)),
+        Err(_) => (format!("{field}_hex"), Value::from(hex(bytes))),
+    };
+    Value::Object(Map::from_iter([("name", name), ("key", key), ("value", value)].map(field)))
+}

@@ -1,0 +1,70 @@
+//! Applies changes of the cluster's keys to a node's envelope, and answers other members' queries about them.
+
+use std::sync::Arc;
+
+use super::sockets::Sockets;
+use crate::context::Context;
+use crate::delivery::logging::level;
+use bruit_os::clock;
+use bruit_proto::config::Config;
+use bruit_proto::engine::Engine;
+use bruit_proto::key_memory::KeyVec;
+use bruit_proto::message::{Manner, Read};
+use bruit_proto::outbox::Outbox;
+use bruit_proto::time::Now;
+use bruit_proto::wire::envelope::{KEYS_TOPIC, Keyring};
+
+/// Applies a cluster-wide change. The latest change wins.
+pub(crate) fn adopt(node: &Arc<impl Context>, sockets: &Sockets, ring: Keyring) {
+    let is_new = sockets.envelope_mut().adopt_keys(ring);
+    log_change(node, sockets, is_new);
+}
+
+/// Applies the newer keys of another member.
+pub(crate) fn catch_up(node: &Arc<impl Context>, sockets: &Sockets, ring: Keyring) {
+    let is_new = sockets.envelope_mut().catch_up_keys(ring);
+    log_change(node, sockets, is_new);
+}
+
+fn log_change(node: &Arc<impl Context>, sockets: &Sockets, is_new: bool) {
+    if is_new {
+        let count = sockets.envelope().keyring().keys.len();
+        node.log(level::INFO, "bruit::node", || format!("the cluster has changed its keys: there are {count} now"));
+    }
+}
+
+/// Applies a new configuration, whose keys are `keys`. If they equal the old configuration's, keys that were changed at runtime
+/// stay.
+pub(crate) fn configure(sockets: &Sockets, old: &Config, new: &Config, keys: KeyVec<[u8; 32]>) {
+    let mut envelope = sockets.envelope_mut();
+    let mut ring = envelope.keyring().clone();
+    ring.plaintext = new.plaintext;
+    if old.keys != new.keys {
+        ring.keys = keys;
+        if ring.changed > 0 {
+            (ring.changed, ring.is_private) = (clock::wall().0.max(ring.changed + 1), true);
+        }
+    }
+    envelope.set_keyring(ring);
+}
+
+/// Takes the key queries out of `out`, applies the keys that they carry, and answers them. Runs under the engine's lock.
+pub(crate) fn answer_queries(
+    node: &Arc<impl Context>,
+    engine: &mut Engine,
+    sockets: &Sockets,
+    now: Now,
+    out: &mut Outbox,
+) {
+    while let Some(place) = out.messages.iter().position(|message| message.body.is_under(KEYS_TOPIC)) {
+        let message = out.messages.remove(place);
+        engine.consumed(now, &Read::from(&message), out);
+        let Manner::Query(query) = message.manner else { continue };
+        if let Some(ring) = Keyring::in_query(message.body.data()) {
+            adopt(node, sockets, ring);
+        }
+        let answer = sockets.envelope().answer_about_keys();
+        // An error means that the querying member is gone.
+        let _ = engine.answer_query(now, message.run, query, Ok(&answer), out);
+    }
+}

@@ -1,0 +1,106 @@
+//! A node's side of the runtime's threads: commands to the driver, and waits that may run its event loop.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::*;
+use std::time::Instant as Clock;
+
+use super::Shared;
+use super::runtime::Threads;
+use crate::net::burst;
+use crate::net::handoff::Awaited;
+use crate::net::threads::Command;
+use bruit_os::clock;
+use bruit_os::process::{ExitHandle, Marker};
+use bruit_proto::error::Result;
+use bruit_proto::id::RunId;
+use bruit_proto::outbox::Packet;
+use bruit_proto::time::Instant;
+use bruit_proto::wire::announcement::Process;
+
+impl Shared {
+    /// Sends a command to the driver, or drops it if the node is not running.
+    pub fn command(&self, command: Command<Shared>) {
+        self.with_threads(|threads| _ = threads.command(command));
+    }
+
+    /// Makes the driver re-read the engine's deadline and take the outgoing packets.
+    pub(super) fn poke_driver(self: &Arc<Self>) {
+        if let Some(slot) = self.io.slot()
+            && !self.io.poked.swap(true, SeqCst)
+        {
+            self.command(Command::Poke { slot, node: self.clone() });
+        }
+    }
+
+    pub(super) fn with_threads(&self, f: impl FnOnce(&Arc<Threads>)) {
+        let threads = self.control.lock().threads.clone();
+        if let Some(threads) = threads {
+            f(&threads);
+        }
+    }
+
+    /// Queues a packet that the engine did not produce for a link. Returns false if the driver's queue is full.
+    pub fn send_on_link(self: &Arc<Self>, packet: &mut Packet) -> bool {
+        let is_added = self.io.outgoing.lock().add(packet);
+        if is_added {
+            self.io.has_outgoing.store(true, Release);
+            self.poke_driver();
+        }
+        is_added
+    }
+
+    /// Writes a lone packet on this thread, which saves waking the driver. Returns false during a burst, whose packets the driver
+    /// combines into few records.
+    pub(super) fn write_to_links(self: &Arc<Self>, now: Instant) -> bool {
+        let is_lone = !burst::goes_on(now);
+        let Some(slot) = self.io.slot().filter(|_| is_lone && !self.io.poked.load(Relaxed)) else { return false };
+        let mut is_written = false;
+        self.with_threads(|threads| is_written = threads.write(slot, self));
+        // The time of the write does not count as a pause.
+        burst::goes_on(clock::mono());
+        is_written
+    }
+
+    /// Waits until `look` finds the input, running the event loop meanwhile if it is free. Otherwise it calls `sleep`.
+    pub fn attend<T>(
+        &self,
+        awaited: Awaited,
+        deadline: Option<Clock>,
+        look: impl FnMut(bool) -> Option<T>,
+        sleep: impl FnOnce() -> T,
+    ) -> Result<T> {
+        let threads = self.control.lock().threads.clone();
+        match threads {
+            Some(threads) => threads.attend(awaited, deadline, look, sleep),
+            // The node has not started, or has stopped.
+            None => Ok(sleep()),
+        }
+    }
+
+    /// Tells a thread in [`Shared::attend`] that its input has arrived. `wake` ends its sleep.
+    pub(super) fn call_waiter(&self, awaited: Awaited, wake: impl FnOnce()) {
+        let threads = self.control.lock().threads.clone();
+        match threads {
+            Some(threads) => threads.call(awaited, wake),
+            None => wake(),
+        }
+    }
+
+    /// Lets voters on this machine prove that this process has exited. A node without the option `quorum` does not know at its start
+    /// that it will hold locks.
+    pub fn mark_process(self: &Arc<Self>) {
+        if let Some((sockets, run)) = self.peek(|live| (live.sockets.clone(), live.engine.local().run))
+            && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))
+        {
+            let process = marker.process();
+            self.peek(|live| live.engine.set_process(process));
+        }
+    }
+
+    /// Lets the driver report the exit of that run's process, if it is on this machine.
+    pub(super) fn witness(self: &Arc<Self>, run: RunId, process: Process) {
+        if let Some(handle) = ExitHandle::open(run, process) {
+            self.command(Command::Witness { node: self.clone(), run, handle });
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The graceful leave: hands over data, tells the cluster, and waits for its acknowledgement.
+
+use std::sync::Arc;
+
+use crossbeam_channel::{RecvTimeoutError, bounded};
+
+use super::{FOREVER, Shared};
+use crate::delivery::inbox::Item;
+use crate::delivery::receive::receive;
+use crate::types::{NodeState, Wait};
+use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::time::Duration;
+
+/// How long `leave(Wait::Now)` tries to notify peers.
+const LEAVE_TIME: Duration = Duration::from_secs(5);
+
+/// How long `leave(Wait::Now)` waits for queue space for unsent writes and events.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
+
+/// How much longer than the engine `leave` waits, in case the driver thread is late for the engine's timer.
+const GRACE: Duration = Duration::from_secs(1);
+
+impl Shared {
+    pub fn leave(self: &Arc<Self>, wait: Wait) -> Result<()> {
+        self.check()?;
+        let deadline = wait.deadline();
+        let timeout = match wait {
+            Wait::Now => LEAVE_TIME,
+            Wait::For(d) => d.min(FOREVER),
+            Wait::Forever => FOREVER,
+        };
+        // Sends the unsent writes. The other half of the timeout is for their acknowledgement.
+        let is_all = self.services.replicas.drain(self, if wait == Wait::Now { DRAIN_TIME } else { timeout / 2 });
+        self.work_while_callbacks_run();
+        let (tx, rx) = bounded(1);
+        let begun = self.call(|live, out, now| match self.state() {
+            NodeState::Left => Ok(false),
+            NodeState::Leaving => {
+                live.pending.membership.add_leaver(tx);
+                Ok(true)
+            }
+            _ => {
+                if wait != Wait::Now && self.delivery.callbacks.inside() {
+                    // Such requests wait for this callback or for later ones, so waiting for their answers would be a
+                    // deadlock.
+                    live.engine.forgo_requests();
+                    live.engine.abandon_claims(now, out);
+                }
+                self.services.replicas.hold_leave(&mut live.engine);
+                live.engine.leave(now, timeout, out)?;
+                self.set_state(NodeState::Leaving);
+                live.pending.membership.add_leaver(tx);
+                Ok(true)
+            }
+        })?;
+        let begun = begun?;
+        self.services.replicas.begin_hand_overs(self);
+        self.refuse_unread_requests();
+        if !begun || wait == Wait::Now {
+            return Ok(());
+        }
+        // The engine measures the timeout, so that the node is LEFT already when the caller gets E_TIMEOUT.
+        let left = receive(&rx, deadline.and_then(|at| at.checked_add(GRACE)));
+        if matches!(left, Ok(false) | Err(RecvTimeoutError::Timeout)) {
+            self.services.replicas.end_hand_overs(self);
+        }
+        match left {
+            Ok(true) if is_all => Ok(()),
+            Ok(true) => Err(Error::new(
+                Code::Timeout,
+                "the node has left, but timed out handing over its collections and logs: other members lack the last writes and events",
+            )),
+            Ok(false) | Err(RecvTimeoutError::Timeout) => Err(Error::new(Code::Timeout, self.describe_leave_timeout())),
+            Err(RecvTimeoutError::Disconnected) => Err(self.interrupted()),
+        }
+    }
+
+    /// Fails the requests in queues that the application polls itself, since it may have stopped reading in order to leave.
+    /// Requests that a reader has taken are still answered, and so are those for the dispatcher's handlers.
+    fn refuse_unread_requests(self: &Arc<Self>) {
+        let unread = self.delivery.take_unread_requests();
+        let text = format!("{} is leaving; ask another member", self.name());
+        for item in &unread {
+            if let Item::Message(request) = item {
+                // An error means that the requesting member is gone; nothing is left to do.
+                let _ = request.fail(Code::Unreachable, &text);
+            }
+        }
+    }
+
+    fn describe_leave_timeout(self: &Arc<Self>) -> String {
+        if let Some(text) = self.services.replicas.lost_writes(self) {
+            return text;
+        }
+        match self.peek(|live| live.engine.counters().leave_messages_lost) {
+            None | Some(0) => {
+                "the node has left, but not enough peers acknowledged it: others may consider it dead".into()
+            }
+            Some(lost) => {
+                format!("the node has left, but {lost} messages were not acknowledged in time: they may be lost")
+            }
+        }
+    }
+}
