@@ -81,6 +81,8 @@ impl Observed {
     fn new(node: &Arc<Shared>, ready: ReadyFn) -> Observed {
         let backlog = Arc::new(Backlog::new(ready));
         node.delivery.gossip_watches.add(&backlog);
+        // Only the driver's turns update this flag, and the application's next call may gossip before one has run.
+        node.peek(|live| live.engine.report_gossip(true));
         Observed { node: Arc::downgrade(node), backlog }
     }
 
