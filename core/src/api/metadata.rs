@@ -294,7 +294,7 @@ mod tests {
     use bruit_proto::id::{Epoch, Incarnation, RunId};
     use bruit_proto::rng::Rng;
     use bruit_proto::time::Instant;
-    use bruit_proto::view::{Member, MemberState};
+    use bruit_proto::view::{Member, MemberState, View};
 
     fn member(rng: &mut Rng, name: &str) -> Arc<Member> {
         let mut meta = Meta::new();
