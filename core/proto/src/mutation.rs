@@ -1,6 +1,6 @@
 //! Mutation testing: a test switches off one rule of a protocol, and shows that its invariants catch that.
 //!
-//! Each subject lists its mutants with `mutants!`, and asks its [`Rules`] where it enforces one. Only a build with the feature `sim`
+//! Each subject lists its mutants with `mutants!`, and asks its [`Rules`] where it enforces one. Only a build with the feature `testing`
 //! can switch a rule off, and a node with real sockets never does.
 
 /// Defines the enum `Mutant`, the list `Mutant::ALL`, and the alias `Rules`.
@@ -19,7 +19,7 @@ macro_rules! mutants {
 }
 pub(crate) use mutants;
 
-/// The rules in force: all, except the one that a test has switched off. Without the feature `sim` this takes no memory.
+/// The rules in force: all, except the one that a test has switched off. Without the feature `testing` this takes no memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules<M> {
     #[cfg(feature = "testing")]

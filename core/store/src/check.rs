@@ -44,7 +44,7 @@ pub fn check(mut open: impl FnMut() -> Stored<Arc<dyn Store>>) -> Verdict {
     trial.check_appends()?;
     trial.check_stops()?;
     trial.check_values()?;
-    trial.check_mending()?;
+    trial.check_repair()?;
     trial.check_readers()?;
     trial.check_removal()?;
     trial.check_cuts()
@@ -102,7 +102,7 @@ impl Trial<'_> {
         self.reopen("after setting values and reopening")
     }
 
-    fn check_mending(&mut self) -> Verdict {
+    fn check_repair(&mut self) -> Verdict {
         for (position, record) in [(0, &b"first"[..]), (0, b"other"), (2, b"too short"), (500, b"never there")] {
             done(&format!("mend({position})"), self.store.mend(position, record))?;
             self.compare(&format!("after mend({position}) on an undamaged store,"))?;

@@ -108,7 +108,7 @@ impl Files for Directory {
             durable::sync_parent(&path)?;
             Ok(file)
         };
-        // After an error the file is removed, because its room is needed for other things.
+        // After an error the file is removed, to free its space.
         let file = self.lock.change("make", &path, || make().inspect_err(|_| _ = fs::remove_file(&path)))?;
         Ok(self.file(file, path))
     }

@@ -1,4 +1,4 @@
-//! Replicas compare with each other, and one that misses something takes it over.
+//! Anti-entropy for collections: replicas compare fingerprints, and one that lacks writes pulls the entries that differ.
 //!
 //! Broadcasts bring nearly everything. What they do not bring is found here: soon after a change, and every `compare_every`, a
 //! replica sends fingerprints to another one (COMPARE). If they are equal, nothing follows. Otherwise both learn the other's
@@ -50,6 +50,7 @@ pub struct Repair {
     alone_until: Option<Instant>,
     /// The writers that wrote last, the newest at the end.
     recent: VecDeque<Writer>,
+    /// The number of the last PULL.
     pulls: u64,
 }
 
@@ -88,6 +89,10 @@ struct Pulling {
 }
 
 impl Repair {
+    pub fn new(writer: Writer) -> Repair {
+        Repair { pulls: writer.request_base(), ..Repair::default() }
+    }
+
     pub fn note_recent(&mut self, writer: Writer) {
         if self.recent.back() == Some(&writer) {
             return;
@@ -269,13 +274,9 @@ impl Replica {
         self.known.common().lacks(&self.repair.ahead)
     }
 
-    // --- the side that misses something ---
+    // --- pulling ---
 
     fn start_pull(&mut self, now: Now, from: RunId, theirs: Option<VersionVector>, out: &mut Outcome) {
-        if self.repair.pulls == 0 {
-            // A late page for this node's previous opening must not pass for the answer to this one's first pull.
-            self.repair.pulls = self.settings.writer.get() % (1 << 20);
-        }
         self.repair.pulls += 1;
         let (number, wants_whole) = (self.repair.pulls, theirs.is_none());
         let (after, ranges, until) = (None, Vec::new(), now.mono);
@@ -474,7 +475,7 @@ impl Replica {
         }
     }
 
-    // --- the side that has more ---
+    // --- serving ---
 
     pub(super) fn on_pull(&mut self, now: Now, from: RunId, pull: &Pull<'_>, out: &mut Outcome) {
         if self.has_unsent() {

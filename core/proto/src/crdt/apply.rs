@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::blob::Blob;
 use super::entries::{FOREVER, Replaced, Sibling};
+use super::journal::Mutant;
 use super::messages::{Delta, Message};
 use super::replica::{Outcome, Replica, sibling};
 use super::ttl::forget_lifetime;
@@ -146,6 +147,9 @@ impl Replica {
             self.entries.replace(key, false, Replaced::These(gone), on_gone, |_| None);
         }
         new.into_iter().for_each(|sibling| self.add_sibling(now, key, sibling));
+        if self.journal_rules.lack(Mutant::SkipsCatchUps) {
+            self.entries.forget_change(key);
+        }
         out.changed.push(Blob::new(key));
     }
 

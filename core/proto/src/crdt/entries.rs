@@ -298,7 +298,7 @@ impl Entries {
         block.fingerprint = block.fingerprint.wrapping_add(fingerprint);
         self.fingerprint = self.fingerprint.wrapping_add(fingerprint);
         self.bytes = self.bytes + added - removed;
-        self.store.make_room(self.bytes);
+        self.store.reserve_heap(self.bytes);
         match emptied {
             Some(at) => self.remove(number, at),
             None => self.blocks.grew(number, &self.store),
@@ -319,6 +319,10 @@ impl Entries {
 
     pub(super) fn has_changed(&self, key: &[u8]) -> bool {
         self.changes.as_ref().is_some_and(|changes| changes.contains(key))
+    }
+
+    pub(super) fn forget_change(&mut self, key: &[u8]) {
+        self.changes.iter_mut().for_each(|changes| _ = changes.remove(key));
     }
 
     pub(super) fn pop_change(&mut self) -> Option<Blob> {

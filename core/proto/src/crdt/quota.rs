@@ -28,18 +28,18 @@ impl Replica {
             return Err(Error::new(Code::TooBig, text));
         }
         let needed = key.len() + value;
-        if !self.has_room(before.all + needed) && self.growth(key, value).all > 0 {
+        if !self.is_within_quota(before.all + needed) && self.growth(key, value).all > 0 {
             return Err(self.full());
         }
-        if !self.has_own_room(before.own + needed) && self.growth(key, value).own > 0 {
+        if !self.is_within_own_quota(before.own + needed) && self.growth(key, value).own > 0 {
             return Err(self.own_share_full());
         }
         Ok(())
     }
 
     /// For a write that replaces nothing.
-    pub(super) fn must_have_room(&self, needed: usize) -> Result<()> {
-        match (self.has_room(needed), self.has_own_room(needed)) {
+    pub(super) fn check_quota(&self, needed: usize) -> Result<()> {
+        match (self.is_within_quota(needed), self.is_within_own_quota(needed)) {
             (false, _) => Err(self.full()),
             (_, false) => Err(self.own_share_full()),
             _ => Ok(()),
@@ -60,11 +60,11 @@ impl Replica {
         growth
     }
 
-    fn has_room(&self, needed: usize) -> bool {
+    fn is_within_quota(&self, needed: usize) -> bool {
         self.entries.bytes() + needed <= self.settings.bytes_max
     }
 
-    fn has_own_room(&self, needed: usize) -> bool {
+    fn is_within_own_quota(&self, needed: usize) -> bool {
         self.settings.own_bytes_max == 0 || self.entries.own_bytes() + needed <= self.settings.own_bytes_max
     }
 

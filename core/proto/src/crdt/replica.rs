@@ -12,7 +12,7 @@
 //! | text | all values of a few characters that its writer sees | what was typed and not deleted (`text`) |
 //!
 //! The writes of one writer travel as deltas, without holes. A delta waits until everything that it names is known. What was
-//! lost on the way is found by comparing replicas (`repair`).
+//! lost on the way is found by comparing replicas (`anti_entropy`).
 //!
 //! Nothing here sends, waits or reads a clock. What is to be sent, and which keys changed, is in [`Outcome`].
 
@@ -25,6 +25,7 @@ use super::blob::Blob;
 use super::clock::{HybridClock, Stamp};
 use super::entries::{Entries, Entry, FOREVER, Sibling, Value};
 use super::exchange::Ended;
+use super::journal;
 use super::knowledge::Knowledge;
 use super::messages::{CollectionId, Message, Raw, Stored};
 use super::orphans::Orphans;
@@ -75,7 +76,7 @@ pub struct Settings {
     pub range: usize,
 }
 
-/// What a call concluded.
+/// The output of one call.
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub outgoing: Vec<Outgoing>,
@@ -89,7 +90,7 @@ pub struct Outcome {
     pub exchanged: Vec<Ended>,
 }
 
-/// What happened so often.
+/// Counters for metrics and tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub deltas_in: u64,
@@ -145,6 +146,7 @@ pub struct Replica {
     pub(super) repair: Repair,
     pub(super) counts: Counts,
     pub(super) attachment: Vec<u8>,
+    pub(crate) journal_rules: journal::Rules,
 }
 
 impl Replica {
@@ -167,9 +169,10 @@ impl Replica {
             lifetimes: BTreeMap::new(),
             names,
             peers: Peers::new(settings.id, settings.writer, settings.patience),
-            repair: Repair::default(),
+            repair: Repair::new(settings.writer),
             counts: Counts::default(),
             attachment: Vec::new(),
+            journal_rules: Default::default(),
             settings,
         }
     }
@@ -255,7 +258,7 @@ impl Replica {
         self.attachment = attachment;
     }
 
-    // --- what comes ---
+    // --- incoming messages ---
 
     /// A message from another replica, by broadcast or directly. Send what is unsent before: others learn of a write by its delta
     /// first, so a replica with unsent writes answers no comparison.

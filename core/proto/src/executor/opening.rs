@@ -185,6 +185,7 @@ pub fn new_collection(
     };
     let mut replica = Replica::new(settings, opening.random[1]);
     replica.acks_mut().replicas.rules = tuning.enrollment_rules;
+    replica.journal_rules = tuning.journal_rules;
     let policy = if window.is_zero() { Policy::Bursts } else { Policy::Rate(window) };
     Session::new(format!("{} {name:?}", kind.name()), home, policy, replica)
 }
@@ -303,6 +304,9 @@ pub fn open_log(
     if log.peers.acks.replicas.lacks_stored_set() {
         let writers = sample_writers(&*storage.store).map_err(unreadable)?;
         opening.infer_set(host, &label, &mut log.peers.acks.replicas, writers);
+    }
+    if home != Home::Memory {
+        log.peers.acks.replicas.store_before_sending();
     }
     log.limit_access(access);
     announce_logs(host, Some((log.id(), log.writer())))?;

@@ -1,9 +1,9 @@
-//! Members compare what they have, and one that misses events fetches them.
+//! Anti-entropy for logs: members compare version vectors, and one that lacks events fetches them.
 //!
 //! Broadcasts bring nearly everything. What they do not bring is found here: soon after an event, and every `compare_every`, a
 //! member sends the fingerprint of its version vector to another one (COMPARE). If the vectors differ, both learn the other's.
 //! Whoever lacks events waits a moment for broadcasts that are still on their way, and then asks for the rest (FETCH), page by
-//! page. It asks for the next page when it has room for it, so a slow disk sets the pace.
+//! page. It requests the next page only while its write queue is short, so a slow disk exerts backpressure.
 //!
 //! Members may keep events for different times. One that no longer has what is asked for says so, and the next one is asked. If
 //! nobody has it, the member that keeps most sends the rest, and readers are told of the gap.
@@ -56,6 +56,7 @@ pub struct Repair {
     alone_until: Option<Instant>,
     /// The writers that wrote last, the newest at the end.
     recent: VecDeque<Writer>,
+    /// The number of the last page that was requested.
     fetches: u64,
     /// An event that this member may read, and that others do not have because they may not.
     sought: Option<Dot>,
@@ -73,7 +74,7 @@ pub struct Repair {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Taken {
     All,
-    /// There was no room, or a record is malformed.
+    /// The write queue is full, or a record is malformed.
     Some,
     /// All before this event, which the sender does not have, and another member may have.
     Upto(Dot),
@@ -116,6 +117,10 @@ struct Fetching {
 }
 
 impl Repair {
+    pub fn new(writer: Writer) -> Repair {
+        Repair { fetches: writer.request_base(), ..Repair::default() }
+    }
+
     pub fn is_fetching(&self) -> bool {
         matches!(self.stage, Stage::Fetching(_))
     }
@@ -258,7 +263,7 @@ impl Log {
         self.taken.lacks(&self.repair.ahead)
     }
 
-    // --- the side that misses something ---
+    // --- fetching ---
 
     fn start_fetch(&mut self, now: Now, from: RunId, short: Vec<(RunId, u64)>, takes_gap: bool, out: &mut Outcome) {
         let (place, until, began) = (0, now.mono, now.mono);
@@ -325,7 +330,7 @@ impl Log {
         }
     }
 
-    /// A batch is on disk, so there may be room for the next page.
+    /// A batch is on disk, so a paused fetch may resume.
     pub(super) fn after_batch(&mut self, now: Now, out: &mut Outcome) {
         if matches!(&self.repair.stage, Stage::Fetching(fetching) if fetching.is_paused) {
             self.fetch(now, out);
@@ -467,7 +472,7 @@ impl Log {
                 Some(_) => self.take_gap(doubted),
                 None => {}
             }
-            let has_room = match read {
+            let fits = match read {
                 Ok((record, Record::Event(event))) => {
                     while is_strange && let Some(needed) = self.needed(&event) {
                         if !core::mem::take(&mut takes_gap) {
@@ -520,7 +525,7 @@ impl Log {
                     false
                 }
             };
-            if !has_room {
+            if !fits {
                 return Taken::Some;
             }
         }
@@ -611,14 +616,14 @@ impl Log {
         }
     }
 
-    // --- the side that has more ---
+    // --- serving ---
 
     pub(super) fn on_fetch(&mut self, (from, name): (RunId, &NodeName), fetch: Fetch, out: &mut Outcome) {
         let place = self.index.first_unknown(&fetch.known, fetch.place);
         let (floor, known) = (self.index.floor().clone(), self.stored.clone());
         let is_short = !fetch.takes_gap && lacking(&fetch.known, &floor).next().is_some();
         let (place, known) = if is_short { (None, VersionVector::default()) } else { (place, known) };
-        let (lost, recipient) = (self.mending.lost().clone(), self.recipient(name));
+        let (lost, recipient) = (self.scrub.lost().clone(), self.recipient(name));
         let (to, fetch) = ((from, name.clone()), Fetch { pages: fetch.pages.min(self.settings.pages), ..fetch });
         let mut doubted = VersionVector::default();
         let unknown = self.loss.iter().flat_map(|loss| loss.dots()).filter(|&dot| !fetch.known.covers(dot));

@@ -227,7 +227,7 @@ impl Index {
         }
     }
 
-    /// A single record is gone, so there is room for others.
+    /// Compaction has removed a record, so it no longer counts towards the limits.
     pub fn remove(&mut self, position: u64, bytes: u64) {
         let Some(span) = self.span_of(position) else { return };
         (span.count, span.bytes) = (span.count.saturating_sub(1), span.bytes.saturating_sub(bytes));
@@ -344,7 +344,7 @@ impl Index {
         let (mut count, mut bytes) = self.size();
         let mut cut = None;
         for span in &self.spans {
-            if keep.has_room(count, bytes, now.0.saturating_sub(span.created)) {
+            if keep.allows(count, bytes, now.0.saturating_sub(span.created)) {
                 break;
             }
             (count, bytes, cut) = (count - span.count, bytes - span.bytes, Some(span.end));

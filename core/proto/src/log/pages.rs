@@ -11,7 +11,7 @@ use super::messages::{self, Fetch, Page};
 use super::positions::{POSITIONS, Positions};
 use super::record::{Record, write_gap};
 use super::recovery::CHECKPOINT;
-use super::scrub::{Damage, Examined, mend};
+use super::scrub::{Damage, Examined, repair};
 use super::store::{Found as Place, Store, Stored};
 use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::Outgoing;
@@ -29,7 +29,7 @@ pub enum Job {
     /// A record is damaged.
     Examine(Examined),
     /// Records that may be those which are damaged at these positions.
-    Mend(Vec<Vec<u8>>, Vec<u64>),
+    Repair(Vec<Vec<u8>>, Vec<u64>),
     /// The description of the log, for the next opening.
     KeepIndex(Vec<u8>),
     /// How far the log is committed, after the list of its positions if that has changed.
@@ -89,10 +89,10 @@ pub struct Served {
     pub is_last: bool,
 }
 
-/// What came of a job.
+/// The result of a job.
 #[derive(Debug, Default)]
 pub struct Done {
-    pub letter: Option<Outgoing>,
+    pub reply: Option<Outgoing>,
     pub served: Option<Served>,
     /// The same member wants the page that follows.
     pub next: Option<((RunId, NodeName), Fetch)>,
@@ -101,7 +101,7 @@ pub struct Done {
     /// Those of [`Wanted::expected`] that had no record.
     pub absent: Vec<u64>,
     pub examined: Option<Damage>,
-    pub mended: Option<Vec<u64>>,
+    pub repaired: Option<Vec<u64>>,
     pub is_checkpointed: bool,
 }
 
@@ -111,9 +111,9 @@ impl Job {
         let mut done = Done::default();
         match self {
             Job::Page(wanted) => wanted.page(id, page, store, &mut done)?,
-            Job::Find(sought) => done.letter = Some(sought.find(id, store)?),
+            Job::Find(sought) => done.reply = Some(sought.find(id, store)?),
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),
-            Job::Mend(records, positions) => done.mended = Some(mend(store, &records, &positions)?),
+            Job::Repair(records, positions) => done.repaired = Some(repair(store, &records, &positions)?),
             Job::KeepIndex(index) => keep(store, &index)?,
             Job::Checkpoint { positions, checkpoint, surplus } => {
                 positions.iter().try_for_each(|positions| store.set(POSITIONS, positions))?;
@@ -216,7 +216,7 @@ impl Wanted {
             doubted,
         };
         let bytes = messages::page(id, &page);
-        done.letter = Some(Outgoing { to, bytes, may_be_lost: false });
+        done.reply = Some(Outgoing { to, bytes, may_be_lost: false });
         done.served = Some(Served { to, count, is_last: next == 0 });
         if goes_on {
             let fetch =

@@ -130,8 +130,8 @@ impl Positions {
             return random;
         }
         // Near the highest position the jumps shrink, so that millions of openings fit.
-        let room = ((u64::MAX - end) >> 20).clamp(1, JUMP_RANDOM);
-        end.saturating_add(room.min(JUMP_MIN) + random % room)
+        let spread = ((u64::MAX - end) >> 20).clamp(1, JUMP_RANDOM);
+        end.saturating_add(spread.min(JUMP_MIN) + random % spread)
     }
 
     pub(super) fn event(&mut self, position: u64) {

@@ -31,7 +31,7 @@ use super::positions::Positions;
 use super::record::{Event, Record, write_gap, write_removed, write_skipped};
 use super::recovery::{self, CHECKPOINT, Mark, Rollback};
 use super::retention::{Keep, LastOnes};
-use super::scrub::Mending;
+use super::scrub::Scrub;
 use super::store::{Store, StoreError, Stored};
 use crate::crdt::exchange::Ended;
 use crate::crdt::messages::{CollectionId, Message as Common};
@@ -82,7 +82,7 @@ pub struct Settings {
     pub keep: Keep,
 }
 
-/// What a call concluded.
+/// The output of one call.
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub outgoing: Vec<Outgoing>,
@@ -98,7 +98,7 @@ pub struct Outcome {
     pub written: Option<Batch>,
 }
 
-/// What happened so often.
+/// Counters for metrics and tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub events_in: u64,
@@ -109,6 +109,7 @@ pub struct Counts {
     pub compared: u64,
     pub pages: u64,
     pub gaps: u64,
+    /// Damaged records that were repaired.
     pub mended: u64,
     /// Uncommitted records that the opening discarded.
     pub rolled_back: u64,
@@ -154,7 +155,7 @@ pub struct Log {
     waiting: BTreeMap<(Dot, u64), (NodeName, Vec<u8>)>,
     waiting_bytes: usize,
     pub(super) repair: Repair,
-    pub(super) mending: Mending,
+    pub(super) scrub: Scrub,
     pub(super) counts: Counts,
     failure: Option<String>,
     /// Since the failure, events of other members could not be stored.
@@ -241,8 +242,8 @@ impl Log {
             outgoing_bytes: 0,
             waiting: BTreeMap::new(),
             waiting_bytes: 0,
-            repair: Repair::default(),
-            mending: Mending::default(),
+            repair: Repair::new(settings.writer),
+            scrub: Scrub::new(settings.writer),
             counts: Counts { rolled_back: rollback.records(), gaps: has_lost.into(), ..Counts::default() },
             failure,
             is_stuck: false,
@@ -375,8 +376,8 @@ impl Log {
 
     /// Takes the batch that the next records join out of the queue.
     fn open_batch(&mut self) -> Batch {
-        let has_room = self.queue.back().is_some_and(|batch| batch.size() < WRITE_BYTES);
-        if has_room { self.queue.pop_back() } else { self.spare.take() }.unwrap_or_default()
+        let fits = self.queue.back().is_some_and(|batch| batch.size() < WRITE_BYTES);
+        if fits { self.queue.pop_back() } else { self.spare.take() }.unwrap_or_default()
     }
 
     fn queue(&mut self, what: What, write: impl FnOnce(&mut Bytes<'_>)) {
@@ -499,7 +500,7 @@ impl Log {
         }
         self.looked_at = self.positions.end();
         let (events, bytes) = self.size();
-        !self.settings.keep.has_room(events / 9 * 8, bytes / 9 * 8, 0)
+        !self.settings.keep.allows(events / 9 * 8, bytes / 9 * 8, 0)
     }
 
     /// Takes a checkpoint, and looks for events that are not kept any longer.
@@ -575,7 +576,7 @@ impl Log {
         self.outgoing.pop_front()
     }
 
-    /// Events that not all members may read are not broadcast. These outgoing have them, for each member as it may read them. `None`: the
+    /// Events that not all members may read are not broadcast. Returns a message for each member, with the events that it may read. `None`: the
     /// message is for all.
     pub fn addressed(&self, message: &[u8]) -> Option<Vec<Outgoing>> {
         let access = self.access.as_ref()?;
@@ -588,13 +589,13 @@ impl Log {
         if !records.iter().any(is_limited) {
             return None;
         }
-        let letter = |peer: &ReplicaPeer| {
+        let addressed = |peer: &ReplicaPeer| {
             let recipient = Recipient { access: access.clone(), name: peer.name.clone() };
             let mut bytes = messages::events(self.settings.id);
             records.iter().for_each(|record| messages::add(&mut bytes, &recipient.see(record)));
             Outgoing { to: peer.run, bytes, may_be_lost: false }
         };
-        Some(self.peers.live().map(letter).collect())
+        Some(self.peers.live().map(addressed).collect())
     }
 
     pub fn sent(&mut self, message: &[u8]) {
@@ -614,7 +615,7 @@ impl Log {
         !self.outgoing.is_empty()
     }
 
-    // --- what comes ---
+    // --- incoming messages ---
 
     /// A message from another member, by broadcast or directly.
     pub fn receive(&mut self, now: Now, (from, name): (RunId, &NodeName), bytes: &[u8], out: &mut Outcome) {
@@ -696,7 +697,7 @@ impl Log {
         event.seen.iter().copied().find(|&dot| dot.writer != writer && !self.taken.covers(dot))
     }
 
-    /// Puts an event into the queue, unless it is known. Returns false if there is no room.
+    /// Puts an event into the queue, unless it is known. Returns false if it was dropped.
     pub(super) fn take(&mut self, event: &Event<'_>, record: &[u8], from: &NodeName) -> bool {
         if event.dot.writer == self.settings.writer || self.taken.covers(event.dot) {
             self.counts.events_known += 1;
@@ -821,9 +822,9 @@ impl Log {
         writers.into_iter().for_each(|writer| self.take_waiting(now, writer));
     }
 
-    /// Takes what a job of this log came to.
+    /// Takes the result of a job.
     pub fn done(&mut self, now: Now, done: Done, out: &mut Outcome) {
-        out.outgoing.extend(done.letter);
+        out.outgoing.extend(done.reply);
         self.are_positions_unsaved &= !done.is_checkpointed;
         if let Some(Served { to, count, is_last }) = done.served {
             self.peers.has_served(now, to, count, is_last, &mut out.exchanged);
@@ -838,8 +839,8 @@ impl Log {
         if let Some(damage) = done.examined {
             self.examined(now, damage, out);
         }
-        if let Some(mended) = done.mended {
-            self.mended(now, &mended, out);
+        if let Some(repaired) = done.repaired {
+            self.on_repaired(now, &repaired, out);
         }
     }
 
@@ -849,6 +850,8 @@ impl Log {
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
         let had_live = self.peers.live().next().is_some();
         out.confirmed.extend(self.peers.set_peers(now, peers));
+        // A question that has overtaken its sender's metadata is still pending.
+        self.peers.acks.answer_all(|writer| self.stored.get(writer), &mut out.outgoing);
         self.seek_again(now);
         if !had_live || self.peers.live().next().is_none() {
             self.meet_others(now, out);
@@ -856,12 +859,12 @@ impl Log {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        [self.repair.deadline(), self.peers.deadline(), self.mending.deadline()].into_iter().flatten().min()
+        [self.repair.deadline(), self.peers.deadline(), self.scrub.deadline()].into_iter().flatten().min()
     }
 
     pub fn tick(&mut self, now: Now, out: &mut Outcome) {
         self.repair_tick(now, out);
-        self.mending_tick(now, out);
+        self.scrub_tick(now, out);
         self.exchange_tick(now, out);
         let heard = self.peers.acks.tick(now, &mut out.outgoing);
         self.follow_acks(now, None, heard, out);

@@ -36,7 +36,7 @@ impl Keep {
         Keep { events: u64::MAX, bytes: u64::MAX, time: Duration::MAX, of_topic: u64::MAX, of_member: u64::MAX };
 
     /// `age`: of the newest event in question, in milliseconds.
-    pub fn has_room(&self, events: u64, bytes: u64, age: u64) -> bool {
+    pub fn allows(&self, events: u64, bytes: u64, age: u64) -> bool {
         events <= self.events && bytes <= self.bytes && u128::from(age) <= self.time.as_millis()
     }
 

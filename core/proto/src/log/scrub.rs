@@ -1,9 +1,9 @@
-//! Damaged records: other members have the same bytes, so they are fetched and written again.
+//! Repairs damaged records from the copies of other members.
 //!
-//! A damaged record does not say which event it was. But the index knows which events its span has, and all but the missing ones can
-//! be read. So the log asks for those, one member after another, and offers each record that comes to the store, which knows
-//! the right one by its checksum. If all members have answered and nobody has it, readers and other members are told of a gap. A
-//! member that cannot be reached may have it, so until it comes back or is forgotten, the log waits.
+//! A damaged record does not say which event it held. But the index lists the events of its span, so the missing ones follow from
+//! those that are readable. The log requests them from one member after another, and offers each record that arrives to the store,
+//! which recognizes the right one by its checksum. If all members have answered and none has it, readers and other members get a gap.
+//! An unreachable member may have it, so the log waits until that member returns or is forgotten.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -17,14 +17,14 @@ use super::replica::{Log, Outcome};
 use super::store::{Found, Store, Stored};
 use crate::crdt::replica::Outgoing;
 use crate::id::RunId;
-use crate::replication::version_vector::{Dot, VersionVector};
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::time::{Instant, Now};
 
 /// How often all members are asked. An event that was just written may still be on its way to them.
 const ROUNDS: u32 = 3;
 
 #[derive(Debug, Default)]
-pub struct Mending {
+pub struct Scrub {
     /// The positions that were reported and not examined yet.
     reported: BTreeSet<u64>,
     /// Damaged positions whose events are sought.
@@ -51,14 +51,18 @@ pub struct Examined {
     last: Vec<Dot>,
 }
 
-/// What was found there.
+/// The damaged positions of a span, and the events that it lacks.
 #[derive(Debug, Default)]
 pub struct Damage {
     positions: Vec<u64>,
     missing: Vec<(Dot, u64)>,
 }
 
-impl Mending {
+impl Scrub {
+    pub fn new(writer: Writer) -> Scrub {
+        Scrub { number: writer.request_base(), ..Scrub::default() }
+    }
+
     pub fn deadline(&self) -> Option<Instant> {
         self.until
     }
@@ -115,7 +119,7 @@ impl Examined {
     }
 }
 
-/// Sorts ranges. Those that overlap or follow each other become one.
+/// Sorts ranges, and merges adjacent and overlapping ones.
 fn unite(ranges: &mut Vec<(Dot, u64)>) {
     ranges.sort_unstable();
     ranges.dedup_by(|(first, last), before| {
@@ -137,141 +141,141 @@ fn remove(ranges: &mut Vec<(Dot, u64)>, dot: Dot) {
     }
 }
 
-/// Offers records to the store for damaged positions. Returns those that are well again.
-pub fn mend(store: &dyn Store, records: &[Vec<u8>], positions: &[u64]) -> Stored<Vec<u64>> {
-    let mut mended = Vec::new();
+/// Offers records to the store for damaged positions. Returns the positions that are repaired.
+pub fn repair(store: &dyn Store, records: &[Vec<u8>], positions: &[u64]) -> Stored<Vec<u64>> {
+    let mut repaired = Vec::new();
     for record in records {
         for &position in positions {
-            if !mended.contains(&position) && store.mend(position, record)? {
-                mended.push(position);
+            if !repaired.contains(&position) && store.mend(position, record)? {
+                repaired.push(position);
                 break;
             }
         }
     }
-    Ok(mended)
+    Ok(repaired)
 }
 
 impl Log {
     /// Damaged records that were given up, each with the events that are lost with it.
     pub fn lost(&self) -> &BTreeMap<u64, Vec<(Dot, u64)>> {
-        &self.mending.lost
+        &self.scrub.lost
     }
 
     /// A record cannot be read. True: nobody has it, and it can be left out.
     pub fn is_lost(&mut self, position: u64, out: &mut Outcome) -> bool {
-        if self.mending.lost.contains_key(&position) {
+        if self.scrub.lost.contains_key(&position) {
             return true;
         }
-        if !self.mending.sought.contains(&position) && self.mending.reported.insert(position) {
+        if !self.scrub.sought.contains(&position) && self.scrub.reported.insert(position) {
             match Examined::new(&self.index, position) {
                 Some(examined) => out.jobs.push(Job::Examine(examined)),
-                None => self.mending.lost.insert(position, Vec::new()).into_iter().for_each(drop),
+                None => self.scrub.lost.insert(position, Vec::new()).into_iter().for_each(drop),
             }
         }
-        self.mending.lost.contains_key(&position)
+        self.scrub.lost.contains_key(&position)
     }
 
     pub fn examined(&mut self, now: Now, damage: Damage, out: &mut Outcome) {
-        let mending = &mut self.mending;
-        mending.reported.clear();
+        let scrub = &mut self.scrub;
+        scrub.reported.clear();
         let new: Vec<u64> =
-            damage.positions.into_iter().filter(|position| !mending.lost.contains_key(position)).collect();
+            damage.positions.into_iter().filter(|position| !scrub.lost.contains_key(position)).collect();
         if new.is_empty() {
             // The record was repaired or removed in the meantime.
             out.has_news = true;
             return;
         }
-        mending.sought.extend(new);
-        mending.missing.extend(damage.missing);
-        unite(&mut mending.missing);
-        (mending.asked, mending.answered, mending.rounds) = (Vec::new(), Vec::new(), 0);
+        scrub.sought.extend(new);
+        scrub.missing.extend(damage.missing);
+        unite(&mut scrub.missing);
+        (scrub.asked, scrub.answered, scrub.rounds) = (Vec::new(), Vec::new(), 0);
         self.seek(now, out);
     }
 
     /// Asks the next member for the missing events.
     fn seek(&mut self, now: Now, out: &mut Outcome) {
-        if self.mending.sought.is_empty() {
-            self.mending.until = None;
+        if self.scrub.sought.is_empty() {
+            self.scrub.until = None;
             return;
         }
-        if self.mending.missing.is_empty() {
+        if self.scrub.missing.is_empty() {
             return self.give_up(out);
         }
-        let next = self.peers.draw(&mut self.rng, &self.mending.asked);
-        let mending = &mut self.mending;
+        let next = self.peers.draw(&mut self.rng, &self.scrub.asked);
+        let scrub = &mut self.scrub;
         let Some(to) = next else {
-            let have_all_answered = self.peers.are_all(&mending.answered);
+            let have_all_answered = self.peers.are_all(&scrub.answered);
             if have_all_answered {
-                mending.rounds += 1;
-                mending.answered.clear();
+                scrub.rounds += 1;
+                scrub.answered.clear();
             }
-            if mending.rounds == ROUNDS {
+            if scrub.rounds == ROUNDS {
                 return self.give_up(out);
             }
-            mending.asked = mending.answered.clone();
+            scrub.asked = scrub.answered.clone();
             // Readers are waiting. If a member is unreachable, its return ends the pause.
             let pause = if have_all_answered { self.settings.compare_soon } else { self.settings.compare_every };
-            mending.until = Some(now.mono + pause);
+            scrub.until = Some(now.mono + pause);
             return;
         };
-        mending.asked.push(to);
-        mending.number += 1;
-        mending.until = Some(now.mono + self.settings.patience * 4);
-        let missing = mending.missing.iter();
+        scrub.asked.push(to);
+        scrub.number += 1;
+        scrub.until = Some(now.mono + self.settings.patience * 4);
+        let missing = scrub.missing.iter();
         let missing = missing.flat_map(|&(first, last)| (first.seq..=last).map(move |seq| Dot { seq, ..first }));
         let wanted: Vec<Dot> = missing.take(messages::SOUGHT_MAX).collect();
-        let bytes = messages::seek(self.settings.id, mending.number, &wanted);
+        let bytes = messages::seek(self.settings.id, scrub.number, &wanted);
         out.outgoing.push(Outgoing { to, bytes, may_be_lost: false });
     }
 
     /// Nobody has the missing events.
     fn give_up(&mut self, out: &mut Outcome) {
-        let mending = &mut self.mending;
-        let mut gaps = core::mem::take(&mut mending.missing);
-        for position in core::mem::take(&mut mending.sought) {
+        let scrub = &mut self.scrub;
+        let mut gaps = core::mem::take(&mut scrub.missing);
+        for position in core::mem::take(&mut scrub.sought) {
             self.counts.gaps += 1;
-            mending.lost.insert(position, core::mem::take(&mut gaps));
+            scrub.lost.insert(position, core::mem::take(&mut gaps));
         }
-        mending.until = None;
+        scrub.until = None;
         out.has_news = true;
     }
 
     /// The members have changed, so another one may have the missing events, or there is nobody left to wait for.
     pub(super) fn seek_again(&mut self, now: Now) {
-        self.mending.until = self.mending.until.map(|until| until.min(now.mono + self.settings.patience));
+        self.scrub.until = self.scrub.until.map(|until| until.min(now.mono + self.settings.patience));
     }
 
     /// If the store failed while a damaged record was examined, its readers report it again.
     pub(super) fn retry_reports(&mut self, out: &mut Outcome) {
-        out.has_news |= !core::mem::take(&mut self.mending.reported).is_empty();
+        out.has_news |= !core::mem::take(&mut self.scrub.reported).is_empty();
     }
 
-    pub(super) fn mending_tick(&mut self, now: Now, out: &mut Outcome) {
-        if self.mending.until.is_some_and(|until| until <= now.mono) {
+    pub(super) fn scrub_tick(&mut self, now: Now, out: &mut Outcome) {
+        if self.scrub.until.is_some_and(|until| until <= now.mono) {
             self.seek(now, out);
         }
     }
 
     pub(super) fn on_found(&mut self, (from, number): (RunId, u64), records: &[u8], out: &mut Outcome) {
-        let mending = &mut self.mending;
-        if mending.sought.is_empty() {
+        let scrub = &mut self.scrub;
+        if scrub.sought.is_empty() {
             return;
         }
-        if number == mending.number {
-            mending.answered.push(from);
+        if number == scrub.number {
+            scrub.answered.push(from);
         }
         let records: Vec<Vec<u8>> = messages::records(records).flatten().map(<[u8]>::to_vec).collect();
         // Each is offered for all positions.
-        records.iter().filter_map(|record| Record::dot(record)).for_each(|dot| remove(&mut mending.missing, dot));
-        out.jobs.push(Job::Mend(records, self.mending.sought.iter().copied().collect()));
+        records.iter().filter_map(|record| Record::dot(record)).for_each(|dot| remove(&mut scrub.missing, dot));
+        out.jobs.push(Job::Repair(records, self.scrub.sought.iter().copied().collect()));
     }
 
-    pub fn mended(&mut self, now: Now, positions: &[u64], out: &mut Outcome) {
+    pub fn on_repaired(&mut self, now: Now, positions: &[u64], out: &mut Outcome) {
         self.counts.mended += positions.len() as u64;
-        positions.iter().for_each(|position| _ = self.mending.sought.remove(position));
+        positions.iter().for_each(|position| _ = self.scrub.sought.remove(position));
         out.has_news |= !positions.is_empty();
-        if self.mending.sought.is_empty() {
-            (self.mending.missing, self.mending.until) = (Vec::new(), None);
+        if self.scrub.sought.is_empty() {
+            (self.scrub.missing, self.scrub.until) = (Vec::new(), None);
         } else {
             self.seek(now, out);
         }

@@ -100,7 +100,7 @@ struct Asker {
     digest: Option<u64>,
 }
 
-/// What a call concluded, besides outgoing.
+/// The output of one call, besides its messages.
 #[derive(Debug, Default)]
 pub struct Heard {
     /// Waits that are over.

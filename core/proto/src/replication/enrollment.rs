@@ -47,6 +47,8 @@ mutants! {
     IgnoresClosedStores,
     /// Acknowledgements do not wait until a grown set is on disk.
     AcksBeforeStoring,
+    /// A hand-over succeeds when no other replica is in sight.
+    LeavesUnheard,
 }
 
 #[derive(Debug)]
@@ -73,6 +75,8 @@ pub struct Enrollment {
     storage: Storage,
     /// The set's growth that is known to be on disk. `u64::MAX` if nothing waits for that.
     stored_growth: u64,
+    /// The set is stored, so only its members get acknowledgements.
+    is_durable: bool,
     /// It began with data or a set from its store.
     is_resumed: bool,
     /// An earlier opening had learned the set, and stored it.
@@ -126,6 +130,7 @@ impl Enrollment {
             reply_at: Instant::ZERO,
             storage: Storage::Current(0, false),
             stored_growth: u64::MAX,
+            is_durable: false,
             is_resumed: false,
             has_learned_before: false,
             was_shared: false,
@@ -277,10 +282,16 @@ impl Enrollment {
         }
     }
 
-    /// For a driver that stores the record in the background, after loading. From now on the replica gives and takes no
+    /// For a driver that stores the record before it sends anything. From now on the replica acknowledges only to members of the set.
+    pub fn store_before_sending(&mut self) {
+        self.is_durable = !self.rules.lack(Mutant::AcksBeforeStoring);
+    }
+
+    /// For a driver that stores the record in the background, after loading. In addition, the replica gives and takes no
     /// acknowledgement while [`Enrollment::unstored_growth`] returns a value.
     pub fn store_in_background(&mut self) {
-        if !self.rules.lack(Mutant::AcksBeforeStoring) {
+        self.store_before_sending();
+        if self.is_durable {
             self.stored_growth = self.set.growth();
         }
     }
@@ -291,10 +302,10 @@ impl Enrollment {
         Some(self.set.growth()).filter(|&growth| growth > self.stored_growth)
     }
 
-    /// Whether this replica would remember that run after a crash, as far as a background store has to ensure it.
+    /// Whether this replica would remember that run after a crash, if it remembers anything.
     pub(super) fn may_confirm_to(&self, run: RunId) -> bool {
         let is_listed = || self.peers().iter().any(|peer| peer.run == run);
-        self.unstored_growth().is_none() && (self.stored_growth == u64::MAX || is_listed())
+        self.unstored_growth().is_none() && (!self.is_durable || is_listed())
     }
 
     pub(super) fn on_stored(&mut self, growth: u64) {
@@ -311,7 +322,7 @@ impl Enrollment {
     /// The replica begins to leave: later changes are not stored.
     pub fn stop_saving(&mut self) {
         self.storage = Storage::Final(self.take_unsaved());
-        self.stored_growth = u64::MAX;
+        (self.stored_growth, self.is_durable) = (u64::MAX, false);
     }
 
     // --- input ---

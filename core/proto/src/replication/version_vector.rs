@@ -21,6 +21,12 @@ impl Writer {
     pub fn get(self) -> u64 {
         self.0.get()
     }
+
+    /// Where this opening starts to number its requests. Replies are addressed to a run, so a late one for the previous opening
+    /// must not match a request of this one. Below 2^20, to keep the varints short.
+    pub(crate) fn request_base(self) -> u64 {
+        self.get() % (1 << 20)
+    }
 }
 
 impl fmt::Debug for Writer {

@@ -2,8 +2,7 @@
 //!
 //! A member opens them when it writes first, so mostly some members have them open and others only pass their messages on.
 //! In the end all members that have them open have the same, and everything that a member wrote in its present run, and
-//! that nobody could replace, is there. What a member has follows from what it knows: `core/tests/engine/collections.rs` checks that
-//! for each key, after each step.
+//! that nobody could replace, is there. The [data swarm](super::data) checks each value.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -6,31 +6,56 @@
 
 use alloc::vec::Vec;
 
+use super::data;
 use super::plan::{Clocks, Heal, Plan, Sealing};
 
 /// Returns the smallest plan that still fails, of those that `effort` runs can find.
 pub fn shrink(plan: &Plan, effort: usize, fails: &mut dyn FnMut(&Plan) -> bool) -> Plan {
-    let mut search = Search { best: plan.clone(), left: effort, fails };
-    loop {
-        let before = search.best.clone();
+    Search { best: plan.clone(), left: effort, fails }.run(|search| {
         search.fewer_actions();
         search.fewer_members();
         search.simpler_settings();
-        if search.best == before || search.left == 0 {
-            return search.best;
+    })
+}
+
+/// Returns the smallest data plan that still fails, of those that `effort` runs can find.
+pub fn shrink_data(plan: &data::Plan, effort: usize, fails: &mut dyn FnMut(&data::Plan) -> bool) -> data::Plan {
+    Search { best: plan.clone(), left: effort, fails }.run(|search| {
+        while search.attempt(|plan| plan.rounds = plan.rounds.saturating_sub(1)) {}
+        for fault in data::Fault::ALL {
+            search.attempt(|plan| plan.faults.retain(|&other| other != fault));
+        }
+        search.attempt(|plan| plan.members = 3);
+        search.attempt(|plan| plan.retention = data::Retention::All);
+        search.attempt(|plan| plan.is_ordered = false);
+        search.attempt(|plan| plan.has_locks = false);
+        search.attempt(|plan| plan.has_secrets = false);
+        search.attempt(|plan| plan.has_large_writes = false);
+        search.attempt(|plan| plan.has_ttls = false);
+        search.attempt(|plan| plan.has_clock_skew = false);
+    })
+}
+
+struct Search<'a, P> {
+    best: P,
+    left: usize,
+    fails: &'a mut dyn FnMut(&P) -> bool,
+}
+
+impl<P: Clone + PartialEq> Search<'_, P> {
+    /// Repeats a pass until it finds nothing smaller.
+    fn run(mut self, pass: fn(&mut Self)) -> P {
+        loop {
+            let before = self.best.clone();
+            pass(&mut self);
+            if self.best == before || self.left == 0 {
+                return self.best;
+            }
         }
     }
-}
 
-struct Search<'a> {
-    best: Plan,
-    left: usize,
-    fails: &'a mut dyn FnMut(&Plan) -> bool,
-}
-
-impl Search<'_> {
-    /// Tries the best plan with a change. If it still fails, it is the best from now on.
-    fn attempt(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
+    /// Tries the best plan with a change, and keeps the change if the plan still fails.
+    fn attempt(&mut self, change: impl FnOnce(&mut P)) -> bool {
         let mut plan = self.best.clone();
         change(&mut plan);
         if self.left == 0 || plan == self.best {
@@ -43,7 +68,9 @@ impl Search<'_> {
         }
         fails
     }
+}
 
+impl Search<'_, Plan> {
     /// Removes halves of the schedule, then quarters, and so on down to single actions.
     fn fewer_actions(&mut self) {
         let mut size = self.best.actions.len().next_power_of_two();

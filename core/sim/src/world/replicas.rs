@@ -91,16 +91,16 @@ impl World {
     pub fn open_named_collection(
         &mut self,
         i: NodeIndex,
-        (kind, name): (Kind, &str),
+        (kind, window, name): (Kind, Duration, &str),
         tuning: Tuning,
         inspect: impl FnOnce(&Replica),
     ) -> Result<CollectionId> {
-        let (id, config) = (opening::collection_id(kind, name, Duration::ZERO), self.nodes[i].config.clone());
+        let (id, config) = (opening::collection_id(kind, name, window), self.nodes[i].config.clone());
         let opening = self.opening(i, name, (&config, &config), tuning);
         let files = self.nodes[i].replicas.disk.as_ref().map(|(disk, _)| disk.directory());
         let (session, journal) = self.with_host(i, |host| {
             closing::make_way(host, id, &executor::all(host));
-            opening::open_collection(host, (kind, Duration::ZERO), &opening, files)
+            opening::open_collection(host, (kind, window), &opening, files)
         })?;
         inspect(&session.replica);
         self.list_collection(i, id, Collection { session, journal, flush_at: None });
@@ -142,6 +142,18 @@ impl World {
         tuning: Tuning,
         inspect: impl FnOnce(&Log, &dyn Store),
     ) -> Result<CollectionId> {
+        self.open_log_in(i, None, (name, options, access), tuning, inspect)
+    }
+
+    /// Like [`World::open_log`], in the application's own store if there is one.
+    pub fn open_log_in(
+        &mut self,
+        i: NodeIndex,
+        store: Option<Arc<dyn Store>>,
+        (name, options, access): (&str, &Config, Access),
+        tuning: Tuning,
+        inspect: impl FnOnce(&Log, &dyn Store),
+    ) -> Result<CollectionId> {
         let (id, config) = (opening::log_id(name), self.nodes[i].config.clone());
         let opening = self.opening(i, name, (&config, options), tuning);
         let directory = format!("{}/", store_names::log_directory(name));
@@ -149,9 +161,10 @@ impl World {
         let (session, storage) = self.with_host(i, |host| {
             closing::make_way(host, id, &executor::all(host));
             opening::check_order(host, options)?;
-            let home = match files {
-                None => LogHome::Memory(Arc::new(Memory::default())),
-                Some(files) => {
+            let home = match (store, files) {
+                (Some(store), _) => LogHome::Application(store),
+                (None, None) => LogHome::Memory(Arc::new(Memory::default())),
+                (None, Some(files)) => {
                     LogHome::Directory(Arc::new(Segments::open_on(files.clone(), SEGMENT_SIZES).map_err(io)?), files)
                 }
             };
@@ -165,6 +178,11 @@ impl World {
 
     pub fn event_log(&self, i: NodeIndex, id: CollectionId) -> Option<&Log> {
         self.nodes[i].replicas.logs.get(&id).map(|(session, _)| session.log())
+    }
+
+    /// Changes a log directly. The worker stores and sends what that has queued.
+    pub fn use_log<T>(&mut self, i: NodeIndex, id: CollectionId, call: impl FnOnce(&mut Log, Now) -> T) -> Option<T> {
+        self.with_host(i, |host| Some(host.log(id)?.lock(|log| call(&mut log.session.replica, host.now()))))
     }
 
     /// Appends atomic batches, as that many threads would at the same moment. Returns the number of each one's last event.
@@ -214,6 +232,11 @@ impl World {
 
     pub fn stop_waiting(&mut self, i: NodeIndex, id: CollectionId, wait: u64) {
         self.with_host(i, |host| host.open(id).map(|open| open.session(|session| session.stop_waiting(wait))));
+    }
+
+    /// See [`Session::exchange`]. [`Told::exchanged`] reports the result.
+    pub fn begin_exchange(&mut self, i: NodeIndex, id: CollectionId, with: Option<NodeName>) -> Result<u64> {
+        self.with_host(i, |host| host.open(id).ok_or_else(not_open)?.begin_exchange(host, with, |_| {}))
     }
 
     /// What node `i` has told its application since the last call.

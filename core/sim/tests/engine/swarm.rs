@@ -5,17 +5,18 @@ use std::thread;
 
 use bruit_proto::engine::Mutant;
 use bruit_sim::check::Rule;
-use bruit_sim::swarm::{Coverage, Outcome, Plan, run_twice, run_with};
+use bruit_sim::swarm::{Coverage, Outcome, Plan, run, run_twice, run_with};
 
 /// How many seeds run. Together they must hit every coverage point.
 const SEEDS: u64 = 300;
 
-/// Runs the first seeds on all cores.
+/// Runs the first seeds on all cores. Every tenth runs twice, to check that it is deterministic; `make swarm` repeats them all.
 fn outcomes(seeds: u64) -> Vec<Outcome> {
     let next = AtomicU64::new(0);
     let worker = || {
         let mine = std::iter::from_fn(|| Some(next.fetch_add(1, Ordering::Relaxed)).filter(|&seed| seed < seeds));
-        mine.map(|seed| run_twice(&Plan::draw(seed))).collect::<Vec<_>>()
+        let outcome = |plan: Plan| if plan.seed.is_multiple_of(10) { run_twice(&plan) } else { run(&plan) };
+        mine.map(Plan::draw).map(outcome).collect::<Vec<_>>()
     };
     let cores = thread::available_parallelism().map_or(1, |n| n.get());
     thread::scope(|scope| {

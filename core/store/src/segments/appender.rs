@@ -15,7 +15,7 @@ use super::walk::{Item, Walk, find_zeros};
 use bruit_proto::log::store::Stored;
 use bruit_proto::storage::files::File;
 
-/// The room of two marks.
+/// The footprint of two marks.
 pub(super) const MARKS: u64 = 64;
 
 pub(super) struct Tail {
@@ -37,9 +37,9 @@ impl Tail {
         Tail { file, head, at: 0, len, end: head.before, sums: Sums::default(), is_marked: false, buf: Vec::new() }
     }
 
-    /// Whether records with this much room fit into the file, with a mark before and behind them.
-    pub fn has_room(&self, room: u64) -> bool {
-        self.at.max(FILE_HEAD) + room + MARKS <= self.len
+    /// Whether records with this footprint fit into the file, with a mark before and behind them.
+    pub fn fits(&self, footprint: u64) -> bool {
+        self.at.max(FILE_HEAD) + footprint + MARKS <= self.len
     }
 
     /// Adds records. They are on disk when this returns. Returns where the first one is.
@@ -162,10 +162,10 @@ impl Survey {
         if !head.is_mark {
             self.sums.add(format::short_sum(head.data_sum));
         }
-        self.at = at + head.room();
+        self.at = at + head.footprint();
         self.end = head.next();
         self.is_marked = head.is_mark;
-        self.index.add(at, head.link.position, head.room(), head.is_removed);
+        self.index.add(at, head.link.position, head.footprint(), head.is_removed);
         if !is_intact {
             self.unreadable.push(at..self.at);
         }

@@ -1,7 +1,7 @@
 //! Reads and writes beside blocks that the disk cannot read any more.
 //!
 //! The bytes of such a block count as zeros, so its records are damaged like others. A disk takes a bad block out of use when it is
-//! written as a whole, which happens when its records are mended.
+//! written as a whole, which happens when its records are repaired.
 
 use bruit_proto::log::store::Stored;
 use bruit_proto::storage::files::File;

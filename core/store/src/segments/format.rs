@@ -50,8 +50,8 @@ pub(super) const FILE_HEAD: u64 = 48;
 /// How long the head of a record is.
 pub(super) const HEAD: usize = 28;
 
-/// The room that a record takes.
-pub(super) fn room(data: usize) -> u64 {
+/// The bytes that a record takes in its file.
+pub(super) fn footprint(data: usize) -> u64 {
     (HEAD + data).next_multiple_of(8) as u64
 }
 
@@ -100,15 +100,15 @@ impl Link {
         }
     }
 
-    /// The positions of unreadable records before this one. `next` is the position after the last readable one, and `room`
+    /// The positions of unreadable records before this one. `next` is the position after the last readable one, and `footprint`
     /// is how many bytes there are in between. Without damage at a jump the answer is exact.
-    pub fn lost(self, next: u64, room: u64) -> Vec<u64> {
-        if room < HEAD as u64 || next >= self.position {
+    pub fn lost(self, next: u64, footprint: u64) -> Vec<u64> {
+        if footprint < HEAD as u64 || next >= self.position {
             return Vec::new();
         }
         let last = match self.back[0] {
-            // One room was the mark's.
-            0 if room < 2 * self::room(0) => return Vec::new(),
+            // A mark accounts for one empty record.
+            0 if footprint < 2 * self::footprint(0) => return Vec::new(),
             0 | UNKNOWN => next,
             back => self.position.saturating_sub(back),
         };
@@ -120,7 +120,7 @@ impl Link {
             return vec![last];
         }
         // Further down nothing is known. Positions usually have no gaps.
-        let is_dense = (before - next + 1).saturating_mul(self::room(0)) <= room;
+        let is_dense = (before - next + 1).saturating_mul(self::footprint(0)) <= footprint;
         let from = if is_dense { next } else { before };
         (from..=before).chain((before < last).then_some(last)).collect()
     }
@@ -219,8 +219,8 @@ pub(super) struct RecordHead {
 }
 
 impl RecordHead {
-    pub fn room(&self) -> u64 {
-        room(self.len as usize)
+    pub fn footprint(&self) -> u64 {
+        footprint(self.len as usize)
     }
 
     /// The position after this record.
@@ -272,10 +272,10 @@ pub(super) fn push_removed(buf: &mut Vec<u8>, salt: u32, link: Link) -> Link {
     link.after(0)
 }
 
-/// The head of a removed record that fills a room, whatever stands there.
-pub(super) fn removed_head(salt: u32, link: Link, room: u64) -> Vec<u8> {
+/// The head of a removed record that covers `footprint` bytes, whatever they hold.
+pub(super) fn removed_head(salt: u32, link: Link, footprint: u64) -> Vec<u8> {
     let mut head = Vec::new();
-    push_head(&mut head, salt, link, REMOVED, (room as usize - HEAD, 0), 0);
+    push_head(&mut head, salt, link, REMOVED, (footprint as usize - HEAD, 0), 0);
     head
 }
 

@@ -12,11 +12,11 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub fn add(&mut self, at: u64, position: u64, room: u64, is_removed: bool) {
+    pub fn add(&mut self, at: u64, position: u64, footprint: u64, is_removed: bool) {
         if self.places.last().is_none_or(|&(_, last)| at - last >= STEP) {
             self.places.push((position, at));
         }
-        *(if is_removed { &mut self.removed } else { &mut self.live }) += room;
+        *(if is_removed { &mut self.removed } else { &mut self.live }) += footprint;
     }
 
     /// The last known place that is not behind a position.
@@ -26,8 +26,8 @@ impl Index {
     }
 
     /// Some records were removed.
-    pub fn remove(&mut self, room: u64) {
-        self.live = self.live.saturating_sub(room);
-        self.removed += room;
+    pub fn remove(&mut self, footprint: u64) {
+        self.live = self.live.saturating_sub(footprint);
+        self.removed += footprint;
     }
 }

@@ -156,9 +156,9 @@ impl Segments {
         Ok(())
     }
 
-    /// Begins a new segment, in which there is room for some records. Nothing has changed after an error.
-    fn turn_over(&self, writing: &mut Writing, at: u64, room: u64) -> Stored<()> {
-        let needed = FILE_HEAD + room + appender::MARKS;
+    /// Begins a new segment, with space for `footprint` bytes of records. Nothing has changed after an error.
+    fn turn_over(&self, writing: &mut Writing, at: u64, footprint: u64) -> Stored<()> {
+        let needed = FILE_HEAD + footprint + appender::MARKS;
         let number = writing.number + 1;
         // Wait in any case: the other thread must not write to a file that has its successor's name.
         let prepared = writing.next.take().and_then(|next| Some((next.len, next.file.recv().ok()?.ok()?)));
@@ -219,7 +219,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Frees the room of a segment's removed records.
+    /// Frees the space of a segment's removed records.
     fn shrink(&self, segment: &Arc<Segment>, extent: Extent) -> Stored<()> {
         let new = Arc::new(segment.shrink(&*self.files, extent)?);
         for old in self.content().segments.iter_mut().filter(|old| Arc::ptr_eq(old, segment)) {
@@ -276,12 +276,12 @@ impl Store for Segments {
         if at < end {
             return Err(StoreError(format!("position {at} is taken: the next free one is {end}")));
         }
-        let room = records.iter().map(|record| format::room(record.len())).sum::<u64>();
-        if room > u64::from(u32::MAX) {
-            return Err(StoreError(format!("an append of {room} bytes is too large: expected at most 4 GiB")));
+        let footprint = records.iter().map(|record| format::footprint(record.len())).sum::<u64>();
+        if footprint > u64::from(u32::MAX) {
+            return Err(StoreError(format!("an append of {footprint} bytes is too large: expected at most 4 GiB")));
         }
-        if writing.tail.as_ref().is_none_or(|tail| !tail.has_room(room)) {
-            self.turn_over(&mut writing, at, room)?;
+        if writing.tail.as_ref().is_none_or(|tail| !tail.fits(footprint)) {
+            self.turn_over(&mut writing, at, footprint)?;
         }
         let tail = writing.tail.as_mut().expect("there is one, or a new one was made");
         let mut place = match tail.append(at, records) {
@@ -297,8 +297,8 @@ impl Store for Segments {
             let mut index = segment.index.lock();
             let index = index.get_or_insert_default();
             for (position, record) in (at..).zip(records) {
-                index.add(place, position, format::room(record.len()), false);
-                place += format::room(record.len());
+                index.add(place, position, format::footprint(record.len()), false);
+                place += format::footprint(record.len());
             }
         }
         (content.end, content.used) = (end, used);
@@ -326,7 +326,7 @@ impl Store for Segments {
         let mut writing = self.writing.lock();
         let part = self.content().part(position);
         let Some((segment, extent, _)) = part else { return Ok(false) };
-        segment.mend(&*self.files, extent, position, record, &mut writing.failure)
+        segment.repair(&*self.files, extent, position, record, &mut writing.failure)
     }
 
     fn cut(&self, before: u64) -> Stored<()> {

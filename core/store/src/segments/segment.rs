@@ -32,7 +32,7 @@ pub(super) struct Segment {
 
 #[derive(Clone)]
 enum Change {
-    Mended(Vec<u8>),
+    Repaired(Vec<u8>),
     Removed,
 }
 
@@ -106,7 +106,7 @@ impl Segment {
         let mut made = Index::default();
         self.walk(file, extent, 0, &mut |item| {
             if let Item::Record { at, head, .. } = item {
-                made.add(at, head.link.position, head.room(), head.is_removed);
+                made.add(at, head.link.position, head.footprint(), head.is_removed);
             }
             true
         })?;
@@ -135,7 +135,7 @@ impl Segment {
                 let change = self.waiting.lock().get(&position).cloned();
                 match change {
                     None => f(position, Found::Damaged),
-                    Some(Change::Mended(data)) => f(position, Found::Record(&data)),
+                    Some(Change::Repaired(data)) => f(position, Found::Record(&data)),
                     Some(Change::Removed) => true,
                 }
             }),
@@ -145,7 +145,7 @@ impl Segment {
 
     /// Writes a damaged record again. Returns false if these are not its bytes, or if nobody can tell. `failure` is set if the
     /// disk has failed.
-    pub fn mend(
+    pub fn repair(
         &self,
         files: &dyn Files,
         extent: Extent,
@@ -194,10 +194,10 @@ impl Segment {
         }
         let Some((at, end, lost, after)) = hole.filter(|_| steps == 0) else { return Ok(false) };
         let mut waiting = self.waiting.lock();
-        if matches!(waiting.get(&position), Some(Change::Removed)) || format::room(data.len()) > end - at {
+        if matches!(waiting.get(&position), Some(Change::Removed)) || format::footprint(data.len()) > end - at {
             return Ok(false);
         }
-        waiting.insert(position, Change::Mended(data.to_vec()));
+        waiting.insert(position, Change::Repaired(data.to_vec()));
         let (writes, placed) = self.place(at..end, &lost, after, &waiting);
         drop(waiting);
         if !writes.is_empty() {
@@ -221,7 +221,7 @@ impl Segment {
             after = after.before(position, &lost[..earlier]);
             let mut buf = Vec::new();
             match change {
-                Change::Mended(data) => {
+                Change::Repaired(data) => {
                     format::push(&mut buf, self.head.salt, after, 0, &mut Sums::default(), data);
                 }
                 Change::Removed => _ = format::push_removed(&mut buf, self.head.salt, after),
@@ -253,7 +253,7 @@ impl Segment {
         let Some(file) = self.open(files)? else { return Ok(()) };
         let (Some(&first), Some(&last)) = (positions.first(), positions.last()) else { return Ok(()) };
         self.ensure_index(&*file, extent)?;
-        let (mut writes, mut placed, mut room) = (Vec::new(), Vec::new(), 0);
+        let (mut writes, mut placed, mut footprint) = (Vec::new(), Vec::new(), 0);
         let mut link = if first <= self.head.first { self.head.before } else { Link::START };
         self.walk(&*file, extent, first, &mut |item| {
             match item {
@@ -261,7 +261,7 @@ impl Segment {
                     link = head.next();
                     if !head.is_removed && positions.contains(&head.link.position) {
                         writes.push((at, head.removed(self.head.salt)));
-                        room += head.room();
+                        footprint += head.footprint();
                     }
                 }
                 Item::Hole { at, end, lost, after } => {
@@ -271,13 +271,13 @@ impl Segment {
                     let is_removed = |position: &&u64| matches!(waiting.get(position), Some(Change::Removed));
                     let count = lost.iter().take_while(is_removed).count();
                     let mut start = at;
-                    if count > 0 && end - at >= format::room(0) {
-                        // Without the others in the hole all of its room is theirs.
-                        let room = if count == lost.len() { end - at } else { format::room(0) };
-                        let head = format::removed_head(self.head.salt, link.to(lost[count - 1]), room);
+                    if count > 0 && end - at >= format::footprint(0) {
+                        // If all records of the hole are removed, one header covers it.
+                        let footprint = if count == lost.len() { end - at } else { format::footprint(0) };
+                        let head = format::removed_head(self.head.salt, link.to(lost[count - 1]), footprint);
                         writes.push((at, head));
                         placed.extend(&lost[..count]);
-                        start += room;
+                        start += footprint;
                     }
                     if let Some(after) = after {
                         let (more, positions) = self.place(start..end, &lost[count..], after, &waiting);
@@ -293,7 +293,7 @@ impl Segment {
         }
         self.forget(&placed);
         if let Some(index) = &mut *self.index.lock() {
-            index.remove(room);
+            index.remove(footprint);
         }
         Ok(())
     }
@@ -318,7 +318,7 @@ impl Segment {
                         _ if head.is_removed => format::push_removed(&mut buf, salt, link),
                         Some(data) => format::push(&mut buf, salt, link, 0, &mut sums, data),
                         None => {
-                            copied = copy(&*file, old, head.room(), &mut buf);
+                            copied = copy(&*file, old, head.footprint(), &mut buf);
                             head.next()
                         }
                     };

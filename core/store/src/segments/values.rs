@@ -103,7 +103,7 @@ impl Values {
         }
         let record = encode(name, value)?;
         let position = tail.end.position;
-        if tail.has_room(2 * format::room(record.len())) {
+        if tail.fits(2 * format::footprint(record.len())) {
             if let Err(e) = tail.append(position, &[&record, &record]) {
                 *failure = Some(e.clone());
                 return Err(e);
@@ -170,8 +170,8 @@ fn write_all(files: &dyn Files, salt: u32, end: Link, known: &mut Known) -> Stor
     }
     records.sort();
     let records: Vec<&[u8]> = records.iter().flat_map(|(_, record)| [&record[..]; 2]).collect();
-    let room = records.iter().map(|record| format::room(record.len())).sum::<u64>();
-    let len = (room * SPARE).next_multiple_of(4096).max(LEAST);
+    let footprint = records.iter().map(|record| format::footprint(record.len())).sum::<u64>();
+    let len = (footprint * SPARE).next_multiple_of(4096).max(LEAST);
     let first = end.position.next_multiple_of(2);
     let head = FileHead { salt, first, before: end };
     let mut tail = Tail::new(files.create(HALF_MADE, len)?, len, head);

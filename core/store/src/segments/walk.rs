@@ -40,7 +40,7 @@ impl Walk<'_> {
         let Walk { file, salt, mut at, mut next, limit, end, zeros } = self;
         let mut window = Window { file, limit, start: at, buf: Vec::new(), filled: 0, chunk: FIRST };
         while at < limit.min(zeros) && end.is_none_or(|end| next < end.position) {
-            let head = RecordHead::read(window.get(at, HEAD)?, salt).filter(|head| head.room() <= limit - at);
+            let head = RecordHead::read(window.get(at, HEAD)?, salt).filter(|head| head.footprint() <= limit - at);
             if let Some(head) = head {
                 let data = window.get(at + HEAD as u64, head.len as usize)?;
                 let is_intact = data.len() == head.len as usize && crc32fast::hash(data) == head.data_sum;
@@ -48,7 +48,7 @@ impl Walk<'_> {
                     return Ok(false);
                 }
                 next = head.next().position;
-                at += head.room();
+                at += head.footprint();
                 continue;
             }
             let (to, after) = match window.find(at + 8, zeros, salt)? {
@@ -100,7 +100,7 @@ impl Window<'_> {
             let bytes = self.get(at, len)?;
             let places = (0..bytes.len().saturating_sub(HEAD - 1)).step_by(8);
             let mut heads = places.filter_map(|n| Some((at + n as u64, RecordHead::read(&bytes[n..], salt)?)));
-            if let Some(found) = heads.find(|(at, head)| head.room() <= limit - at) {
+            if let Some(found) = heads.find(|(at, head)| head.footprint() <= limit - at) {
                 return Ok(Some(found));
             }
             let step = (bytes.len().saturating_sub(HEAD - 1)).next_multiple_of(8);

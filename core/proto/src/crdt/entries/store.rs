@@ -12,10 +12,10 @@ use super::Entry;
 /// So many entries share an allocation.
 const CHUNK: usize = 256;
 
-/// Each time that the entries have grown by `STEP` bytes, the heap is made to grow by `ROOM`. glibc maps 128 KiB and more
+/// Each time that the entries have grown by `STEP` bytes, the heap is made to grow by `RESERVE`. glibc maps 128 KiB and more
 /// apart from the heap, and gives so much back when it is free.
 const STEP: usize = 64 << 10;
-const ROOM: usize = 120 << 10;
+const RESERVE: usize = 120 << 10;
 
 /// The number of an entry in the store.
 pub type Place = u32;
@@ -67,10 +67,10 @@ impl Store {
     ///
     /// glibc grows the heap of a thread by what one allocation lacks, with a system call each time. For small values that is a call
     /// for each page, which takes longer than filling the page. One large allocation makes room for many of them.
-    pub fn make_room(&mut self, bytes: usize) {
+    pub fn reserve_heap(&mut self, bytes: usize) {
         if bytes / STEP > self.steps {
             self.steps = bytes / STEP;
-            drop(black_box(Vec::<u8>::with_capacity(ROOM)));
+            drop(black_box(Vec::<u8>::with_capacity(RESERVE)));
         }
     }
 }

@@ -10,7 +10,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::{FORMAT, Journal, Loaded, Loader, Progress, Rules};
+use super::{FORMAT, Journal, Loaded, Loader, Mutant, Progress, Rules};
 use crate::crdt::replica::Replica;
 use crate::error::{Code, Error, Result};
 use crate::replication::store_names::{JOURNAL_SUFFIX, journal_stem};
@@ -146,7 +146,8 @@ impl JournalFile {
             (self.file, self.has_unsynced) = (None, true);
         }
         let limit = (self.first_len * GROWTH).max(self.first_len + self.growth_min);
-        let is_backing_off = !is_last && self.retry.is_some_and(|(at, _)| (source.clock)().mono < at);
+        let may_back_off = !is_last || self.journal.rules.lack(Mutant::BacksOffAtStop);
+        let is_backing_off = may_back_off && self.retry.is_some_and(|(at, _)| (source.clock)().mono < at);
         if is_backing_off || self.file.as_ref().is_some_and(|file| file.size() < limit) {
             return Ok(());
         }
@@ -161,9 +162,23 @@ impl JournalFile {
         if !*has_unsynced {
             return Ok(());
         }
-        match write_transaction(file, source, &mut |replica, now, records| journal.write(replica, now, records))? {
-            Progress::Overflow => self.file = None,
-            _ => {
+        let (start, mut commit) = (file.size(), None);
+        write_transaction(file, source, &mut |replica, now, records| {
+            let progress = journal.write(replica, now, records);
+            if progress == Progress::Committed {
+                commit = records.pop();
+            }
+            progress
+        })?;
+        match commit {
+            // The list of changed keys has overflowed.
+            None => self.file = None,
+            Some(commit) => {
+                // A disk reorders unsynced writes, and the loader takes a hole before a commit for damage.
+                if file.size() > start && !journal.rules.lack(Mutant::CommitsUnsynced) {
+                    file.sync()?;
+                }
+                file.append(&[commit])?;
                 file.sync()?;
                 (self.has_unsynced, self.has_written) = (false, true);
             }

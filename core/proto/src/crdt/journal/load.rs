@@ -1,8 +1,9 @@
 //! Rebuilds a replica from the records of its journal.
 //!
-//! A transaction takes effect with its commit, so after a crash the replica has a state that it had before.
+//! A transaction takes effect with its commit, so after a crash the replica has a state that it had before. A power cut can leave holes
+//! in the last transaction, but not before a commit, which is written after a sync.
 //!
-//! If a record is lost, the entries of all other records are still loaded. But the version vectors stay as they were at the last
+//! If a record before a commit is lost, the entries of all other records are still loaded. But the version vectors stay as they were at the last
 //! commit before the loss: a vector that covered a lost write would make other replicas delete it. Entries beyond those vectors
 //! are [`orphans`](crate::crdt::orphans).
 
@@ -61,19 +62,14 @@ impl Loader {
         if let Some(format1) = &mut self.format1 {
             return format1.read(replica, now, bytes);
         }
-        let record = Record::read(bytes).filter(|(record, _)| record.number >= self.next);
-        if record.as_ref().is_none_or(|(record, _)| record.number > self.next) {
-            self.apply_uncommitted(replica, now);
-            (self.is_damaged, self.entry) = (true, None);
-        }
-        let Some((record, items)) = record else { return };
-        self.next = record.number.saturating_add(1);
         // A file gets its name only after its first commit, so the first transaction need not be held back.
-        if self.has_commit && !record.is_commit && !self.is_damaged && !self.rules.lack(Mutant::LoadsUncommitted) {
+        let is_held_back = self.has_commit && !self.is_damaged && !self.rules.lack(Mutant::LoadsUncommitted);
+        let record = Record::read(bytes);
+        if is_held_back && record.as_ref().is_some_and(|(record, _)| !record.is_commit) {
             return self.uncommitted.push(bytes.to_vec());
         }
-        self.apply_uncommitted(replica, now);
-        self.apply(replica, now, &record, items);
+        take(&mut self.uncommitted).iter().for_each(|earlier| self.apply_in_order(replica, now, Record::read(earlier)));
+        self.apply_in_order(replica, now, record);
     }
 
     /// After the last record. The replica tracks its changes from now on.
@@ -107,9 +103,13 @@ impl Loader {
         self.rules = Rules::without(mutant);
     }
 
-    fn apply_uncommitted(&mut self, replica: &mut Replica, now: Now) {
-        for bytes in take(&mut self.uncommitted) {
-            let (record, items) = Record::read(&bytes).expect("it was read before");
+    fn apply_in_order(&mut self, replica: &mut Replica, now: Now, record: Option<(Record<'_>, Vec<Item<'_>>)>) {
+        let record = record.filter(|(record, _)| record.number >= self.next);
+        if record.as_ref().is_none_or(|(record, _)| record.number > self.next) {
+            (self.is_damaged, self.entry) = (true, None);
+        }
+        if let Some((record, items)) = record {
+            self.next = record.number.saturating_add(1);
             self.apply(replica, now, &record, items);
         }
     }

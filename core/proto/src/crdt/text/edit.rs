@@ -29,7 +29,7 @@ impl Replica {
         self.must_be(Kind::Text, "characters")?;
         self.must_reach(at, "at")?;
         let needed = text.len() + text.len() / SPAN_MAX * ENTRY_WEIGHT;
-        self.must_have_room(needed)?;
+        self.check_quota(needed)?;
         let known = self.text.touched().len();
         self.text.insert(self.settings.writer, at, text);
         self.write_spans(now, known);

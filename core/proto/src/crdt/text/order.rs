@@ -206,7 +206,7 @@ impl Text {
             if of.content.left_before(to) > of.content.left_before(from) {
                 return None;
             }
-            if of.id.writer == writer.get() && to == of.content.had() && of.content.room() > 0 {
+            if of.id.writer == writer.get() && to == of.content.had() && of.content.spare_bytes() > 0 {
                 return Some(span);
             }
             piece = self.sequence.next(piece)?;
@@ -218,7 +218,7 @@ impl Text {
     /// Adds as much of the text as a span can take, and returns the rest.
     fn extend<'a>(&mut self, number: u32, text: &'a str) -> &'a str {
         let span = &mut self.spans[number as usize];
-        let (now, rest) = text.split_at(boundary(text, span.content.room()));
+        let (now, rest) = text.split_at(boundary(text, span.content.spare_bytes()));
         if !now.is_empty() {
             let chars = if now.len() == 1 { 1 } else { now.chars().count() as u32 };
             span.content.push(now, chars);

@@ -193,7 +193,7 @@ impl Content {
     }
 
     /// How many bytes may be added.
-    pub fn room(&self) -> usize {
+    pub fn spare_bytes(&self) -> usize {
         if self.len < LEN_MAX - SPAN_MAX as u32 { SPAN_MAX - self.text.len() } else { 0 }
     }
 

@@ -133,6 +133,7 @@ impl Acks {
             (true, false) => return,
             (true, true) if own == 0 || self.heirs(began).any(|peer| self.has(peer, own)) => Verdict::Partial,
             (true, true) => Verdict::TimedOut,
+            (false, _) if self.replicas.rules.lack(Mutant::LeavesUnheard) => Verdict::Done,
             // It was opened a moment ago, and its driver has not listed the other replicas yet.
             (false, false) if !self.replicas.has_peers() => return,
             (false, false) if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() => return,

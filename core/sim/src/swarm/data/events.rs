@@ -10,6 +10,7 @@ use crate::NodeIndex;
 use bruit_proto::config::Config;
 use bruit_proto::log::access::Access;
 use bruit_proto::replication::version_vector::{Dot, VersionVector, Writer};
+use bruit_proto::time::Duration;
 
 /// Only this many members, the first ones, may read the secret topic.
 pub(super) const SECRET_READERS: usize = 2;
@@ -47,7 +48,10 @@ impl Trial<'_> {
         options.one_order = self.plan.is_ordered;
         match self.plan.retention {
             Retention::All => {}
-            Retention::Latest => options.keep_events = 30,
+            Retention::ByCount => options.keep_events = 30,
+            Retention::BySize => options.keep_bytes = 8_000,
+            Retention::ByAge => options.keep_time = Duration::from_secs(5),
+            Retention::ByMember => options.keep_of_member = 10,
             Retention::ByTopic => options.keep_of_topic = 1,
         }
         if self.plan.has_secrets {
@@ -61,8 +65,10 @@ impl Trial<'_> {
             return self.on_refused_opening(i, &error.text);
         }
         let machine = &mut self.machines[i];
-        if !machine.is_damaged && !known.covers_all(&machine.knows[LOG]) {
-            return Err(format!("n{i} has lost {} events that it had stored", known.lacks(&machine.knows[LOG])));
+        let mut accounted = core::mem::take(&mut machine.removed);
+        accounted.join(&known);
+        if !machine.is_damaged && !accounted.covers_all(&machine.knows[LOG]) {
+            return Err(format!("n{i} has lost {} events that it had stored", accounted.lacks(&machine.knows[LOG])));
         }
         machine.has_had[LOG].join(&known);
         machine.knows[LOG] = known.clone();
@@ -122,6 +128,12 @@ impl Trial<'_> {
         self.append_batches(i, &batches).map(|dot| (dot, false))
     }
 
+    /// A batch of many sectors, which a power cut can tear.
+    pub(super) fn append_long_batch(&mut self, i: NodeIndex) {
+        let Some(writer) = self.world.event_log(i, self.ids[LOG]).map(|log| log.writer().get()) else { return };
+        self.append_batches(i, &[(0..12).map(|n| (format!("{writer:x}/{}", n % 3), 300)).collect()]);
+    }
+
     pub(super) fn append_marker(&mut self, i: NodeIndex) {
         self.append_batches(i, &[Vec::from([(format!("marker/{}", self.events.all.len()), 0)])]);
     }
@@ -154,7 +166,7 @@ impl Trial<'_> {
 
     /// No member has a part of a batch, or an event whose append has failed.
     pub(super) fn check_batches(&self, i: NodeIndex, known: &VersionVector) -> Checked {
-        if self.machines.iter().any(|machine| machine.is_damaged) {
+        if self.has_damage() {
             return Ok(());
         }
         for dot in known.iter() {

@@ -74,7 +74,7 @@ impl Trial<'_> {
 
     fn disturb_network(&mut self) -> Checked {
         if self.plan.has(Fault::PacketLoss) && self.rng.chance(1, 2) {
-            self.world.set_network(Network::lossy(0.1)).map_err(|error| error.text)?;
+            self.world.set_network(Network { duplicate: 0.05, ..Network::lossy(0.1) }).map_err(|error| error.text)?;
         }
         let is_long = self.plan.has(Fault::LongPartition) && self.rng.chance(1, 3);
         if !(is_long || self.plan.has(Fault::Partition) && self.rng.chance(2, 3)) {
@@ -119,14 +119,20 @@ impl Trial<'_> {
                 self.join(i)?;
             }
             (Fault::PowerCut, Some(disk)) if self.is_open(i, 0) && self.rng.chance(1, 3) => {
-                // So many changes take a transaction of several records.
+                // So many changes take a transaction of several records. The power fails near its commit.
                 (0..30).for_each(|_| _ = self.change(i, 0));
-                disk.lose_power_after(1 + self.rng.below(4));
+                disk.lose_power_after(3 + self.rng.below(4));
                 self.pass(Duration::from_millis(250))?;
             }
             (Fault::PowerCut, Some(disk)) => {
-                disk.lose_power_after(self.rng.below(8));
-                self.write(i, LOG)?;
+                let changes = self.rng.below(8);
+                disk.lose_power_after(changes);
+                if changes < 2 && self.is_open(i, LOG) {
+                    self.append_long_batch(i);
+                    self.observe(i)?;
+                } else {
+                    self.write(i, LOG)?;
+                }
             }
             (Fault::DiskError | Fault::FullDisk, Some(disk)) => {
                 if fault == Fault::FullDisk {
@@ -171,7 +177,7 @@ impl Trial<'_> {
         self.on_down(i);
     }
 
-    fn stop(&mut self, i: NodeIndex) {
+    pub(super) fn stop(&mut self, i: NodeIndex) {
         self.machines[i].disk.iter().for_each(Disk::cancel_faults);
         let open: Vec<_> = (0..LOG).filter(|&object| self.is_open(i, object)).collect();
         if self.world.stop(i).is_ok() {

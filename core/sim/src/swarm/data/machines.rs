@@ -31,6 +31,8 @@ pub(super) struct Machine {
     pub is_failing: bool,
     /// What the current opening has, or what the last one had.
     pub knows: [VersionVector; OBJECTS],
+    /// The events that retention had removed while its disk was failing. It never stored some, and may forget that they existed.
+    pub removed: VersionVector,
     /// What any opening has had.
     pub has_had: [VersionVector; OBJECTS],
     /// By object and number.
@@ -61,6 +63,9 @@ impl Trial<'_> {
         if self.plan.has_voters() {
             config.set("quorum", "n0,n1,n2").and(config.set("quorum_lease", "2s")).map_err(|error| error.text)?;
         }
+        if self.plan.has_clock_skew {
+            self.world.clock.wall_ms = self.rng.below(4_000) as i64 - 2_000;
+        }
         self.world.add(&format!("n{i}"), config);
         let disk = self.plan.is_durable.then(|| Disk::new(self.rng.next_u64()));
         self.machines.push(Machine { disk, ..Machine::default() });
@@ -87,6 +92,11 @@ impl Trial<'_> {
             self.world.set_flush_hook(i, machine.journals.hook(self.rng.next_u64()));
         }
         self.world.call(i, |engine, _, _| engine.offer_replica_lists());
+    }
+
+    /// Whether any disk has been damaged so far.
+    pub(super) fn has_damage(&self) -> bool {
+        self.machines.iter().any(|machine| machine.is_damaged)
     }
 
     pub(super) fn is_open(&self, i: NodeIndex, object: Object) -> bool {
@@ -139,8 +149,7 @@ impl Trial<'_> {
         for i in 0..self.machines.len() {
             self.machines[i].journals.set_racing(false);
             if self.machines[i].state == State::Running && self.machines[i].is_failing {
-                self.world.kill(i);
-                self.on_down(i);
+                if self.rng.chance(1, 2) { self.kill(i) } else { self.stop(i) }
             }
             self.machines[i].disk.iter().for_each(Disk::cancel_faults);
             if self.machines[i].state == State::Down {

@@ -1,6 +1,6 @@
 //! The data swarm: collections of every kind and a log, on the shipping executor, under faults of networks, machines and disks.
 //!
-//! It is a second family of plans, so the seeds of the [membership swarm](super) keep their meaning.
+//! Its plans are a family of their own, beside those of the [cluster swarm](super).
 //!
 //! | module | |
 //! |---|---|
@@ -30,6 +30,7 @@ use self::faults::Round;
 use self::machines::{Machine, State};
 pub use self::plan::{Fault, Mutant, Plan, Retention};
 use super::claims::Claims;
+pub use super::shrink::shrink_data as shrink;
 use crate::{Network, NodeIndex, World};
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::Kind;
@@ -72,6 +73,15 @@ pub fn run(plan: &Plan) -> Outcome {
     Outcome { failure, trace, counts: trial.counts, story: trial.story }
 }
 
+/// Runs a plan twice, and checks that both runs are equal.
+pub fn run_twice(plan: &Plan) -> Outcome {
+    let (first, mut second) = (run(plan), run(plan));
+    if first.failure.is_none() && first != second {
+        second.failure = Some(format!("its trace is {:016x} and then {:016x}", first.trace, second.trace));
+    }
+    second
+}
+
 struct Trial<'a> {
     plan: &'a Plan,
     world: World,
@@ -92,7 +102,7 @@ struct Trial<'a> {
 impl Trial<'_> {
     fn new(plan: &Plan) -> Trial<'_> {
         let id = |object| match KINDS.get(object) {
-            Some(&kind) => opening::collection_id(kind, NAME, Duration::ZERO),
+            Some(&kind) => opening::collection_id(kind, NAME, plan.window(kind)),
             None => opening::log_id(NAME),
         };
         Trial {
@@ -133,7 +143,11 @@ impl Trial<'_> {
         let Some(i) = self.pick(|machine| machine.state == State::Running) else { return Ok(()) };
         match self.rng.index(10) {
             0 if self.plan.has_locks => self.claims.claim(&mut self.world, i, Duration::from_secs(1)),
-            0..=1 => self.read(i)?,
+            0..=1 => {
+                let object = self.rng.index(LOG);
+                self.check_entries(i, object)?;
+                self.read(i)?;
+            }
             2..=5 => self.write(i, LOG)?,
             6..=7 => self.write(i, 0)?,
             _ => {
@@ -196,6 +210,9 @@ impl Trial<'_> {
         }
         if object == LOG {
             self.check_batches(i, &known)?;
+            if let Some(log) = self.world.event_log(i, self.ids[LOG]).filter(|_| self.machines[i].is_failing) {
+                self.machines[i].removed.join(log.floor());
+            }
         }
         self.trace = mix(self.trace ^ known.fingerprint() ^ self.world.now().mono.as_nanos());
         self.machines[i].has_had[object].join(&known);
@@ -229,7 +246,7 @@ impl Trial<'_> {
                 obstacle = obstacle.or_else(|| self.unread(i));
             }
             match obstacle {
-                None => return self.running().into_iter().try_for_each(|i| self.check_entries(i)),
+                None => return self.running().into_iter().try_for_each(|i| self.check_converged(i)),
                 Some(text) if self.world.now().mono >= end => return Err(format!("no convergence: {text}")),
                 Some(_) => {}
             }
@@ -255,6 +272,9 @@ impl Trial<'_> {
             }
             if entries(i) != entries(0) {
                 return Some(format!("n{i} and n0 have different entries in object {object}"));
+            }
+            if self.world.replica(i, id).is_some_and(collections::has_ttl) {
+                return Some(format!("n{i} has not deleted the expired values of object {object}"));
             }
         }
         None

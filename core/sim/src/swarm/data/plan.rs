@@ -1,16 +1,20 @@
 //! What a seed of the data swarm uses, and which faults it has.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bruit_proto::crdt::journal;
+use bruit_proto::crdt::replica::Kind;
 use bruit_proto::executor::opening::Tuning;
 use bruit_proto::log;
 use bruit_proto::replication::enrollment;
 use bruit_proto::rng::Rng;
+use bruit_proto::time::Duration;
 
+use super::run;
 use crate::world::small_sizes;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub seed: u64,
     /// How many members start. The first three are the seeds and the voters, and never leave.
@@ -28,6 +32,10 @@ pub struct Plan {
     pub has_secrets: bool,
     /// Some batches of events take several writes, and some broadcasts many packets.
     pub has_large_writes: bool,
+    /// Some values of the map and the set expire, and the counter has a window.
+    pub has_ttls: bool,
+    /// The wall clocks differ by seconds.
+    pub has_clock_skew: bool,
     pub faults: Vec<Fault>,
     /// Each round has faults, and then a time without any, in which the members must converge.
     pub rounds: usize,
@@ -38,9 +46,22 @@ pub struct Plan {
 pub enum Retention {
     All,
     /// `keep_events`
-    Latest,
+    ByCount,
+    /// `keep_bytes`
+    BySize,
+    /// `keep_time`
+    ByAge,
     /// `keep_of_topic = 1`
     ByTopic,
+    /// `keep_of_member`
+    ByMember,
+}
+
+impl Retention {
+    /// Whether it removes the oldest events of the log, rather than single ones.
+    pub fn truncates(self) -> bool {
+        matches!(self, Retention::ByCount | Retention::BySize | Retention::ByAge)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,8 +134,17 @@ impl Mutant {
         enrollment.chain(journal).chain(log::mutants::Mutant::ALL.iter().copied().map(Mutant::Log)).collect()
     }
 
+    /// The first of these seeds that fails with this mutant and passes without it, and its failure.
+    pub fn find(self, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
+        let mut plans = seeds.into_iter().map(Plan::draw).filter(|plan| self.can_show_in(plan));
+        plans.find_map(|plan| {
+            let failure = run(&Plan { mutant: Some(self), ..plan.clone() }).failure?;
+            run(&plan).failure.is_none().then_some((plan.seed, failure))
+        })
+    }
+
     /// Whether a plan has what it takes to expose this mutant. A search skips the others.
-    pub fn can_show_in(self, plan: &Plan) -> bool {
+    fn can_show_in(self, plan: &Plan) -> bool {
         use {enrollment::Mutant as Set, journal::Mutant as Journal, log::mutants::Mutant as Log};
         let has = |fault| plan.is_durable && plan.has(fault);
         let (keeps_all, compacts) = (plan.retention == Retention::All, plan.retention == Retention::ByTopic);
@@ -122,15 +152,16 @@ impl Mutant {
             Mutant::Enrollment(Set::FoundsBlindly) => has(Fault::Partition) && has(Fault::Joiner),
             Mutant::Enrollment(Set::ForgetsStoredSet) => has(Fault::Partition),
             Mutant::Enrollment(Set::ExpiresInMinority) => has(Fault::LongPartition),
-            Mutant::Enrollment(Set::CountsWhileLeaving) => has(Fault::ShortLives),
+            Mutant::Enrollment(Set::CountsWhileLeaving | Set::LeavesUnheard) => has(Fault::ShortLives),
             Mutant::Enrollment(Set::IgnoresClosedStores) => {
                 plan.has_root && has(Fault::IdleRestart) && has(Fault::Joiner)
             }
             Mutant::Enrollment(Set::AcksBeforeStoring) => has(Fault::CrashAtAcknowledgement),
-            Mutant::Journal(Journal::SkipsDeletions | Journal::TrustsSnapshot) => {
+            Mutant::Journal(Journal::SkipsDeletions | Journal::SkipsCatchUps | Journal::TrustsSnapshot) => {
                 has(Fault::Kill) || has(Fault::CleanStop)
             }
-            Mutant::Journal(Journal::LoadsUncommitted) => has(Fault::PowerCut),
+            Mutant::Journal(Journal::BacksOffAtStop) => has(Fault::FullDisk),
+            Mutant::Journal(Journal::LoadsUncommitted | Journal::CommitsUnsynced) => has(Fault::PowerCut),
             Mutant::Journal(Journal::CoversLostRecords) => has(Fault::BadSector),
             Mutant::Log(Log::KeepsTornBatch) => keeps_all && has(Fault::PowerCut),
             Mutant::Log(Log::KeepsFailedBatch) => has(Fault::DiskError),
@@ -150,7 +181,7 @@ impl Mutant {
 }
 
 impl Plan {
-    pub fn new(seed: u64) -> Plan {
+    pub fn draw(seed: u64) -> Plan {
         let rng = &mut Rng::new(seed ^ 0x6461_7461);
         let is_likely = |fault: Fault| matches!(fault, Fault::Partition | Fault::Joiner);
         Plan {
@@ -160,10 +191,15 @@ impl Plan {
             is_durable: rng.chance(5, 6),
             has_locks: rng.chance(1, 5),
             is_ordered: rng.chance(1, 4),
-            retention: [Retention::All, Retention::All, Retention::Latest, Retention::ByTopic, Retention::ByTopic]
-                [rng.index(5)],
+            retention: match rng.index(12) {
+                0..5 => Retention::All,
+                5..8 => Retention::ByTopic,
+                other => [Retention::ByCount, Retention::BySize, Retention::ByAge, Retention::ByMember][other - 8],
+            },
             has_secrets: rng.chance(1, 5),
             has_large_writes: rng.chance(1, 6),
+            has_ttls: rng.chance(1, 3),
+            has_clock_skew: rng.chance(1, 4),
             faults: Fault::ALL.into_iter().filter(|&fault| rng.chance(1 + u64::from(is_likely(fault)), 3)).collect(),
             rounds: 3,
             mutant: None,
@@ -177,6 +213,11 @@ impl Plan {
     /// Agreed state lives in the voters' memory, so such a plan takes down only one voter in each round.
     pub fn has_voters(&self) -> bool {
         self.has_locks || self.is_ordered
+    }
+
+    /// The window of a collection of that kind.
+    pub(super) fn window(&self, kind: Kind) -> Duration {
+        if self.has_ttls && kind == Kind::Counter { Duration::from_secs(2) } else { Duration::ZERO }
     }
 
     pub(super) fn tuning(&self) -> Tuning {

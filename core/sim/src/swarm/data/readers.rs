@@ -122,8 +122,8 @@ impl Trial<'_> {
             let mut topics = BTreeSet::new();
             let kept = self.events.all.iter().rev().filter(|event| match self.plan.retention {
                 Retention::All => true,
-                Retention::Latest => false,
                 Retention::ByTopic => topics.insert(&event.topic) && event.topic.contains('/'),
+                _ => false,
             });
             if let Some(text) = got.silent_gap(kept.filter(|event| event.is_for(i) && known.covers(event.dot))) {
                 return Err(format!("a new reader at n{i} {text}"));
@@ -142,7 +142,7 @@ impl Trial<'_> {
             return Some(format!("a reader at n{i} is not ready"));
         };
         // A known failure: the count of a gap can be too low after damage, and with total order behind retention.
-        let is_inexact = machine.is_damaged || self.plan.is_ordered && self.plan.retention == Retention::Latest;
+        let is_inexact = machine.is_damaged || self.plan.is_ordered && self.plan.retention.truncates();
         if is_inexact && readers.history.gaps > 0 {
             return None;
         }
@@ -153,7 +153,7 @@ impl Trial<'_> {
 
     fn check_order(&mut self, i: NodeIndex, dot: Dot, number: u64) -> Checked {
         // Around a missing event, a reader cannot tell the order within a cut.
-        if self.plan.retention != Retention::All || self.machines.iter().any(|machine| machine.is_damaged) {
+        if self.plan.retention != Retention::All || self.has_damage() {
             return Ok(());
         }
         let (other, earlier) =

@@ -10,14 +10,17 @@ use crate::disk::Disk;
 use bruit_proto::crdt::journal::JournalFile;
 use bruit_proto::crdt::messages::{self, CollectionId};
 use bruit_proto::crdt::replica::Replica;
+use bruit_proto::crdt::text::order::Edit;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::closing::{self, HandOvers};
 use bruit_proto::executor::collections::{self, CollectionLock};
 use bruit_proto::executor::logs::{self, LogLock, Section, Storage};
 use bruit_proto::executor::{Counter, Host, Open, OpenAt, SessionLock, Wake};
+use bruit_proto::log::batch::Batch;
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
+use bruit_proto::replication::exchange::Ended;
 use bruit_proto::session::batching::Dispatch;
 use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Replicated, Report, Session};
@@ -54,6 +57,11 @@ pub(super) struct Collection {
 pub struct Told {
     /// The waits that have ended.
     pub confirmed: Vec<(CollectionId, u64)>,
+    pub exchanged: Vec<Ended>,
+    /// The edits of other members to texts.
+    pub edits: Vec<Edit>,
+    /// What observed logs have stored.
+    pub written: Vec<Batch>,
     pub warnings: Vec<String>,
     pub reports: Vec<Report>,
 }
@@ -150,7 +158,12 @@ impl Application<'_> {
     /// Returns the deadline of a flush, if it has moved.
     fn take_news(&self, id: CollectionId, session: &mut Session<dyn Replicated>) -> Option<Instant> {
         let news = session.take_news()?;
-        self.tell(|told| told.confirmed.extend(news.confirmed.iter().map(|&wait| (id, wait))));
+        self.tell(|told| {
+            told.confirmed.extend(news.confirmed.iter().map(|&wait| (id, wait)));
+            told.exchanged.extend(news.exchanged);
+            told.edits.extend(news.edits);
+            told.written.extend(news.written);
+        });
         news.flush_at
     }
 }

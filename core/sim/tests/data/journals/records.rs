@@ -1,4 +1,4 @@
-//! A journal in memory for random histories, and its invariant: reloading it gives the state that the replica had at the last commit.
+//! The records of a journal in memory, and its invariant: reloading it gives the state that the replica had at the last commit.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl State {
     }
 }
 
-pub struct JournalFile {
+pub struct Records {
     pub records: Vec<Vec<u8>>,
     journal: Journal,
     /// A file that replaces this one with its first commit.
@@ -46,19 +46,13 @@ pub struct JournalFile {
     mutant: Option<Mutant>,
 }
 
-impl JournalFile {
+impl Records {
     /// Loads records of that format into a new replica, and resumes journaling as a node does.
-    pub fn open(
-        replica: &mut Replica,
-        now: Now,
-        format: u8,
-        records: Vec<Vec<u8>>,
-        mutant: Option<Mutant>,
-    ) -> JournalFile {
+    pub fn open(replica: &mut Replica, now: Now, format: u8, records: Vec<Vec<u8>>, mutant: Option<Mutant>) -> Records {
         let Loaded { mut journal, can_append, .. } = load(replica, now, format, &records, mutant);
         journal.mutate(mutant);
         let mut file =
-            JournalFile { records, journal, rewrite: None, is_committed: true, committed: State::of(replica), mutant };
+            Records { records, journal, rewrite: None, is_committed: true, committed: State::of(replica), mutant };
         if !can_append {
             file.begin_rewrite(Journal::start(replica));
             file.flush(replica, now);
@@ -66,7 +60,7 @@ impl JournalFile {
         file
     }
 
-    /// The disk thread gets on a little, or a lot.
+    /// The flusher makes some progress. Then the records must give the state of the last commit.
     pub fn step(&mut self, replica: &mut Replica, now: Now, rng: &mut Rng) {
         match rng.below(8) {
             0 | 1 if self.is_committed => self.begin_rewrite(Journal::rewrite(replica)),

@@ -1,23 +1,15 @@
-//! Shared collections in whole simulated clusters: with the faults of the swarm, among a thousand members, and over a day.
+//! Collections in simulated clusters: large ones, long partitions, newcomers, and counters whose writers die.
 
 use core::time::Duration;
 
 use bruit_proto::config::Config;
+use bruit_proto::crdt::entries::Value;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::Kind;
-use bruit_sim::swarm::{Fault, Plan, run};
+use bruit_proto::executor::opening::Tuning;
+use bruit_proto::rng::Rng;
+use bruit_proto::time::Instant;
 use bruit_sim::{NodeIndex, World};
-
-#[test]
-fn members_that_share_a_collection_have_the_same_soon_after_the_faults() {
-    let count = std::env::var("BRUIT_SEEDS").map_or(10, |n| n.parse().expect("a number"));
-    let first = std::env::var("BRUIT_FIRST_SEED").map_or(0, |n| n.parse().expect("a number"));
-    let shares = |seed: &u64| Plan::draw(*seed).faults.contains(&Fault::Collections);
-    for seed in (first..).filter(shares).take(count) {
-        let violation = run(&Plan::draw(seed)).violation;
-        assert!(violation.is_none(), "seed {seed}: {}", violation.unwrap());
-    }
-}
 
 const MAP: CollectionId = CollectionId(1);
 
@@ -156,4 +148,97 @@ fn a_hundred_members_that_all_open_a_new_map_ask_each_other_little() {
     let took = until_complete(&mut world, &nodes, 0);
     let pages = pages(&world, &nodes);
     assert!(took < Duration::from_secs(2) && pages < 100 * 25, "{took:?}, {pages} pages");
+}
+
+#[test]
+fn a_newcomer_catches_up_on_a_large_map_page_by_page_while_others_write() {
+    let mut world = World::new(1);
+    world.cluster(3, &Config::new());
+    let open = |world: &mut World, i| {
+        world.open_named_collection(i, (Kind::Map, Duration::ZERO, "large"), Tuning::default(), |_| {}).unwrap()
+    };
+    let [id, _] = [0, 1].map(|i| open(&mut world, i));
+    world.use_replica(0, id, |map, now| {
+        (0..20_000).for_each(|n| _ = map.put(now, format!("{n:06}").as_bytes(), b"first", None).unwrap());
+    });
+    world.run_for(Duration::from_secs(5));
+    open(&mut world, 2);
+    for n in 0..200 {
+        let key = format!("{:06}", n * 97 % 20_000);
+        world.use_replica(1, id, |map, now| match n % 3 {
+            0 => _ = map.delete(now, key.as_bytes()).unwrap(),
+            _ => _ = map.put(now, key.as_bytes(), b"second", None).unwrap(),
+        });
+        world.run_for(Duration::from_millis(1));
+    }
+    world.run_for(Duration::from_secs(10));
+    let [first, late] = [0, 2].map(|i| world.replica(i, id).unwrap());
+    assert_eq!((late.len(), late.entries().fingerprint()), (20_000 - 67, first.entries().fingerprint()));
+    assert!((10..60).contains(&late.counts().pages), "{:?} for about 700 kB", late.counts());
+}
+
+fn open_counter(world: &mut World, i: NodeIndex, window: Duration) -> CollectionId {
+    world.open_named_collection(i, (Kind::Counter, window, "hits"), Tuning::default(), |_| {}).unwrap()
+}
+
+fn count(world: &World, i: NodeIndex, id: CollectionId) -> i64 {
+    match world.replica(i, id).unwrap().get(world.now().mono, b"api").map(|item| item.value) {
+        Some(Value::Number(number)) => number,
+        _ => 0,
+    }
+}
+
+#[test]
+fn a_counter_counts_each_addition_once_including_those_of_dead_writers() {
+    let mut world = World::new(4);
+    world.cluster(3, &Config::new());
+    let ([id, ..], mut sum) = ([0, 1, 2].map(|i| open_counter(&mut world, i, Duration::ZERO)), 0);
+    for n in 0..90 {
+        sum += n % 11 - 3;
+        world.use_replica(n as usize % 3, id, |counter, now| counter.add(now, b"api", n % 11 - 3).unwrap());
+        world.run_for(Duration::from_millis(n as u64 % 7));
+    }
+    world.run_for(Duration::from_secs(5));
+    world.restart(2, None);
+    open_counter(&mut world, 2, Duration::ZERO);
+    world.use_replica(2, id, |counter, now| counter.add(now, b"api", 1).unwrap());
+    world.run_for(Duration::from_secs(60));
+    assert_eq!([0, 1, 2].map(|i| count(&world, i, id)), [sum + 1; 3]);
+}
+
+#[test]
+fn an_addition_counts_for_the_window_at_every_member_even_if_its_writer_dies() {
+    let (window, latency) = (Duration::from_secs(1), Duration::from_millis(350));
+    for seed in crate::seeds(5) {
+        let (mut world, mut rng) = (World::new(seed), Rng::new(!seed));
+        let mut live = world.cluster(3, &Config::new());
+        let [id, ..] = [0, 1, 2].map(|i| open_counter(&mut world, i, window));
+        world.run_for(Duration::from_secs(2));
+        let mut added: Vec<(Instant, i64)> = Vec::new();
+        for round in 0..200 {
+            // The third member stops adding, and dies once it has sent everything.
+            let (i, number) = (rng.index(if round < 80 { 3 } else { 2 }), 1 + rng.below(5) as i64);
+            if round == 100 {
+                world.kill(live.remove(2));
+            }
+            if round < 150 {
+                world.use_replica(i, id, |counter, now| counter.add(now, b"api", number).unwrap());
+                added.push((world.now().mono, number));
+            }
+            world.run_for(Duration::from_millis(rng.below(60)));
+            let now = world.now().mono;
+            let sum = |from: Duration, upto: Duration| -> i64 {
+                added.iter().filter(|(at, _)| *at + from <= now && now <= *at + upto).map(|(_, number)| number).sum()
+            };
+            // At least what must have arrived and still counts, and at most what may still count.
+            let expected = sum(latency, window)..=sum(Duration::ZERO, window + window / 10 + latency);
+            for &i in &live {
+                assert!(expected.contains(&count(&world, i, id)), "seed {seed}, n{i}: expected {expected:?}");
+                let parts = world.replica(i, id).unwrap().entries().get(b"api").map(|entry| entry.siblings().count());
+                assert!(parts.unwrap_or(0) <= 3 * 13, "old parts are deleted");
+            }
+        }
+        world.run_for(Duration::from_secs(70));
+        assert!(live.iter().all(|&i| world.replica(i, id).unwrap().is_empty()), "seed {seed}");
+    }
 }

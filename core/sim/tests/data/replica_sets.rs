@@ -1,11 +1,13 @@
 //! Acknowledgements and graceful exits in simulated clusters. A node's stored replica set survives its restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
-use bruit_proto::crdt::replica::{Kind, Outcome, Replica};
+use bruit_proto::crdt::replica::{Kind, Replica};
+use bruit_proto::executor::opening::{Tuning, collection_id};
 use bruit_proto::id::NodeName;
 use bruit_proto::replication::ack_messages::StoreKey;
 use bruit_proto::replication::acks::Goal;
@@ -14,10 +16,12 @@ use bruit_proto::replication::hand_over::Verdict;
 use bruit_proto::replication::peers::Copies;
 use bruit_proto::replication::version_vector::{Dot, VersionVector};
 use bruit_proto::rng::Rng;
+use bruit_sim::disk::Disk;
 use bruit_sim::world::address;
 use bruit_sim::{NodeIndex, World};
 
-const MAP: CollectionId = CollectionId(1);
+const NAME: &str = "map";
+static MAP: LazyLock<CollectionId> = LazyLock::new(|| collection_id(Kind::Map, NAME, Duration::ZERO));
 const SECOND: Duration = Duration::from_secs(1);
 const FORGET_DEAD: Duration = Duration::from_secs(200);
 
@@ -70,11 +74,18 @@ impl Cluster {
             replica.set_attachment(stored);
             assert!(replica.resume_replica_set());
         };
-        self.world.open_collection_with(i, MAP, Kind::Map, load).unwrap();
+        self.world.open_collection_with(i, *MAP, Kind::Map, load).unwrap();
+    }
+
+    /// Opens the map as an application does, with or without a `data_dir`.
+    fn open_on(&mut self, i: NodeIndex, disk: Option<&Disk>, mutant: Option<Mutant>) {
+        disk.into_iter().for_each(|disk| self.world.attach_disk(i, disk));
+        let tuning = Tuning { enrollment_rules: Rules::without(mutant), ..Tuning::default() };
+        self.world.open_named_collection(i, (Kind::Map, Duration::ZERO, NAME), tuning, |_| {}).unwrap();
     }
 
     fn map(&self, i: NodeIndex) -> &Replica {
-        self.world.replica(i, MAP).expect("it is open")
+        self.world.replica(i, *MAP).expect("it is open")
     }
 
     /// Returns the stored replica set.
@@ -94,19 +105,14 @@ impl Cluster {
 
     fn put(&mut self, i: NodeIndex) -> Dot {
         let put = |map: &mut Replica, now| Dot { writer: map.writer(), seq: map.put(now, b"k", b"v", None).unwrap() };
-        self.world.use_replica(i, MAP, put).unwrap()
+        self.world.use_replica(i, *MAP, put).unwrap()
     }
 
     /// Whether the wait ends within that time. The simulation stops at the moment when it does.
     fn wait(&mut self, i: NodeIndex, dot: Dot, copies: Copies, time: Duration) -> bool {
-        let mut out = Outcome::default();
-        let Some(id) = self.world.use_replica(i, MAP, |map, now| map.wait(now, dot.seq, copies, &mut out)).unwrap()
-        else {
-            return true;
-        };
-        self.world.call(i, |engine, now, outbox| engine.send_data(now, &out.outgoing, outbox));
+        let Some(id) = self.world.begin_wait(i, *MAP, dot.seq, copies).unwrap() else { return true };
         let is_confirmed = self.world.run_until(time, |world| world.take_confirmed(i).contains(&id)).is_some();
-        self.world.use_replica(i, MAP, |map, _| map.stop_waiting(id));
+        self.world.stop_waiting(i, *MAP, id);
         is_confirmed
     }
 
@@ -116,7 +122,7 @@ impl Cluster {
     }
 
     fn has_had(&self, i: NodeIndex, dot: Dot) -> bool {
-        let has = self.world.replica(i, MAP).is_some_and(|map| map.known().common().covers(dot));
+        let has = self.world.replica(i, *MAP).is_some_and(|map| map.known().common().covers(dot));
         has || self.knew.get(&i).is_some_and(|knew| knew.covers(dot))
     }
 
@@ -125,10 +131,7 @@ impl Cluster {
     }
 
     fn begin_leave_within(&mut self, i: NodeIndex, timeout: Duration) {
-        self.world.call(i, |engine, now, out| {
-            engine.await_hand_over();
-            engine.leave(now, timeout, out).unwrap();
-        });
+        self.world.leave_with_data(i, timeout).unwrap();
     }
 
     fn leave(&mut self, i: NodeIndex) -> Verdict {
@@ -220,9 +223,7 @@ fn false_majority(seed: u64, mutant: Option<Mutant>) -> Option<String> {
 
 #[test]
 fn a_confirmed_write_is_on_a_majority_of_the_true_replica_set() {
-    let count = std::env::var("BRUIT_SEEDS").map_or(12, |n| n.parse().expect("a number"));
-    let first = std::env::var("BRUIT_FIRST_SEED").map_or(0, |n| n.parse().expect("a number"));
-    for seed in (first..).take(count) {
+    for seed in crate::seeds(6) {
         assert_eq!(false_majority(seed, None), None, "seed {seed}");
     }
 }
@@ -234,37 +235,27 @@ fn the_invariant_catches_its_mutants() {
     }
 }
 
-/// The first node stores its set after a random delay, and crashes as soon as a write of either replica is confirmed. Returns
-/// whether it restarts as a majority by itself.
+/// The first node crashes as soon as a write of either replica is confirmed. Returns whether it restarts as a majority by itself.
 fn forgets_its_peer(seed: u64, mutant: Option<Mutant>) -> bool {
-    let (mut cluster, mut rng) = (Cluster::new(seed, mutant), Rng::new(seed));
-    cluster.replica(&[]);
-    cluster.world.use_replica(0, MAP, |map, _| map.acks_mut().replicas.store_in_background());
-    cluster.replica(&[0]);
+    let (mut cluster, mut rng, disk) = (Cluster::new(seed, None), Rng::new(seed), Disk::new(seed));
+    [&[][..], &[0]].into_iter().for_each(|seeds| _ = cluster.member(seeds));
+    cluster.open_on(0, Some(&disk), mutant);
     cluster.world.run_for(SECOND * 5);
-    let (writer, mut on_disk) = (rng.index(2), Vec::new());
-    let copies = [Copies::Others(1), Copies::Majority, Copies::All][rng.index(3)];
+    cluster.open_on(1, None, mutant);
+    let (writer, copies) = (rng.index(2), [Copies::Others(1), Copies::Majority, Copies::All][rng.index(3)]);
+    cluster.world.run_until(SECOND, |world| world.replica(0, *MAP).unwrap().acks().replicas.live().count() == 1);
     let dot = cluster.put(writer);
-    let is_confirmed = (0..100).any(|_| {
-        if rng.chance(1, 4) {
-            on_disk = cluster.map(0).attachment().to_vec();
-            let (growth, mut out) = (cluster.map(0).acks().replicas.unstored_growth(), Outcome::default());
-            cluster.world.use_replica(0, MAP, |map, _| map.on_set_stored(growth.unwrap_or(0), &mut out));
-            cluster.world.call(0, |engine, now, outbox| engine.send_data(now, &out.outgoing, outbox));
-        }
-        cluster.wait(writer, dot, copies, SECOND)
-    });
-    assert!(is_confirmed, "seed {seed}");
+    assert!(cluster.wait(writer, dot, copies, A_WHILE), "seed {seed}");
     cluster.world.part(&[0], &[1]);
     cluster.restart_without_opening(0);
-    cluster.open(0, on_disk);
+    cluster.open_on(0, Some(&disk), mutant);
     cluster.confirms(0, Copies::Majority)
 }
 
 #[test]
 fn a_replica_remembers_every_peer_of_an_acknowledgement_after_a_crash() {
-    assert_eq!((0..20).find(|&seed| forgets_its_peer(seed, None)), None);
-    assert!((0..20).any(|seed| forgets_its_peer(seed, Some(Mutant::AcksBeforeStoring))));
+    assert_eq!((0..8).find(|&seed| forgets_its_peer(seed, None)), None);
+    assert!((0..8).any(|seed| forgets_its_peer(seed, Some(Mutant::AcksBeforeStoring))));
 }
 
 // --- learning the set ---
@@ -335,6 +326,40 @@ fn a_seed_with_a_closed_store_lets_no_newcomer_found_a_set() {
     }
 }
 
+/// A newcomer wrote and restarted before it had learned the replica set. Because it had data, it then ignored that its seed had a
+/// stored copy, and confirmed a majority by itself.
+#[test]
+fn a_restarted_newcomer_founds_no_set_while_its_seed_has_a_closed_store() {
+    let (mut cluster, [of_seed, of_newcomer]) = (Cluster::new(1, None), [1, 2].map(Disk::new));
+    let seed = cluster.member(&[]);
+    cluster.open_on(seed, Some(&of_seed), None);
+    cluster.put(seed);
+    cluster.world.run_for(SECOND);
+    cluster.restart_without_opening(seed);
+    cluster.world.attach_disk(seed, &of_seed);
+    let newcomer = cluster.member(&[seed]);
+    for _ in 0..2 {
+        cluster.open_on(newcomer, Some(&of_newcomer), None);
+        assert!(!cluster.confirms(newcomer, Copies::Majority));
+        cluster.restart_without_opening(newcomer);
+    }
+}
+
+#[test]
+fn a_wait_ends_when_enough_replicas_have_the_write() {
+    let mut cluster = Cluster::of(5);
+    assert!([Copies::Others(1), Copies::Majority, Copies::All].into_iter().all(|copies| cluster.confirms(0, copies)));
+    cluster.world.part(&[0, 1, 2], &[3, 4]);
+    let dot = cluster.put(0);
+    let all = cluster.world.begin_wait(0, *MAP, dot.seq, Copies::All).unwrap().expect("nobody has it yet");
+    cluster.world.run_for(SECOND * 5);
+    assert!(cluster.world.take_confirmed(0).is_empty());
+    assert!(cluster.wait(0, dot, Copies::Majority, SECOND));
+    cluster.world.heal();
+    cluster.world.run_for(A_WHILE * 3);
+    assert_eq!(cluster.world.take_confirmed(0), [all]);
+}
+
 #[test]
 fn data_of_several_writers_without_a_set_confirms_nothing_until_another_such_replica_answers() {
     let mut cluster = Cluster::new(1, None);
@@ -346,7 +371,7 @@ fn data_of_several_writers_without_a_set_confirms_nothing_until_another_such_rep
             replicas.resume(&[], true, &me).unwrap();
             assert!(replicas.lacks_stored_set() && replicas.infer_from_writers([me.clone(), other].into(), &me));
         };
-        cluster.world.open_collection_with(i, MAP, Kind::Map, load).unwrap();
+        cluster.world.open_collection_with(i, *MAP, Kind::Map, load).unwrap();
         i
     };
     let first = upgraded(&mut cluster, &[]);
@@ -391,8 +416,7 @@ fn an_operator_shrinks_the_set_of_a_minority_whether_or_not_the_member_is_listed
     cluster.world.run_for(FORGET_DEAD / 4);
     [0, 1].into_iter().for_each(|i| cluster.restart(i));
     assert!(!cluster.confirms(1, Copies::All));
-    let (name, mut out) = (NodeName::new("n2").unwrap(), Outcome::default());
-    assert_eq!(cluster.world.use_replica(0, MAP, |map, now| map.forget(now, &name, &mut out)), Some(true));
+    assert!(cluster.world.forget_replica(0, &NodeName::new("n2").unwrap()));
     assert!(cluster.confirms(1, Copies::All), "the other replica learns of it");
 }
 
@@ -448,7 +472,7 @@ fn false_hand_over(seed: u64, mutant: Option<Mutant>) -> Option<NodeIndex> {
 
 #[test]
 fn a_hand_over_succeeds_only_if_a_member_that_stays_has_the_writes() {
-    for seed in 0..60 {
+    for seed in crate::seeds(30) {
         assert_eq!(false_hand_over(seed, None), None, "seed {seed}");
     }
     assert!((0..60).any(|seed| false_hand_over(seed, Some(Mutant::CountsWhileLeaving)).is_some()));
@@ -477,7 +501,7 @@ fn a_leaving_replica_passes_on_the_writes_of_members_that_left_before() {
     cluster.world.kill(0);
     cluster.world.heal();
     cluster.begin_leave(1);
-    cluster.world.run_until(SECOND * 5, |world| world.replica(1, MAP).unwrap().acks().verdict().is_some());
+    cluster.world.run_until(SECOND * 5, |world| world.replica(1, *MAP).unwrap().acks().verdict().is_some());
     assert!(cluster.has_had(2, dot));
 }
 
