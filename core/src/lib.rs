@@ -93,6 +93,7 @@
 //! |---|---|
 //! | one module | that module's file, or one beside it |
 //! | simulated clusters, the swarm, and its regressions | `core/sim/tests/engine/` |
+//! | collections and logs, their stores, and the data swarm | `core/sim/tests/data/` |
 //! | consensus under random faults | `core/sim/tests/quorum/` |
 //! | runs as text, packet by packet | `tests/transcripts/` |
 //! | real sockets | `core/tests/sockets/` |
