@@ -10,8 +10,9 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use super::census::{Census, Standing, Witness};
+use super::census::{Census, Listed, Standing, Witness};
 use crate::id::{NodeName, RunId};
+use crate::view::MemberState;
 
 /// After this many rounds of questions the witnesses that have answered are enough. Chosen.
 const ROUNDS_FOR_ALL: u32 = 3;
@@ -20,6 +21,8 @@ const ROUNDS_FOR_ALL: u32 = 3;
 pub struct Founding {
     answers: BTreeMap<RunId, Standing>,
     rounds: u32,
+    /// The witnesses that were asked and have never answered.
+    silent: BTreeSet<RunId>,
     /// The witnesses that have a stored copy and have not opened it.
     pub keepers: BTreeSet<NodeName>,
     /// The other members whose writes this replica has loaded without a replica set.
@@ -31,6 +34,9 @@ impl Founding {
     pub fn next_round<'a>(&'a mut self, census: &'a Census) -> impl Iterator<Item = RunId> + 'a {
         self.rounds = self.rounds.saturating_add(1);
         self.answers.retain(|run, _| census.witnesses.iter().any(|witness| witness.run == *run));
+        self.silent.retain(|&run| census.members.iter().any(|listed| listed.run == run));
+        let unanswered = census.witnesses.iter().filter(|witness| witness.can_answer).map(|witness| witness.run);
+        self.silent.extend(unanswered.filter(|run| !self.answers.contains_key(run)));
         let unasked = census.witnesses.iter().filter(|witness| self.standing_of(witness) != Some(Standing::Rooted));
         unasked.map(|witness| witness.run)
     }
@@ -38,6 +44,7 @@ impl Founding {
     pub fn on_answer(&mut self, census: &Census, from: RunId, standing: Standing, is_keeper: bool) {
         let is_witness = census.witnesses.iter().any(|witness| witness.run == from);
         let Some(listed) = census.members.iter().find(|listed| is_witness && listed.run == from) else { return };
+        self.silent.remove(&from);
         if is_keeper {
             self.keepers.insert(listed.name.clone());
         } else {
@@ -62,6 +69,11 @@ impl Founding {
     pub fn may_found(&self, census: &Census) -> bool {
         let seeds = census.seeds;
         let best = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).max();
+        let died_silent = |listed: &Listed| listed.state == MemberState::Dead && self.silent.contains(&listed.run);
+        if best.is_none() && seeds.standing == Standing::Anchored && census.members.iter().any(died_silent) {
+            // Its only seed may have a stored copy, and has died before it could say so.
+            return false;
+        }
         // A node that is alone now has only its own experience.
         let best = best.unwrap_or(seeds.standing);
         let is_rooted = seeds.standing.max(best) == Standing::Rooted || seeds.standing.min(best) == Standing::Anchored;

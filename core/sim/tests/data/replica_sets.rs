@@ -345,6 +345,22 @@ fn a_restarted_newcomer_founds_no_set_while_its_seed_has_a_closed_store() {
     }
 }
 
+/// The seed died between the join and the newcomer's question. With no witness left, the newcomer founded a set of one.
+#[test]
+fn a_newcomer_founds_no_set_if_its_only_seed_dies_before_it_answers() {
+    let (mut cluster, disk) = (Cluster::new(1, None), Disk::new(1));
+    let seed = cluster.member(&[]);
+    let newcomer = cluster.member(&[seed]);
+    cluster.world.run_for(SECOND * 5);
+    cluster.world.power_off(seed);
+    cluster.open_on(newcomer, Some(&disk), None);
+    assert!(!cluster.confirms(newcomer, Copies::Majority));
+    cluster.world.restart(seed, None);
+    cluster.world.call(seed, |engine, _, _| engine.offer_replica_lists());
+    cluster.world.run_for(A_WHILE * 2);
+    assert!(cluster.confirms(newcomer, Copies::Majority));
+}
+
 #[test]
 fn a_wait_ends_when_enough_replicas_have_the_write() {
     let mut cluster = Cluster::of(5);

@@ -51,6 +51,12 @@ fn events_that_were_never_stored_do_not_count_as_lost() {
     [611, 704].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
+/// In the first, a newcomer's only seed dies before it answers. In the second, a member acknowledges in the turn in which it loses power.
+#[test]
+fn seeds_that_once_confirmed_a_false_majority_pass() {
+    [2286, 2740].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));

@@ -190,6 +190,11 @@ impl Trial<'_> {
         told.warnings.iter().for_each(|warning| self.note(i, warning));
         if !self.world.is_up(i) {
             self.count("power lost in a write");
+            // It may have acknowledged these writes earlier in its last turn.
+            for object in 0..OBJECTS {
+                let known = self.known(i, object).cloned().unwrap_or_default();
+                self.machines[i].has_had[object].join(&known);
+            }
             self.on_down(i);
             return Ok(());
         }
