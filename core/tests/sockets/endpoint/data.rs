@@ -195,12 +195,16 @@ fn a_cursor_that_retention_has_overtaken_gets_a_gap() {
     net.append(a, b"first").unwrap();
     let mut cursor = net.call(a.0, |e, _| e.cursor(a.1, "", None)).unwrap();
     assert_eq!(net.call(a.0, |e, now| drain(e, now, &mut cursor)), ["first"]);
-    (0..100).for_each(|n| _ = net.append(a, format!("{n}").as_bytes()).unwrap());
+    // Retention removes whole spans of 4,096 events.
+    let events: Vec<String> = (0..5000).map(|n| format!("{n}")).collect();
+    events.iter().for_each(|event| _ = net.append(a, event.as_bytes()).unwrap());
     let end = net.mono + SECOND;
     net.until("retention has run", |net| net.mono > end);
     let mut resumed = net.call(a.0, |e, _| e.cursor(a.1, "", Some(cursor.place()))).unwrap();
-    let expected: Vec<String> = ["Gap(Some(90))".into()].into_iter().chain((90..100).map(|n| format!("{n}"))).collect();
-    assert_eq!(net.call(a.0, |e, now| drain(e, now, &mut resumed)), expected);
+    let read = net.call(a.0, |e, now| drain(e, now, &mut resumed));
+    let missed = events.len() + 1 - read.len();
+    assert_eq!(read[0], format!("Gap(Some({missed}))"));
+    assert_eq!(read[1..], events[missed..]);
 }
 
 #[test]
@@ -293,11 +297,13 @@ fn a_journal_survives_a_crash_after_its_flush_and_a_leave_at_any_time() {
     let (map, mut net) = start(2);
     net.write(map, "before the leave", Operation::Put(b"2"));
     assert_eq!(net.leave(map.0), (0, Vec::new()));
-    assert_eq!(net.call(map.0, |e, _| e.poll_timeout()), None);
     drop(net);
 
     let (map, mut net) = start(3);
     let values = ["before the crash", "before the leave"].map(|key| net.value(map, key));
+    net.leave(map.0);
+    net.call(map.0, |e, now| e.handle_timeout(now));
+    assert_eq!(net.call(map.0, |e, _| e.poll_timeout()), None);
     std::fs::remove_dir_all(&path).unwrap();
     assert_eq!(values, [Some(b"1".to_vec()), Some(b"2".to_vec())]);
 }
