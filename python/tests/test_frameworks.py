@@ -115,6 +115,28 @@ def test_django_workers_find_each_other_and_share_flags(tmp_path):
         watcher.wait_for(lambda members: [member.state for member in members].count("left") == 2, timeout=60)
 
 
+def test_the_first_lookup_on_the_same_machine_waits_for_the_nodes_own_entry(tmp_path):
+    """An empty first result once left two workers unable to confirm writes for half a minute."""
+    results: queue.Queue[list[str]] = queue.Queue()
+
+    class Slow(bruit.SameMachine):
+        def __call__(self) -> list[str]:
+            results.put(found := super().__call__())
+            return found
+
+        def enter(self, address: str) -> Any:
+            with pytest.raises(queue.Empty):
+                results.get(timeout=0.3)
+            return super().enter(address)
+
+    with alone("a", seeds=Slow(tmp_path)) as a:
+        assert results.get(timeout=20) == [a.address]
+        with alone("b", seeds=bruit.SameMachine(tmp_path)) as b:
+            a.wait_for(2, timeout=20)
+            flags = a.map("flags"), b.map("flags")
+            flags[0].put("sale", b"on").wait("all", timeout=20)
+
+
 def test_the_node_of_an_application_is_there_while_it_runs():
     starlette = pytest.importorskip("starlette.applications")
     import bruit.fastapi

@@ -7,8 +7,10 @@ hold no reference to the node.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import logging
+import threading
 from collections.abc import Awaitable, Iterable
 from concurrent.futures import Future
 from functools import partial
@@ -35,6 +37,9 @@ class Finding:
         self._has_thread = False
         self._awaited: set[Future[Any]] = set()
         self._entry: Optional[Entry] = None
+        self._publishing: Optional[threading.Lock] = None
+        """Held until a `SameMachine` lists this node. An earlier lookup could find nothing, which counts as a seed that does not
+        answer, and blocks majority acknowledgements until the next lookup."""
 
     def attach(self, native: _native.Node) -> None:
         """Attach to `native`, detaching from any previous native node."""
@@ -48,6 +53,9 @@ class Finding:
         """Start answering lookups. Raises `IoError` if no thread can be started."""
         if (self.seeds or self._resolver) and not self._has_thread:
             searches = self._searches
+            if isinstance(self.seeds, SameMachine):
+                self._publishing = _threads.Lock()
+                self._publishing.acquire()
             _threads.Thread(lambda: self._run(searches), "bruit-find")
             self._has_thread = True
 
@@ -58,10 +66,18 @@ class Finding:
                 self._entry = self.seeds.enter(address)
             except OSError as error:
                 _logging.say(logging.WARNING, "%r: other processes may not find %s: %s", self.seeds, address, error)
+        self._end_publishing()
+
+    def _end_publishing(self) -> None:
+        publishing, self._publishing = self._publishing, None
+        if publishing is not None:
+            with contextlib.suppress(RuntimeError):  # A concurrent `close` has released it.
+                publishing.release()
 
     def close(self) -> None:
         """Cancel all lookups. The result of a call that is still running is ignored."""
         self._searches.close()
+        self._end_publishing()
         if self._entry is not None:
             self._entry.close()
             self._entry = None
@@ -81,6 +97,9 @@ class Finding:
             if host is not None:
                 found = [] if self._resolver is None else _convert.addresses(self.result(self._resolver(host)), "resolver")
             else:
+                if (publishing := self._publishing) is not None:
+                    with publishing:
+                        pass
                 found = [] if self.seeds is None else _convert.addresses(self.result(self.seeds()), "seeds")
         except BaseException as error:
             # As with handlers, an exception is never fatal. The native node logs it.
