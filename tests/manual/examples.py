@@ -16,7 +16,7 @@ import textwrap
 
 from .pages import ROOT, Block, Failure, Skip, read
 
-LIMIT = 60  # seconds for one example
+LIMIT = 240  # seconds after which an example counts as hung; several share the processors
 LIBRARY = ROOT / "build" / "debug"
 ENVIRONMENT = {**os.environ, "LD_LIBRARY_PATH": str(LIBRARY)}
 
