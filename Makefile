@@ -196,21 +196,17 @@ test-c: tools
 	$(TEST_RUST) --lib $(addprefix --test ,$(basename $(notdir $(wildcard tests/*.rs)))) $(TEST_FLAGS)
 
 # More workers than cores, because most of these tests wait for their nodes.
-PYTEST = $(BIN)/python -m pytest -q -n 5 --dist worksteal
-
 test-python: $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'Python tests'
-	$(PYTEST) python/tests
+	$(BIN)/python -m pytest -q -n 4 --dist worksteal python/tests
 	$(BIN)/python -m pytest -q bench/tests
 
-# The C programs of earlier versions run in tests/compat.rs.
+# The C programs of earlier versions run in tests/compat.rs. These run serially: some are sensitive to load, and none may be edited.
 test-compat: $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'Python tests of earlier versions'
-	$(PYTEST) -c python/pyproject.toml tests/compat/0.1/python/tests -k 'not descriptors_do_not_add_up'
-	@# It counts descriptors exactly, and under load a late probe makes a node open a connection.
-	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0.1/python/tests -k descriptors_do_not_add_up
+	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0.1/python/tests
 	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0.1/python/tests/typed_sample.py
-	$(PYTEST) -c python/pyproject.toml tests/compat/0d3d937/python/tests
+	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0d3d937/python/tests
 	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0d3d937/python/tests/typed_sample.py
 
 test-docs: $(LIB) $(VENV)/wheel $(VENV)/tested-with

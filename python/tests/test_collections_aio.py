@@ -33,7 +33,7 @@ def test_writes_wait_as_coroutines():
             await a.set("bans").settled(20)
             assert "x" in a.set("bans") and a.set("probe_interval", "2s") is None
             hits = b.counter("hits")
-            await a.counter("hits").add(3).wait(0)
+            await a.counter("hits").add(3).wait(1, timeout=20)
             assert (await hits.settled(20)).value == 3
             await a.register("leader").put("a").wait(0)
             await a.flag("on").enable().wait("all", timeout=20)
