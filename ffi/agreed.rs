@@ -1,6 +1,5 @@
 //! The state behind a `BRUIT_DATA_AGREED` handle: consensus-backed keys, and the locks that the handle holds.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use bruit_core::id::NodeName;
 use bruit_core::runtime::{
     AgreedChange, AgreedEntry, AgreedKeys, AgreedWrite, Blob, Born, Claimed, Leader, Node, Wait,
 };
+use bruit_core::sorted::SortedMap;
 use bruit_core::view::Member;
 
 use crate::entry::{
@@ -44,7 +44,7 @@ struct Claims {
 #[derive(Default)]
 struct Open {
     /// Keyed by fencing token.
-    held: BTreeMap<u64, Held>,
+    held: SortedMap<u64, Held>,
     /// Claims of threads that wait.
     waiting: Vec<Arc<Claimed>>,
     /// Watch and election subscriptions, each with a marker that is dropped when the program unsubscribes.

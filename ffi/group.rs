@@ -1,12 +1,12 @@
 //! Groups: the members that match a filter, and the changes between snapshots. The core's `Group` computes the diff.
 
-use std::collections::BTreeMap;
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bruit_core::error::{Code, Error, Result};
+use bruit_core::sorted::SortedMap;
 use bruit_core::view::{Filter, Group, GroupChange, Member, MemberState, View};
 
 use crate::convert::{Out, count, function, invalid, texts};
@@ -194,7 +194,7 @@ impl State {
         }
         self.is_updating = true;
         let changes = self.group.update(view);
-        let mut before: BTreeMap<_, _> =
+        let mut before: SortedMap<_, _> =
             self.entries.drain(..).map(|entry| (entry.member.name.clone(), entry)).collect();
         let mut reports = Vec::with_capacity(changes.len());
         for change in &changes {

@@ -10,7 +10,7 @@
 //! The CLI sends one HELLO per key, because the node may know only some of them, and uses the key of the first
 //! response. A node that knows none of them stays silent.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant as Clock};
@@ -19,6 +19,7 @@ use bruit_core::Config;
 use bruit_core::id::{Epoch, RunId};
 use bruit_core::key_memory::KeyMemory;
 use bruit_core::runtime::tools::Request;
+use bruit_core::sorted::SortedMap;
 use bruit_core::time::Instant;
 use bruit_core::wire::cursor::Writer;
 use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Keyring, Limits, Opened, Sessions};
@@ -74,7 +75,7 @@ pub struct Program {
     reader: StreamReader,
     seal: Seal,
     run: RunId,
-    answers: BTreeMap<u64, Answer>,
+    answers: SortedMap<u64, Answer>,
     last: u64,
     signed: Clock,
 }
@@ -242,7 +243,7 @@ impl Program {
                 reader,
                 seal: seals.swap_remove(i),
                 run,
-                answers: BTreeMap::new(),
+                answers: SortedMap::new(),
                 last: 0,
                 signed: Clock::now(),
                 place,

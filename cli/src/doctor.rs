@@ -3,12 +3,12 @@
 //! The CLI connects to each live member directly, over TCP and UDP, and compares their reports. A *problem* exists now
 //! and sets the exit code. A *note* reports a nonzero counter, which covers the node's whole uptime.
 
-use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bruit_core::config::{self, Seed};
 use bruit_core::runtime::tools::Request;
+use bruit_core::sorted::{SortedSet, sort_by};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -95,7 +95,7 @@ fn visit_all(settings: &Settings, members: &[&Value]) -> Vec<Finding> {
     };
     std::thread::scope(|scope| (0..THREADS.min(members.len())).for_each(|_| _ = scope.spawn(work)));
     let mut findings = findings.into_inner();
-    findings.sort_by(|a, b| a.name.cmp(&b.name));
+    sort_by(&mut findings, |a, b| a.name.cmp(&b.name));
     findings
 }
 
@@ -181,7 +181,7 @@ fn look_at_way(program: &Program, problems: &mut Vec<String>) {
 fn compare(findings: &[Finding], problems: &mut Vec<String>) {
     let infos: Vec<&Value> = findings.iter().filter_map(|finding| finding.info.as_ref()).collect();
     let mut differs = |field: &str, what: &str| {
-        let values: BTreeSet<String> = infos.iter().map(|info| info[field].to_string()).collect();
+        let values: SortedSet<String> = infos.iter().map(|info| info[field].to_string()).collect();
         if values.len() > 1 {
             let each =
                 infos.iter().map(|info| format!("{}: {}", output::text(info, "name"), output::text(info, field)));
@@ -193,7 +193,7 @@ fn compare(findings: &[Finding], problems: &mut Vec<String>) {
     differs("membership", "members with different `membership` settings cannot form one cluster");
     let live =
         |info: &Value| ["alive", "suspect"].iter().filter_map(|state| info["members"][state].as_u64()).sum::<u64>();
-    let counts: BTreeSet<u64> = infos.iter().map(|info| live(info)).collect();
+    let counts: SortedSet<u64> = infos.iter().map(|info| live(info)).collect();
     if counts.len() > 1 && infos.iter().all(|info| info["membership"] != "partial") {
         let each = infos.iter().map(|info| format!("{}: {}", output::text(info, "name"), live(info)));
         problems
@@ -211,14 +211,14 @@ fn compare(findings: &[Finding], problems: &mut Vec<String>) {
 fn look_at_keys(program: &mut Program, problems: &mut Vec<String>) -> Result<()> {
     let keys = program.ask(&Request::Keys {})?;
     let members: Vec<&Value> = keys.iter().map(|piece| &piece.value).collect();
-    let seals: BTreeSet<String> = members.iter().filter_map(|member| Some(member["seals"].as_str()?.into())).collect();
+    let seals: SortedSet<String> = members.iter().filter_map(|member| Some(member["seals"].as_str()?.into())).collect();
     for member in &members {
         let name = output::text(member, "name");
         if member["silent"] == true {
             problems.push(format!("{name} did not report its keys"));
             continue;
         }
-        let opens: BTreeSet<&str> =
+        let opens: SortedSet<&str> =
             member["opens"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let missing: Vec<&str> = seals.iter().map(|key| &**key).filter(|key| !opens.contains(key)).collect();
         if !missing.is_empty() {

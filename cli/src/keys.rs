@@ -1,9 +1,8 @@
 //! `keys`: lists and rotates the encryption keys of all members.
 
-use std::collections::BTreeMap;
-
 use bruit_core::Config;
 use bruit_core::runtime::tools::{KeyChange, Request};
+use bruit_core::sorted::SortedMap;
 use serde_json::{Value, json};
 
 use crate::args::Args;
@@ -54,7 +53,7 @@ fn show(answer: &[Piece], is_json: bool) -> Result<u8> {
     let members: Vec<&Value> = answer.iter().map(|piece| &piece.value).collect();
     let silent: Vec<&str> =
         members.iter().filter(|member| member["silent"] == true).filter_map(|member| member["name"].as_str()).collect();
-    let mut keys: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+    let mut keys: SortedMap<&str, (usize, usize)> = SortedMap::new();
     for member in &members {
         let opens = member["opens"].as_array().into_iter().flatten().filter_map(Value::as_str);
         opens.for_each(|key| keys.entry(key).or_default().0 += 1);

@@ -8,6 +8,7 @@ use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use bruit_core::runtime::tools::Request;
+use bruit_core::sorted::{sort_by, sort_by_key};
 use serde_json::{Value, json};
 
 use crate::args::Args;
@@ -184,13 +185,13 @@ fn asked(info: &Value, members: &[Value], column: usize, shown: Shown) -> Vec<St
     let is_voter = |member: &Value| info["voters"].as_array().is_some_and(|voters| voters.contains(&member["name"]));
     let mut others = sorted(members, column, Shown::Live);
     others.retain(|member| member["state"] == "alive" && member["is_local"] != true);
-    others.sort_by_key(|member| (!is_voter(member), !shown.matches(member)));
+    sort_by_key(&mut others, |member| (!is_voter(member), !shown.matches(member)));
     others.iter().take(ASKED_MAX).filter_map(|member| Some(member["name"].as_str()?.to_owned())).collect()
 }
 
 fn sorted(members: &[Value], column: usize, shown: Shown) -> Vec<&Value> {
     let mut rows: Vec<&Value> = members.iter().filter(|member| shown.matches(member)).collect();
-    rows.sort_by(|a, b| order(COLUMNS[column].1, a, b).then_with(|| order("name", a, b)));
+    sort_by(&mut rows, |a, b| order(COLUMNS[column].1, a, b).then_with(|| order("name", a, b)));
     rows
 }
 

@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use bruit_core::runtime::tools::Request;
+use bruit_core::sorted::sort_by_key;
 use serde_json::{Value, json};
 
 use crate::args::Args;
@@ -68,7 +69,7 @@ pub fn why(args: &Args) -> Result<u8> {
     let accusers: Vec<&Value> = records.iter().flat_map(accusers_of).map(|accuser| &accuser["name"]).collect();
     let others = members.iter().map(|piece| &piece.value).filter(|other| is_live(other) && other["is_local"] != true);
     let mut others: Vec<&Value> = others.map(|other| &other["name"]).filter(|other| **other != name).collect();
-    others.sort_by_key(|other| !accusers.contains(other));
+    sort_by_key(&mut others, |other| !accusers.contains(other));
     let others: Vec<String> =
         others.iter().take(ASKED_MAX).filter_map(|other| Some(other.as_str()?.to_owned())).collect();
     let mut silent = Vec::new();
@@ -116,7 +117,7 @@ fn tell(name: &str, member: Option<&Value>, records: &[Value]) -> Result<()> {
     let mut cases: Vec<(&Value, &Value)> =
         records.iter().map(|record| (&record["run"], &record["incarnation"])).collect();
     let began = |case: &(&Value, &Value)| of_case(records, case).filter_map(|record| record["begun"].as_u64()).min();
-    cases.sort_by_key(|case| (began(case), case.1.as_u64()));
+    sort_by_key(&mut cases, |case| (began(case), case.1.as_u64()));
     cases.dedup();
     cases.iter().try_for_each(|case| tell_case(&of_case(records, case).collect::<Vec<_>>()))
 }
@@ -131,7 +132,7 @@ fn tell_case(records: &[&Value]) -> Result<()> {
     let mut lines: Vec<(u64, String)> = Vec::new();
     let mut told: Vec<&Value> = Vec::new();
     let mut accusers: Vec<&Value> = records.iter().flat_map(|record| accusers_of(record)).collect();
-    accusers.sort_by_key(|accuser| accuser["at"].as_u64());
+    sort_by_key(&mut accusers, |accuser| accuser["at"].as_u64());
     for accuser in accusers {
         let name = &accuser["name"];
         if told.contains(&name) {

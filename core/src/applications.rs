@@ -1,6 +1,5 @@
 //! Runs an [`App`] on a real node, on a dedicated thread.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
@@ -16,6 +15,7 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::message::{ALL_TOPICS, Body, Manner, ToAll};
 use bruit_proto::rng::Rng;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant, Now};
 use bruit_proto::view::{Event, View};
 
@@ -57,7 +57,7 @@ impl Node {
             name: self.name(),
             view: self.members()?,
             inputs,
-            timers: BTreeMap::new(),
+            timers: SortedMap::new(),
             requests: 0,
             rng: Rng::new(u64::from_le_bytes(random()?)),
         };
@@ -150,7 +150,7 @@ struct RealNode<A> {
     /// The last one, for an application that outlives its node.
     view: Arc<View>,
     inputs: Sender<Input<A>>,
-    timers: BTreeMap<u64, Instant>,
+    timers: SortedMap<u64, Instant>,
     requests: u64,
     rng: Rng,
 }

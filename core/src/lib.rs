@@ -22,7 +22,7 @@
 //!
 //! | `bruit-proto` | |
 //! |---|---|
-//! | [`time`] [`rng`] [`error`] [`id`] [`config`] [`message`] | basic types, and the table of options |
+//! | [`time`] [`rng`] [`sorted`] [`error`] [`id`] [`config`] [`message`] | basic types, and the table of options |
 //! | [`wire`] | frames, sealed packets, records on a stream |
 //! | [`view`] [`outbox`] [`link`] [`cx`] | what applications see; the output of one call; one end of a connection; a protocol's context |
 //! | [`storage`] | the file interface that the real and the simulated disk implement |

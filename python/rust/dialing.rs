@@ -3,13 +3,15 @@
 //! The node submits each request on a dedicated thread and blocks there. Python threads take requests from a queue and run the
 //! callback.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use pyo3::prelude::*;
+
+use bruit_core::sorted::SortedMap;
 
 /// One node's pending connection requests.
 #[pyclass(frozen, module = "bruit._native")]
@@ -27,7 +29,7 @@ struct State {
     last: u64,
     /// The ID and target address of each request.
     waiting: VecDeque<(u64, String)>,
-    askers: BTreeMap<u64, Sender<io::Result<OwnedFd>>>,
+    askers: SortedMap<u64, Sender<io::Result<OwnedFd>>>,
 }
 
 impl Desk {

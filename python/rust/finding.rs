@@ -3,12 +3,14 @@
 //! The node submits each lookup on a dedicated thread and blocks there. Python threads take lookups from a queue and run the
 //! callbacks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use pyo3::prelude::*;
+
+use bruit_core::sorted::SortedMap;
 
 /// The addresses, or an error message.
 type Answer = Result<Vec<String>, String>;
@@ -29,7 +31,7 @@ struct State {
     last: u64,
     /// The ID and host name of each lookup. None asks for seeds.
     waiting: VecDeque<(u64, Option<String>)>,
-    askers: BTreeMap<u64, Sender<Answer>>,
+    askers: SortedMap<u64, Sender<Answer>>,
 }
 
 impl Desk {

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bruit_core::error::Code;
+use bruit_core::sorted::sort_by;
 use bruit_core::time::Instant;
 use bruit_core::view::{self, Filter, Group, GroupChange, View};
 use pyo3::prelude::*;
@@ -97,7 +98,7 @@ fn view_of(members: &Bound<'_, PyAny>) -> PyResult<View> {
         let since = taken - member.age().unwrap_or_default();
         all.push(Arc::new(view::Member { since, ..view::Member::clone(member.shared()) }));
     }
-    all.sort_by(|a, b| a.name.cmp(&b.name));
+    sort_by(&mut all, |a, b| a.name.cmp(&b.name));
     if let Some(two) = all.windows(2).find(|two| two[0].name == two[1].name) {
         return Err(error(
             Code::Invalid,

@@ -3,54 +3,54 @@
 //! The thread reads the count, checks its condition, and sleeps only if the count is unchanged, so no wakeup is lost
 //! and no lock is needed. Unlike with a condition variable:
 //!
-//! - [`Bell::ring`] is async-signal-safe: it changes one word and makes at most one system call.
+//! - [`EventCount::notify`] is async-signal-safe: it changes one word and makes at most one system call.
 //! - A signal handler that runs on the sleeping thread ends the sleep, so the application notices the flag that it set.
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
-pub struct Bell {
-    rings: AtomicU32,
+pub struct EventCount {
+    notifications: AtomicU32,
     sleepers: AtomicU32,
 }
 
 /// Why a sleep has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slept {
-    /// Another thread has called `ring`. The condition may still be false.
-    Rung,
+    /// Another thread has called `notify`. The condition may still be false.
+    Notified,
     /// The deadline has come.
-    Late,
+    TimedOut,
     /// A signal handler has run on this thread. After a fork in that handler this may be the child.
     Signal,
 }
 
-impl Bell {
+impl EventCount {
     /// Read this before checking the condition.
     pub fn count(&self) -> u32 {
-        self.rings.load(SeqCst)
+        self.notifications.load(SeqCst)
     }
 
     /// Wakes all sleepers. A signal handler may call it.
-    pub fn ring(&self) {
-        self.rings.fetch_add(1, SeqCst);
+    pub fn notify(&self) {
+        self.notifications.fetch_add(1, SeqCst);
         if self.sleepers.load(SeqCst) > 0 {
-            imp::wake_all(&self.rings);
+            imp::wake_all(&self.notifications);
         }
     }
 
-    /// Sleeps unless `ring` was called since `count` was read, until `deadline` at most (`None`: for ever).
+    /// Sleeps unless `notify` was called since `count` was read, until `deadline` at most (`None`: for ever).
     pub fn sleep(&self, count: u32, deadline: Option<Instant>) -> Slept {
         let left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
         if left.is_some_and(|left| left.is_zero()) {
-            return Slept::Late;
+            return Slept::TimedOut;
         }
         self.sleepers.fetch_add(1, SeqCst);
-        let slept = imp::sleep(&self.rings, count, left.unwrap_or(LONGEST).min(LONGEST));
+        let slept = imp::sleep(&self.notifications, count, left.unwrap_or(LONGEST).min(LONGEST));
         self.sleepers.fetch_sub(1, SeqCst);
         // After the longest sleep the caller checks its condition, and sleeps again.
-        if slept == Slept::Late && deadline.is_none_or(|at| Instant::now() < at) { Slept::Rung } else { slept }
+        if slept == Slept::TimedOut && deadline.is_none_or(|at| Instant::now() < at) { Slept::Notified } else { slept }
     }
 }
 
@@ -69,10 +69,10 @@ mod imp {
         // SAFETY: the word and the time exist until the call returns, and the kernel only reads them.
         let rc = unsafe { libc::syscall(libc::SYS_futex, word.as_ptr(), operation, expected, &raw const time) };
         match io::Error::last_os_error().raw_os_error() {
-            Some(libc::ETIMEDOUT) if rc < 0 => Slept::Late,
+            Some(libc::ETIMEDOUT) if rc < 0 => Slept::TimedOut,
             Some(libc::EINTR) if rc < 0 => Slept::Signal,
             // It was woken, or the word had changed already.
-            _ => Slept::Rung,
+            _ => Slept::Notified,
         }
     }
 
@@ -95,14 +95,14 @@ mod imp {
         let until = Instant::now() + time;
         while word.load(SeqCst) == expected {
             if Instant::now() >= until {
-                return Slept::Late;
+                return Slept::TimedOut;
             }
             // SAFETY: no descriptors are given. A signal handler ends the call, however it was installed.
             if unsafe { libc::poll(std::ptr::null_mut(), 0, LOOK_MS) } < 0 {
                 return Slept::Signal;
             }
         }
-        Slept::Rung
+        Slept::Notified
     }
 
     pub(super) fn wake_all(_: &AtomicU32) {}
@@ -113,26 +113,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ring_between_the_check_and_the_sleep_is_not_lost() {
-        let bell = Bell::default();
-        let count = bell.count();
-        bell.ring();
-        assert_eq!(bell.sleep(count, None), Slept::Rung);
-        assert_eq!(bell.sleep(bell.count(), Some(Instant::now())), Slept::Late);
-        assert_eq!(bell.sleep(bell.count(), Some(Instant::now() + Duration::from_millis(2))), Slept::Late);
+    fn a_notification_between_the_check_and_the_sleep_is_not_lost() {
+        let event = EventCount::default();
+        let count = event.count();
+        event.notify();
+        assert_eq!(event.sleep(count, None), Slept::Notified);
+        assert_eq!(event.sleep(event.count(), Some(Instant::now())), Slept::TimedOut);
+        assert_eq!(event.sleep(event.count(), Some(Instant::now() + Duration::from_millis(2))), Slept::TimedOut);
     }
 
     #[test]
-    fn one_ring_wakes_all_sleepers() {
-        let bell = Bell::default();
-        let count = bell.count();
+    fn one_notification_wakes_all_sleepers() {
+        let event = EventCount::default();
+        let count = event.count();
         std::thread::scope(|scope| {
-            let sleepers: Vec<_> = (0..4).map(|_| scope.spawn(|| bell.sleep(count, None))).collect();
-            while bell.sleepers.load(SeqCst) < 4 {
+            let sleepers: Vec<_> = (0..4).map(|_| scope.spawn(|| event.sleep(count, None))).collect();
+            while event.sleepers.load(SeqCst) < 4 {
                 std::thread::yield_now();
             }
-            bell.ring();
-            assert!(sleepers.into_iter().all(|sleeper| sleeper.join().unwrap() == Slept::Rung));
+            event.notify();
+            assert!(sleepers.into_iter().all(|sleeper| sleeper.join().unwrap() == Slept::Notified));
         });
     }
 }

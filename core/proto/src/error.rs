@@ -14,12 +14,16 @@ pub struct Error {
 }
 
 impl Error {
+    #[cold]
+    #[inline(never)]
     pub fn new(code: Code, text: impl Into<String>) -> Error {
         Error { code, text: text.into(), errno: 0 }
     }
 
     /// Wraps an I/O error as `E_IO`, prefixing its message with `what`.
     #[cfg(feature = "std")]
+    #[cold]
+    #[inline(never)]
     pub fn io(what: impl fmt::Display, cause: &std::io::Error) -> Error {
         Error { code: Code::Io, text: alloc::format!("{what}: {cause}"), errno: cause.raw_os_error().unwrap_or(0) }
     }

@@ -31,6 +31,7 @@ pub mod outbox;
 pub mod replication;
 pub mod rng;
 pub mod session;
+pub mod sorted;
 pub mod storage;
 pub mod time;
 pub mod vector_clock;

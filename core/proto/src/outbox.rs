@@ -131,7 +131,7 @@ pub enum Streamed {
     /// The other side has sent all of its data.
     Finished { id: StreamId },
     /// This node may write up to `limit`, counted by weight.
-    Room { id: StreamId, limit: u64 },
+    Credit { id: StreamId, limit: u64 },
     /// The stream ended with an error. No `Finished` follows.
     Ended { id: StreamId, error: Error },
 }

@@ -13,6 +13,7 @@ use core::ops::BitOr;
 
 use crate::id::{Epoch, Incarnation, NodeName, RunId};
 use crate::rng::Rng;
+use crate::sorted::sort_by_key;
 use crate::time::{Duration, Instant};
 
 pub mod about;
@@ -162,7 +163,7 @@ impl View {
         let matches = |&at: &usize| at != self.local && filter.matches(&self.members[at]);
         let mut found: Vec<usize> = (0..self.members.len()).filter(matches).collect();
         rng.shuffle(&mut found);
-        found.sort_by_key(|&at| self.members[at].state);
+        sort_by_key(&mut found, |&at| self.members[at].state);
         found.truncate(count);
         found
     }

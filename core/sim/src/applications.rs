@@ -5,7 +5,6 @@
 //! restart creates a new instance.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -17,6 +16,7 @@ use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::message::{Body, Delivery, Manner};
 use bruit_proto::outbox::Completion;
 use bruit_proto::rng::{Rng, mix};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant, Now};
 use bruit_proto::view::View;
 
@@ -29,7 +29,7 @@ pub struct Apps<A: App> {
     pub world: World,
     make: Box<dyn FnMut(&NodeName) -> A>,
     places: Vec<Place<A>>,
-    timers: BTreeMap<(Instant, NodeIndex, u64), RunId>,
+    timers: SortedMap<(Instant, NodeIndex, u64), RunId>,
 }
 
 /// The application of a node, and its timers.
@@ -38,14 +38,14 @@ struct Place<A> {
     run: RunId,
     rng: Rng,
     /// The end of each timer.
-    timers: BTreeMap<u64, Instant>,
+    timers: SortedMap<u64, Instant>,
 }
 
 impl<A: App> Apps<A> {
     /// Calls `make` with the name of each node that starts, to create its application.
     pub fn new(mut world: World, make: impl FnMut(&NodeName) -> A + 'static) -> Apps<A> {
         (world.keep_events, world.keeps_requests, world.answers) = (true, true, false);
-        let mut apps = Apps { world, make: Box::new(make), places: Vec::new(), timers: BTreeMap::new() };
+        let mut apps = Apps { world, make: Box::new(make), places: Vec::new(), timers: SortedMap::new() };
         apps.look_for_starts();
         apps
     }
@@ -119,7 +119,7 @@ impl<A: App> Apps<A> {
             }
             let app = (self.make)(self.world.name(i));
             let rng = Rng::new(mix(self.world.seed() ^ run.get()));
-            let place = Place { app: Some(app), run, rng, timers: BTreeMap::new() };
+            let place = Place { app: Some(app), run, rng, timers: SortedMap::new() };
             match self.places.get_mut(i) {
                 Some(old) => *old = place,
                 None => self.places.push(place),
@@ -189,7 +189,7 @@ struct SimulatedNode<'a, A> {
     i: NodeIndex,
     name: NodeName,
     place: &'a mut Place<A>,
-    timers: &'a mut BTreeMap<(Instant, NodeIndex, u64), RunId>,
+    timers: &'a mut SortedMap<(Instant, NodeIndex, u64), RunId>,
 }
 
 impl<A: App> AppNode for SimulatedNode<'_, A> {

@@ -15,11 +15,11 @@
 //! # Ok::<(), bruit_proto::log::store::StoreError>(())
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use bruit_proto::log::store::{StoreError, Stored};
 use bruit_proto::rng::Rng;
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::storage::files::{File, Files};
 
 /// What a disk writes as a whole, or not at all.
@@ -36,7 +36,7 @@ struct Content {
     rng: Rng,
     /// A stream of its own, so that salts do not shift the faults of a seed.
     salts: Rng,
-    names: BTreeMap<String, usize>,
+    names: SortedMap<String, usize>,
     files: Vec<Bytes>,
     /// Rises when the power fails. What was opened before is useless then.
     life: u64,
@@ -58,9 +58,9 @@ struct Bytes {
     seen: Vec<u8>,
     safe: Vec<u8>,
     /// Sectors in which the two may differ.
-    unsynced: BTreeSet<usize>,
+    unsynced: SortedSet<usize>,
     /// Blocks that cannot be read.
-    bad: BTreeSet<usize>,
+    bad: SortedSet<usize>,
     /// Writes may extend it. Other files are preallocated.
     grows: bool,
 }
@@ -70,7 +70,7 @@ impl Disk {
         let content = Content {
             rng: Rng::new(seed),
             salts: Rng::new(!seed),
-            names: BTreeMap::new(),
+            names: SortedMap::new(),
             files: Vec::new(),
             life: 0,
             power: None,
@@ -305,7 +305,7 @@ impl Files for Directory {
     fn names(&self) -> Stored<Vec<String>> {
         let content = self.disk.enter(self.life)?;
         let entries = content.names.keys().filter_map(|name| name.strip_prefix(&self.prefix)?.split('/').next());
-        Ok(entries.collect::<BTreeSet<_>>().into_iter().map(String::from).collect())
+        Ok(entries.collect::<SortedSet<_>>().into_iter().map(String::from).collect())
     }
 
     fn open(&self, name: &str) -> Stored<Option<Arc<dyn File>>> {

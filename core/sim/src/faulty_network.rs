@@ -4,7 +4,6 @@
 //! or groups. Datagrams can be lost, duplicated, reordered, corrupted or dropped for their size. Streams model TCP:
 //! they are lossless and ordered, each loss adds a retransmission delay, and too many retransmissions break the link.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -12,6 +11,7 @@ use crate::NodeIndex;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::outbox::Via;
 use bruit_proto::rng::Rng;
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::{Duration, Instant, nanos};
 
 /// One-way delays.
@@ -275,18 +275,18 @@ pub(super) enum Damage {
 pub(super) struct Paths {
     pub network: Network,
     /// Additional losses of single nodes, for datagrams to them and from them.
-    ingress: BTreeMap<NodeIndex, Loss>,
-    egress: BTreeMap<NodeIndex, Loss>,
+    ingress: SortedMap<NodeIndex, Loss>,
+    egress: SortedMap<NodeIndex, Loss>,
     /// Nothing passes from the first node to the second.
-    cuts: BTreeSet<(NodeIndex, NodeIndex)>,
+    cuts: SortedSet<(NodeIndex, NodeIndex)>,
     /// For each partition, the side of each node: 1 or 2, or 0 if it is on neither side.
     parts: Vec<Vec<u8>>,
     /// Paths in their bad state, those of single nodes included (see [`Loss::Bursts`]).
-    bad: BTreeSet<(NodeIndex, NodeIndex)>,
+    bad: SortedSet<(NodeIndex, NodeIndex)>,
     /// When each node has sent everything that waits.
-    free: BTreeMap<NodeIndex, Instant>,
+    free: SortedMap<NodeIndex, Instant>,
     /// Links, by the lower and the higher index of their two nodes.
-    links: BTreeMap<(NodeIndex, NodeIndex), Link>,
+    links: SortedMap<(NodeIndex, NodeIndex), Link>,
 }
 
 /// A TCP connection.
@@ -306,13 +306,13 @@ impl Paths {
     pub fn new() -> Paths {
         Paths {
             network: Network::default(),
-            ingress: BTreeMap::new(),
-            egress: BTreeMap::new(),
-            cuts: BTreeSet::new(),
+            ingress: SortedMap::new(),
+            egress: SortedMap::new(),
+            cuts: SortedSet::new(),
             parts: Vec::new(),
-            bad: BTreeSet::new(),
-            free: BTreeMap::new(),
-            links: BTreeMap::new(),
+            bad: SortedSet::new(),
+            free: SortedMap::new(),
+            links: SortedMap::new(),
         }
     }
 
@@ -502,7 +502,7 @@ impl Paths {
 
 fn draw_loss(
     rng: &mut Rng,
-    bad: &mut BTreeSet<(NodeIndex, NodeIndex)>,
+    bad: &mut SortedSet<(NodeIndex, NodeIndex)>,
     path: (NodeIndex, NodeIndex),
     loss: Loss,
 ) -> bool {
@@ -522,7 +522,7 @@ fn draw_loss(
     }
 }
 
-fn set<V>(map: &mut BTreeMap<NodeIndex, V>, i: NodeIndex, value: Option<V>) {
+fn set<V>(map: &mut SortedMap<NodeIndex, V>, i: NodeIndex, value: Option<V>) {
     match value {
         Some(value) => drop(map.insert(i, value)),
         None => drop(map.remove(&i)),

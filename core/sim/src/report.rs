@@ -6,7 +6,6 @@ mod spread;
 mod table;
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -25,6 +24,7 @@ use crate::scenario::{FORM, Scenario};
 use crate::trial::{Detection, Passed, Staleness, Tell, Trial};
 use crate::world::{KINDS, Traffic};
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::sorted::SortedSet;
 use bruit_proto::time::Duration;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -181,7 +181,7 @@ impl Report {
                 add(format!("{prefix}rounds to {}", percent(share)), "intervals", tells().map(rounds).collect());
             }
         }
-        let faults: BTreeSet<&str> = self.detections().map(|detection| detection.fault).collect();
+        let faults: SortedSet<&str> = self.detections().map(|detection| detection.fault).collect();
         for fault in faults {
             let detected = |when: fn(&Detection) -> Option<Duration>| {
                 self.detections().filter(|d| d.fault == fault).map(|d| when(d).map(ms)).collect::<Vec<_>>()

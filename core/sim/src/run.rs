@@ -7,6 +7,7 @@ use crate::report::Report;
 use crate::scenario::Scenario;
 use crate::trial::{self, Trial};
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::sorted::sort_by_key;
 
 /// How to run a scenario.
 #[derive(Clone, Copy, Debug, Default)]
@@ -64,6 +65,6 @@ fn in_parallel<T: Send>(n: usize, jobs: usize, one: impl Fn(usize) -> T + Sync) 
         let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
         threads.into_iter().flat_map(|thread| thread.join().expect("a trial does not panic")).collect()
     });
-    all.sort_unstable_by_key(|(t, _)| *t);
+    sort_by_key(&mut all, |(t, _)| *t);
     all.into_iter().map(|(_, trial)| trial).collect()
 }

@@ -12,7 +12,6 @@
 //! seconds since the world began, as a clock that is right shows them.
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -22,6 +21,7 @@ use crate::World;
 use crate::world::{BIRTH, Happening, Letter};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::Via;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Instant;
 use bruit_proto::view::{Event, EventKind, MemberState, changed};
 use bruit_proto::wire::frame::{Frame, Frames};
@@ -31,8 +31,8 @@ pub struct Transcript {
     began: Instant,
     lines: Vec<(Instant, Line)>,
     /// The name of each run, and of the last run at each address.
-    runs: BTreeMap<RunId, String>,
-    addresses: BTreeMap<SocketAddr, String>,
+    runs: SortedMap<RunId, String>,
+    addresses: SortedMap<SocketAddr, String>,
 }
 
 enum Line {
@@ -62,8 +62,8 @@ impl Transcript {
         let mut transcript = Transcript {
             began: world.now().mono,
             lines: Vec::new(),
-            runs: BTreeMap::new(),
-            addresses: BTreeMap::new(),
+            runs: SortedMap::new(),
+            addresses: SortedMap::new(),
         };
         for i in 0..world.len() {
             transcript.meet(world.name(i), world.run_id(i), world.address(i));

@@ -20,7 +20,8 @@ mod seen;
 mod turn;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -44,6 +45,7 @@ use bruit_proto::id::{RunId, Version};
 use bruit_proto::message::{Body, Delivery, ToAll, Verdict};
 use bruit_proto::outbox::{Destination, Outbox, Via};
 use bruit_proto::rng::{Rng, mix};
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::{Duration, Instant, Now};
 use bruit_proto::view::{Event, Member};
 use bruit_proto::wire::envelope::Reject;
@@ -136,12 +138,12 @@ pub struct World {
     plans: Vec<Option<Plan>>,
     nodes: Vec<Node>,
     /// Nodes that have another address than the one that belongs to their index.
-    moved: BTreeMap<SocketAddr, NodeIndex>,
+    moved: SortedMap<SocketAddr, NodeIndex>,
     labels: Vec<(String, Option<[u8; 32]>)>,
     paths: Paths,
     recorded: VecDeque<u32>,
     /// Links that have lost data and will therefore end, by the node and the run at the other end.
-    breaking: BTreeSet<(NodeIndex, RunId)>,
+    breaking: SortedSet<(NodeIndex, RunId)>,
     ties: u64,
     /// Kept between turns for its memory.
     out: Option<Box<Outbox>>,
@@ -198,11 +200,11 @@ impl World {
             free: Vec::new(),
             plans: Vec::new(),
             nodes: Vec::new(),
-            moved: BTreeMap::new(),
+            moved: SortedMap::new(),
             labels: Vec::new(),
             paths: Paths::new(),
             recorded: VecDeque::new(),
-            breaking: BTreeSet::new(),
+            breaking: SortedSet::new(),
             ties: 0,
             out: None,
             prefetcher: Prefetcher::default(),

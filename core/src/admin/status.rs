@@ -10,6 +10,7 @@ use super::health::trouble;
 use crate::node::{Node, Shared};
 use bruit_os::clock;
 use bruit_proto::error::Result;
+use bruit_proto::sorted::{sort, sort_by_key};
 use bruit_proto::view::about::About;
 use bruit_proto::view::{Listed, MemberState, View};
 
@@ -119,9 +120,9 @@ pub(super) fn status(handle: &Node) -> Result<Status> {
 fn rows(node: &Arc<Shared>, view: &View) -> Vec<Row> {
     let mut shown: Vec<usize> = (0..view.members.len()).collect();
     if shown.len() > SHOWN_MAX {
-        shown.sort_by_key(|&at| (at != view.local, view.members[at].state == MemberState::Alive));
+        sort_by_key(&mut shown, |&at| (at != view.local, view.members[at].state == MemberState::Alive));
         shown.truncate(SHOWN_MAX);
-        shown.sort_unstable();
+        sort(&mut shown);
     }
     let mut rows = Vec::with_capacity(shown.len());
     for some in shown.chunks(AT_ONCE) {

@@ -4,7 +4,7 @@
 //! reader then compares the latest view with what it has already reported. A slow reader therefore misses no key, uses
 //! no extra memory, and costs the engine nothing.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::{Arc, Weak};
 
@@ -18,6 +18,7 @@ use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::Duration;
 use bruit_proto::view::{Member, MemberState, Meta, changed_keys};
 
@@ -214,7 +215,7 @@ struct Differences {
     /// The version of the last view that was compared.
     version: u64,
     /// The metadata of the live members, as it was then.
-    known: BTreeMap<NodeName, Arc<Meta>>,
+    known: SortedMap<NodeName, Arc<Meta>>,
     waiting: VecDeque<MetaChange>,
 }
 
@@ -225,7 +226,7 @@ impl Differences {
             prefix: prefix.into(),
             scope,
             version: 0,
-            known: BTreeMap::new(),
+            known: SortedMap::new(),
             waiting: VecDeque::new(),
         }
     }
@@ -256,7 +257,7 @@ impl Differences {
     fn compare(&mut self, members: &[Arc<Member>]) {
         let nothing = Arc::new(Meta::new());
         let live = || members.iter().filter(|member| member.state <= MemberState::Suspect);
-        let names: BTreeSet<&NodeName> = live().map(|member| &member.name).collect();
+        let names: SortedSet<&NodeName> = live().map(|member| &member.name).collect();
         let gone: Vec<NodeName> = self.known.keys().filter(|name| !names.contains(name)).cloned().collect();
         for name in gone {
             let before = self.known.remove(&name).expect("it was found above");
@@ -328,10 +329,10 @@ mod tests {
             prefix: "b".into(),
             scope: Scope::All,
             version: 0,
-            known: BTreeMap::new(),
+            known: SortedMap::new(),
             waiting: VecDeque::new(),
         };
-        let mut copy: BTreeMap<(NodeName, Arc<str>), Arc<[u8]>> = BTreeMap::new();
+        let mut copy: SortedMap<(NodeName, Arc<str>), Arc<[u8]>> = SortedMap::new();
         for version in 1..500 {
             let names = ["x", "y", "z"].into_iter().filter(|_| rng.chance(4, 5)).collect::<Vec<_>>();
             let members: Vec<Arc<Member>> = names.iter().map(|name| member(&mut rng, name)).collect();

@@ -3,7 +3,6 @@
 
 use std::any::Any;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::*};
@@ -19,6 +18,7 @@ use super::watch::WatchQueue;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_proto::error;
 use bruit_proto::message::{Body, Verdict};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::view::{Event, Member};
 
 thread_local! {
@@ -87,7 +87,7 @@ pub(crate) struct Handler {
 /// All handlers of a node in the order of registration, with an index by topic.
 #[derive(Default)]
 struct Handlers {
-    by_id: BTreeMap<u64, Arc<Handler>>,
+    by_id: SortedMap<u64, Arc<Handler>>,
     messages: Topics<u64>,
     streams: Topics<u64>,
     verdicts: Topics<u64>,

@@ -3,7 +3,6 @@
 //! The engine queues the history among the other messages, followed by an end marker, for that listener alone. The
 //! listener gets live broadcasts only after the marker. Direct messages reach it immediately.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicUsize, Ordering::*};
 
@@ -11,6 +10,7 @@ use bruit_os::lock::Mutex;
 use bruit_proto::engine::Engine;
 use bruit_proto::message::Listener;
 use bruit_proto::outbox::Outbox;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Now;
 
 /// The listeners whose replay has not ended.
@@ -21,7 +21,7 @@ pub(crate) struct LateListeners {
     /// Listeners that the engine does not know yet, with their topics.
     new: Mutex<Vec<(Listener, String)>>,
     /// Maps each listener that shares a queue to that queue's ID.
-    shared_queues: Mutex<BTreeMap<u64, u64>>,
+    shared_queues: Mutex<SortedMap<u64, u64>>,
 }
 
 impl LateListeners {

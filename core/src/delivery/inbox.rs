@@ -8,7 +8,7 @@
 //! Messages are limited in bytes. Flow-controlled messages and broadcasts are never dropped, because the sender or the
 //! engine applies backpressure. Best-effort messages are dropped oldest first.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{BorrowedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -21,10 +21,11 @@ use super::stream::Stream;
 use bruit_os::lock::Mutex;
 use bruit_os::signal::Level;
 use bruit_os::tasks::Tasks;
-use bruit_os::wakeup::{Bell, Slept};
+use bruit_os::wakeup::{EventCount, Slept};
 use bruit_proto::error::Result;
 use bruit_proto::id::NodeName;
 use bruit_proto::message::{Body, Manner, WEIGHT};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::view::{Event, EventKind, changed};
 
 /// With fewer items than this the reader is not behind, and gets every event unmerged.
@@ -82,7 +83,7 @@ pub(crate) struct Inbox {
     state: Mutex<State>,
     /// `wakeup` was called, and no reader has noticed it yet. Outside the lock, because a signal handler sets it.
     woken: AtomicBool,
-    event_count: Bell,
+    event_count: EventCount,
     level: Level,
     on_ready: OnceLock<ReadyFn>,
     tasks: Tasks,
@@ -132,7 +133,7 @@ impl Inbox {
         Inbox {
             state: Mutex::new(state),
             woken: AtomicBool::new(false),
-            event_count: Bell::default(),
+            event_count: EventCount::default(),
             level: Level::default(),
             on_ready: OnceLock::new(),
             tasks: Tasks::default(),
@@ -232,7 +233,7 @@ impl Inbox {
     pub(crate) fn announce(&self) {
         self.level();
         if self.wants_reader() {
-            self.event_count.ring();
+            self.event_count.notify();
             self.call_ready();
         }
     }
@@ -348,13 +349,13 @@ impl Inbox {
     pub(crate) fn wakeup(&self) {
         self.woken.store(true, SeqCst);
         self.level.raise();
-        self.event_count.ring();
+        self.event_count.notify();
     }
 
     pub(crate) fn close(&self) {
         self.state.lock().closed = true;
         self.level();
-        self.event_count.ring();
+        self.event_count.notify();
         self.call_ready();
     }
 
@@ -370,8 +371,8 @@ impl Inbox {
                 return woke;
             }
             match self.event_count.sleep(count, deadline) {
-                Slept::Rung => {}
-                Slept::Late => return self.look().unwrap_or(Woke::Timeout),
+                Slept::Notified => {}
+                Slept::TimedOut => return self.look().unwrap_or(Woke::Timeout),
                 // In a forked child the lock may be held by a thread that does not exist there.
                 Slept::Signal => return Woke::Signal,
             }
@@ -543,7 +544,7 @@ struct Queue {
     dropped_total: u64,
     coalesced: u64,
     /// The places of each member's events that can be merged. Only kept while the reader is behind.
-    pending: Option<BTreeMap<NodeName, Pending>>,
+    pending: Option<SortedMap<NodeName, Pending>>,
 }
 
 /// The place of a member's last change of epoch, and of the last event after it.
@@ -619,7 +620,7 @@ impl Queue {
 
     fn push_folding(&mut self, mut event: Event) {
         if self.pending.is_none() {
-            let mut pending = BTreeMap::new();
+            let mut pending = SortedMap::new();
             for (i, item) in self.items.iter().enumerate() {
                 if let Some((_, item)) = item {
                     note(&mut pending, item, self.head + i as u64);
@@ -738,7 +739,7 @@ impl Queue {
     }
 }
 
-fn note(pending: &mut BTreeMap<NodeName, Pending>, event: &Event, seq: u64) {
+fn note(pending: &mut SortedMap<NodeName, Pending>, event: &Event, seq: u64) {
     let Some(member) = &event.member else { return };
     match event.kind {
         EventKind::Join | EventKind::Forgotten => {

@@ -1,6 +1,5 @@
 //! All queues of a node, with an index by topic, so that the cost of a message does not grow with the number of queues.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,6 +7,7 @@ use super::queue::{Queue, Subject};
 use super::topics::Topics;
 use crate::stats::{RuntimeCounters, Tally};
 use bruit_os::lock::{Mutex, MutexGuard};
+use bruit_proto::sorted::{SortedMap, SortedSet};
 
 /// The queues of a node. Their lock is taken after the engine's, and before that of a queue's topics.
 #[derive(Default)]
@@ -92,12 +92,12 @@ fn keep_losses(queue: &Queue, tally: &Tally) {
 
 #[derive(Default)]
 pub(super) struct Index {
-    by_id: BTreeMap<u64, Arc<Queue>>,
+    by_id: SortedMap<u64, Arc<Queue>>,
     /// Queues that take events.
-    of_events: BTreeMap<u64, Arc<Queue>>,
+    of_events: SortedMap<u64, Arc<Queue>>,
     listeners: [Topics<u64>; 3],
     /// Queues that have new items and whose readers have not been woken yet.
-    marked: BTreeSet<u64>,
+    marked: SortedSet<u64>,
 }
 
 impl Index {
@@ -160,7 +160,7 @@ impl Index {
 
     /// How many queues take input of this kind under the topic.
     pub fn count_for(&self, subject: Subject, topic: &str) -> usize {
-        self.listeners[subject as usize].get(topic).collect::<BTreeSet<_>>().len()
+        self.listeners[subject as usize].get(topic).collect::<SortedSet<_>>().len()
     }
 
     /// Topics for which there are validators.

@@ -278,7 +278,7 @@ impl Router {
             }
             Streamed::Come { id, .. }
             | Streamed::Finished { id }
-            | Streamed::Room { id, .. }
+            | Streamed::Credit { id, .. }
             | Streamed::Ended { id, .. } => !unheard.contains(id),
         });
         news.append(&mut out.streams);

@@ -24,7 +24,7 @@ use bruit_os::fork::{Born, forked};
 use bruit_os::lock::Mutex;
 use bruit_os::signal::Level;
 use bruit_os::tasks::Tasks;
-use bruit_os::wakeup::{Bell, Slept};
+use bruit_os::wakeup::{EventCount, Slept};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::message::{Body, CHUNK_MAX, Chunk, StreamId, WEIGHT};
@@ -62,8 +62,8 @@ pub(crate) struct Pipe {
     state: Mutex<State>,
     /// The part that is being read. It is locked before the state.
     open: Mutex<Open>,
-    readable: Bell,
-    writable: Bell,
+    readable: EventCount,
+    writable: EventCount,
     readers: Tasks,
     writers: Tasks,
     may_read: Level,
@@ -349,8 +349,8 @@ impl Pipe {
             born,
             state: Mutex::new(state),
             open: Mutex::new(Open::default()),
-            readable: Bell::default(),
-            writable: Bell::default(),
+            readable: EventCount::default(),
+            writable: EventCount::default(),
             readers: Tasks::default(),
             writers: Tasks::default(),
             may_read: Level::default(),
@@ -372,7 +372,7 @@ impl Pipe {
                 state.chunks.push_back(chunk);
             }
             Streamed::Finished { .. } => state.ended = true,
-            Streamed::Room { limit, .. } => state.limit = limit,
+            Streamed::Credit { limit, .. } => state.limit = limit,
             Streamed::Ended { error, .. } => state.error = Some(error),
         }
     }
@@ -383,8 +383,8 @@ impl Pipe {
 
     /// Wakes waiting threads and tasks. Called after the engine's lock was released.
     pub(crate) fn announce(&self) {
-        self.readable.ring();
-        self.writable.ring();
+        self.readable.notify();
+        self.writable.notify();
         self.level();
         self.readers.wake();
         self.writers.wake();
@@ -533,7 +533,7 @@ impl Pipe {
     /// false.
     fn wait(
         &self,
-        (event_count, count): (&Bell, u32),
+        (event_count, count): (&EventCount, u32),
         wait: Wait,
         deadline: Option<Instant>,
         is_so: fn(&State) -> bool,
@@ -544,8 +544,8 @@ impl Pipe {
         }
         match event_count.sleep(count, deadline) {
             Slept::Signal if self.born.elsewhere() => Err(forked()),
-            Slept::Late if !is_so(&self.state.lock()) => Err(Error::new(Code::Timeout, text)),
-            Slept::Rung | Slept::Late | Slept::Signal => Ok(()),
+            Slept::TimedOut if !is_so(&self.state.lock()) => Err(Error::new(Code::Timeout, text)),
+            Slept::Notified | Slept::TimedOut | Slept::Signal => Ok(()),
         }
     }
 
@@ -558,7 +558,7 @@ impl Pipe {
     fn announce_rest(&self) {
         if self.state.lock().would_read() {
             // Another reader may be waiting.
-            self.readable.ring();
+            self.readable.notify();
             self.readers.wake();
         }
         self.may_read.set(|| self.state.lock().would_read());

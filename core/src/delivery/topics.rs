@@ -1,13 +1,12 @@
 //! Indexes listeners by topic, so that dispatching a message takes one lookup.
 
-use std::collections::BTreeMap;
-
 use bruit_proto::message::ALL_TOPICS;
+use bruit_proto::sorted::SortedMap;
 
 /// The listeners by topic. Each list has the order in which they were added.
 #[derive(Debug)]
 pub(crate) struct Topics<T> {
-    of: BTreeMap<Box<str>, Vec<T>>,
+    of: SortedMap<Box<str>, Vec<T>>,
     /// The listeners of the default topic, which is the empty one: see [`is_same`].
     default: Vec<T>,
     /// The listeners of all topics.
@@ -16,7 +15,7 @@ pub(crate) struct Topics<T> {
 
 impl<T> Default for Topics<T> {
     fn default() -> Topics<T> {
-        Topics { of: BTreeMap::new(), default: Vec::new(), all: Vec::new() }
+        Topics { of: SortedMap::new(), default: Vec::new(), all: Vec::new() }
     }
 }
 

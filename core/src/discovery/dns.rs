@@ -3,7 +3,6 @@
 //! The `domain` crate encodes and parses the messages. Target names go to the system resolver, unless the response
 //! includes their addresses.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
@@ -13,6 +12,8 @@ use domain::base::{Message, MessageBuilder, Name, Rtype};
 use domain::rdata::{A, Aaaa, Srv};
 
 use bruit_os::address::Target;
+
+use bruit_proto::sorted::{SortedMap, sort_by_key};
 
 /// How long a server may take to answer. Chosen: the system's resolver waits for 5 seconds, and asks twice.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -179,7 +180,7 @@ fn by_stream(question: &Message<Vec<u8>>, server: SocketAddr) -> io::Result<Mess
 
 /// `None`: there are no services. A record that is damaged is left out.
 fn read(answer: &Message<Vec<u8>>) -> Option<Answer> {
-    let mut ips: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
+    let mut ips: SortedMap<String, Vec<IpAddr>> = SortedMap::new();
     let mut add = |host: String, ip: IpAddr| ips.entry(host.to_ascii_lowercase()).or_default().push(ip);
     if let Ok(additional) = answer.additional() {
         for record in additional.limit_to_in::<A>().flatten() {
@@ -201,7 +202,7 @@ fn read(answer: &Message<Vec<u8>>) -> Option<Answer> {
         let ips = ips.get(&host.to_ascii_lowercase()).cloned().unwrap_or_default();
         services.push(Service { priority: data.priority(), host, port: data.port(), ips });
     }
-    services.sort_by_key(|service| service.priority);
+    sort_by_key(&mut services, |service| service.priority);
     lifetime.map(|lifetime| Answer { services, lifetime })
 }
 

@@ -13,7 +13,6 @@
 //!
 //! The node speaks on the interfaces where it listens. One that is bound to the loopback address speaks to this machine only.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 use std::os::fd::AsRawFd;
@@ -30,6 +29,7 @@ use bruit_os::interfaces;
 use bruit_os::lock::Mutex;
 use bruit_os::poll::{Events, Interest, Poller};
 use bruit_proto::rng::Rng;
+use bruit_proto::sorted::SortedMap;
 
 const PORT: u16 = 5353;
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
@@ -146,7 +146,7 @@ struct Talk<'a> {
     /// Why there is none for one of them.
     deaf: Option<io::Error>,
     searches: Vec<(Instant, Found)>,
-    members: BTreeMap<String, Member>,
+    members: SortedMap<String, Member>,
     /// When to answer, or to announce this node.
     answer: Option<Instant>,
     answered: Option<Instant>,
@@ -169,7 +169,7 @@ impl Talk<'_> {
             ears: Vec::new(),
             deaf: None,
             searches: Vec::new(),
-            members: BTreeMap::new(),
+            members: SortedMap::new(),
             answer: Some(Instant::now()),
             answered: None,
             announcements: 2,

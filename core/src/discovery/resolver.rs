@@ -7,7 +7,7 @@
 //! The threads hold no node state, and their results are ordinary inputs. They start on demand and exit when idle;
 //! `stop` does not wait for them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use crate::context::ResolvedFn;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::{fork, spawn};
+use bruit_proto::sorted::SortedMap;
 
 /// How many look-ups run at once. A system's resolver gives up after 10 to 30 seconds. Not derived.
 const THREADS_MAX: usize = 16;
@@ -46,7 +47,7 @@ struct Work {
     /// Names whose look-up has not begun, in the order of their requests.
     waiting: VecDeque<String>,
     /// The requests for each name, also while its look-up runs.
-    questions: BTreeMap<String, Vec<Question>>,
+    questions: SortedMap<String, Vec<Question>>,
     /// How many requests there are for all names.
     count: usize,
     threads: usize,
@@ -198,7 +199,7 @@ pub(crate) mod tests {
     use crossbeam_channel::{Receiver, Sender, bounded};
 
     /// Names whose look-up ends when the other side of their channel is dropped.
-    static HELD: Mutex<BTreeMap<String, Receiver<()>>> = Mutex::new(BTreeMap::new());
+    static HELD: Mutex<SortedMap<String, Receiver<()>>> = Mutex::new(SortedMap::new());
 
     /// The look-up of this name waits until the returned value is dropped, as if its server did not answer. Then the
     /// address is 127.0.0.1.

@@ -11,7 +11,6 @@ mod search;
 #[cfg(feature = "discovery")]
 mod srv;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -23,6 +22,7 @@ use bruit_os::address::Target;
 use bruit_os::command::Commands;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_proto::config::{REMEMBERED, SEED_FUNCTION, Seed};
+use bruit_proto::sorted::{SortedMap, SortedSet};
 
 #[cfg(not(feature = "discovery"))]
 use self::no_dns::{Links, Services};
@@ -45,8 +45,8 @@ pub(crate) trait SeedHost: DialHost {
 #[derive(Default)]
 pub(crate) struct Seeds {
     /// The seeds that are being searched. A slow one is never searched twice in parallel.
-    in_progress: Mutex<BTreeSet<String>>,
-    results: Mutex<BTreeMap<String, LastResult>>,
+    in_progress: Mutex<SortedSet<String>>,
+    results: Mutex<SortedMap<String, LastResult>>,
     commands: Commands,
     services: Services,
     links: Links,

@@ -7,7 +7,6 @@
 //! Only another process's lock fails the start. After any other failure the node starts with a WARNING, and each attempt to open a
 //! collection or a log tries again and returns the error.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -22,6 +21,7 @@ use bruit_proto::config::Config;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::replication::ack_messages::StoreKey;
 use bruit_proto::replication::store_names::{self, LOG_PREFIX};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Duration;
 use bruit_store::segments::Segments;
 
@@ -44,7 +44,7 @@ pub(crate) struct Ownership {
     /// The absolute path, so that the program may change its working directory.
     locked: Mutex<Option<(PathBuf, FileLock)>>,
     /// The stores of the open logs, by the logs' names.
-    stores: Mutex<BTreeMap<String, Weak<Segments>>>,
+    stores: Mutex<SortedMap<String, Weak<Segments>>>,
     is_locked: AtomicBool,
     /// Counted in [`STOPPING`].
     is_stopping: AtomicBool,

@@ -3,11 +3,11 @@
 //! The receiver drops packets unread. A link that has dropped a record must close, or its later records would arrive
 //! with a gap.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 
 use bruit_os::lock::Mutex;
 use bruit_proto::id::RunId;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::wire::envelope::sender_of;
 
 /// How often all cuts of the process were healed. It needs no lock, which a forked child could inherit locked.
@@ -18,7 +18,7 @@ static HEALED: AtomicU64 = AtomicU64::new(0);
 pub(crate) struct Cuts {
     /// Nodes that never use this read only this flag.
     any: AtomicBool,
-    from: Mutex<BTreeMap<RunId, Cut>>,
+    from: Mutex<SortedMap<RunId, Cut>>,
 }
 
 #[derive(Clone, Copy, Debug)]

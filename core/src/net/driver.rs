@@ -18,7 +18,6 @@ mod links;
 mod relays;
 
 use std::any::Any;
-use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -39,6 +38,7 @@ use bruit_os::udp::{Called, Receiver};
 use bruit_proto::engine::{Engine, Input};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::Outbox;
+use bruit_proto::sorted::SortedSet;
 use bruit_proto::time::{Duration, Instant, Now};
 use bruit_proto::wire::envelope::{Replies, Sessions};
 
@@ -95,7 +95,7 @@ struct Io<N> {
     exits: Vec<(RunId, ExitHandle)>,
 }
 
-type Timers = BTreeSet<(Instant, Timer)>;
+type Timers = SortedSet<(Instant, Timer)>;
 
 impl<N: Driven> Io<N> {
     /// One turn of the engine: it gets input, its output is handled, and its timer is set. Returns false if the engine
@@ -198,7 +198,7 @@ impl<N: Driven> Driver<N> {
             events: None,
             nodes: Vec::new(),
             links: Links::default(),
-            timers: BTreeSet::new(),
+            timers: SortedSet::new(),
             severed: Vec::new(),
             receiver: Receiver::new(),
             replies: Replies::default(),

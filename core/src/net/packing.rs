@@ -7,7 +7,6 @@
 //! decompress to more than the normal packet limit, which is checked before allocating.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use crate::stats::Tally;
@@ -15,6 +14,7 @@ use bruit_os::lock::Mutex;
 use bruit_proto::engine::Inbound;
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::Packet;
+use bruit_proto::sorted::SortedSet;
 use bruit_proto::wire::envelope::{ENVELOPE_MAX, HEADER};
 use bruit_proto::wire::frame::{Frame, Frames};
 
@@ -23,7 +23,7 @@ pub(crate) struct Packing {
     /// 0: nothing is packed.
     least: usize,
     /// The members that unpack.
-    able: Mutex<BTreeSet<RunId>>,
+    able: Mutex<SortedSet<RunId>>,
     is_any: AtomicBool,
 }
 

@@ -10,7 +10,7 @@
 //!
 //! Only the driver uses links, so they need no lock.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
@@ -25,6 +25,7 @@ use bruit_os::fork::Listed;
 use bruit_os::udp::{is_passing, local, unmapped};
 use bruit_proto::id::RunId;
 use bruit_proto::link::{LinkEnd, Stage};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Instant;
 use bruit_proto::wire::envelope::Envelope;
 use bruit_proto::wire::stream::{PREFIX, prefix_of};
@@ -407,11 +408,11 @@ impl Links {
 #[derive(Default)]
 pub(crate) struct Peers {
     /// All links. Accepted ones have the peer's socket address as key.
-    pub by_addr: BTreeMap<SocketAddr, usize>,
+    pub by_addr: SortedMap<SocketAddr, usize>,
     /// The link to use for a run.
-    pub by_run: BTreeMap<RunId, usize>,
+    pub by_run: SortedMap<RunId, usize>,
     /// The link that will be used for a run once its peer has answered the challenge.
-    pub claims: BTreeMap<RunId, usize>,
+    pub claims: SortedMap<RunId, usize>,
     pub strangers: usize,
     /// When a shortage of descriptors was reported last.
     pub warned: Option<Instant>,

@@ -1,6 +1,5 @@
 //! The claims, operations, read barriers and watches that wait for decisions of the Raft voters.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::sync::{Arc, OnceLock};
 
@@ -12,16 +11,17 @@ use bruit_proto::crdt::blob::Blob;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::outbox::{Agreed, Outbox};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Instant, Now};
 use bruit_proto::wire::agreement::{Answer, Bytes, Refusal};
 
 #[derive(Default)]
 pub(crate) struct Agreements {
-    claims: BTreeMap<u64, Claimant>,
+    claims: SortedMap<u64, Claimant>,
     /// Writes, releases and hand-overs that await their result.
-    acts: BTreeMap<u64, Sender<Option<Answer>>>,
+    acts: SortedMap<u64, Sender<Option<Answer>>>,
     /// The local copies, by namespace prefix.
-    copies: BTreeMap<Bytes, LocalCopy>,
+    copies: SortedMap<Bytes, LocalCopy>,
     /// Callers that wait for a change of the voters.
     voter_waiters: Vec<Sender<()>>,
     /// `stop` calls that wait for the application's work under a claim.

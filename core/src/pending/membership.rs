@@ -1,19 +1,18 @@
 //! The callers that wait for a join, a leave or the initial view.
 
-use std::collections::BTreeMap;
-
 use crossbeam_channel::Sender;
 
 use super::Wake;
 use crate::delivery::oneshot;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::Result;
+use bruit_proto::sorted::SortedMap;
 
 #[derive(Default)]
 pub(crate) struct Membership {
-    joins: BTreeMap<u64, oneshot::Sender<JoinResult>>,
+    joins: SortedMap<u64, oneshot::Sender<JoinResult>>,
     leavers: Vec<Sender<bool>>,
-    settlers: BTreeMap<u64, oneshot::Sender<Result<()>>>,
+    settlers: SortedMap<u64, oneshot::Sender<Result<()>>>,
 }
 
 #[derive(Default)]

@@ -1,11 +1,11 @@
 //! Queries that are collecting answers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Wake;
 use crate::delivery::answer::{Progress, QueryHandler};
 use crate::delivery::inbox::Inbox;
+use bruit_proto::sorted::SortedMap;
 
 /// The recipient of a query's answers.
 pub(crate) enum Gatherer {
@@ -23,7 +23,7 @@ impl Drop for Sink {
 }
 
 #[derive(Default)]
-pub(crate) struct Queries(BTreeMap<u64, Gatherer>);
+pub(crate) struct Queries(SortedMap<u64, Gatherer>);
 
 impl Queries {
     pub fn add(&mut self, id: u64, gatherer: Gatherer) {

@@ -1,7 +1,5 @@
 //! Requests that await their reply.
 
-use std::collections::BTreeMap;
-
 use crossbeam_channel::Sender;
 
 use super::Wake;
@@ -11,6 +9,7 @@ use crate::delivery::oneshot;
 use bruit_os::spawn;
 use bruit_proto::error::Result;
 use bruit_proto::message::Body;
+use bruit_proto::sorted::SortedMap;
 
 /// The recipient of a reply.
 pub(crate) enum Requester {
@@ -20,7 +19,7 @@ pub(crate) enum Requester {
 }
 
 #[derive(Default)]
-pub(crate) struct Requests(BTreeMap<u64, Requester>);
+pub(crate) struct Requests(SortedMap<u64, Requester>);
 
 impl Requests {
     pub fn add(&mut self, id: u64, requester: Requester) {

@@ -3,18 +3,17 @@
 //! While a callback is blocked, its node tells the destination so in a TOPIC frame. If a callback there is blocked on this node, and
 //! only callbacks consume the two topics, neither wait can end. Cycles of three or more members are not detected, and time out.
 
-use std::collections::BTreeMap;
-
 use super::Wake;
 use crate::delivery::oneshot;
 use crate::delivery::router::Router;
 use bruit_proto::engine::Engine;
 use bruit_proto::outbox::Outbox;
+use bruit_proto::sorted::SortedMap;
 
 #[derive(Default)]
 pub(crate) struct Senders {
     /// By destination.
-    waiting: BTreeMap<String, Vec<oneshot::Sender<()>>>,
+    waiting: SortedMap<String, Vec<oneshot::Sender<()>>>,
     callback: Option<BlockedCallback>,
 }
 

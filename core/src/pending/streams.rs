@@ -1,6 +1,5 @@
 //! The open byte streams, and the delivery of received data to their readers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Wake;
@@ -11,11 +10,12 @@ use bruit_proto::engine::Engine;
 use bruit_proto::error::{Error, Result};
 use bruit_proto::message::StreamId;
 use bruit_proto::outbox::{Outbox, Streamed};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Now;
 
 /// The streams about which the engine may still report something.
 #[derive(Default)]
-pub(crate) struct Streams(BTreeMap<StreamId, Arc<Pipe>>);
+pub(crate) struct Streams(SortedMap<StreamId, Arc<Pipe>>);
 
 impl Streams {
     pub fn add(&mut self, id: StreamId, pipe: Arc<Pipe>) {
@@ -62,7 +62,7 @@ impl Streams {
                 Streamed::Opened { id, .. }
                 | Streamed::Come { id, .. }
                 | Streamed::Finished { id }
-                | Streamed::Room { id, .. }
+                | Streamed::Credit { id, .. }
                 | Streamed::Ended { id, .. } => *id,
             };
             if let Streamed::Opened { from, body, is_packed, limit, .. } = &news {

@@ -10,6 +10,7 @@ type Layers = &'static [&'static str];
 const PROTO: Layers = &[
     "time",
     "rng",
+    "sorted",
     "error",
     "key_memory",
     "mutation",

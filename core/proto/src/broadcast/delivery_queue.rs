@@ -4,11 +4,12 @@
 //! without slowing the tree or any other member. On overflow the oldest quarter is dropped, so a slow reader sees a few
 //! large gaps instead of many small ones.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::Lost;
 use crate::message::{DATA_TOPIC, Delivery, Manner, WEIGHT};
+use crate::sorted::SortedMap;
 
 #[derive(Debug, Default)]
 pub(super) struct DeliveryQueue {
@@ -67,7 +68,7 @@ impl DeliveryQueue {
         if self.bytes <= max {
             return Vec::new();
         }
-        let mut lost: BTreeMap<_, Lost> = BTreeMap::new();
+        let mut lost: SortedMap<_, Lost> = SortedMap::new();
         while self.bytes > max - max / 4
             && let Some(delivery) = self.waiting.pop_front()
         {

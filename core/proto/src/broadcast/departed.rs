@@ -3,14 +3,15 @@
 //! A copy of a broadcast can survive indefinitely in a network queue, on a stuck link, or in a suspended member.
 //! Entries therefore never expire, and are evicted, oldest first, only when space runs out.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 
 use super::seen::SeenSequences;
 use crate::id::RunId;
+use crate::sorted::SortedMap;
 
 #[derive(Debug, Default)]
 pub(super) struct DepartedOrigins {
-    seen: BTreeMap<RunId, SeenSequences>,
+    seen: SortedMap<RunId, SeenSequences>,
     /// In order of departure.
     order: VecDeque<RunId>,
 }

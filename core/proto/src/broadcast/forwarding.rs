@@ -16,7 +16,6 @@
 //!
 //! The modes interoperate: a member forwards every broadcast in its own mode, however it arrived.
 
-use alloc::collections::BTreeMap;
 use core::ops::Bound;
 
 use super::links::lazy_in;
@@ -27,6 +26,7 @@ use crate::id::RunId;
 use crate::membership::gossip_schedule::{self, GossipSchedule};
 use crate::membership::table::{DRAW_MAX, Members};
 use crate::outbox::{Destination, Via};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, nanos};
 use crate::wire::frame::{Frame, Way};
 
@@ -39,7 +39,7 @@ pub const HOT_MAX: usize = 65_536;
 pub(super) struct Rumors {
     gossip_schedule: GossipSchedule,
     /// Ordered by transmit count, then by arrival.
-    hot: BTreeMap<(u32, u64), ActiveRumor>,
+    hot: SortedMap<(u32, u64), ActiveRumor>,
     turns: u64,
 }
 

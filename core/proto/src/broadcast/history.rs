@@ -13,7 +13,7 @@
 //! Fetched broadcasts are cached for `broadcast_keep`, for further listeners and for members that ask.
 //! `broadcast_window` bounds their size. None of this state exists without late listeners.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
@@ -26,6 +26,7 @@ use crate::id::{Epoch, NodeName, RunId};
 use crate::membership::table::Members;
 use crate::message::{ALL_TOPICS, Body, Delivery, Listener, Manner, Passage, WEIGHT};
 use crate::outbox::{Destination, Via};
+use crate::sorted::{SortedMap, SortedSet, sort, sort_by_key};
 use crate::time::{Duration, Instant, Now, Wall};
 use crate::wire::cursor::Writer;
 use crate::wire::frame::{Frame, Gossip, Way};
@@ -57,7 +58,7 @@ pub(super) struct History {
     /// The number of requests sent.
     asked: u64,
     /// Broadcasts from before this node's start.
-    earlier: BTreeMap<(RunId, u64), EarlierBroadcast>,
+    earlier: SortedMap<(RunId, u64), EarlierBroadcast>,
     bytes: usize,
     /// When to take the next step.
     next: Option<Instant>,
@@ -167,7 +168,7 @@ impl Plumtree {
         let (listener, topic) = history.listeners.pop_front()?;
         (history.search, history.next) = (None, Some(now.mono));
         // These are delivered after the history.
-        let waiting: BTreeSet<(RunId, u64)> = self.order.waiting().collect();
+        let waiting: SortedSet<(RunId, u64)> = self.order.waiting().collect();
         let me = members.local();
         let mut found = self.find(now, &me.name, &topic, |id, _| id.0 != me.run && !waiting.contains(&id));
         found.push(Delivery::end_of_history(me.name.clone(), me.epoch, me.run, &topic));
@@ -183,7 +184,7 @@ impl Plumtree {
     fn adopt_fetched(&mut self, cx: &mut Cx<'_>, members: &Members) {
         let Some(history) = &mut self.history else { return };
         // Send times are estimates, but anything sequenced before an early broadcast is early too.
-        let mut last: BTreeMap<RunId, u64> = BTreeMap::new();
+        let mut last: SortedMap<RunId, u64> = SortedMap::new();
         for (&(run, seq), earlier) in history.earlier.iter().rev() {
             let skipped = match self.origins.get(&run) {
                 Some(origin) => origin.before,
@@ -248,11 +249,11 @@ impl Plumtree {
                 found.push((earlier.sent, id, delivery(&earlier.who, id, body, times, earlier.through)));
             }
         }
-        found.sort_by_key(|&(at, ..)| at);
+        sort_by_key(&mut found, |&(at, ..)| at);
         // Keep the interleaving of senders, but fill each sender's positions in sequence order.
         let turns: Vec<RunId> = found.iter().map(|&(_, (run, _), _)| run).collect();
-        found.sort_by_key(|&(_, id, _)| id);
-        let mut by_origin: BTreeMap<RunId, VecDeque<Delivery>> = BTreeMap::new();
+        sort_by_key(&mut found, |&(_, id, _)| id);
+        let mut by_origin: SortedMap<RunId, VecDeque<Delivery>> = SortedMap::new();
         for (_, (run, _), delivery) in found {
             by_origin.entry(run).or_default().push_back(delivery);
         }
@@ -443,7 +444,7 @@ fn candidates(cx: &mut Cx<'_>, members: &Members, born: Instant) -> Vec<RunId> {
     let me = members.local().run;
     let mut all: Vec<(Epoch, RunId)> =
         members.live().filter(|(_, e)| e.run != me).map(|(_, e)| (e.epoch, e.run)).collect();
-    all.sort_unstable();
+    sort(&mut all);
     let since = Epoch(cx.now.wall.0.saturating_sub(keep.as_millis() as u64));
     let old = all.partition_point(|&(epoch, _)| epoch < since);
     cx.rng.shuffle(&mut all[..old]);

@@ -18,7 +18,7 @@
 //! Incomplete broadcasts are limited to half of `broadcast_window` per origin, and to four times `broadcast_window` in
 //! total. Parts share their memory with the window for as long as they are in it.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -30,6 +30,7 @@ use crate::config::Config;
 use crate::id::RunId;
 use crate::membership::table::Members;
 use crate::message::{Body, DATA_TOPIC, Delivery, Manner};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
 use crate::wire::cursor::Writer;
 use crate::wire::fragments::{Fragment, Part};
@@ -62,7 +63,7 @@ pub(super) struct LargeBroadcasts {
     outgoing: VecDeque<Outgoing>,
     /// When to send the next parts, if no acknowledgement arrives first.
     next: Option<Instant>,
-    incoming: BTreeMap<(RunId, u64), Incoming>,
+    incoming: SortedMap<(RunId, u64), Incoming>,
     bytes: usize,
     /// Recent broadcasts that this node will not reassemble. The loss of their remaining parts is not reported.
     ignored: VecDeque<Ignored>,
@@ -83,7 +84,7 @@ struct Outgoing {
 struct Incoming {
     len: usize,
     /// Keyed by offset.
-    parts: BTreeMap<usize, Body>,
+    parts: SortedMap<usize, Body>,
     bytes: usize,
     announced: Option<Announced>,
     /// When the last fragment arrived, and when to check this broadcast again.
@@ -201,7 +202,7 @@ impl LargeBroadcasts {
                 return None;
             }
         }
-        let new = || Incoming { len, parts: BTreeMap::new(), bytes: 0, announced: None, heard: now, check: now };
+        let new = || Incoming { len, parts: SortedMap::new(), bytes: 0, announced: None, heard: now, check: now };
         Some(self.incoming.entry(id).or_insert_with(new))
     }
 
@@ -540,11 +541,11 @@ impl Plumtree {
     }
 
     /// The retained parts of a broadcast by offset, and when the last was sent.
-    fn kept_parts(&self, (run, seq): (RunId, u64), len: usize) -> (BTreeMap<usize, &[u8]>, Option<Instant>) {
+    fn kept_parts(&self, (run, seq): (RunId, u64), len: usize) -> (SortedMap<usize, &[u8]>, Option<Instant>) {
         let earlier = self.history.iter().flat_map(|history| history.behind((run, seq)));
         let kept = self.window.behind(Some((run, seq))).take_while(|((origin, _), _)| *origin == run);
         let kept = kept.filter_map(|(_, kept)| kept.map(|kept| (&kept.body, kept.sent)));
-        let (mut parts, mut bytes, mut last) = (BTreeMap::new(), 0, None);
+        let (mut parts, mut bytes, mut last) = (SortedMap::new(), 0, None);
         for (part, sent) in earlier.chain(kept).filter_map(|(body, sent)| Some((part_of(body)?, sent))) {
             if part.of == seq && part.len == len && parts.insert(part.at, part.bytes).is_none() {
                 (bytes, last) = (bytes + part.bytes.len(), last.max(Some(sent)));

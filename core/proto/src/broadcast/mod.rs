@@ -59,7 +59,7 @@ mod validation;
 pub mod window;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use self::delivery_queue::DeliveryQueue;
@@ -82,6 +82,7 @@ use crate::id::{NodeName, RunId};
 use crate::membership::table::Members;
 use crate::message::{Body, DATA_TOPIC, Delivery, Manner, Passage};
 use crate::outbox::Destination;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant, earliest};
 use crate::wire::frame::{Gossip, Way};
 use crate::wire::query_terms::{Except, Terms};
@@ -140,7 +141,7 @@ pub struct Plumtree {
     /// The neighbours that are lazy in the shared tree, one bit each.
     shared: u16,
     newest: Newest,
-    origins: BTreeMap<RunId, Origin>,
+    origins: SortedMap<RunId, Origin>,
     departed: DepartedOrigins,
     topics: Topics,
     order: Order,
@@ -153,7 +154,7 @@ pub struct Plumtree {
     history: Option<Box<History>>,
     large: LargeBroadcasts,
     /// When to request missing broadcasts, by origin.
-    repairs: BTreeSet<(Instant, RunId)>,
+    repairs: SortedSet<(Instant, RunId)>,
     /// Origins with broadcasts to announce, and when to announce them.
     fresh: Vec<RunId>,
     announce: Option<Instant>,
@@ -172,7 +173,7 @@ pub struct Plumtree {
     confirmed: (u64, u64),
     ticks: Ticks,
     /// Origins whose acknowledgements are withheld until the neighbours catch up, or until `backpressure_until`.
-    withheld: BTreeSet<RunId>,
+    withheld: SortedSet<RunId>,
     backpressure_until: Option<Instant>,
     scratch: Vec<u8>,
     pub counts: Counts,
@@ -186,7 +187,7 @@ impl Plumtree {
             links: Links::new(),
             shared: 0,
             newest: Newest::none(born),
-            origins: BTreeMap::new(),
+            origins: SortedMap::new(),
             departed: DepartedOrigins::default(),
             topics: Topics::default(),
             order: Order::default(),
@@ -197,7 +198,7 @@ impl Plumtree {
             ring: Ring::default(),
             history: None,
             large: LargeBroadcasts::default(),
-            repairs: BTreeSet::new(),
+            repairs: SortedSet::new(),
             fresh: Vec::new(),
             announce: None,
             compare: None,
@@ -210,7 +211,7 @@ impl Plumtree {
             alone: 0,
             confirmed: (1, 0),
             ticks: Ticks::default(),
-            withheld: BTreeSet::new(),
+            withheld: SortedSet::new(),
             backpressure_until: None,
             scratch: Vec::new(),
             counts: Counts::default(),

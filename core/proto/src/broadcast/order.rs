@@ -5,7 +5,6 @@
 //! not received, and is requested again later. None waits forever, because a missing broadcast is repaired, or
 //! abandoned after `broadcast_keep`.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use core::ops::RangeInclusive;
 
@@ -13,6 +12,7 @@ use super::delivery_queue::DeliveryQueue;
 use super::seen::SeenSequences;
 use crate::id::RunId;
 use crate::message::{Delivery, WEIGHT};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The number of topics for which a sender remembers its last ordered broadcast. A broadcast on any other topic follows
 /// everything sent on the evicted topics.
@@ -21,7 +21,7 @@ const TOPICS_MAX: usize = 1024;
 /// This node's last ordered broadcast on each topic.
 #[derive(Debug, Default)]
 pub(super) struct Topics {
-    last: BTreeMap<String, u64>,
+    last: SortedMap<String, u64>,
     /// The last one on any evicted topic, or 0.
     others: u64,
 }
@@ -48,11 +48,11 @@ impl Topics {
 #[derive(Debug, Default)]
 pub(super) struct Order {
     /// `None` is a rejected broadcast. It keeps its position, because its successors must also follow its predecessors.
-    held: BTreeMap<(RunId, u64), Option<Delivery>>,
+    held: SortedMap<(RunId, u64), Option<Delivery>>,
     /// Broadcasts that are waiting for a verdict, and so also count as undelivered.
-    blocked: BTreeSet<(RunId, u64)>,
+    blocked: SortedSet<(RunId, u64)>,
     /// (origin, predecessor, waiting broadcast).
-    after: BTreeSet<(RunId, u64, u64)>,
+    after: SortedSet<(RunId, u64, u64)>,
     bytes: usize,
 }
 
@@ -101,7 +101,7 @@ impl Order {
         ready: &mut DeliveryQueue,
     ) {
         let waits = self.after.range((origin, *open.start(), 0)..=(origin, *open.end(), u64::MAX));
-        let mut next: BTreeSet<(u64, u64)> = waits.map(|&(_, after, seq)| (after, seq)).collect();
+        let mut next: SortedSet<(u64, u64)> = waits.map(|&(_, after, seq)| (after, seq)).collect();
         // Process in order of predecessors, so that the head of a chain comes first.
         while let Some((after, seq)) = next.pop_first() {
             if !self.is_open(origin, seen, after) {

@@ -9,7 +9,6 @@
 //! After any verdict the broadcast counts as received. One that does not fit in the validation buffer counts as not
 //! received, and is requested again later.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -17,15 +16,16 @@ use super::window::KeptBroadcast;
 use super::{Cx, Plumtree};
 use crate::id::RunId;
 use crate::message::{ALL_TOPICS, Delivery, ValidationResult, WEIGHT};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::frame::{Frame, Ihave, Way};
 
 #[derive(Debug, Default)]
 pub(super) struct Validations {
-    topics: BTreeSet<String>,
-    cases: BTreeMap<(RunId, u64), PendingValidation>,
+    topics: SortedSet<String>,
+    cases: SortedMap<(RunId, u64), PendingValidation>,
     /// When each pending validation times out.
-    due: BTreeSet<(Instant, RunId, u64)>,
+    due: SortedSet<(Instant, RunId, u64)>,
     bytes: usize,
     /// Broadcasts not yet submitted to the application.
     questions: Vec<Delivery>,
@@ -96,12 +96,12 @@ impl Plumtree {
         &mut self.validations.questions
     }
 
-    pub fn validated_topics(&self) -> BTreeSet<String> {
+    pub fn validated_topics(&self) -> SortedSet<String> {
         self.validations.topics.clone()
     }
 
     /// Sets the validated topics. Pending broadcasts on other topics are accepted.
-    pub fn validate_topics(&mut self, cx: &mut Cx<'_>, topics: BTreeSet<String>) {
+    pub fn validate_topics(&mut self, cx: &mut Cx<'_>, topics: SortedSet<String>) {
         self.validations.topics = topics;
         let validations = &self.validations;
         let free = validations.cases.iter().filter(|(_, case)| !validations.concerns(case.delivery.body.topic()));

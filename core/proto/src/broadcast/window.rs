@@ -3,11 +3,12 @@
 //! `broadcast_window` bounds its size and `broadcast_keep` its age. At either bound the oldest broadcasts are dropped.
 //! docs/reference/limits.md lists all limits on broadcasts.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use core::ops::Bound::{Included, Unbounded};
 
 use crate::id::RunId;
 use crate::message::Body;
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
 use crate::wire::history::Place;
 
@@ -44,7 +45,7 @@ struct OriginWindow {
 
 #[derive(Debug, Default)]
 pub struct Window {
-    by_origin: BTreeMap<RunId, OriginWindow>,
+    by_origin: SortedMap<RunId, OriginWindow>,
     /// In arrival order.
     order: VecDeque<(Instant, RunId, u64)>,
     bytes: usize,

@@ -59,7 +59,7 @@ macro_rules! options {
             /// The defaults of the `lan` profile.
             pub fn new() -> Config {
                 Config {
-                    $($($field: <$codec as Codec>::parse(concat!($lan)).expect("a test reads every default"),)+)+
+                    $($($field: parse_default::<$codec>(concat!($lan)),)+)+
                     seeds: Vec::new(),
                     keys: Vec::new(),
                     meta: Vec::new(),
@@ -100,6 +100,11 @@ macro_rules! options {
     };
 }
 
+#[inline(never)]
+fn parse_default<C: Codec>(text: &str) -> C::Value {
+    C::parse(text).expect("a test reads every default")
+}
+
 macro_rules! setter {
     // `Config::builder` takes the profile, since it determines the other defaults.
     ($(#[doc = $doc:literal])+ profile $type:ident) => {};
@@ -114,6 +119,7 @@ macro_rules! setter {
     };
     ($(#[doc = $doc:literal])+ $field:ident $type:ident) => {
         $(#[doc = $doc])+
+        #[inline]
         pub fn $field(mut self, value: $type) -> ConfigBuilder {
             self.config.$field = value;
             self.written(stringify!($field))

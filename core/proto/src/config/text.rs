@@ -38,6 +38,7 @@ pub(super) trait Codec {
         Self::EXPECTED.into()
     }
 
+    #[inline(never)]
     fn read(key: &str, text: &str, range: Option<(&str, &str)>) -> Result<Self::Value> {
         let refuse = |expected: &str| Error::new(Self::CODE, format!("{key} = {text:?}: expected {expected}"));
         let value = Self::parse(text).ok_or_else(|| refuse(&Self::expected(text)))?;

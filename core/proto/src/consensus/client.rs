@@ -24,7 +24,6 @@
 //!
 //! A client with nothing to hold, request or watch sends nothing, and its session expires.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::cx::{Cx, Say};
@@ -33,6 +32,7 @@ use super::mutants::{Mutant, Rules};
 use super::raft::bootstrap::NUMBER_MAX;
 use crate::id::{NodeName, RunId};
 use crate::outbox::Agreed;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant};
 use crate::wire::agreement::{
     Act, Answer, Bytes, Entry, LIST_MAX, News, Refusal, Reply, Request, Standing, Watch, Write,
@@ -51,7 +51,7 @@ pub struct Client {
     voters: Vec<RunId>,
     gateway: Option<RunId>,
     /// Voters that timed out, and until when they are avoided, even if they lead.
-    silent: BTreeMap<RunId, Instant>,
+    silent: SortedMap<RunId, Instant>,
     session: Session,
     lease: Duration,
     /// The highest number that this member has seen, in any generation.
@@ -60,10 +60,10 @@ pub struct Client {
     commands: u32,
     /// The number of the latest act.
     last: u64,
-    acts: BTreeMap<u64, Pending>,
-    claims: BTreeMap<u64, Holding>,
+    acts: SortedMap<u64, Pending>,
+    claims: SortedMap<u64, Holding>,
     /// Claims that have ended locally, and when the voters may be told.
-    lingering: BTreeMap<u64, Instant>,
+    lingering: SortedMap<u64, Instant>,
     /// Other groups' grants, and the end of the resulting embargo.
     rivals: Grants,
     embargo: Instant,
@@ -71,7 +71,7 @@ pub struct Client {
     needs_new_session: bool,
     /// The leader that confirmed the last request.
     leader: Option<RunId>,
-    watches: BTreeMap<Bytes, Watching>,
+    watches: SortedMap<Bytes, Watching>,
     /// This member is leaving. Its watched copies stay readable, but are no longer updated.
     has_ended: bool,
     /// When the last request was sent.
@@ -140,9 +140,9 @@ impl Holding {
 struct Watching {
     version: u64,
     gone: u64,
-    entries: BTreeMap<Bytes, Entry>,
+    entries: SortedMap<Bytes, Entry>,
     /// Keys from before the copy was restarted, which may have been deleted since.
-    doubtful: BTreeSet<Bytes>,
+    doubtful: SortedSet<Bytes>,
     /// The copy includes everything committed before this time.
     current: Option<Instant>,
 }
@@ -162,20 +162,20 @@ impl Client {
             rules,
             voters: Vec::new(),
             gateway: None,
-            silent: BTreeMap::new(),
+            silent: SortedMap::new(),
             session: Session::None { ticket: 0 },
             lease: Duration::ZERO,
             remembers: 0,
             commands: 0,
             last: 0,
-            acts: BTreeMap::new(),
-            claims: BTreeMap::new(),
-            lingering: BTreeMap::new(),
+            acts: SortedMap::new(),
+            claims: SortedMap::new(),
+            lingering: SortedMap::new(),
             rivals: Grants::default(),
             embargo: Instant::ZERO,
             needs_new_session: false,
             leader: None,
-            watches: BTreeMap::new(),
+            watches: SortedMap::new(),
             has_ended: false,
             sent: Instant::ZERO,
             heard: None,
@@ -327,7 +327,7 @@ impl Client {
                 self.lingering.insert(claim, until);
             }
         }
-        (self.acts, self.dirty_since, self.has_ended) = (BTreeMap::new(), None, true);
+        (self.acts, self.dirty_since, self.has_ended) = (SortedMap::new(), None, true);
         self.renew_soon(now);
     }
 
@@ -681,7 +681,8 @@ impl Client {
         let mut acts = Vec::new();
         // An act sent before the session is confirmed could be applied twice.
         if is_open {
-            for (&number, pending) in self.acts.range_mut(..settled + UNSETTLED_MAX) {
+            for (&number, pending) in self.acts.iter_mut().take_while(|(number, _)| **number < settled + UNSETTLED_MAX)
+            {
                 if pending.sent.is_none_or(|at| at + retry_timeout <= now) {
                     (pending.sent, pending.session) = (Some(now), session);
                     acts.push((number, pending.act.clone()));

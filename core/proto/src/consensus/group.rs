@@ -6,7 +6,6 @@
 //! Every voter applies committed commands, and forwards requests and replies. The leader's additional state is in
 //! `leases`.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 pub use super::cx::{Cx, Say};
@@ -15,6 +14,7 @@ use super::machine::{Effects, Machine, SESSIONS_MAX};
 use super::mutants::{Mutant, Rules};
 use super::raft::{Conclusion, Cx as RaftCx, LOG_MAX, Raft, Timing, Wanted};
 use crate::id::{NodeName, RunId};
+use crate::sorted::SortedSet;
 use crate::time::Instant;
 use crate::wire::agreement::{Act, Command, Reply, Request};
 use crate::wire::announcement::{Grants, Role};
@@ -29,7 +29,7 @@ pub struct Group {
     machine: Machine,
     leases: Option<Leases>,
     /// Runs that still have a session, although a kernel has reported the exit of their process.
-    exited: BTreeSet<RunId>,
+    exited: SortedSet<RunId>,
     /// Changes whenever a session begins or ends.
     sessions_version: u64,
     /// `keys` has every key that was claimed, granted or not.
@@ -62,7 +62,7 @@ impl Group {
             raft: Raft::new(inner, me, seats, memory, rules),
             machine: Machine::default(),
             leases: None,
-            exited: BTreeSet::new(),
+            exited: SortedSet::new(),
             sessions_version: 0,
             grants: Grants::default(),
             refused: 0,

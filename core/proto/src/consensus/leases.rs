@@ -12,7 +12,7 @@
 //! **Replies** are sent once leadership is confirmed and the request's proposals are applied. A later grant is pushed
 //! immediately, and repeated until the client acknowledges it.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::cx::{Cx, Say};
@@ -20,6 +20,7 @@ use super::machine::{Effects, Machine};
 use super::mutants::{Mutant, Rules};
 use super::raft::Raft;
 use crate::id::RunId;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant};
 use crate::wire::PROTOCOL_MAX;
 use crate::wire::agreement::{Command, LIST_MAX, News, Reply, Request, Session, Standing, Watch};
@@ -36,15 +37,15 @@ pub const PENDING_MAX: usize = 2048;
 pub struct Leases {
     term: Term,
     rules: Rules,
-    by_run: BTreeMap<RunId, Lease>,
+    by_run: SortedMap<RunId, Lease>,
     /// Sessions, ordered by a lower bound on their expiry.
-    due: BTreeSet<(Instant, RunId)>,
+    due: SortedSet<(Instant, RunId)>,
     /// When this leader may start granting claims, or `None` if the generation already does or is about to.
     grants_from: Option<Instant>,
     pending: VecDeque<PendingRequest>,
-    contacts: BTreeMap<RunId, Contact>,
+    contacts: SortedMap<RunId, Contact>,
     /// Scheduled notifications, by time and client.
-    again: BTreeSet<(Instant, RunId)>,
+    again: SortedSet<(Instant, RunId)>,
     /// The state machine's last number when watchers were last notified.
     told: u64,
 }
@@ -74,9 +75,9 @@ struct Contact {
     heard: Instant,
     session: Session,
     /// Acts that are in the log but not yet applied.
-    proposed: BTreeSet<u64>,
+    proposed: SortedSet<u64>,
     /// Grants that the client has not acknowledged.
-    granted: BTreeSet<u64>,
+    granted: SortedSet<u64>,
     watches: Vec<Watch>,
     /// No watched key has changed up to this version.
     unchanged: u64,
@@ -91,12 +92,12 @@ impl Leases {
         let mut leases = Leases {
             term,
             rules,
-            by_run: BTreeMap::new(),
-            due: BTreeSet::new(),
+            by_run: SortedMap::new(),
+            due: SortedSet::new(),
             grants_from: None,
             pending: VecDeque::new(),
-            contacts: BTreeMap::new(),
-            again: BTreeSet::new(),
+            contacts: SortedMap::new(),
+            again: SortedSet::new(),
             told: 0,
         };
         let patience = leases.patience(machine);
@@ -205,8 +206,8 @@ impl Leases {
             via,
             heard: now,
             session,
-            proposed: BTreeSet::new(),
-            granted: BTreeSet::new(),
+            proposed: SortedSet::new(),
+            granted: SortedSet::new(),
             watches: Vec::new(),
             unchanged: 0,
             is_told: false,
@@ -217,7 +218,7 @@ impl Leases {
             contact.granted.clear();
         }
         (contact.via, contact.heard, contact.session) = (via, now, session);
-        contact.proposed = contact.proposed.split_off(&request.settled);
+        contact.proposed.retain(|&number| number >= request.settled);
         contact.proposed.retain(|&number| machine.answer((session.run, number)).is_none());
         contact.granted.retain(|number| request.waiting.contains(number) || *number > request.upto);
         contact.watches.clone_from(&request.watches);
@@ -256,7 +257,7 @@ impl Leases {
     }
 
     /// Expires sessions, and sends the replies and notifications that are due.
-    pub fn act(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, machine: &Machine, exited: &BTreeSet<RunId>) {
+    pub fn act(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, machine: &Machine, exited: &SortedSet<RunId>) {
         self.end_sessions(cx, raft, machine, exited);
         if self.grants_from.is_some_and(|until| until <= cx.now) {
             let is_over = self.propose(raft, &Command::Resume);
@@ -266,7 +267,7 @@ impl Leases {
         self.notify(cx, raft, machine);
     }
 
-    fn end_sessions(&mut self, cx: &Cx<'_>, raft: &mut Raft, machine: &Machine, exited: &BTreeSet<RunId>) {
+    fn end_sessions(&mut self, cx: &Cx<'_>, raft: &mut Raft, machine: &Machine, exited: &SortedSet<RunId>) {
         let now = cx.now;
         while let Some(&(at, run)) = self.due.first().filter(|(at, _)| *at <= now) {
             self.due.remove(&(at, run));
@@ -365,7 +366,7 @@ impl Leases {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        let first = |set: &BTreeSet<(Instant, RunId)>| set.first().map(|&(at, _)| at);
+        let first = |set: &SortedSet<(Instant, RunId)>| set.first().map(|&(at, _)| at);
         first(&self.due).into_iter().chain(first(&self.again)).chain(self.grants_from).min()
     }
 }

@@ -17,13 +17,13 @@
 mod claims;
 mod snapshot;
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 pub use self::claims::Claim;
 use self::claims::Place;
 use super::raft::bootstrap::NUMBER_MAX;
 use crate::id::{NodeName, RunId};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Duration;
 use crate::wire::agreement::{
     Act, Answer, Bytes, Command, DELEGATION_KEY, Entry, LIST_MAX, News, Refusal, Session, Standing, WRITE_MAX, Watch,
@@ -60,12 +60,12 @@ pub struct Machine {
     is_resting: bool,
     /// The number at which a session last ended. An older ticket might belong to an ended session.
     ended: u64,
-    clients: BTreeMap<RunId, Client>,
-    keys: BTreeMap<Bytes, Item>,
+    clients: SortedMap<RunId, Client>,
+    keys: SortedMap<Bytes, Item>,
     /// Keys by their versions, deleted ones included.
-    changes: BTreeMap<u64, Bytes>,
+    changes: SortedMap<u64, Bytes>,
     /// The versions of deleted keys.
-    gone: BTreeSet<u64>,
+    gone: SortedSet<u64>,
     /// Deletions up to this version are forgotten.
     horizon: u64,
     weight: usize,
@@ -77,9 +77,9 @@ struct Client {
     name: NodeName,
     /// The client has acknowledged all answers below this number.
     settled: u64,
-    answers: BTreeMap<u64, Answer>,
+    answers: SortedMap<u64, Answer>,
     /// The keys that the client holds or waits for, by claim number.
-    claims: BTreeMap<u64, Bytes>,
+    claims: SortedMap<u64, Bytes>,
 }
 
 /// A key's value, holders and waiters. An item with none of these is a tombstone.
@@ -89,8 +89,8 @@ struct Item {
     value: Option<(NodeName, Bytes)>,
     is_old: bool,
     permits: u32,
-    holders: BTreeMap<Claim, u64>,
-    queue: BTreeMap<Place, Claim>,
+    holders: SortedMap<Claim, u64>,
+    queue: SortedMap<Place, Claim>,
 }
 
 /// The effects of a command that the leader acts on.
@@ -145,7 +145,9 @@ impl Machine {
             Command::Act { session, number, settled, act } => {
                 let Some(client) = self.client(*session) else { return };
                 client.settled = client.settled.max(*settled);
-                client.answers = client.answers.split_off(&client.settled);
+                while let Some(answer) = client.answers.first_entry().filter(|answer| *answer.key() < client.settled) {
+                    answer.remove();
+                }
                 let is_new = !client.answers.contains_key(number);
                 if is_new && (client.settled..client.settled + UNSETTLED_MAX).contains(number) {
                     let answer = self.act(session.run, *number, act, effects);

@@ -26,6 +26,7 @@ use crate::replication::acks::Heard;
 use crate::replication::newcomers::{Newcomers, Next};
 use crate::replication::partners::Choice;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::sort_by_key;
 use crate::time::{Duration, Instant, Now};
 
 /// How many ranges a PULL describes at most.
@@ -496,7 +497,7 @@ impl Replica {
                 let is_in = |key: &[u8]| upto.is_none_or(|upto| *key <= *upto) && bound.is_none_or(|b| *key <= **b);
                 for entry in self.entries.after(after).take_while(|entry| is_in(&entry.key)) {
                     let mut siblings: Vec<&Sibling> = entry.siblings().collect();
-                    siblings.sort_unstable_by_key(|sibling| sibling.dot);
+                    sort_by_key(&mut siblings, |sibling| sibling.dot);
                     let is_new = |sibling: &&&Sibling| theirs.is_none_or(|theirs| !theirs.covers(sibling.dot));
                     count += siblings.iter().filter(is_new).count() as u64;
                     for sibling in siblings {

@@ -3,7 +3,6 @@
 //! All are checked before the first one is applied, so nothing is ever taken back. That holds for this replica, under one lock.
 //! The others get the writes with the next deltas, and may see some of them a moment earlier than the rest.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -13,6 +12,7 @@ use super::quota::Growth;
 use super::replica::{Kind, Replica};
 use super::write::plus;
 use crate::error::{Code, Error, Result};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Now};
 
 /// One write in a batch.
@@ -54,9 +54,9 @@ impl<'a> Write<'a> {
 struct Planned<'a> {
     growth: Growth,
     /// The length of the longest value for each key.
-    longest: BTreeMap<&'a [u8], usize>,
+    longest: SortedMap<&'a [u8], usize>,
     /// This writer's parts of a counter.
-    parts: BTreeMap<&'a [u8], i64>,
+    parts: SortedMap<&'a [u8], i64>,
 }
 
 impl Replica {

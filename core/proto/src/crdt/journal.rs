@@ -27,7 +27,6 @@ mod load;
 mod mutants;
 mod record;
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 pub use file::{Failure, JournalFile, Source};
@@ -41,6 +40,7 @@ use super::entries::Entry;
 use super::knowledge::Knowledge;
 use super::replica::{Replica, stored};
 use crate::replication::version_vector::Writer;
+use crate::sorted::SortedSet;
 use crate::time::Now;
 
 /// Writes the records of one file.
@@ -50,11 +50,11 @@ pub struct Journal {
     /// The number of the next record.
     next: u64,
     /// What the file has already: the names of these writers, these version vectors and this attachment.
-    named: BTreeSet<Writer>,
+    named: SortedSet<Writer>,
     known: Knowledge,
     attachment: Vec<u8>,
     /// Writers of journaled values whose names the replica did not know then.
-    nameless: BTreeSet<Writer>,
+    nameless: SortedSet<Writer>,
     rules: Rules,
 }
 

@@ -19,7 +19,6 @@
 //! Members that have not opened the collection pass its broadcasts on and ignore the rest. Unknown numbers are ignored, and
 //! what a later version appends to a part is skipped.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::clock::Stamp;
@@ -27,6 +26,7 @@ use crate::replication::messages::{ASK, AckMessage, HAVE, LIST, LISTED};
 pub use crate::replication::messages::{CollectionId, ask, have, list_replicas, listed};
 pub(crate) use crate::replication::messages::{start, write_dot, write_writer};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::SortedMap;
 use crate::time::Duration;
 use crate::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
 
@@ -259,7 +259,7 @@ impl<'a> Stored<'a> {
 /// Writers are named once in a message, and then by a small number.
 #[derive(Debug, Default)]
 pub struct Table {
-    numbers: BTreeMap<Writer, u64>,
+    numbers: SortedMap<Writer, u64>,
     writers: Vec<Writer>,
 }
 

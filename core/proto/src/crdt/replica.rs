@@ -16,7 +16,7 @@
 //!
 //! Nothing here sends, waits or reads a clock. What is to be sent, and which keys changed, is in [`Outcome`].
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::anti_entropy::Repair;
@@ -39,6 +39,7 @@ use crate::replication::peers::{Copies, Peers};
 pub use crate::replication::peers::{Outgoing, ReplicaPeer};
 use crate::replication::version_vector::{Dot, Writer};
 use crate::rng::Rng;
+use crate::sorted::{SortedMap, sort_by_key};
 use crate::time::{Duration, Instant, Now};
 
 /// The CRDT type of a collection. The C API uses the same numbers.
@@ -137,11 +138,11 @@ pub struct Replica {
     /// When writes that left nothing are looked for among them.
     pub(super) tidy_at: usize,
     /// Deltas by the dot that they wait for.
-    pub(super) waiting: BTreeMap<(Dot, u64), Waiting>,
+    pub(super) waiting: SortedMap<(Dot, u64), Waiting>,
     pub(super) waiting_bytes: usize,
     /// When values expire, or are looked at again because their writer should have deleted them.
     pub(super) lifetimes: Lifetimes,
-    pub(super) names: BTreeMap<Writer, NodeName>,
+    pub(super) names: SortedMap<Writer, NodeName>,
     pub(crate) peers: Peers,
     pub(super) repair: Repair,
     pub(super) counts: Counts,
@@ -151,7 +152,7 @@ pub struct Replica {
 
 impl Replica {
     pub fn new(settings: Settings, seed: u64) -> Replica {
-        let names = BTreeMap::from([(settings.writer, settings.name.clone())]);
+        let names = SortedMap::from_iter([(settings.writer, settings.name.clone())]);
         Replica {
             rng: Rng::new(seed),
             entries: Entries::of(settings.writer),
@@ -164,9 +165,9 @@ impl Replica {
             first_unsent: 1,
             unsent: VecDeque::new(),
             tidy_at: 1024,
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
             waiting_bytes: 0,
-            lifetimes: BTreeMap::new(),
+            lifetimes: Lifetimes::new(),
             names,
             peers: Peers::new(settings.id, settings.writer, settings.patience),
             repair: Repair::new(settings.writer),
@@ -193,7 +194,7 @@ impl Replica {
         let Some(entry) = self.entries.get(key) else { return Vec::new() };
         let live = entry.siblings().filter(|sibling| sibling.until > now);
         let mut items: Vec<Item> = live.map(|sibling| item(entry, sibling, sibling.value.clone())).collect();
-        items.sort_by_key(|item| core::cmp::Reverse((item.stamp, item.writer)));
+        sort_by_key(&mut items, |item| core::cmp::Reverse((item.stamp, item.writer)));
         items
     }
 

@@ -19,7 +19,6 @@ mod memory;
 mod waits;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -39,6 +38,7 @@ use crate::message::Delivery;
 use crate::outbox::Outbox;
 use crate::replication::store_names;
 use crate::rng::Rng;
+use crate::sorted::SortedMap;
 use crate::storage::StoreError;
 use crate::storage::files::Files;
 use crate::time::{Duration, Instant, Now, earliest};
@@ -63,7 +63,7 @@ struct State {
     rng: Rng,
     stage: Stage,
     /// The replicas that the application has not closed.
-    open: BTreeMap<ReplicaId, OpenReplica>,
+    open: SortedMap<ReplicaId, OpenReplica>,
     last_id: u64,
     waits: Waits,
     arrived: Vec<Delivery>,
@@ -112,7 +112,7 @@ impl Endpoint {
             files,
             rng: Rng::new(random),
             stage: Stage::Running,
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             last_id: 0,
             waits: Waits::default(),
             arrived: Vec::new(),

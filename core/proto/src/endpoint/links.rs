@@ -2,7 +2,6 @@
 //! lost. The application opens and closes the connections and moves their bytes. This file assigns packets to links by
 //! the rules of [`crate::link`].
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
@@ -12,6 +11,7 @@ use crate::engine::{Inbound, Input};
 use crate::id::RunId;
 use crate::link::{ANSWERS, LinkEnd, LinkLimits, STRANGERS_MAX, STRANGERS_OF_ONE, Stage};
 use crate::outbox::{Destination, Packet, Via};
+use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 use crate::wire::envelope::{Handshake, Opened, Reject, network};
 use crate::wire::stream::write_record;
@@ -33,7 +33,7 @@ struct Link {
 
 pub(super) struct Links {
     limits: LinkLimits,
-    all: BTreeMap<LinkId, Link>,
+    all: SortedMap<LinkId, Link>,
     /// How many links there ever were.
     count: u64,
     /// Packets that have yet to get a link.
@@ -48,7 +48,7 @@ impl Links {
     pub(super) fn new(config: &Config) -> Links {
         Links {
             limits: LinkLimits::of(config),
-            all: BTreeMap::new(),
+            all: SortedMap::new(),
             count: 0,
             outgoing: Vec::new(),
             hang_up: Vec::new(),

@@ -230,7 +230,7 @@ impl Engine {
     /// before [`Engine::validated`]; [`Outbox::questions`] has the ones to validate. The topics replace the earlier
     /// ones, and waiting broadcasts under other topics are accepted.
     pub fn validate(&mut self, now: Now, topics: BTreeSet<String>, out: &mut Outbox) {
-        self.broadcasts.tree.validate_topics(cx!(self, now, out), topics);
+        self.broadcasts.tree.validate_topics(cx!(self, now, out), topics.into_iter().collect());
         self.finish(now, out);
     }
 

@@ -2,7 +2,6 @@
 //!
 //! After a successful call the engine has announced the opening, and the caller lists the session and runs its worker.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -32,6 +31,7 @@ use crate::replication::version_vector::Writer;
 use crate::session::batching::Policy;
 use crate::session::log::LogSession;
 use crate::session::{Home, Phase, Session};
+use crate::sorted::SortedSet;
 use crate::storage::files::Files;
 use crate::time::{Duration, nanos};
 
@@ -95,7 +95,7 @@ impl Opening<'_> {
     }
 
     /// The store has data by these writers, and no replica set.
-    fn infer_set(&self, host: &impl Host, label: &str, replicas: &mut Enrollment, writers: BTreeSet<NodeName>) {
+    fn infer_set(&self, host: &impl Host, label: &str, replicas: &mut Enrollment, writers: SortedSet<NodeName>) {
         // An automatic name changes with each run, so the node cannot tell its own writes from those of others.
         let other = writers.iter().find(|&name| *name != self.member).filter(|_| !self.config.name.is_empty());
         let Some(other) = other.cloned() else { return };
@@ -351,8 +351,8 @@ fn read_backup(files: &dyn Files) -> Option<Vec<u8>> {
 }
 
 /// The writers of a log's first and last events.
-fn sample_writers(store: &dyn Store) -> Stored<BTreeSet<NodeName>> {
-    let (range, mut writers) = (store.range(), BTreeSet::new());
+fn sample_writers(store: &dyn Store) -> Stored<SortedSet<NodeName>> {
+    let (range, mut writers) = (store.range(), SortedSet::new());
     for from in [range.start, range.end.saturating_sub(SAMPLE_RECORDS).max(range.start)] {
         let (mut records, mut size) = (0, 0);
         store.read(from, &mut |_, found| {

@@ -7,13 +7,13 @@
 //! On the network a batch takes many messages. The receiver holds them in memory ([`Unfinished`]) until the last one arrives, so a
 //! writer that dies while sending leaves nothing behind.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::recovery;
 use super::store::{Store, Stored};
 use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::cursor::Writer as Bytes;
 
@@ -77,7 +77,7 @@ impl Batch {
 
     /// How many events it passes over without a note. `stored`: the events before it.
     pub(super) fn skipped(&self, stored: &VersionVector) -> u64 {
-        let (mut passed, mut count) = (BTreeMap::new(), 0u64);
+        let (mut passed, mut count) = (SortedMap::new(), 0u64);
         let mut pass = |first: Dot, last: u64| {
             let known = passed.entry(first.writer).or_insert_with(|| stored.get(first.writer));
             count = count.saturating_add(first.seq.saturating_sub(*known).saturating_sub(1));
@@ -141,7 +141,7 @@ impl Batch {
 /// For each writer, the events of a batch whose last event has not arrived.
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
-    parts: BTreeMap<Writer, Part>,
+    parts: SortedMap<Writer, Part>,
     bytes: usize,
 }
 

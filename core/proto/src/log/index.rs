@@ -4,7 +4,7 @@
 //! the first event that another one lacks, and a log of millions of events opens by reading its last ones only: the store
 //! keeps the description of all before.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -15,6 +15,7 @@ use super::retention::Keep;
 use super::store::{Found, Store, Stored};
 use crate::crdt::messages::{list, read_dot, write_dot};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::SortedMap;
 use crate::time::Wall;
 use crate::wire::cursor::{Read, Reader, Writer as Bytes};
 
@@ -34,7 +35,7 @@ pub struct Index {
     spans: VecDeque<Span>,
     /// What came since.
     open: Span,
-    writers: BTreeMap<Writer, u64>,
+    writers: SortedMap<Writer, u64>,
     /// How many spans the store was not told of.
     untold: usize,
     /// Events up to these are not kept any more.

@@ -1,7 +1,6 @@
 //! Work that reads or writes the store, and so is done without the log's lock.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -17,6 +16,7 @@ use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::Outgoing;
 use crate::id::{NodeName, RunId};
 use crate::replication::version_vector::{Dot, VersionVector};
+use crate::sorted::SortedMap;
 use crate::wire::cursor::Writer as Bytes;
 
 /// A page of a compacted log passes at most this many current events, because each is checked against the store.
@@ -66,7 +66,7 @@ pub struct Wanted {
     /// This member is not complete yet.
     pub is_newcomer: bool,
     /// Damaged records that nobody has.
-    pub lost: BTreeMap<u64, Vec<(Dot, u64)>>,
+    pub lost: SortedMap<u64, Vec<(Dot, u64)>>,
     /// If not all members may read everything.
     pub recipient: Option<Recipient>,
 }

@@ -12,7 +12,7 @@
 //! So whatever is read or sent is on this member's disk. The queue belongs to the lock around this struct; the store is called
 //! without it. Nothing here sends, waits, reads a clock or touches a disk.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -42,6 +42,7 @@ use crate::message::{TOPIC_MAX, is_topic};
 use crate::replication::peers::Peers;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::rng::Rng;
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now, Wall};
 use crate::wire::cursor::Writer as Bytes;
 
@@ -152,7 +153,7 @@ pub struct Log {
     outgoing: VecDeque<Vec<u8>>,
     outgoing_bytes: usize,
     /// Events by the one that they wait for, with the member that they came from.
-    waiting: BTreeMap<(Dot, u64), (NodeName, Vec<u8>)>,
+    waiting: SortedMap<(Dot, u64), (NodeName, Vec<u8>)>,
     waiting_bytes: usize,
     pub(super) repair: Repair,
     pub(super) scrub: Scrub,
@@ -176,7 +177,7 @@ struct Own {
     /// The last own event that says everything its writer had.
     whole: u64,
     /// What came from others since.
-    seen: BTreeMap<Writer, u64>,
+    seen: SortedMap<Writer, u64>,
 }
 
 impl Log {
@@ -240,7 +241,7 @@ impl Log {
             own: Own::default(),
             outgoing: VecDeque::new(),
             outgoing_bytes: 0,
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
             waiting_bytes: 0,
             repair: Repair::new(settings.writer),
             scrub: Scrub::new(settings.writer),
@@ -471,7 +472,7 @@ impl Log {
         self.is_stuck |= self.taken.iter().any(|dot| dot.writer != self.settings.writer && !self.stored.covers(dot));
         (self.queue, self.queued_bytes) = (VecDeque::new(), 0);
         (self.taken, self.unfinished) = (self.stored.clone(), Unfinished::default());
-        (self.waiting, self.waiting_bytes) = (BTreeMap::new(), 0);
+        (self.waiting, self.waiting_bytes) = (SortedMap::new(), 0);
     }
 
     /// Whether so much waits for the store that it should be written before more is taken in.

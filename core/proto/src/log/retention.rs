@@ -17,6 +17,7 @@ use super::record::{Event, Record};
 use super::store::{Found, Store, Stored};
 use super::total_order::CUT_TOPIC;
 use crate::replication::version_vector::Dot;
+use crate::sorted::sort;
 use crate::time::Duration;
 
 /// The limits. The tightest one counts. A log may keep somewhat more.
@@ -194,7 +195,7 @@ impl LastOnes {
     pub fn kept(&self) -> Vec<u64> {
         let others = self.whole.values().map(|whole| &whole.at).chain(&self.surplus).map(|at| at.position);
         let mut kept: Vec<u64> = self.events.keys().copied().chain(others).collect();
-        kept.sort();
+        sort(&mut kept);
         kept.dedup();
         kept
     }

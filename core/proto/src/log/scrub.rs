@@ -5,7 +5,6 @@
 //! which recognizes the right one by its checksum. If all members have answered and none has it, readers and other members get a gap.
 //! An unreachable member may have it, so the log waits until that member returns or is forgotten.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -18,6 +17,7 @@ use super::store::{Found, Store, Stored};
 use crate::crdt::replica::Outgoing;
 use crate::id::RunId;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::{SortedMap, SortedSet, sort};
 use crate::time::{Instant, Now};
 
 /// How often all members are asked. An event that was just written may still be on its way to them.
@@ -26,9 +26,9 @@ const ROUNDS: u32 = 3;
 #[derive(Debug, Default)]
 pub struct Scrub {
     /// The positions that were reported and not examined yet.
-    reported: BTreeSet<u64>,
+    reported: SortedSet<u64>,
     /// Damaged positions whose events are sought.
-    sought: BTreeSet<u64>,
+    sought: SortedSet<u64>,
     /// Their events, as ranges: a damaged note about missing events may have had any number of them.
     missing: Vec<(Dot, u64)>,
     asked: Vec<RunId>,
@@ -39,7 +39,7 @@ pub struct Scrub {
     rounds: u32,
     until: Option<Instant>,
     /// Nobody has the events of these positions. Which event was at which is unknown, so the first one has them all.
-    lost: BTreeMap<u64, Vec<(Dot, u64)>>,
+    lost: SortedMap<u64, Vec<(Dot, u64)>>,
 }
 
 /// A stretch of records with a damaged one.
@@ -68,7 +68,7 @@ impl Scrub {
     }
 
     /// The events of damaged records that nobody has, by position.
-    pub fn lost(&self) -> &BTreeMap<u64, Vec<(Dot, u64)>> {
+    pub fn lost(&self) -> &SortedMap<u64, Vec<(Dot, u64)>> {
         &self.lost
     }
 }
@@ -102,7 +102,7 @@ impl Examined {
                 false
             })?;
         }
-        there.sort_unstable();
+        sort(&mut there);
         for last in self.last {
             let mut next = self.before.get(last.writer) + 1;
             let of_writer = there.partition_point(|(first, _)| first.writer < last.writer);
@@ -121,7 +121,7 @@ impl Examined {
 
 /// Sorts ranges, and merges adjacent and overlapping ones.
 fn unite(ranges: &mut Vec<(Dot, u64)>) {
-    ranges.sort_unstable();
+    sort(ranges);
     ranges.dedup_by(|(first, last), before| {
         let is_one = first.writer == before.0.writer && first.seq <= before.1 + 1;
         if is_one {
@@ -157,7 +157,7 @@ pub fn repair(store: &dyn Store, records: &[Vec<u8>], positions: &[u64]) -> Stor
 
 impl Log {
     /// Damaged records that were given up, each with the events that are lost with it.
-    pub fn lost(&self) -> &BTreeMap<u64, Vec<(Dot, u64)>> {
+    pub fn lost(&self) -> &SortedMap<u64, Vec<(Dot, u64)>> {
         &self.scrub.lost
     }
 

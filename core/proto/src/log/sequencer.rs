@@ -12,7 +12,6 @@
 //! ```
 //! Every state returns to Idle when the lock is lost. Safety rests on the compare-and-set of the cut, not on the lock.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::mutants::Mutant;
@@ -21,6 +20,7 @@ use super::total_order::{CUT_TOPIC, Cut};
 use crate::crdt::replica::Outgoing;
 use crate::replication::peers::Copies;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::SortedSet;
 use crate::time::{Duration, Instant, Now};
 
 /// How long the voters may take to answer. Chosen.
@@ -34,7 +34,7 @@ pub struct Sequencer {
     state: State,
     /// The events that need no further cut: those that this opening's last cut covers, and its own notes after them.
     covered: VersionVector,
-    notes: BTreeSet<u64>,
+    notes: SortedSet<u64>,
     /// The version of the last cut that this opening has announced.
     announced: u64,
 }

@@ -9,12 +9,13 @@
 //! removed keeps a number: the last one that causality allows. So further removals can lower the number of a concurrent event, and the
 //! numbers that are left over tell a reader that it has missed something.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::record::{read_vector, vector_bytes};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::SortedMap;
 use crate::wire::cursor::{Read, Reader, Writer as Bytes};
 
 /// The topic of descriptions. Applications cannot use it, and do not see its events.
@@ -90,7 +91,7 @@ pub struct Sorter<T> {
     last: Cut,
     /// False until the first cut whose events are all there.
     has_begun: bool,
-    waiting: BTreeMap<Writer, VecDeque<(Known, Option<T>)>>,
+    waiting: SortedMap<Writer, VecDeque<(Known, Option<T>)>>,
 }
 
 impl<T> Sorter<T> {
@@ -102,7 +103,7 @@ impl<T> Sorter<T> {
             abandoned: 0,
             last: Cut::default(),
             has_begun: is_whole,
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
         }
     }
 

@@ -9,11 +9,11 @@
 //! While [`JOINERS_MAX`] joiners are pending, further ones get no reply and retry as they would after packet loss. An
 //! accepted joiner that has timed out in the meantime is admitted on its next attempt.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::id::RunId;
 use crate::outbox::Destination;
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
 use crate::wire::frame::{Entries, Frame};
 
@@ -27,7 +27,7 @@ const JOIN_MAX: usize = 4096;
 pub struct Admission {
     /// Whether the application approves joiners.
     judges: bool,
-    joiners: BTreeMap<RunId, Joiner>,
+    joiners: SortedMap<RunId, Joiner>,
 }
 
 #[derive(Debug)]

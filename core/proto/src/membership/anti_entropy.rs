@@ -14,7 +14,6 @@
 //! updates, each member also compares fingerprints with one peer instead of waiting for its next probe. A new member
 //! differs in everything, so it pulls the table page by page (TABLE_PULL), at its own pace.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::config::Membership;
@@ -23,6 +22,7 @@ use crate::id::RunId;
 use crate::membership::entry_frames::EntryFrames;
 use crate::membership::table::{Entry, Members};
 use crate::outbox::Destination;
+use crate::sorted::{SortedMap, SortedSet, sort_by_key};
 use crate::time::{Duration, Instant};
 use crate::view::MemberState;
 use crate::wire::frame::{BUCKET_BITS_MAX, Entries, Frame, SUMMARY_MAX, SummaryEntry};
@@ -73,7 +73,7 @@ pub struct AntiEntropy {
     pub told: u64,
     /// Members whose tables differ from ours, with each fingerprint and its arrival time. Cleared when the local table
     /// changes, which invalidates the comparisons.
-    divergent: BTreeMap<RunId, (u64, Instant)>,
+    divergent: SortedMap<RunId, (u64, Instant)>,
 }
 
 /// The action that is due.
@@ -99,7 +99,7 @@ impl AntiEntropy {
             asked: None,
             partner: None,
             told: 0,
-            divergent: BTreeMap::new(),
+            divergent: SortedMap::new(),
         }
     }
 
@@ -167,7 +167,7 @@ impl AntiEntropy {
 
     /// The number of distinct tables known to this node: its own, plus those that members reported recently.
     pub fn views(&self) -> usize {
-        1 + self.divergent.values().map(|&(fingerprint, _)| fingerprint).collect::<BTreeSet<_>>().len()
+        1 + self.divergent.values().map(|&(fingerprint, _)| fingerprint).collect::<SortedSet<_>>().len()
     }
 
     /// Whether the member recently reported a different table.
@@ -264,7 +264,7 @@ impl AntiEntropy {
     ) {
         let mut budget = (cx.config.sync_packets * cx.config.max_datagram) as isize;
         let mut theirs: Vec<SummaryEntry> = entries.iter().collect();
-        theirs.sort_unstable_by_key(|t| t.run);
+        sort_by_key(&mut theirs, |t| t.run);
         let newer = |t: &&SummaryEntry| match members.find(t.run).and_then(|p| members.get(p)) {
             None => true,
             Some(e) => t.incarnation > e.incarnation || e.is_live() && t.surpasses(&SummaryEntry::of(e)),

@@ -13,10 +13,9 @@
 //! marks, in case the rumor missed a member. A mark lasts as long as any member could still list the dead one: the
 //! remainder of `forget_dead` or `forget_left`.
 
-use alloc::collections::BTreeMap;
-
 use crate::id::{Incarnation, RunId};
 use crate::rng::Rng;
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
 
 /// The maximum number of marks; the oldest are evicted. A member that missed an evicted mark lists its subject until
@@ -50,8 +49,8 @@ pub enum NoteResult {
 #[derive(Debug, Default)]
 pub struct Forgotten {
     /// Keyed by number, so the oldest is first.
-    marks: BTreeMap<u32, Mark>,
-    numbers: BTreeMap<RunId, u32>,
+    marks: SortedMap<u32, Mark>,
+    numbers: SortedMap<RunId, u32>,
     next: u32,
 }
 

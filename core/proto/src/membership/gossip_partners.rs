@@ -6,13 +6,13 @@
 //! `oldest` picks the least recently chosen member. With `reliable`, a member that misses pings waits more rounds than
 //! the others, up to eleven times as many if it never answers. No member starves.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::config::GossipOrder;
 use crate::id::{Peer, RunId};
 use crate::membership::table::{Entry, Members};
 use crate::rng::Rng;
+use crate::sorted::SortedMap;
 
 /// Larger clusters are sampled, which bounds the cost of a selection.
 const CANDIDATES_MAX: usize = 256;
@@ -27,7 +27,7 @@ pub struct GossipPartners {
     /// The ring distance from this node to the last member chosen.
     steps: usize,
     /// The turn in which each member was last chosen.
-    turns: BTreeMap<RunId, u64>,
+    turns: SortedMap<RunId, u64>,
     turn: u64,
     /// A reusable buffer.
     candidates: Vec<Candidate>,
@@ -134,9 +134,9 @@ mod tests {
     }
 
     /// How often each member is chosen in so many rounds of 3. Number 7 never answers.
-    fn counts(how: GossipOrder, size: u64, rounds: usize) -> BTreeMap<u64, usize> {
+    fn counts(how: GossipOrder, size: u64, rounds: usize) -> SortedMap<u64, usize> {
         let (members, mut rng, mut partners) = (cluster(size), Rng::new(1), GossipPartners::default());
-        let mut counts = BTreeMap::new();
+        let mut counts = SortedMap::new();
         for _ in 0..rounds {
             let mut round = Vec::new();
             let score = |run: RunId| if run.get() == 7 { 0 } else { 95 + run.get() as u32 % 6 };

@@ -9,7 +9,6 @@
 //! Metadata belongs to one run. Of two runs with the same name, the engine keeps the one with the higher epoch.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::{Deref, DerefMut};
@@ -19,6 +18,7 @@ use crate::crdt::messages::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::id::Version;
 use crate::replication::version_vector::Writer;
+use crate::sorted::{SortedMap, sort};
 use crate::time::Instant;
 use crate::view::Meta;
 use crate::view::about::BothWays;
@@ -53,7 +53,7 @@ const TOMBSTONES_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
-    slots: BTreeMap<Arc<str>, Slot>,
+    slots: SortedMap<Arc<str>, Slot>,
     version: Version,
     floor: Version,
     /// The version before the last change. A rumor carries the delta since this version.
@@ -135,7 +135,7 @@ impl Deref for SparseMetadata {
 
     fn deref(&self) -> &Metadata {
         static EMPTY: Metadata = Metadata {
-            slots: BTreeMap::new(),
+            slots: SortedMap::new(),
             version: Version(0),
             floor: Version(0),
             base: Version(0),
@@ -201,7 +201,7 @@ impl Metadata {
     /// key.
     pub fn set(&mut self, now: Instant, changes: &[(&str, Option<&[u8]>)], max: usize) -> Result<bool> {
         // If a key appears several times, the last change wins.
-        let changes: BTreeMap<&str, Option<&[u8]>> = changes.iter().copied().collect();
+        let changes: SortedMap<&str, Option<&[u8]>> = changes.iter().copied().collect();
         for key in changes.keys() {
             check_meta_key(key)?;
         }
@@ -316,14 +316,14 @@ impl Metadata {
         }
         let had = self.version;
         let news = entries.iter::<StateEntry<'_>>().filter(|e| reset || e.version > had);
-        let news: BTreeMap<&str, StateEntry<'_>> = news.map(|e| (e.key, e)).collect();
+        let news: SortedMap<&str, StateEntry<'_>> = news.map(|e| (e.key, e)).collect();
         let nothing = Metadata::default();
         let start = if reset { &nothing } else { &*self };
         let (size, keys) = start.size_with(news.values().map(|e| (e.key, e.value)));
         if size > METADATA_MAX || keys > META_KEYS_MAX {
             return ApplyResult::TooBig;
         }
-        let mut before = BTreeMap::new();
+        let mut before = SortedMap::new();
         if reset {
             before = core::mem::take(&mut self.slots);
             self.floor = to;
@@ -413,7 +413,7 @@ impl Metadata {
         if dead.len() <= TOMBSTONES_MAX {
             return;
         }
-        dead.sort_unstable();
+        sort(&mut dead);
         let last = dead[dead.len() - TOMBSTONES_MAX - 1];
         self.slots.retain(|_, s| s.value.is_some() || s.version > last);
         self.floor = self.floor.max(last);

@@ -16,10 +16,9 @@
 //!
 //! A bad link is not a stall: the member's timers fire on time, so it reports nothing.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-
 use crate::config::Config;
 use crate::id::Peer;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant, nanos};
 
 /// Shorter stalls fit within the shortest suspicion.
@@ -42,8 +41,8 @@ const REVIEW: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub struct Stalls {
     /// When each member's stall expires: one `HALF_LIFE` per grade.
-    of: BTreeMap<Peer, Instant>,
-    order: BTreeSet<(Instant, Peer)>,
+    of: SortedMap<Peer, Instant>,
+    order: SortedSet<(Instant, Peer)>,
     /// The cluster-wide extension: when it was computed, and when it expires.
     common: Option<(Instant, Instant)>,
     /// This node's own stall since the last tick.

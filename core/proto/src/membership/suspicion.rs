@@ -14,19 +14,18 @@
 //! This module tracks accusers and deadlines. The engine decides which accusations are credible, and thus which members
 //! may accuse.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-
 use crate::config::Config;
 use crate::id::{Incarnation, Peer, RunId};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant, nanos};
 use crate::wire::frame::ACCUSERS_MAX;
 
 /// At most one per live member, so `max_members` is the bound.
 #[derive(Debug, Default)]
 pub struct Suspicions {
-    of: BTreeMap<Peer, Suspicion>,
+    of: SortedMap<Peer, Suspicion>,
     /// Suspicions ordered by deadline. Every turn needs the earliest, even while a tenth of the cluster is suspected.
-    due: BTreeSet<(Instant, Peer)>,
+    due: SortedSet<(Instant, Peer)>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -13,12 +13,12 @@
 //! Per-topic accounting starts only once an eighth of the quota is used, so it costs nothing while the application
 //! keeps up.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::id::RunId;
 use crate::message::{Account, Body, Read, Weight};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant};
 
 /// The maximum number of tracked topics. Messages on further topics count only towards the total.
@@ -30,10 +30,10 @@ pub struct Unread {
     /// The part of `weight` that arrived on paused topics.
     beyond: usize,
     topics: Vec<Option<Topic>>,
-    numbers: BTreeMap<Arc<str>, Account>,
+    numbers: SortedMap<Arc<str>, Account>,
     spare: Vec<Account>,
     /// The paused topics.
-    held: BTreeSet<Account>,
+    held: SortedSet<Account>,
 }
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ struct Topic {
     /// The topic's part of `beyond`.
     beyond: usize,
     /// The paused senders, and when each was last notified.
-    holders: BTreeMap<RunId, Instant>,
+    holders: SortedMap<RunId, Instant>,
 }
 
 impl Unread {
@@ -94,7 +94,7 @@ impl Unread {
             return Some(account);
         }
         let name: Arc<str> = name.into();
-        let topic = Some(Topic { name: name.clone(), bytes: 0, beyond: 0, holders: BTreeMap::new() });
+        let topic = Some(Topic { name: name.clone(), bytes: 0, beyond: 0, holders: SortedMap::new() });
         let account = match self.spare.pop() {
             Some(account) => {
                 self.topics[account.index()?] = topic;

@@ -41,8 +41,7 @@ mod outbound;
 mod pair;
 mod waiting;
 
-use alloc::collections::btree_map::{BTreeMap, Entry, VacantEntry};
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use self::pair::{BULK, LANES, Pair, SMALL, STREAM, credit_in};
@@ -51,6 +50,8 @@ use crate::id::RunId;
 use crate::membership::table::Members;
 use crate::message::Body;
 use crate::outbox::{Destination, Via};
+use crate::sorted::SortedSet;
+use crate::sorted::map::{Entry, SortedMap, VacantEntry};
 use crate::time::Instant;
 use crate::view::about::{BothWays, Traffic};
 use crate::wire::frame::{Item, ItemKind, Lane};
@@ -79,7 +80,7 @@ pub struct LaneItem {
 
 /// The receive credit for one lane of each kind, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct Credit {
     pub messages: u64,
     pub answers: u64,
 }
@@ -118,15 +119,15 @@ pub enum Fate {
 
 #[derive(Debug, Default)]
 pub struct Lanes {
-    of: BTreeMap<RunId, Pair>,
-    due: BTreeSet<(Instant, RunId)>,
+    of: SortedMap<RunId, Pair>,
+    due: SortedSet<(Instant, RunId)>,
     forgotten: VecDeque<ForgottenLanes>,
     /// The number of the latest series.
     series: u64,
     /// The bytes queued in all stream lanes.
     streaming: usize,
     /// Members that were granted little credit.
-    starved: BTreeSet<RunId>,
+    starved: SortedSet<RunId>,
 }
 
 /// A forgotten run's receive positions. Everything before them was delivered.
@@ -194,7 +195,7 @@ impl Lanes {
     }
 
     /// Queues a message, and sends what the credit allows.
-    pub fn push(&mut self, cx: &mut Cx<'_>, to: Destination, message: LaneItem, room: Room) -> Result<(), Full> {
+    pub fn push(&mut self, cx: &mut Cx<'_>, to: Destination, message: LaneItem, room: Credit) -> Result<(), Full> {
         let Some(run) = to.run else { return Err(Full::Queue) };
         let pair = Lanes::pair(&mut self.of, &mut self.forgotten, run);
         pair.begin(&mut self.series);
@@ -222,7 +223,7 @@ impl Lanes {
     }
 
     /// Sends what the credit allows.
-    pub fn flush(&mut self, cx: &mut Cx<'_>, to: Destination, room: Room) {
+    pub fn flush(&mut self, cx: &mut Cx<'_>, to: Destination, room: Credit) {
         let Some((run, pair)) = to.run.and_then(|run| Some((run, self.of.get_mut(&run)?))) else { return };
         let via = pair.flush(cx, to);
         pair.acknowledge(cx, to, room, Some(via));
@@ -237,7 +238,7 @@ impl Lanes {
         by: RunId,
         via: Via,
         item: Item<'_>,
-        room: Room,
+        room: Credit,
         arrived: &mut Vec<ArrivedMessage>,
     ) -> Fate {
         let pair = Lanes::pair(&mut self.of, &mut self.forgotten, by);
@@ -321,7 +322,7 @@ impl Lanes {
     }
 
     /// Sends new credit to starved members, after the application has read messages.
-    pub fn on_room(&mut self, cx: &mut Cx<'_>, room: Room) {
+    pub fn on_room(&mut self, cx: &mut Cx<'_>, room: Credit) {
         let half = cx.config.lane_window as u64 / 2;
         let has_credit: [bool; STREAM] = core::array::from_fn(|which| credit_in(which, room, cx.config) >= half);
         if self.starved.is_empty() || has_credit == [false; STREAM] {
@@ -393,7 +394,7 @@ impl Lanes {
     }
 
     fn pair<'a>(
-        of: &'a mut BTreeMap<RunId, Pair>,
+        of: &'a mut SortedMap<RunId, Pair>,
         forgotten: &mut VecDeque<ForgottenLanes>,
         run: RunId,
     ) -> &'a mut Pair {
@@ -417,7 +418,7 @@ impl Lanes {
     }
 
     /// Sends the acknowledgements and retransmissions that are due.
-    pub fn on_deadline(&mut self, cx: &mut Cx<'_>, members: &Members, room: Room) {
+    pub fn on_deadline(&mut self, cx: &mut Cx<'_>, members: &Members, room: Credit) {
         while let Some(&(at, run)) = self.due.first() {
             if at > cx.now.mono {
                 return;

@@ -16,19 +16,19 @@
 
 pub mod receipt;
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use self::receipt::Receipts;
 use crate::error::Code;
 use crate::id::RunId;
 use crate::message::{Body, Gathered};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct Queries {
-    of: BTreeMap<u64, OpenQuery>,
-    due: BTreeSet<(Instant, u64)>,
+    of: SortedMap<u64, OpenQuery>,
+    due: SortedSet<(Instant, u64)>,
     /// Unsent receipts for other members' broadcasts.
     pub receipts: Receipts,
 }
@@ -38,10 +38,10 @@ struct OpenQuery {
     /// The query, with its terms.
     body: Body,
     until: Instant,
-    silent: BTreeSet<RunId>,
-    answered: BTreeSet<RunId>,
-    heard: BTreeSet<RunId>,
-    gone: BTreeSet<RunId>,
+    silent: SortedSet<RunId>,
+    answered: SortedSet<RunId>,
+    heard: SortedSet<RunId>,
+    gone: SortedSet<RunId>,
     tally: Gathered,
     awaited: Awaited,
 }
@@ -87,7 +87,7 @@ impl Queries {
     }
 
     /// Opens a query that waits for these members.
-    pub fn ask(&mut self, id: u64, body: Body, until: Instant, asked: BTreeSet<RunId>, awaited: Awaited) {
+    pub fn ask(&mut self, id: u64, body: Body, until: Instant, asked: SortedSet<RunId>, awaited: Awaited) {
         let tally = Gathered { asked: asked.len(), ..Gathered::default() };
         let (answered, heard, gone) = Default::default();
         let open = OpenQuery { body, until, silent: asked, answered, heard, gone, tally, awaited };

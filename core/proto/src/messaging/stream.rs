@@ -22,11 +22,11 @@
 //! may have [`Limits::of_one`] windows of unread bytes here. An open stream counts as a whole window, and a closed one
 //! as its unread bytes.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::id::RunId;
 use crate::message::{CHUNK_MAX, StreamId, WEIGHT};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
 
 /// The opener's initial window.
@@ -40,10 +40,10 @@ const _: () = assert!((CHUNK_MAX + WEIGHT) as u64 <= FIRST);
 #[derive(Debug, Default)]
 pub struct Streams {
     last: u64,
-    of: BTreeMap<StreamId, Stream>,
+    of: SortedMap<StreamId, Stream>,
     /// The total load, and the load per member.
     load: Load,
-    loads: BTreeMap<RunId, Load>,
+    loads: SortedMap<RunId, Load>,
     /// When to probe idle streams.
     due: Option<Instant>,
 }
@@ -98,7 +98,7 @@ pub enum ItemResult {
     /// The next part of the stream.
     Data,
     /// This node may write up to this position.
-    Room(u64),
+    Credit(u64),
     /// The peer has sent FIN. `over` means that this node has too, so the stream is closed.
     Ended {
         over: bool,
@@ -246,7 +246,7 @@ impl Streams {
             Some(stream) if limit <= stream.limit => ItemResult::Nothing,
             Some(stream) => {
                 stream.limit = limit;
-                ItemResult::Room(limit)
+                ItemResult::Credit(limit)
             }
         }
     }
@@ -404,7 +404,7 @@ mod tests {
         assert_eq!(near.send(id, FIRST as usize), Some(0));
         assert_eq!(near.send(id, 1), None);
         assert_eq!(far.on_data(there, 0, FIRST as usize), ItemResult::Data);
-        assert_eq!(near.on_window(id, WINDOW), ItemResult::Room(WINDOW));
+        assert_eq!(near.on_window(id, WINDOW), ItemResult::Credit(WINDOW));
         assert_eq!(near.on_window(id, WINDOW), ItemResult::Nothing, "said again");
         assert_eq!(near.send(id, (WINDOW - FIRST) as usize), Some(FIRST));
         assert_eq!(far.on_data(there, FIRST, (WINDOW - FIRST) as usize), ItemResult::Data);

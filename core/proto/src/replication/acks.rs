@@ -9,7 +9,6 @@
 
 mod leaving;
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -24,6 +23,7 @@ use super::peers::Copies;
 use super::version_vector::{Dot, VersionVector, Writer};
 use crate::id::{NodeName, RunId};
 use crate::replication::peers::{Outgoing, ReplicaPeer};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now, earliest};
 use crate::wire::cursor::Read;
 
@@ -42,14 +42,14 @@ pub struct Acks {
     pub replicas: Enrollment,
     /// Under which a witness would have stored this collection.
     pub store_key: StoreKey,
-    waits: BTreeMap<u64, Goal>,
+    waits: SortedMap<u64, Goal>,
     /// What the store had at the opening. The writes of this node's earlier openings are part of it.
     inherited: Frontier,
     last: u64,
-    holders: BTreeMap<RunId, Holder>,
+    holders: SortedMap<RunId, Holder>,
     /// The audiences of the restricted writes that this opening has stored, each with its first and last own one.
     /// There is at most one for each access rule.
-    audiences: BTreeMap<Audience, Option<(u64, u64)>>,
+    audiences: SortedMap<Audience, Option<(u64, u64)>>,
     ask_at: Option<Instant>,
     /// Up to which own write all have been asked.
     asked_upto: u64,
@@ -58,7 +58,7 @@ pub struct Acks {
     /// The delta that is being sent carries a question.
     is_asking_ahead: bool,
     /// Questions about writes that have not arrived yet, by writer.
-    asked: BTreeMap<Writer, Vec<(u64, Asker)>>,
+    asked: SortedMap<Writer, Vec<(u64, Asker)>>,
     asked_len: usize,
     /// Set once this replica leaves or closes.
     hand_over: Option<HandOver>,
@@ -119,16 +119,16 @@ impl Acks {
             patience,
             replicas: Enrollment::new(writer, patience),
             store_key: StoreKey::default(),
-            waits: BTreeMap::new(),
+            waits: SortedMap::new(),
             inherited: Frontier::default(),
             last: 0,
-            holders: BTreeMap::new(),
-            audiences: BTreeMap::new(),
+            holders: SortedMap::new(),
+            audiences: SortedMap::new(),
             ask_at: None,
             asked_upto: 0,
             is_awaited: false,
             is_asking_ahead: false,
-            asked: BTreeMap::new(),
+            asked: SortedMap::new(),
             asked_len: 0,
             hand_over: None,
         }
@@ -340,7 +340,7 @@ impl Acks {
 
     /// The members in the order of their names. Returns the waits that are over.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
-        let openings: BTreeMap<RunId, Writer> = peers.iter().map(|peer| (peer.run, peer.writer)).collect();
+        let openings: SortedMap<RunId, Writer> = peers.iter().map(|peer| (peer.run, peer.writer)).collect();
         self.holders.retain(|run, holder| openings.get(run) == Some(&holder.writer));
         let before = self.replicas.live().count();
         self.replicas.set_peers(now.mono, peers);

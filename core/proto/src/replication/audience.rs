@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
+use crate::sorted::sort;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Audience(Vec<String>);
@@ -16,7 +17,7 @@ impl Audience {
     pub fn parse(what: &str, text: &str) -> Result<Audience> {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(ToOwned::to_owned);
         let mut names: Vec<String> = names.collect();
-        names.sort();
+        sort(&mut names);
         names.dedup();
         if let Some(wrong) = names.iter().find(|name| !NodeName::is_valid(name)) {
             let text = format!("{what}: {wrong:?} is not a valid member name; no rule was added");

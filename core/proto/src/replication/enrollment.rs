@@ -8,7 +8,6 @@
 //! change and while seats are absent, and polls all peers before it lets a seat expire: the failure detector alone would report a
 //! majority for a while on the small side of a partition.
 
-use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -20,6 +19,7 @@ use super::version_vector::Writer;
 use crate::id::{NodeName, RunId};
 use crate::mutation::mutants;
 use crate::replication::peers::ReplicaPeer;
+use crate::sorted::SortedSet;
 use crate::time::{Duration, Instant, earliest};
 use crate::wire::cursor::{Malformed, Read};
 
@@ -257,7 +257,7 @@ impl Enrollment {
 
     /// Takes the names under which the stored data was written. If `me` is among them, the others were replicas together with this
     /// one, and it founds no set. Otherwise they may be this node's own earlier names. Returns whether founding is ruled out.
-    pub fn infer_from_writers(&mut self, mut writers: BTreeSet<NodeName>, me: &NodeName) -> bool {
+    pub fn infer_from_writers(&mut self, mut writers: SortedSet<NodeName>, me: &NodeName) -> bool {
         let has_own = writers.remove(me);
         self.was_shared = !writers.is_empty();
         let (Stage::Newcomer(founding), true) = (&mut self.stage, has_own && self.was_shared) else { return false };

@@ -5,7 +5,6 @@
 //!
 //! What members fetch from each other without a caller is reported as well, for those who watch.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -13,6 +12,7 @@ use super::peers::ReplicaPeer;
 use crate::error::{Code, Error, Result};
 use crate::id::{NodeName, RunId};
 use crate::replication::version_vector::VersionVector;
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
 
 /// How many exchanges callers may wait for at the same time.
@@ -73,10 +73,10 @@ impl Ended {
 
 #[derive(Debug, Default)]
 pub struct Exchanges {
-    running: BTreeMap<u64, Running>,
+    running: SortedMap<u64, Running>,
     last: u64,
     /// Members that fetch something from this one.
-    served: BTreeMap<RunId, (Instant, u64)>,
+    served: SortedMap<RunId, (Instant, u64)>,
 }
 
 #[derive(Debug)]

@@ -8,10 +8,9 @@
 //! Two things show that a set exists although nobody lists it: a witness with a stored copy that it has not opened, and writes of
 //! other members in this replica's own store. Either rules out founding, until a replica answers or an operator forgets them.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-
 use super::census::{Census, Listed, Standing, Witness};
 use crate::id::{NodeName, RunId};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::view::MemberState;
 
 /// After this many rounds of questions the witnesses that have answered are enough. Chosen.
@@ -19,14 +18,14 @@ const ROUNDS_FOR_ALL: u32 = 3;
 
 #[derive(Debug, Default)]
 pub struct Founding {
-    answers: BTreeMap<RunId, Standing>,
+    answers: SortedMap<RunId, Standing>,
     rounds: u32,
     /// The witnesses that were asked and have never answered.
-    silent: BTreeSet<RunId>,
+    silent: SortedSet<RunId>,
     /// The witnesses that have a stored copy and have not opened it.
-    pub keepers: BTreeSet<NodeName>,
+    pub keepers: SortedSet<NodeName>,
     /// The other members whose writes this replica has loaded without a replica set.
-    pub co_writers: BTreeSet<NodeName>,
+    pub co_writers: SortedSet<NodeName>,
 }
 
 impl Founding {

@@ -3,12 +3,12 @@
 //! It covers the writes of other members too, because this replica may be the copy that their writers relied on when they left.
 //! The question carries a version vector, and is repeated to a few replicas in turn until one has all of it.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::ack_messages::Frontier;
 use super::version_vector::VersionVector;
 use crate::id::RunId;
+use crate::sorted::SortedSet;
 use crate::time::{Duration, Instant};
 
 /// The pause after the first question. It doubles up to `patience`. Chosen: longer than a broadcast takes in one data centre.
@@ -24,7 +24,7 @@ pub struct HandOver {
     /// The replicas that were asked last.
     pub asked: Vec<RunId>,
     /// The members that have said which replicas they list, because this one knew of none.
-    pub canvassed: BTreeSet<RunId>,
+    pub canvassed: SortedSet<RunId>,
     ask_at: Instant,
     rounds: u32,
     pub verdict: Option<Verdict>,
@@ -58,7 +58,7 @@ impl HandOver {
             began: now,
             until,
             asked: Vec::new(),
-            canvassed: BTreeSet::new(),
+            canvassed: SortedSet::new(),
             ask_at: now,
             rounds: 0,
             verdict,

@@ -6,12 +6,12 @@
 //! A thousand newcomers must not ask each other all at once. So each asks a few, and only the one with the lowest name goes on
 //! without a pause. After each pause the others ask that one and a further member by turns.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::peers::Peers;
 use crate::id::{NodeName, RunId};
 use crate::rng::Rng;
+use crate::sorted::SortedSet;
 
 /// How many newcomers each one asks without a pause. Chosen: the workers of a web server start together, and are rarely more.
 const AT_ONCE: usize = 16;
@@ -19,7 +19,7 @@ const AT_ONCE: usize = 16;
 #[derive(Debug, Default)]
 pub struct Newcomers {
     /// The members that were newcomers when this one fetched everything from them.
-    asked: BTreeSet<RunId>,
+    asked: SortedSet<RunId>,
     pauses: u64,
 }
 

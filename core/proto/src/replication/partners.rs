@@ -1,11 +1,11 @@
 //! Which of the other members is asked next.
 
-use alloc::collections::BTreeMap;
 use core::cmp::Reverse;
 
 use crate::id::{NodeName, RunId};
 use crate::replication::peers::ReplicaPeer;
 use crate::rng::Rng;
+use crate::sorted::SortedMap;
 
 /// With [`Choice::Reliable`] every eighth member is the one that was not asked for the longest time. So none is left out.
 const TURNS_OF_ALL: u64 = 8;
@@ -34,7 +34,7 @@ pub struct Partners {
     choice: Choice,
     /// The name of the last one. At first it is this member's own name, or all members would begin with the same one.
     last: Option<NodeName>,
-    contacts: BTreeMap<RunId, Contact>,
+    contacts: SortedMap<RunId, Contact>,
     /// How many contacts there were, and how many of them this member has chosen.
     turn: u64,
     chosen: u64,

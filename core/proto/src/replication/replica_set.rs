@@ -14,7 +14,6 @@
 //! A live member that has the collection open always takes its seat again. Any other doubt leaves a seat taken, which can delay
 //! an acknowledgement but cannot make it false.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -25,6 +24,7 @@ use super::version_vector::Writer;
 use crate::id::{NodeName, RunId};
 use crate::replication::peers::ReplicaPeer;
 use crate::rng::mix;
+use crate::sorted::{SortedMap, sort_by_key};
 use crate::time::Instant;
 use crate::view::MemberState;
 
@@ -53,7 +53,7 @@ pub struct Record {
 #[derive(Debug, Default)]
 pub struct ReplicaSet {
     /// All seats but this member's own.
-    seats: BTreeMap<NodeName, Seat>,
+    seats: SortedMap<NodeName, Seat>,
     taken: usize,
     digest: u64,
     /// Counts changes of the records.
@@ -253,7 +253,7 @@ impl ReplicaSet {
     /// displace the long-lived ones, which old sets are the most likely to name.
     fn evict(&mut self) {
         let mut vacated: Vec<_> = self.seats.iter().filter(|(_, seat)| !seat.record.is_taken()).collect();
-        vacated.sort_unstable_by_key(|(_, seat)| seat.changed);
+        sort_by_key(&mut vacated, |(_, seat)| seat.changed);
         let shortest = vacated.iter().take(VACATED_MAX / 2).min_by_key(|(_, seat)| seat.record.tenure);
         if let Some(name) = shortest.map(|(name, _)| (*name).clone()) {
             self.seats.remove(&name);

@@ -1,6 +1,5 @@
 //! The [`Session`] of a log, with what only logs have: group commit, the positions of named readers, retention and total order.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,6 +15,7 @@ use crate::log::store::Stored;
 use crate::message::Delivery;
 use crate::replication::peers::Peers;
 use crate::session::{Actions, Broadcast, Output, Phase, Replicated, Session, append};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now, earliest};
 
 /// Appends block while local events of this size wait to be sent.
@@ -29,7 +29,7 @@ pub struct LogSession {
     pub session: Session<Log>,
     /// A batch is being written. Appends queue behind it, and share the next fsync.
     is_writing: bool,
-    places: BTreeMap<String, Place>,
+    places: SortedMap<String, Place>,
     tidy_at: Instant,
     /// The last checkpoint has begun.
     is_final: bool,
@@ -51,7 +51,7 @@ impl LogSession {
         LogSession {
             session,
             is_writing: false,
-            places: BTreeMap::new(),
+            places: SortedMap::new(),
             tidy_at: Instant::ZERO,
             is_final: false,
             are_places_failing: false,

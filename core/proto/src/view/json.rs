@@ -27,6 +27,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Event, EventKind, Member, MemberState, View, changed};
 use crate::id::{Epoch, Incarnation, NodeName, RunId};
+use crate::sorted::sort_by;
 use crate::time::{Duration, Instant};
 
 /// A member, with the per-member data that its view adds.
@@ -186,7 +187,7 @@ impl Serialize for View {
 impl<'de> Deserialize<'de> for View {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<View, D::Error> {
         let ViewKeys { view: version, local, mut members } = ViewKeys::deserialize(deserializer)?;
-        members.sort_by(|a, b| a.member.name.cmp(&b.member.name));
+        sort_by(&mut members, |a, b| a.member.name.cmp(&b.member.name));
         if let Some(pair) = members.windows(2).find(|pair| pair[0].member.name == pair[1].member.name) {
             return Err(D::Error::custom(format!("two members are called {:?}", pair[0].member.name)));
         }

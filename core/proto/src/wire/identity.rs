@@ -32,7 +32,6 @@
 //! A [`Verifier`] checks the signatures in records before a packet reaches the engine. The engine checks the other two,
 //! and decides which identity may use which name (`engine/membership/identity.rs`).
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -44,6 +43,7 @@ use super::envelope::run_of;
 use super::extensions;
 use super::frame::{Frame, Frames, Record, Traits};
 use crate::id::RunId;
+use crate::sorted::SortedMap;
 use crate::time::Wall;
 
 /// The maximum size of a record's proof.
@@ -201,13 +201,13 @@ pub struct Verifier {
     authority: Option<[u8; 32]>,
     /// Members without an identity are refused.
     is_required: bool,
-    checked: BTreeMap<RunId, [u8; 32]>,
+    checked: SortedMap<RunId, [u8; 32]>,
 }
 
 impl Verifier {
     pub fn new(label: &str, authority: Option<[u8; 32]>, is_required: bool) -> Verifier {
         let is_required = is_required || authority.is_some();
-        Verifier { label: label.into(), authority, is_required, checked: BTreeMap::new() }
+        Verifier { label: label.into(), authority, is_required, checked: SortedMap::new() }
     }
 
     /// Collects the runs whose records in these frames fail verification. The engine must ignore those records.

@@ -1,17 +1,17 @@
 //! What one node has reported of each name, and whether the next event or view may follow it.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 
 use super::runs::Runs;
 use super::{Check, Rule};
 use bruit_proto::config::{Config, Membership};
 use bruit_proto::id::{Epoch, Incarnation, NodeName, RunId};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::view::{Event, EventKind, Member, MemberState, View};
 
 /// What one node last reported of each name.
 #[derive(Default)]
-pub(super) struct History(pub BTreeMap<NodeName, Status>);
+pub(super) struct History(pub SortedMap<NodeName, Status>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Status {

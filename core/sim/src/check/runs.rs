@@ -1,7 +1,6 @@
 //! The truth about all runs: each node's name, address and cluster, and the highest epoch and incarnation that it has
 //! had.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::sync::Arc;
 use core::net::SocketAddr;
@@ -10,11 +9,12 @@ use super::{Check, Rule};
 use crate::{NodeIndex, World};
 use bruit_proto::config::Config;
 use bruit_proto::id::{Epoch, Incarnation, NodeName, RunId};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::view::Member;
 
 /// The truth about every run that has existed.
 #[derive(Default)]
-pub(super) struct Runs(pub BTreeMap<RunId, Run>);
+pub(super) struct Runs(pub SortedMap<RunId, Run>);
 
 pub(super) struct Run {
     pub name: NodeName,

@@ -1,4 +1,3 @@
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 
 use super::Rule;
@@ -6,6 +5,7 @@ use super::history::{History, Status};
 use super::runs::{Run, Runs};
 use bruit_proto::config::Config;
 use bruit_proto::id::{Epoch, Incarnation, NodeName, RunId};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant};
 use bruit_proto::view::MemberState::{Alive, Dead, Left, Suspect};
 use bruit_proto::view::{Member, MemberState, Meta, View};
@@ -41,7 +41,7 @@ fn runs() -> Runs {
         incarnation: Incarnation(3),
         epoch: Epoch(epoch),
     };
-    Runs(BTreeMap::from([(run(1), with_epoch(10)), (run(2), with_epoch(20))]))
+    Runs(SortedMap::from_iter([(run(1), with_epoch(10)), (run(2), with_epoch(20))]))
 }
 
 /// The rule that is broken if a node lists first the one and then the other.

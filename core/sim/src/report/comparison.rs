@@ -1,7 +1,6 @@
 //! Reports side by side.
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,6 +10,7 @@ use serde::Serialize;
 
 use super::table::{Table, figure};
 use super::{Kind, Report, Spread};
+use bruit_proto::sorted::SortedSet;
 
 /// What [`compare`] returns.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -59,7 +59,7 @@ pub fn compare(runs: &[(&str, &Report)]) -> Comparison {
             add(name, unit, statistic, values);
         }
     }
-    let kinds: BTreeSet<&str> = runs.iter().flat_map(|(_, report)| &report.kinds).map(|kind| &*kind.name).collect();
+    let kinds: SortedSet<&str> = runs.iter().flat_map(|(_, report)| &report.kinds).map(|kind| &*kind.name).collect();
     for kind in kinds {
         let of =
             |report: &Report, value: fn(&Kind) -> f64| report.kinds.iter().find(|k| k.name == kind).map_or(0.0, value);

@@ -1,6 +1,5 @@
 //! After the faults have ended, all healthy members agree within a bound that is derived from the configuration.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,6 +11,7 @@ use crate::{NodeIndex, World};
 use bruit_proto::config::Detector;
 use bruit_proto::id::RunId;
 use bruit_proto::membership::suspicion;
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::Duration;
 use bruit_proto::view::Member;
 
@@ -137,7 +137,7 @@ impl Swarm<'_> {
     /// The first error in an overlay whose members list their neighbours only. Both ends of a link list each other, and
     /// both are healthy. No run is in both views of a member. All members are connected, and know that they are.
     fn overlay_error(&mut self, healthy: &[NodeIndex]) -> Option<(NodeIndex, String)> {
-        let by_run: BTreeMap<RunId, NodeIndex> = healthy.iter().map(|&i| (self.world.run_id(i), i)).collect();
+        let by_run: SortedMap<RunId, NodeIndex> = healthy.iter().map(|&i| (self.world.run_id(i), i)).collect();
         let world = &self.world;
         for &i in healthy {
             let neighbours = world.engine(i).neighbours();
@@ -153,7 +153,7 @@ impl Swarm<'_> {
                 }
             }
         }
-        let (mut seen, mut queue) = (BTreeSet::from([healthy[0]]), alloc::vec![healthy[0]]);
+        let (mut seen, mut queue) = (SortedSet::from_iter([healthy[0]]), alloc::vec![healthy[0]]);
         while let Some(i) = queue.pop() {
             queue.extend(world.engine(i).neighbours().iter().map(|run| by_run[run]).filter(|&j| seen.insert(j)));
         }

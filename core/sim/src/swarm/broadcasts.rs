@@ -1,7 +1,6 @@
 //! Checks broadcasts: each member delivers a broadcast at most once, as it was sent, and in order if it is an ordered
 //! one. In the end every member has delivered all broadcasts, or has reported a GAP for those that it lost.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,6 +8,7 @@ use alloc::vec::Vec;
 use crate::{Judges, NodeIndex, World};
 use bruit_proto::id::RunId;
 use bruit_proto::message::{Delivery, Manner, ToAll, Verdict};
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::{Duration, Instant};
 use bruit_proto::view::EventKind;
 
@@ -75,15 +75,15 @@ impl Sent {
 #[derive(Default)]
 pub(super) struct Broadcasts {
     /// By origin and sequence.
-    sent: BTreeMap<(RunId, u64), Sent>,
+    sent: SortedMap<(RunId, u64), Sent>,
     /// The last ordered broadcast of each origin and topic.
-    last: BTreeMap<(RunId, &'static str), u64>,
+    last: SortedMap<(RunId, &'static str), u64>,
     /// By receiver, origin and sequence.
-    delivered: BTreeSet<(RunId, RunId, u64)>,
+    delivered: SortedSet<(RunId, RunId, u64)>,
     /// By receiver and origin: the first and the last sequence that was lost.
-    gaps: BTreeMap<(RunId, RunId), Vec<(u64, u64)>>,
+    gaps: SortedMap<(RunId, RunId), Vec<(u64, u64)>>,
     /// When each run was seen first.
-    began: BTreeMap<RunId, Instant>,
+    began: SortedMap<RunId, Instant>,
     /// How many messages and events of each node were read.
     read: Vec<(usize, usize)>,
     /// An error that was found when a node was stopped.
@@ -126,8 +126,8 @@ impl Broadcasts {
             let name = text.split(' ').next().unwrap_or("");
             let is_origin = |run: RunId, by: NodeIndex| **world.name(by) == *name || format!("{run:?}") == name;
             let runs = self.sent.iter().filter(|(id, sent)| is_origin(id.0, sent.by)).map(|(id, _)| id.0);
-            let runs: BTreeSet<RunId> = match &event.member {
-                Some(member) => BTreeSet::from([member.run]),
+            let runs: SortedSet<RunId> = match &event.member {
+                Some(member) => SortedSet::from_iter([member.run]),
                 None => runs.collect(),
             };
             runs.into_iter().for_each(|origin| self.gaps.entry((run, origin)).or_default().push((event.id, last)));

@@ -3,7 +3,6 @@
 //!
 //! Three of the members vote. Faults stop, restart and part them like any other members.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,6 +10,7 @@ use alloc::vec::Vec;
 use crate::{NodeIndex, World};
 use bruit_proto::engine::Claim;
 use bruit_proto::id::RunId;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant};
 
 const LOCKS: [&str; 2] = ["a", "b"];
@@ -25,7 +25,7 @@ struct Made {
 #[derive(Default)]
 pub(super) struct Claims {
     /// By node: the run that has made them.
-    made: BTreeMap<NodeIndex, (RunId, Vec<Made>)>,
+    made: SortedMap<NodeIndex, (RunId, Vec<Made>)>,
     /// The highest fence of each lock that a valid holder had.
     highest: [u64; LOCKS.len()],
     claims: usize,

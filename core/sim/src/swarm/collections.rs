@@ -4,7 +4,6 @@
 //! In the end all members that have them open have the same, and everything that a member wrote in its present run, and
 //! that nobody could replace, is there. The [data swarm](super::data) checks each value.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
@@ -13,6 +12,7 @@ use bruit_proto::crdt::entries::Value;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::replication::version_vector::Writer;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Duration;
 
 const MAP: CollectionId = CollectionId(1);
@@ -25,7 +25,7 @@ const SHARED: u64 = 8;
 pub(super) struct Collections {
     writes: u64,
     /// By the writer of the present run: how often it has added one, and the keys that only it writes.
-    written: BTreeMap<Writer, (i64, u64)>,
+    written: SortedMap<Writer, (i64, u64)>,
 }
 
 impl Collections {

@@ -2,7 +2,6 @@
 //!
 //! A seed hits a point or does not. 400 seeds or more must hit every point, except those in [`EXEMPT`].
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -11,6 +10,7 @@ use super::faults::Fault;
 use crate::world::Letter;
 use bruit_proto::engine::Counters;
 use bruit_proto::id::RunId;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::view::{Event, EventKind, MemberState, changed};
 use bruit_proto::wire::envelope::Reject;
 use bruit_proto::wire::frame::{Frame, Frames, ItemKind, kind_name};
@@ -159,7 +159,7 @@ impl Point {
 
 /// How many seeds have hit each point.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Coverage(BTreeMap<Point, u64>);
+pub struct Coverage(SortedMap<Point, u64>);
 
 impl Coverage {
     pub fn hit(&mut self, point: Point) {

@@ -12,6 +12,7 @@ use super::broadcasts::BroadcastKind;
 use super::faults::{Fault, Scheduler};
 use super::plan::{Clocks, Heal, LastingFault, Plan, Sealing};
 use bruit_proto::rng::Rng;
+use bruit_proto::sorted::sort_by_key;
 use bruit_proto::time::Duration;
 
 impl Plan {
@@ -84,7 +85,7 @@ impl Plan {
             Scheduler { rng: &mut for_claims, n, chaos, actions: &mut actions }.schedule(Fault::Claims);
         }
         // The sort is stable: actions of one time stay in the order in which they were drawn.
-        actions.sort_by_key(|(at, _)| *at);
+        sort_by_key(&mut actions, |(at, _)| *at);
         let heal = draw_heal(rng, n);
         let newcomers = actions.iter().map(|(_, action)| match action {
             Action::Join(size) => *size,
@@ -313,7 +314,7 @@ fn draw_broadcasts(
         let times = if many { 1 + rng.index(60) } else { 1 + rng.index(4) };
         actions.push((at, Action::Broadcast { by: rng.index(senders), len, times, kind: BroadcastKind::Plain }));
     }
-    actions.sort_by_key(|(at, _)| *at);
+    sort_by_key(actions, |(at, _)| *at);
     for (key, values) in [
         ("active_view", ["3", "4", "6"]),
         ("passive_view", ["0", "3", "10"]),

@@ -8,7 +8,6 @@
 //!
 //! Some applications stop reading the topic [`UNREAD_TOPIC`]. Messages to them under that topic may wait for ever.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,6 +17,7 @@ use bruit_proto::engine::Sending;
 use bruit_proto::id::RunId;
 use bruit_proto::message::{Body, Delivery, Manner};
 use bruit_proto::outbox::Completion;
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,13 +33,13 @@ pub(super) const UNREAD_TOPIC: &str = "b";
 #[derive(Default)]
 pub(super) struct Messages {
     numbers: u64,
-    sent: BTreeMap<u64, Sent>,
+    sent: SortedMap<u64, Sent>,
     /// The last reliable message that was delivered, by sender, receiver and topic.
-    latest: BTreeMap<(RunId, RunId, usize), u64>,
+    latest: SortedMap<(RunId, RunId, usize), u64>,
     /// Messages whose sender waits for a receipt, by sender and receipt.
-    receipts: BTreeMap<(RunId, u64), u64>,
+    receipts: SortedMap<(RunId, u64), u64>,
     /// Requests whose sender waits for a reply, by sender and request.
-    requests: BTreeMap<(RunId, u64), u64>,
+    requests: SortedMap<(RunId, u64), u64>,
     /// By node.
     read: Vec<Read>,
 }
@@ -57,7 +57,7 @@ struct Sent {
     to: NodeIndex,
     body: Body,
     /// The runs to which it was delivered reliably.
-    delivered: BTreeSet<RunId>,
+    delivered: SortedSet<RunId>,
 }
 
 impl Messages {
@@ -67,7 +67,7 @@ impl Messages {
         let mut data = number.to_le_bytes().to_vec();
         data.resize(8 + len, number as u8);
         let body = Body::new(topic(number), &data).expect("a valid topic");
-        self.sent.insert(number, Sent { by, to, body: body.clone(), delivered: BTreeSet::new() });
+        self.sent.insert(number, Sent { by, to, body: body.clone(), delivered: SortedSet::new() });
         match kind {
             MessageKind::Send(how) => {
                 let sent = world.call(from, |e, now, out| e.send(now, &name, body, how, out));
@@ -141,7 +141,7 @@ impl Messages {
 
     /// A receipt or a reply for which `i` still waits.
     pub fn pending(&self, world: &World, i: NodeIndex) -> Option<String> {
-        let first = |pending: &BTreeMap<(RunId, u64), u64>| {
+        let first = |pending: &SortedMap<(RunId, u64), u64>| {
             let me = world.run_id(i);
             let mut numbers = pending.range((me, 0)..=(me, u64::MAX)).map(|(_, number)| *number);
             let is_read = |n| topic(n) != UNREAD_TOPIC || !world.has_stopped_reading(self.sent[&n].to, UNREAD_TOPIC);

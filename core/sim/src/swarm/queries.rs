@@ -3,7 +3,6 @@
 //! An answer comes from a run that received the query, is the one that was given, and counts once. So does an
 //! acknowledgement. A query ends once, with the right counts, and nothing follows its end. No query waits for ever.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -13,6 +12,7 @@ use bruit_proto::engine::Question;
 use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::message::{Body, Gathered, Manner};
 use bruit_proto::outbox::Completion;
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub enum Receivers {
 
 #[derive(Default)]
 pub(super) struct Queries {
-    sent: BTreeMap<(RunId, u64), Sent>,
+    sent: SortedMap<(RunId, u64), Sent>,
     /// By node: its run, and how many of its messages and of its completions were read.
     read: Vec<(Option<RunId>, usize, usize)>,
 }
@@ -45,8 +45,8 @@ struct Sent {
     body: Body,
     /// Empty: the query is for all.
     names: Vec<String>,
-    delivered: BTreeMap<RunId, NodeName>,
-    answered: BTreeSet<RunId>,
+    delivered: SortedMap<RunId, NodeName>,
+    answered: SortedSet<RunId>,
     /// The senders of acknowledgements. Two runs may have the same name for a while.
     acknowledged: Vec<NodeName>,
     ended: bool,

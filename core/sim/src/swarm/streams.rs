@@ -7,7 +7,6 @@
 //! The number of a stream decides what its applications do: whether the data is compressed, whether the receiver
 //! refuses the stream, closes it before its end, or reads slowly.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,6 +17,7 @@ use bruit_proto::error::Code;
 use bruit_proto::id::RunId;
 use bruit_proto::message::{Body, Chunk, StreamId, WEIGHT};
 use bruit_proto::outbox::Streamed;
+use bruit_proto::sorted::{SortedMap, SortedSet};
 
 /// The most bytes that are written at once. The number is small, so that there are many parts.
 const PART: usize = 3_000;
@@ -25,10 +25,10 @@ const PART: usize = 3_000;
 #[derive(Default)]
 pub(super) struct Streams {
     /// How many bytes each side writes, by the run that opened the stream and the stream's number.
-    lengths: BTreeMap<(RunId, u64), [usize; 2]>,
-    ends: BTreeMap<(RunId, StreamId), End>,
+    lengths: SortedMap<(RunId, u64), [usize; 2]>,
+    ends: SortedMap<(RunId, StreamId), End>,
     /// Ends that have read everything.
-    complete: BTreeSet<(RunId, StreamId)>,
+    complete: SortedSet<(RunId, StreamId)>,
     read: Vec<Read>,
 }
 
@@ -129,8 +129,10 @@ impl Streams {
                 }
                 end.ended = true;
             }
-            Streamed::Room { id, limit } => {
-                self.ends.entry((me, id)).and_modify(|end| end.limit = limit);
+            Streamed::Credit { id, limit } => {
+                if let Some(end) = self.ends.get_mut(&(me, id)) {
+                    end.limit = limit;
+                }
             }
             Streamed::Ended { id, .. } => {
                 self.ends.remove(&(me, id));

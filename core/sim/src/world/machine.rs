@@ -1,7 +1,7 @@
 //! Machines and their nodes: starts, crashes, pauses, hangs, slowdowns and clocks.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,6 +19,7 @@ use bruit_proto::id::{Epoch, NodeName, RunId};
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::{Completion, Streamed};
 use bruit_proto::rng::mix;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant, Now, Wall, nanos};
 use bruit_proto::view::Event;
 use bruit_proto::wire::envelope::{Envelope, Limits, Replies, Sessions};
@@ -86,7 +87,7 @@ pub(super) struct Node {
     pub events: Vec<(Instant, Event)>,
     pub messages: Vec<(Instant, Delivery)>,
     /// Messages under topics that the application has stopped reading.
-    pub unread: BTreeMap<String, VecDeque<Delivery>>,
+    pub unread: SortedMap<String, VecDeque<Delivery>>,
     pub replicas: Replicas,
     pub completions: Vec<Completion>,
     pub streams: Vec<Streamed>,
@@ -296,7 +297,7 @@ impl World {
             timer: None,
             events: Vec::new(),
             messages: Vec::new(),
-            unread: BTreeMap::new(),
+            unread: SortedMap::new(),
             replicas: Replicas::default(),
             completions: Vec::new(),
             streams: Vec::new(),

@@ -11,6 +11,7 @@ use bruit_proto::engine::{Inbound, Input};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::{Destination, Via};
 use bruit_proto::rng::mix;
+use bruit_proto::sorted::sort_by_key;
 use bruit_proto::time::{Duration, Instant};
 use bruit_proto::wire::envelope::{self, Opened};
 use bruit_proto::wire::frame::Frames;
@@ -83,7 +84,7 @@ impl World {
             })
         };
         let mut packets: Vec<PendingPacket> = self.queue.entries().filter_map(packet).collect();
-        packets.sort_unstable_by_key(|p| (p.arrives, p.from, p.to, p.kind, p.delayed));
+        sort_by_key(&mut packets, |p| (p.arrives, p.from, p.to, p.kind, p.delayed));
         packets
     }
 

@@ -385,7 +385,7 @@ fn data_of_several_writers_without_a_set_confirms_nothing_until_another_such_rep
         let load = |replica: &mut Replica| {
             let replicas = &mut replica.acks_mut().replicas;
             replicas.resume(&[], true, &me).unwrap();
-            assert!(replicas.lacks_stored_set() && replicas.infer_from_writers([me.clone(), other].into(), &me));
+            assert!(replicas.lacks_stored_set() && replicas.infer_from_writers([me.clone(), other].into_iter().collect(), &me));
         };
         cluster.world.open_collection_with(i, *MAP, Kind::Map, load).unwrap();
         i

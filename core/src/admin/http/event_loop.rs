@@ -1,6 +1,5 @@
 //! The thread of the server: accepts connections, and serves those that are ready.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::*;
 
@@ -12,6 +11,7 @@ use crate::net::tcp::{Unaccepted, unaccepted};
 use bruit_os::clock;
 use bruit_os::fork::Listed;
 use bruit_os::poll::{Events, Interest, OwnPoller};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant};
 
 /// The poller's key of the listener. Connections count from 1, and no number is used twice.
@@ -28,14 +28,14 @@ pub(super) struct EventLoop {
     /// The listener has a loopback address.
     only_local: bool,
     site: Site,
-    connections: BTreeMap<usize, Connection>,
+    connections: SortedMap<usize, Connection>,
     last: usize,
 }
 
 impl EventLoop {
     pub fn new(listener: Listed<Socket>, poller: OwnPoller, only_local: bool, site: Site) -> io::Result<EventLoop> {
         poller.add(&*listener, Interest { key: LISTENER, readable: true, writable: false })?;
-        Ok(EventLoop { listener, rests: None, poller, only_local, site, connections: BTreeMap::new(), last: LISTENER })
+        Ok(EventLoop { listener, rests: None, poller, only_local, site, connections: SortedMap::new(), last: LISTENER })
     }
 
     pub fn run(mut self, server: &Inner) {

@@ -13,7 +13,6 @@ mod job;
 mod relay;
 mod request;
 
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -31,6 +30,7 @@ use bruit_proto::config::{Plaintext, Tools as Allowed};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::{Destination, ToolNews};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::wire::tools::{Item, Tool};
 
 pub use self::request::{KeyChange, Request};
@@ -50,7 +50,7 @@ struct Work {
     /// The node is stopping.
     is_closed: bool,
     /// The requests in progress, by the tool's run and its request ID.
-    jobs: BTreeMap<(RunId, u64), Arc<Flow>>,
+    jobs: SortedMap<(RunId, u64), Arc<Flow>>,
     threads: Vec<JoinHandle<()>>,
 }
 

@@ -2,7 +2,6 @@
 //!
 //! A tool that reaches one member can therefore reach them all.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant as Clock;
@@ -15,6 +14,7 @@ use bruit_os::lock::Mutex;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::{Destination, Via};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Duration;
 use bruit_proto::view::MemberState;
 use bruit_proto::wire::tools::{ASK_MAX, Tool, WINDOW};
@@ -31,7 +31,7 @@ pub(super) struct Relays(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    relayed: BTreeMap<u64, Arc<Relayed>>,
+    relayed: SortedMap<u64, Arc<Relayed>>,
     last_id: u64,
 }
 

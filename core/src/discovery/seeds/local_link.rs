@@ -2,7 +2,6 @@
 //!
 //! The first search for a name starts a thread, which also answers other nodes' queries until this node stops.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use super::search::Search;
 use crate::discovery::mdns::Link;
 use bruit_os::lock::Mutex;
 use bruit_os::udp::local;
+use bruit_proto::sorted::SortedMap;
 
 /// The maximum number of `mdns+` names per node. Each has a thread.
 const NAMES_MAX: usize = 4;
@@ -21,7 +21,7 @@ pub(super) struct Links(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    by_name: BTreeMap<String, Arc<Link>>,
+    by_name: SortedMap<String, Arc<Link>>,
     has_ended: bool,
 }
 

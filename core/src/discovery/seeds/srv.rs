@@ -3,7 +3,6 @@
 //! A response is cached for its TTL. Targets with the lowest priority value are contacted first, and those with the
 //! next value only if the node is still alone.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -12,6 +11,7 @@ use super::lists::some_of;
 use super::search::Search;
 use crate::discovery::dns::{self, Answer};
 use bruit_os::lock::Mutex;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Duration;
 
 /// The bounds of a cached TTL. Some servers send 0, and a node that is alone should find a new cluster within minutes, whatever
@@ -30,7 +30,7 @@ const PRIORITIES_MAX: usize = 8;
 
 /// The last good responses, with their expiry times.
 #[derive(Default)]
-pub(super) struct Services(Mutex<BTreeMap<String, (Instant, Answer)>>);
+pub(super) struct Services(Mutex<SortedMap<String, (Instant, Answer)>>);
 
 impl Services {
     fn store(&self, name: &str, answer: &Answer) {

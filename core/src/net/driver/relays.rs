@@ -9,6 +9,7 @@ use bruit_proto::engine::Inbound;
 use bruit_proto::id::RunId;
 use bruit_proto::link::{Stage, stand_in};
 use bruit_proto::outbox::{Destination, Outbox, Packet, Via};
+use bruit_proto::sorted::sort_by_key;
 use bruit_proto::time::Now;
 use bruit_proto::wire::envelope::{HEADER, Opened, sender_of};
 use bruit_proto::wire::frame::Frame;
@@ -91,7 +92,7 @@ impl<N: Driven> Driver<N> {
         };
         let links = io.peers.by_run.iter().filter_map(|(&run, &id)| Some((run, self.links.peek(id)?)));
         let mut links: Vec<_> = links.map(|(run, link)| (link.opened, run, link.peer)).collect();
-        links.sort_unstable_by_key(|&(opened, run, _)| (opened, run));
+        sort_by_key(&mut links, |&(opened, run, _)| (opened, run));
         let linked = links.into_iter().map(|(_, run, peer)| (run, peer)).collect();
         self.turn(slot, now, |engine, out| engine.set_links(now, linked, out));
     }

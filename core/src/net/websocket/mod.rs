@@ -16,7 +16,6 @@ pub(crate) mod http;
 mod tls;
 mod watched;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -35,6 +34,7 @@ use bruit_os::poll::{Events, Poller};
 use bruit_os::{clock, spawn};
 use bruit_proto::config::Config;
 use bruit_proto::config::websocket::split;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant};
 use connection::{Connection, Context, LINGER, MESSAGE_MAX};
 use http::{Asked, Door};
@@ -172,7 +172,7 @@ struct Thread {
     rests_until: Option<Instant>,
     /// Whom this node trusts, and when that was read.
     client: Option<(Instant, Arc<ClientConfig>)>,
-    connections: BTreeMap<usize, Connection>,
+    connections: SortedMap<usize, Connection>,
     next: usize,
     /// Connections that can go on without an event.
     busy: Vec<usize>,
@@ -214,7 +214,7 @@ impl Thread {
             warned: None,
             rests_until: None,
             client: None,
-            connections: BTreeMap::new(),
+            connections: SortedMap::new(),
             next: LISTENER + 1,
             busy: Vec::new(),
             look_at: Instant::ZERO,

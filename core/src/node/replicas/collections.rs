@@ -3,7 +3,6 @@
 //! Messages for collections are queued under the engine's lock. One thread at a time then runs the worker: usually the I/O driver,
 //! after the turn in which they arrived. The engine's timer wakes it for the sessions' deadlines.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::time::Instant as Clock;
@@ -25,11 +24,12 @@ use bruit_proto::executor::{Open, SessionLock, closing};
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::session::Phase;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct Collections {
-    open: Mutex<BTreeMap<CollectionId, Arc<OpenCollection>>>,
+    open: Mutex<SortedMap<CollectionId, Arc<OpenCollection>>>,
     /// Held while a collection is opened or closed, because the engine is called in between.
     pub(super) opening: Mutex<()>,
     is_any: AtomicBool,

@@ -2,7 +2,6 @@
 //!
 //! That thread may wait for the disk, which the I/O driver and the dispatcher never do.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::thread::JoinHandle;
@@ -28,6 +27,7 @@ use bruit_proto::log::store::Store;
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::session::Phase;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Instant;
 use bruit_store::memory::Memory;
 
@@ -36,7 +36,7 @@ const ARRIVED_MAX: usize = 32 << 20;
 
 #[derive(Default)]
 pub(crate) struct Logs {
-    open: Mutex<BTreeMap<CollectionId, Arc<OpenLog>>>,
+    open: Mutex<SortedMap<CollectionId, Arc<OpenLog>>>,
     /// Held while a log is opened or closed, because the engine is called in between.
     pub(super) opening: Mutex<()>,
     is_any: AtomicBool,

@@ -3,7 +3,6 @@
 //! Their callbacks must not block, and run without any lock. A callback is dropped without a call if its handle, its session or the
 //! node is closed first.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
@@ -21,6 +20,7 @@ use bruit_proto::id::NodeName;
 use bruit_proto::replication::exchange::{Ended, Exchange};
 use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::Copies;
+use bruit_proto::sorted::SortedMap;
 
 type ConfirmedFn = Box<dyn FnOnce() + Send>;
 type ExchangedFn = Box<dyn FnOnce(Result<Exchange>) + Send>;
@@ -32,8 +32,8 @@ pub(crate) struct HandleId(pub usize);
 /// By the session's numbers. Locked after the session's lock.
 #[derive(Default)]
 pub(super) struct Waiters {
-    waits: Mutex<BTreeMap<u64, (HandleId, ConfirmedFn)>>,
-    exchanges: Mutex<BTreeMap<u64, (HandleId, ExchangedFn)>>,
+    waits: Mutex<SortedMap<u64, (HandleId, ConfirmedFn)>>,
+    exchanges: Mutex<SortedMap<u64, (HandleId, ExchangedFn)>>,
 }
 
 impl Waiters {
@@ -165,7 +165,7 @@ impl<'a> Caller<'a> {
 
     /// Ends the waits and exchanges that began through this handle.
     pub fn stop_all(&self) {
-        fn through<F>(waiting: &Mutex<BTreeMap<u64, (HandleId, F)>>, handle: HandleId) -> Vec<u64> {
+        fn through<F>(waiting: &Mutex<SortedMap<u64, (HandleId, F)>>, handle: HandleId) -> Vec<u64> {
             waiting.lock().iter().filter(|(_, (through, _))| *through == handle).map(|(&id, _)| id).collect()
         }
         through(&self.waiters().waits, self.handle.id()).into_iter().for_each(|id| self.stop_waiting(id));

@@ -9,6 +9,7 @@ use super::segment::{self, Segment};
 use super::values::{self, Values};
 use super::walk;
 use bruit_proto::log::store::{StoreError, Stored};
+use bruit_proto::sorted::sort_by_key;
 use bruit_proto::storage::files::Files;
 
 pub(super) struct Found {
@@ -45,7 +46,7 @@ pub(super) fn open(files: &Arc<dyn Files>) -> Stored<Found> {
     let values = Values::open(files.clone(), salt, of_values)?;
 
     listed.retain(|file| file.segment.is_some());
-    listed.sort_by_key(|file| file.segment);
+    sort_by_key(&mut listed, |file| file.segment);
     let (mut segments, mut tail): (Vec<Arc<Segment>>, _) = (Vec::new(), None);
     // The last one with records is the one that is written. Those behind it were prepared.
     for Listed { name, segment, head } in listed.into_iter().rev() {

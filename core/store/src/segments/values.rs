@@ -4,7 +4,6 @@
 //! nothing. All values are in memory, too. When the file is full or damaged, those in memory are written to a new one, which then
 //! takes its place.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::appender::Tail;
@@ -12,6 +11,7 @@ use super::format::{self, FILE_HEAD, FileHead, Link};
 use super::walk::{Item, Walk};
 use bruit_os::lock::Mutex;
 use bruit_proto::log::store::{StoreError, Stored};
+use bruit_proto::sorted::{SortedMap, SortedSet, sort};
 use bruit_proto::storage::files::Files;
 
 pub(super) const NAME: &str = "values";
@@ -42,7 +42,7 @@ struct Writing {
 #[derive(Clone, Default)]
 struct Known {
     /// The values, and the positions of their records. Empty: forgotten.
-    values: BTreeMap<String, (u64, Vec<u8>)>,
+    values: SortedMap<String, (u64, Vec<u8>)>,
     /// The last record that cannot be read. It may have had any name, so older values may be out of date.
     damage: Option<u64>,
 }
@@ -66,7 +66,7 @@ impl Values {
                     end: Some(tail.end),
                     zeros: tail.at,
                 };
-                let mut unreadable = BTreeSet::new();
+                let mut unreadable = SortedSet::new();
                 walk.run(&mut |item| {
                     match item {
                         Item::Record { head, .. } if head.is_mark => {}
@@ -168,7 +168,7 @@ fn write_all(files: &dyn Files, salt: u32, end: Link, known: &mut Known) -> Stor
     if let Some(position) = damage {
         records.push((position, LOST.to_vec()));
     }
-    records.sort();
+    sort(&mut records);
     let records: Vec<&[u8]> = records.iter().flat_map(|(_, record)| [&record[..]; 2]).collect();
     let footprint = records.iter().map(|record| format::footprint(record.len())).sum::<u64>();
     let len = (footprint * SPARE).next_multiple_of(4096).max(LEAST);

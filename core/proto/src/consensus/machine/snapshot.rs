@@ -1,11 +1,11 @@
 //! Snapshots of the state machine, for voters that are new or too far behind.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use super::{Client, GONE_MAX, Item, Machine, SESSIONS_MAX};
 use crate::id::NodeName;
+use crate::sorted::SortedMap;
 use crate::time::Duration;
 use crate::wire::agreement::{Answer, Bytes, KEY_MAX, WRITE_MAX};
 use crate::wire::cursor::{Malformed, Read, Reader, Writer};
@@ -73,11 +73,11 @@ impl Machine {
         for _ in 0..sessions {
             let (run, name) = (r.run()?, NodeName::new(r.text()?).map_err(|_| Malformed)?);
             let (ticket, settled, count) = (r.counter()?, r.counter()?, r.varint()?);
-            let mut answers = BTreeMap::new();
+            let mut answers = SortedMap::new();
             for _ in 0..count {
                 answers.insert(r.counter()?, Answer::read(r)?);
             }
-            machine.clients.insert(run, Client { ticket, name, settled, answers, claims: BTreeMap::new() });
+            machine.clients.insert(run, Client { ticket, name, settled, answers, claims: SortedMap::new() });
         }
         for _ in 0..r.varint()? {
             let key: Bytes = r.bytes()?.into();

@@ -36,13 +36,13 @@
 //!
 //! The generation starts from the founder's state machine, so the keys that it still has survive.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::super::mutants::Mutant;
 use super::log::Log;
 use super::{Conclusion, Cx, Raft, Role};
 use crate::id::{NodeName, RunId};
+use crate::sorted::SortedSet;
 use crate::time::{Duration, Instant};
 use crate::wire::quorum::{Call, Configuration, Generation, Index, Memory, Position, Term, Voter};
 
@@ -56,7 +56,7 @@ pub const NUMBER_MAX: u32 = (1 << 30) - 1;
 pub struct Founder {
     is_trial: bool,
     voters: Vec<Voter>,
-    agreed: BTreeSet<RunId>,
+    agreed: SortedSet<RunId>,
     memory: Memory,
 }
 
@@ -172,7 +172,7 @@ impl Raft {
             let call = Call::Found { is_trial, last: self.log.last(), voters: voters.clone(), change, order };
             self.ask(cx, voter.run, next, call);
         }
-        let agreed = BTreeSet::from([self.me.run]);
+        let agreed = SortedSet::from_iter([self.me.run]);
         self.role = Role::Founder(Founder { is_trial, voters, agreed, memory: self.recall(cx) });
         self.count_founders(cx)
     }

@@ -9,17 +9,16 @@
 //! Pre-vote keeps a partitioned server from deposing the leader when it returns, because a server that still hears the
 //! leader refuses it.
 
-use alloc::collections::BTreeSet;
-
 use super::super::mutants::Mutant;
 use super::{Conclusion, Cx, Raft, Role};
 use crate::id::RunId;
+use crate::sorted::SortedSet;
 use crate::wire::quorum::{Ballot, Call, Generation, Position, Term};
 
 #[derive(Debug)]
 pub struct Campaign {
     ballot: Ballot,
-    votes: BTreeSet<RunId>,
+    votes: SortedSet<RunId>,
 }
 
 impl Raft {
@@ -43,8 +42,8 @@ impl Raft {
             self.voted_for = Some(self.me.run);
             self.restart_timeout(cx);
         }
-        self.role = Role::Candidate(Campaign { ballot, votes: BTreeSet::from([self.me.run]) });
-        let others: BTreeSet<RunId> = self.log.configuration().1.runs().filter(|&run| run != self.me.run).collect();
+        self.role = Role::Candidate(Campaign { ballot, votes: SortedSet::from_iter([self.me.run]) });
+        let others: SortedSet<RunId> = self.log.configuration().1.runs().filter(|&run| run != self.me.run).collect();
         for run in others {
             self.ask(cx, run, next, Call::RequestVote { ballot, last: self.log.last() });
         }

@@ -14,12 +14,12 @@
 //!   2015 correction to chapter 4 of the dissertation; it is harmless with joint consensus, and easier to reason about.
 //! - Silence changes nothing. A seat whose run is gone counts against the quorum until another run holds it.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::super::mutants::Mutant;
 use super::{Raft, Role, Wanted};
 use crate::id::{NodeName, RunId};
+use crate::sorted::SortedSet;
 use crate::time::Instant;
 use crate::wire::quorum::{Configuration, Entry, Generation, Index, Memory, Payload, Roster, Voter};
 
@@ -141,7 +141,7 @@ impl Raft {
     }
 
     /// The voters and learners that a leader replicates to.
-    pub(super) fn replication_targets(&self) -> BTreeSet<RunId> {
+    pub(super) fn replication_targets(&self) -> SortedSet<RunId> {
         let configuration = self.log.configuration().1;
         let learners = configuration.voters.iter().filter_map(|voter| self.successor(voter)).map(|voter| voter.run);
         let wanted = self.wanted.iter().filter(|wanted| wanted.change > configuration.change);

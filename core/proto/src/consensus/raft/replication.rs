@@ -14,7 +14,6 @@
 //! sent after the read arrived. Messages carry a *round*, which replies echo. Commands need no extra round, because the
 //! majority that stores an entry confirms its leader.
 
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -22,6 +21,7 @@ use super::super::mutants::Mutant;
 use super::log::Log;
 use super::{Conclusion, Cx, LOG_MAX, Raft, Role, Snapshot, Timing};
 use crate::id::RunId;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::quorum::{
     Call, Configuration, Entry, Generation, Index, Memory, Message, PART_MAX, Payload, Position, Term,
@@ -36,7 +36,7 @@ const REFUSALS_MAX: u32 = 32;
 pub struct Leader {
     /// The leader's first entry. Once that is committed, the leader knows the commit index (§8).
     pub first: Index,
-    followers: BTreeMap<RunId, Follower>,
+    followers: SortedMap<RunId, Follower>,
     /// The round of the next message.
     round: u64,
     /// This round has been requested but not yet sent.
@@ -131,7 +131,7 @@ impl Raft {
     /// Becomes the leader.
     pub(super) fn lead(&mut self, cx: &mut Cx<'_>) {
         let first = Index(self.log.last().index.0 + 1);
-        self.role = Role::Leader(Leader { first, followers: BTreeMap::new(), round: 1, asks: true, transferee: None });
+        self.role = Role::Leader(Leader { first, followers: SortedMap::new(), round: 1, asks: true, transferee: None });
         self.wanted = None;
         self.order.seats.clear();
         // §8: "a blank no-op entry into the log at the start of its term".

@@ -8,13 +8,12 @@
 //! A record has its kind (1 byte), the time of writing in milliseconds since 1970 (8 bytes), a length (2 bytes) and that many bytes,
 //! and then the message as replicas send it. Those bytes are the last key of the previous page, or the name of the delta's writer.
 
-use alloc::collections::BTreeMap;
-
 use crate::crdt::blob::Blob;
 use crate::crdt::messages::{Delta, Message, Page, Stored};
 use crate::crdt::replica::{Outcome, Replica, sibling};
 use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Now};
 
 const PAGE: u8 = 2;
@@ -30,7 +29,7 @@ pub(super) struct Format1 {
     known: VersionVector,
     deltas: u64,
     /// Deltas that are applied but not covered by the vector yet: the dot of the first write, and the number of the last.
-    uncovered: BTreeMap<Dot, u64>,
+    uncovered: SortedMap<Dot, u64>,
 }
 
 impl Format1 {

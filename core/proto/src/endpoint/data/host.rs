@@ -1,6 +1,5 @@
 //! The executor's [`Host`] for an endpoint: one turn, in which no time passes and nothing waits.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -22,6 +21,7 @@ use crate::executor::{Counter, Host, Open, SessionLock, Wake};
 use crate::outbox::Outbox;
 use crate::session::log::LogSession;
 use crate::session::{Phase, Replicated, Report, Session};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now, earliest};
 
 /// Like a `RefCell`, but `Send` inside an `Arc`. It is never contended, because only calls with `&mut Endpoint` lock it.
@@ -42,7 +42,7 @@ pub(super) type OpenReplica = Open<Arc<OpenCollection>, Arc<OpenLog>>;
 
 /// The sessions of an endpoint, lingering ones included.
 pub(super) struct Replicas {
-    listed: Exclusive<BTreeMap<CollectionId, OpenReplica>>,
+    listed: Exclusive<SortedMap<CollectionId, OpenReplica>>,
     hand_overs: HandOvers,
     pub pending: Arc<Exclusive<Pending>>,
 }

@@ -1,6 +1,5 @@
 //! The application's waits for acknowledgements. Each ends with exactly one event: confirmed, timed out or canceled.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::ReplicaId;
@@ -9,6 +8,7 @@ use crate::endpoint::EndpointEvent;
 use crate::error::{Code, Error, Result};
 use crate::executor::SessionLock;
 use crate::replication::peers::Copies;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// A replica, and its session's number for the wait.
@@ -16,8 +16,8 @@ type Key = (ReplicaId, u64);
 
 #[derive(Default)]
 pub(super) struct Waits {
-    waiting: BTreeMap<Key, (u64, Wait)>,
-    timeouts: BTreeSet<(Instant, Key)>,
+    waiting: SortedMap<Key, (u64, Wait)>,
+    timeouts: SortedSet<(Instant, Key)>,
     ended: Vec<EndpointEvent>,
     last_id: u64,
 }

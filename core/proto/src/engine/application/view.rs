@@ -10,6 +10,7 @@ use crate::id::{Peer, RunId, Version};
 use crate::membership::hyparview::Hyparview;
 use crate::membership::table::{self, Entry, Members};
 use crate::outbox::Outbox;
+use crate::sorted::sort_by;
 use crate::time::{Duration, Instant, Now};
 use crate::view::{Event, EventKind, Member, MemberState, Meta, View, changed};
 use crate::wire::frame::{Record, UNPACKS};
@@ -155,7 +156,7 @@ impl Engine {
             .iter()
             .map(|(peer, entry)| (snapshots.of(peer, entry, Relation::of(members, overlay, entry)), entry.rtt.mean()))
             .collect();
-        rows.sort_unstable_by(|a, b| a.0.name.cmp(&b.0.name));
+        sort_by(&mut rows, |a, b| a.0.name.cmp(&b.0.name));
         let local = rows.iter().position(|(m, _)| m.is_local).expect("we are always in our own table");
         let (members, rtt): (Vec<_>, _) = rows.into_iter().unzip();
         Arc::new(View { version: self.views.version, taken: now.mono, members: members.into(), rtt, local })

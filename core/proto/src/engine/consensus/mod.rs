@@ -17,7 +17,7 @@ mod sequencers;
 mod voters;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -38,6 +38,7 @@ use crate::error::{Code, Error, Result};
 use crate::id::{NodeName, RunId};
 use crate::outbox::{Agreed, Completion, Destination, Outbox, Via};
 use crate::rng::Rng;
+use crate::sorted::SortedSet;
 use crate::time::{Instant, Now, earliest};
 use crate::wire::agreement::{Act, Bytes, Entry, KEY_MAX, LIST_MAX, Reply, Request, WATCHES_MAX, WRITE_MAX, Write};
 use crate::wire::announcement::Process;
@@ -71,7 +72,7 @@ pub(super) struct Agreement {
     process: Option<Process>,
     /// The runs with a session whose processes the driver was asked to watch, and the versions of the sessions and of what members
     /// publish when that was checked.
-    witnessed: BTreeSet<RunId>,
+    witnessed: SortedSet<RunId>,
     witnessed_versions: (u64, u64),
     /// This node leaves, and has ended its claims.
     is_retired: bool,
@@ -116,7 +117,7 @@ impl Agreement {
             versions: (0, 0),
             sought: Vec::new(),
             process: None,
-            witnessed: BTreeSet::new(),
+            witnessed: SortedSet::new(),
             witnessed_versions: (0, 0),
             is_retired: false,
             leads: false,

@@ -3,7 +3,6 @@
 //! The answers stay here, and set [`Outbox::wake`]. So a sequencer polls a [`Status`] outside the engine's lock, and no driver has
 //! to route completions to it. All releases use the same agreed keys: `lock/NAME` and `cut/NAME` under the name `bruit/log`.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::Claim;
@@ -11,6 +10,7 @@ use crate::engine::Engine;
 use crate::log::sequencer::{Commit, Lock, Request, Status};
 use crate::outbox::{Agreed, Completion, Outbox};
 use crate::replication::version_vector::Writer;
+use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 use crate::wire::agreement::{Answer, Bytes, Write};
 
@@ -19,7 +19,7 @@ const CUTS: &[u8] = b"\x09bruit/logcut/";
 
 /// The sequencers that have a claim, by the opening of their log.
 #[derive(Default)]
-pub(super) struct Sequencers(BTreeMap<Writer, Seat>);
+pub(super) struct Sequencers(SortedMap<Writer, Seat>);
 
 struct Seat {
     /// `None` once the claim has ended.
@@ -76,7 +76,9 @@ impl Engine {
                 let write = Write { key: key(CUTS, log), expected: Some(after), value: Some(cut.into()) };
                 let commit =
                     self.write_agreed(now, [write].into(), out).map_or((0, Commit::Failed), |n| (n, Commit::Pending));
-                self.agreement.sequencers.0.entry(opening).and_modify(|seat| seat.commit = Some(commit));
+                if let Some(seat) = self.agreement.sequencers.0.get_mut(&opening) {
+                    seat.commit = Some(commit);
+                }
             }
             Request::Commit { .. } => {}
             Request::Resign => self.resign(now, opening, out),

@@ -1,7 +1,7 @@
 //! Sends membership updates, in gossip rounds and piggybacked on other packets. [`rumor`](crate::membership::rumor) decides
 //! which, when and how often.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::detection::Detection;
@@ -16,6 +16,7 @@ use crate::membership::rumor::{AddResult, Aspect, Rumors};
 use crate::membership::table::{DRAW_MAX, Members};
 use crate::outbox::{Destination, Outbox, Via};
 use crate::rng::Rng;
+use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 use crate::view::MemberState;
 use crate::wire::frame::Frame;
@@ -32,7 +33,7 @@ pub(in crate::engine) struct Dissemination {
     /// Members that died recently, and when. They still receive gossip.
     pub recent_deaths: VecDeque<(Instant, Peer)>,
     /// Outstanding metadata pulls, each with the earliest time for a retry.
-    pub pulls: BTreeMap<Peer, Instant>,
+    pub pulls: SortedMap<Peer, Instant>,
     /// Whether the application has subscribed to gossip events.
     pub is_observed: bool,
 }
@@ -167,7 +168,7 @@ impl Dissemination {
             partners: GossipPartners::default(),
             join_burst: Crowd::default(),
             recent_deaths: VecDeque::new(),
-            pulls: BTreeMap::new(),
+            pulls: SortedMap::new(),
             is_observed: false,
         }
     }

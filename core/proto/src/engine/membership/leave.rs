@@ -14,7 +14,6 @@
 //!
 //! It refuses new requests at once. A node without any of these is never closing. The farewell follows.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -28,6 +27,7 @@ use crate::membership::table::{DRAW_FEW, Entry};
 use crate::message::{Body, DATA_TOPIC};
 use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Completion, Destination, Outbox, Via};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now};
 use crate::view::{Event, EventKind, MemberState};
 use crate::wire::frame::{Frame, ItemKind};
@@ -52,7 +52,7 @@ pub(in crate::engine) struct Leave {
     closing: Option<Closing>,
     /// Requests that the application has received and not answered, by the member that sent them and its number. Of a
     /// query: until when answers count.
-    unanswered: BTreeMap<(RunId, u64), Option<Instant>>,
+    unanswered: SortedMap<(RunId, u64), Option<Instant>>,
     /// How many handlers and jobs of the application rely on this node's claims.
     work: usize,
     /// Members have not acknowledged all messages in time.

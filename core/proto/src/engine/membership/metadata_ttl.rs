@@ -3,7 +3,6 @@
 //! Only the owner writes its metadata, so it also deletes what has expired, and the deletion spreads as every other change. The
 //! other members need no clock for it. If the owner dies first, its metadata goes with it.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -12,12 +11,13 @@ use crate::error::Result;
 use crate::membership::metadata::METADATA_MAX;
 use crate::membership::rumor::Aspect;
 use crate::outbox::Outbox;
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now};
 
 /// When each of these keys expires. They are few: metadata has at most 1,024 keys.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Lifetimes {
-    ends: BTreeMap<String, Instant>,
+    ends: SortedMap<String, Instant>,
     /// The first of them. Drivers ask after each call.
     next: Option<Instant>,
 }
@@ -27,7 +27,7 @@ impl Lifetimes {
         self.next
     }
 
-    fn change(&mut self, change: impl FnOnce(&mut BTreeMap<String, Instant>)) {
+    fn change(&mut self, change: impl FnOnce(&mut SortedMap<String, Instant>)) {
         change(&mut self.ends);
         self.next = self.ends.values().copied().min();
     }

@@ -4,7 +4,6 @@ pub(super) mod direct;
 pub(super) mod query;
 pub(super) mod stream;
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::membership::ping_and_sync::Check;
@@ -14,6 +13,7 @@ use crate::messaging::lanes::{ArrivedMessage, Lanes};
 use crate::messaging::query::Queries;
 use crate::messaging::request::Requests;
 use crate::messaging::stream::Streams;
+use crate::sorted::SortedSet;
 use crate::time::{Instant, earliest};
 
 #[derive(Default)]
@@ -25,9 +25,9 @@ pub(super) struct Messaging {
     pub queries: Queries,
     pub streams: Streams,
     /// Messages awaiting a receipt, by receiver.
-    pub receipts: BTreeSet<(RunId, u64)>,
+    pub receipts: SortedSet<(RunId, u64)>,
     /// Members whose `send_queue` was full. Each is owed a [`Completion::Writable`](crate::outbox::Completion).
-    pub refused: BTreeSet<RunId>,
+    pub refused: SortedSet<RunId>,
     /// What the application has received but not yet consumed.
     pub unread: Unread,
     /// A reusable buffer for the messages that one item completes.

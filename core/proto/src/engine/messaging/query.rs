@@ -2,7 +2,6 @@
 
 mod receipt;
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -18,6 +17,7 @@ use crate::message::{Answer, Body, Delivery, Gathered, Manner, Query, ToAll};
 use crate::messaging::lanes::LaneItem;
 use crate::messaging::query::{AnswerStatus, Awaited};
 use crate::outbox::{Completion, Destination, Outbox};
+use crate::sorted::SortedSet;
 use crate::time::{Duration, Now};
 use crate::wire::frame::ItemKind;
 use crate::wire::query_terms::{COPIES_MAX, RELAY_OVERHEAD, Relayed, TERMS_MAX, Terms, Texts, is_tag};
@@ -70,7 +70,7 @@ impl Engine {
         let body = put(question, id, timeout)?;
         let me = self.members.local().run;
         let terms = terms_of(&body);
-        let asked: BTreeSet<RunId> = self
+        let asked: SortedSet<RunId> = self
             .members
             .iter()
             .map(|(_, entry)| entry)

@@ -69,7 +69,7 @@ impl Engine {
         Ok(id)
     }
 
-    /// Sends more of a stream. The caller may write up to the last [`Streamed::Room`]. Before that the limit is
+    /// Sends more of a stream. The caller may write up to the last [`Streamed::Credit`]. Before that the limit is
     /// [`FIRST_ROOM`], or the `limit` of the member that opened the stream. `E_BUSY` for what exceeds it, and `E_STATE`
     /// if the stream has ended; the `chunks` before are sent. If this node leaves, the stream is reset, because the
     /// receiver must not take a part for the whole.
@@ -193,7 +193,7 @@ impl Engine {
                 let chunk = Chunk { body, is_packed: status & PACKED != 0 };
                 out.streams.push(Streamed::Come { id, chunk });
             }
-            ItemResult::Room(limit) => out.streams.push(Streamed::Room { id, limit }),
+            ItemResult::Credit(limit) => out.streams.push(Streamed::Credit { id, limit }),
             ItemResult::Ended { over } => {
                 self.counters.streams_done += u64::from(over);
                 out.streams.push(Streamed::Finished { id });

@@ -2,7 +2,6 @@
 //!
 //! Any member answers LIST, whether or not it has the collection open, because only the member table remembers dead replicas.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -18,6 +17,7 @@ use crate::replication::ack_messages::{self, Inquiry, StoreKey, Testimony};
 use crate::replication::census::{Census, Listed, Seeds, Standing, Witness};
 use crate::replication::replica_set::{Record, SEATS_MAX};
 use crate::rng::mix;
+use crate::sorted::{SortedMap, SortedSet, sort_by, sort_by_key};
 use crate::time::{Duration, Instant, Now};
 use crate::wire::frame::{ItemKind, LISTS_REPLICAS, Traits};
 
@@ -30,9 +30,9 @@ const SEEK_EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct CensusState {
     /// The stored collections and logs whose replicas the member table may not list.
-    stores: BTreeSet<StoreKey>,
+    stores: SortedSet<StoreKey>,
     /// When the address of a replica last refused a connection.
-    refusals: BTreeMap<RunId, Instant>,
+    refusals: SortedMap<RunId, Instant>,
     refusals_seen: u64,
     hold: Hold,
 }
@@ -82,9 +82,9 @@ impl Engine {
         let me = self.members.local();
         let others = || self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.run != me.run);
         let mut members: Vec<Listed> = others().map(|entry| self.listed(entry)).collect();
-        members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        sort_by(&mut members, |a, b| a.name.cmp(&b.name));
         let mut live: Vec<&Entry> = others().filter(|entry| entry.is_live()).collect();
-        live.sort_unstable_by_key(|entry| (entry.epoch, entry.run));
+        sort_by_key(&mut live, |entry| (entry.epoch, entry.run));
         let (oldest, younger) = live.split_at(live.len().min(WITNESSES));
         let seeds = younger.iter().filter(|entry| self.joining.contacts.is_seed(entry.addr())).take(WITNESSES);
         let witness = |entry: &&Entry| Witness {

@@ -20,6 +20,7 @@ use crate::message::{Body, DATA_TOPIC, ToAll};
 use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Outbox, Via};
 use crate::replication::version_vector::Writer;
+use crate::sorted::sort_by;
 use crate::time::{Instant, Now};
 use crate::wire::frame::{Frame, ItemKind};
 
@@ -91,7 +92,7 @@ impl Engine {
             Some(ReplicaPeer { name: entry.name.clone(), run: entry.run, writer, is_live: entry.is_live() })
         });
         let mut peers: Vec<ReplicaPeer> = open.collect();
-        peers.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        sort_by(&mut peers, |a, b| a.name.cmp(&b.name));
         peers
     }
 

@@ -16,9 +16,8 @@
 //!
 //! An idle link, or one with traffic in both directions, costs no extra packets.
 
-use alloc::collections::BTreeMap;
-
 use crate::id::RunId;
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
 
 /// The action to take on a member's link.
@@ -70,7 +69,7 @@ struct Watch {
 /// Members that have not yet responded to data sent over a stream.
 #[derive(Clone, Debug, Default)]
 pub struct DeadLinks {
-    of: BTreeMap<RunId, Watch>,
+    of: SortedMap<RunId, Watch>,
     /// The number of dead links detected.
     pub found: u64,
 }

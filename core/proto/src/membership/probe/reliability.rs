@@ -4,9 +4,8 @@
 //! its score, and one that misses more drifts towards 0. Only scores below 100 are stored, so a healthy cluster stores
 //! none.
 
-use alloc::collections::BTreeMap;
-
 use crate::id::RunId;
+use crate::sorted::SortedMap;
 
 const BEST: u32 = 100;
 const SILENCE: u32 = 5;
@@ -14,7 +13,7 @@ const SILENCE: u32 = 5;
 #[derive(Debug, Default)]
 pub struct Reliability {
     /// At most one entry per listed member.
-    below_best: BTreeMap<RunId, u32>,
+    below_best: SortedMap<RunId, u32>,
 }
 
 impl Reliability {

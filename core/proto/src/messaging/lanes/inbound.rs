@@ -1,10 +1,10 @@
 //! The receiving end of one lane: the next expected item, out-of-order items, and a partially reassembled message.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{ArrivedMessage, Fate};
 use crate::message::{Body, WEIGHT};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::frame::Item;
 
@@ -13,7 +13,7 @@ pub(super) struct Inbound {
     /// Whether anything has arrived.
     pub begun: bool,
     pub next: u64,
-    pub held: BTreeMap<u64, EarlyItem>,
+    pub held: SortedMap<u64, EarlyItem>,
     pub held_bytes: usize,
     partial: Option<Partial>,
     /// The bytes received since the last acknowledgement.

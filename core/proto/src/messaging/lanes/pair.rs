@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::inbound::{EarlyItem, Inbound};
 use super::outbound::Outbound;
 use super::waiting::{CLASSES, Class, Waiting};
-use super::{ArrivedMessage, Full, LaneItem, Room, SMALL_MAX};
+use super::{ArrivedMessage, Credit, Full, LaneItem, SMALL_MAX};
 use crate::config::Config;
 use crate::cx::Cx;
 use crate::message::WEIGHT;
@@ -51,7 +51,7 @@ pub(super) struct Pair {
 }
 
 /// The receive credit for that lane.
-pub(super) fn credit_in(which: usize, room: Room, config: &Config) -> u64 {
+pub(super) fn credit_in(which: usize, room: Credit, config: &Config) -> u64 {
     match which {
         SMALL | BULK => room.messages,
         ANSWER | LARGE_ANSWER => room.answers,
@@ -269,7 +269,7 @@ impl Pair {
     // --- incoming items ---
 
     /// Sends the acknowledgements that are due. With `via`, piggybacks all pending ones on that transport.
-    pub(super) fn acknowledge(&mut self, cx: &mut Cx<'_>, to: Destination, room: Room, via: Option<Via>) {
+    pub(super) fn acknowledge(&mut self, cx: &mut Cx<'_>, to: Destination, room: Credit, via: Option<Via>) {
         for (which, inbound) in self.inbound.iter_mut().enumerate() {
             if inbound.ack.is_none_or(|at| via.is_none() && at > cx.now.mono) {
                 continue;

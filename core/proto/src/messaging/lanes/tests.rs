@@ -48,8 +48,8 @@ fn answer(data: &[u8]) -> LaneItem {
     LaneItem { kind: ItemKind::REPLY, id: 0, status: 0, body: Body::new("", data).unwrap() }
 }
 
-fn all(config: &Config) -> Room {
-    Room { messages: config.lane_window as u64, answers: config.lane_window as u64 }
+fn all(config: &Config) -> Credit {
+    Credit { messages: config.lane_window as u64, answers: config.lane_window as u64 }
 }
 
 /// Two members, and the packets between them.
@@ -63,7 +63,7 @@ struct Two {
     stream: [Instant; 2],
     /// Out of 100 datagrams.
     lost: u64,
-    room: [Room; 2],
+    room: [Credit; 2],
     fates: Vec<Fate>,
     /// Topics about which a member asks.
     asked: Vec<String>,
@@ -199,7 +199,7 @@ fn everything_arrives_once_and_in_the_order_of_its_topic() {
     for seed in 0..60 {
         let mut two = Two::new(seed);
         two.lost = [0, 30, 100][seed as usize % 3];
-        let mut said: [BTreeMap<String, Vec<usize>>; 2] = Default::default();
+        let mut said: [SortedMap<String, Vec<usize>>; 2] = Default::default();
         for i in 0..120u64 {
             let side = two.rng.index(2);
             let topic = format!("t{}", two.rng.below(3));
@@ -217,7 +217,7 @@ fn everything_arrives_once_and_in_the_order_of_its_topic() {
         }
         two.run(LONG);
         for (side, said) in said.iter().enumerate() {
-            let mut heard: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+            let mut heard: SortedMap<String, Vec<usize>> = SortedMap::new();
             for ArrivedMessage { body, .. } in &two.got[1 - side] {
                 let (fill, number) = body.data().split_at(body.data().len() - 8);
                 let i = u64::from_le_bytes(number.try_into().unwrap());
@@ -250,7 +250,7 @@ fn nothing_arrives_twice_or_in_pieces_if_one_side_sometimes_forgets_the_other() 
             }
         }
         two.run(LONG);
-        let mut heard: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        let mut heard: SortedMap<String, Vec<u64>> = SortedMap::new();
         for ArrivedMessage { body, .. } in &two.got[1] {
             let (fill, number) = body.data().split_at(body.data().len() - 8);
             let i = u64::from_le_bytes(number.try_into().unwrap());
@@ -317,7 +317,7 @@ fn a_full_queue_refuses_and_an_empty_one_takes_anything() {
 #[test]
 fn nothing_is_sent_without_room_for_it() {
     let mut two = Two::new(1);
-    two.room = [Room::default(); 2];
+    two.room = [Credit::default(); 2];
     for i in 0..200u32 {
         two.push(0, message("", &[i as u8; 1000]));
     }
@@ -378,7 +378,7 @@ fn an_outdated_acknowledgement_changes_nothing() {
         two.push(0, message("", &[b'a' + i]));
         two.run(LONG);
     }
-    two.room[1] = Room::default();
+    two.room[1] = Credit::default();
     two.push(0, message("", b"d"));
     two.run(Duration::from_millis(60));
     assert_eq!(two.data(1), ["a", "b", "c", "d"]);

@@ -3,12 +3,13 @@
 //! Each topic has its own FIFO queue, and topics are served round-robin. Paused topics are skipped, so they block no
 //! others.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{LaneItem, SMALL_MAX};
 use crate::message::WEIGHT;
+use crate::sorted::SortedMap;
 
 /// The maximum number of topics that one member can pause. A member that pauses more has that many slow handlers, or is
 /// inventing topics.
@@ -31,7 +32,7 @@ pub(super) const CLASSES: usize = 3;
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     topics: Vec<Topic>,
-    numbers: BTreeMap<Arc<str>, usize>,
+    numbers: SortedMap<Arc<str>, usize>,
     spare: Vec<usize>,
     /// The runnable topics, by the size of their next message: small, large.
     turns: [VecDeque<usize>; 2],

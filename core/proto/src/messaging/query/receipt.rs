@@ -4,11 +4,10 @@
 //! would overflow one socket's buffer. Each member therefore delays its receipt by a random time that grows with the
 //! cluster. The sender gets about four receipts per millisecond at any cluster size.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-
 use crate::cx::Cx;
 use crate::id::RunId;
 use crate::rng::Rng;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant, nanos};
 
 /// The maximum number of pending receipts. Beyond it receipts are dropped, and their senders count this member as not
@@ -39,8 +38,8 @@ pub struct Receipt {
 
 #[derive(Debug, Default)]
 pub struct Receipts {
-    of: BTreeMap<(RunId, u64), (Instant, u32, u8)>,
-    due: BTreeSet<(Instant, RunId, u64)>,
+    of: SortedMap<(RunId, u64), (Instant, u32, u8)>,
+    due: SortedSet<(Instant, RunId, u64)>,
 }
 
 impl Receipts {

@@ -12,6 +12,7 @@ use super::super::version_vector::VersionVector;
 use super::Acks;
 use crate::id::{NodeName, RunId};
 use crate::replication::peers::{Outgoing, ReplicaPeer};
+use crate::sorted::sort_by_key;
 use crate::time::{Instant, Now};
 
 /// How many replicas one round of a hand-over asks. Chosen.
@@ -78,7 +79,7 @@ impl Acks {
         let is_early = now < hand_over.began + self.patience * 2;
         let may_answer = |listed: &&Listed| is_early && listed.is_live() && listed.lists_replicas && !is_peer(listed);
         let mut youngest: Vec<&Listed> = census.members.iter().filter(may_answer).collect();
-        youngest.sort_unstable_by_key(|listed| Reverse((listed.epoch, listed.run)));
+        sort_by_key(&mut youngest, |listed| Reverse((listed.epoch, listed.run)));
         let runs = youngest.iter().take(CANVASSED_MAX).map(|listed| listed.run);
         runs.filter(|run| !hand_over.canvassed.contains(run)).collect()
     }

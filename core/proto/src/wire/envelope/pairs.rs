@@ -17,7 +17,7 @@
 //! end with an *introduction*: its public key, and a tag that proves membership. Without that tag, strangers could make
 //! the receiver perform key agreements.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use core::sync::atomic::{AtomicU32, Ordering};
 
 use ring::{digest, hmac};
@@ -28,6 +28,7 @@ use super::TAG;
 use super::header::AssociatedData;
 use crate::id::RunId;
 use crate::key_memory::{KeyMemory, KeyVec};
+use crate::sorted::SortedMap;
 
 /// The size of an introduction.
 pub(super) const INTRODUCTION: usize = 32 + TAG;
@@ -65,7 +66,7 @@ pub(super) struct Pairs {
     pub public: [u8; 32],
     all: KeyVec<Pair>,
     /// Places in `all`.
-    index: BTreeMap<RunId, usize>,
+    index: SortedMap<RunId, usize>,
     /// The unlisted runs, oldest first.
     met: VecDeque<RunId>,
 }
@@ -91,7 +92,7 @@ impl Pairs {
             public: PublicKey::from(&own).to_bytes(),
             secret: own,
             all: KeyVec::new_in(KeyMemory),
-            index: BTreeMap::new(),
+            index: SortedMap::new(),
             met: VecDeque::new(),
         }
     }

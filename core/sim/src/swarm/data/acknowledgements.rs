@@ -1,6 +1,5 @@
 //! Checks what acknowledgements promise: majorities, stored replica sets and hand-overs.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -14,6 +13,7 @@ use bruit_proto::outbox::Completion;
 use bruit_proto::replication::hand_over::Verdict;
 use bruit_proto::replication::peers::Copies;
 use bruit_proto::replication::version_vector::Dot;
+use bruit_proto::sorted::SortedSet;
 use bruit_proto::time::Duration;
 
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -102,7 +102,7 @@ impl Trial<'_> {
         Ok(())
     }
 
-    fn replica_set(&self, i: NodeIndex, object: Object) -> BTreeSet<NodeName> {
+    fn replica_set(&self, i: NodeIndex, object: Object) -> SortedSet<NodeName> {
         let session = self.world.session(i, self.ids[object]);
         session
             .iter()

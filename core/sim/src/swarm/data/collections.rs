@@ -1,7 +1,6 @@
 //! Writes to collections, and checks their entries and their journals.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -17,11 +16,12 @@ use bruit_proto::crdt::nested;
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::replication::version_vector::{Dot, VersionVector};
 use bruit_proto::rng::{Rng, mix};
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::{Duration, Now};
 
 /// Every value that was written to the map, the set and the counter. What a replica holds follows from the writes that it knows.
 #[derive(Default)]
-pub(super) struct Ledger([BTreeMap<Dot, Written>; LOG]);
+pub(super) struct Ledger([SortedMap<Dot, Written>; LOG]);
 
 struct Written {
     key: Blob,
@@ -45,7 +45,7 @@ pub(super) struct Journals {
 #[derive(Default)]
 struct Flushes {
     /// The digests of all states that a flush or an opening has seen.
-    states: BTreeSet<u64>,
+    states: SortedSet<u64>,
     /// The application writes between the steps of a flush.
     is_racing: bool,
 }

@@ -1,6 +1,5 @@
 //! Appends to the log, and checks that its batches are durable and atomic.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,6 +9,7 @@ use crate::NodeIndex;
 use bruit_proto::config::Config;
 use bruit_proto::log::access::Access;
 use bruit_proto::replication::version_vector::{Dot, VersionVector, Writer};
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::Duration;
 
 /// Only this many members, the first ones, may read the secret topic.
@@ -24,9 +24,9 @@ pub(super) struct Ledger {
     /// All events whose append has begun, in that order.
     pub all: Vec<Event>,
     /// The events that are not the last of their batch.
-    unfinished: BTreeSet<Dot>,
+    unfinished: SortedSet<Dot>,
     /// The first event of each writer whose append has returned an error.
-    failed: BTreeMap<Writer, u64>,
+    failed: SortedMap<Writer, u64>,
     large_batches: usize,
 }
 

@@ -1,6 +1,5 @@
 //! The faults of one round of the data swarm.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,6 +8,7 @@ use super::machines::{FORGET_DEAD, State};
 use super::{Checked, Fault, LOG, OBJECTS, Trial};
 use crate::disk::Disk;
 use crate::{Network, NodeIndex};
+use bruit_proto::sorted::SortedSet;
 use bruit_proto::time::Duration;
 
 const MEMBERS_MAX: usize = 7;
@@ -16,16 +16,16 @@ const MEMBERS_MAX: usize = 7;
 #[derive(Default)]
 pub(super) struct Round {
     /// The true replica set: the members that had converged when the round began, and have not given anything up since.
-    pub set: BTreeSet<NodeIndex>,
+    pub set: SortedSet<NodeIndex>,
     /// One side of the partition. Empty if there is none.
-    side: BTreeSet<NodeIndex>,
+    side: SortedSet<NodeIndex>,
     is_long: bool,
     /// The side that may have dropped the other from its replica set.
-    pub expiring: BTreeSet<NodeIndex>,
+    pub expiring: SortedSet<NodeIndex>,
     /// The members that may have lost their replica set.
-    pub amnesiacs: BTreeSet<NodeIndex>,
+    pub amnesiacs: SortedSet<NodeIndex>,
     /// The only seeds of the members that have joined.
-    pub newcomers_seeds: BTreeSet<NodeIndex>,
+    pub newcomers_seeds: SortedSet<NodeIndex>,
     pub crashes_at_acknowledgement: bool,
     /// The only voter that may go down.
     voter: NodeIndex,

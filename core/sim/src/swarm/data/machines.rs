@@ -1,6 +1,5 @@
 //! Starts the members of the data swarm, and opens their data.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec;
@@ -16,6 +15,7 @@ use crate::world::address;
 use bruit_proto::config::Config;
 use bruit_proto::replication::version_vector::VersionVector;
 use bruit_proto::session::Phase;
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant};
 
 pub(super) const FORGET_DEAD: Duration = Duration::from_secs(40);
@@ -36,7 +36,7 @@ pub(super) struct Machine {
     /// What any opening has had.
     pub has_had: [VersionVector; OBJECTS],
     /// By object and number.
-    pub waits: BTreeMap<(Object, u64), Wait>,
+    pub waits: SortedMap<(Object, u64), Wait>,
     /// When it began to leave, and what it had then of the objects whose hand-over has no verdict yet.
     pub leave: Option<(Instant, Vec<(Object, VersionVector)>)>,
     pub journals: Journals,

@@ -20,7 +20,6 @@ mod machines;
 mod plan;
 mod readers;
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
@@ -37,6 +36,7 @@ use bruit_proto::crdt::replica::Kind;
 use bruit_proto::executor::opening;
 use bruit_proto::replication::version_vector::VersionVector;
 use bruit_proto::rng::{Rng, mix};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Duration;
 
 /// The objects that every member opens are numbered: these collections, and then the log.
@@ -61,7 +61,7 @@ pub struct Outcome {
     /// A hash of the run: equal plans give equal traces.
     pub trace: u64,
     /// How often each fault and each check took place.
-    pub counts: BTreeMap<String, u64>,
+    pub counts: SortedMap<String, u64>,
     /// The faults and warnings, with their times.
     pub story: Vec<String>,
 }
@@ -95,7 +95,7 @@ struct Trial<'a> {
     order: readers::Order,
     claims: Claims,
     trace: u64,
-    counts: BTreeMap<String, u64>,
+    counts: SortedMap<String, u64>,
     story: Vec<String>,
 }
 
@@ -117,7 +117,7 @@ impl Trial<'_> {
             order: Default::default(),
             claims: Claims::new(false),
             trace: 0,
-            counts: BTreeMap::new(),
+            counts: SortedMap::new(),
             story: Vec::new(),
         }
     }

@@ -1,6 +1,5 @@
 //! Checks that readers get every event or a gap, and that all see one total order.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,6 +9,7 @@ use super::{Checked, LOG, Retention, Trial};
 use crate::NodeIndex;
 use bruit_proto::log::reader::{LogNews, Reader};
 use bruit_proto::replication::version_vector::{Dot, VersionVector};
+use bruit_proto::sorted::{SortedMap, SortedSet};
 
 const READER: &str = "application";
 
@@ -30,15 +30,15 @@ pub(super) struct Readers {
 
 #[derive(Default)]
 struct Got {
-    events: BTreeSet<Dot>,
+    events: SortedSet<Dot>,
     gaps: u64,
 }
 
 /// The number of each event in the total order, both ways.
 #[derive(Default)]
 pub(super) struct Order {
-    events: BTreeMap<u64, Dot>,
-    numbers: BTreeMap<Dot, u64>,
+    events: SortedMap<u64, Dot>,
+    numbers: SortedMap<Dot, u64>,
 }
 
 impl Readers {
@@ -119,7 +119,7 @@ impl Trial<'_> {
             if news != LogNews::Ready {
                 continue;
             }
-            let mut topics = BTreeSet::new();
+            let mut topics = SortedSet::new();
             let kept = self.events.all.iter().rev().filter(|event| match self.plan.retention {
                 Retention::All => true,
                 Retention::ByTopic => topics.insert(&event.topic) && event.topic.contains('/'),

@@ -1,7 +1,6 @@
 //! The simulator's [`Host`]: one turn of one node. Locks are `RefCell`s, and nothing waits.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
@@ -24,6 +23,7 @@ use bruit_proto::replication::exchange::Ended;
 use bruit_proto::session::batching::Dispatch;
 use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Replicated, Report, Session};
+use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant, Now, earliest};
 
 /// How late the flusher starts. Without a delay nothing could happen between a request and its flush.
@@ -36,8 +36,8 @@ pub type FlushHook = Box<dyn FnMut(&mut Replica, Now, bool) + Send>;
 /// The collections and logs of one run of a node.
 #[derive(Default)]
 pub(in crate::world) struct Replicas {
-    pub(super) collections: BTreeMap<CollectionId, Collection>,
-    pub(super) logs: BTreeMap<CollectionId, (LogSession, Storage)>,
+    pub(super) collections: SortedMap<CollectionId, Collection>,
+    pub(super) logs: SortedMap<CollectionId, (LogSession, Storage)>,
     /// Its `data_dir`, and the [life](Disk::life) in which the run began.
     pub(super) disk: Option<(Disk, u64)>,
     pub(super) told: Told,

@@ -10,7 +10,7 @@ use crate::engine::{Engine, cx};
 use crate::error::{Code, Error, Result};
 use crate::id::RunId;
 use crate::message::{Account, Delivery, Read};
-use crate::messaging::lanes::Room;
+use crate::messaging::lanes::Credit;
 use crate::outbox::{Completion, Outbox, Via};
 use crate::time::Now;
 use crate::wire::frame::{Frame, Hold, Lane};
@@ -137,10 +137,10 @@ impl Engine {
 
 impl Messaging {
     /// The credit to grant per lane.
-    pub(in crate::engine) fn credit(&self, config: &Config) -> Room {
+    pub(in crate::engine) fn credit(&self, config: &Config) -> Credit {
         let (most, window) = (config.inbox_bytes, config.lane_window);
         let messages = self.unread.room(most).min(window) as u64;
-        Room { messages, answers: self.unread.room_for_answers(most).min(window) as u64 }
+        Credit { messages, answers: self.unread.room_for_answers(most).min(window) as u64 }
     }
 
     /// Whether senders have exceeded their credit. A correct sender retransmits what is then dropped.

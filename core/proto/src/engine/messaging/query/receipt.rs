@@ -1,6 +1,5 @@
 //! Broadcasts with a receipt: the sender learns how many applications have received one.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 
 use crate::config::Membership;
@@ -13,6 +12,7 @@ use crate::messaging::lanes::LaneItem;
 use crate::messaging::query::receipt::Receipt;
 use crate::messaging::query::{AnswerStatus, Awaited};
 use crate::outbox::{Destination, Outbox};
+use crate::sorted::SortedSet;
 use crate::time::{Duration, Now};
 use crate::wire::frame::ItemKind;
 use crate::wire::query_terms::{Confirm, Except};
@@ -51,7 +51,7 @@ impl Engine {
         Confirm { id, patience }.write(&mut terms);
         let body = Body::asking(body.topic(), &terms, body.data());
         let me = self.members.local().run;
-        let listed: BTreeSet<RunId> = self
+        let listed: SortedSet<RunId> = self
             .members
             .live()
             .filter(|(_, e)| e.run != me && !Except::has(&terms, &e.name))

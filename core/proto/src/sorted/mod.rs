@@ -1,0 +1,18 @@
+//! An ordered map, an ordered set and a sort that compile to little code.
+//!
+//! The protocols have well over a hundred ordered tables, nearly all of different types. The compiler instantiates the standard
+//! B-tree for each, which would be half of this crate's LLVM IR, and the standard sort for each closure.
+//!
+//! Use these types for tables of members, timers and operations in flight. Use `BTreeMap` in public signatures, and for tables
+//! that grow with the application's data: a [`SortedMap`] has only two levels, so it falls behind at about a million entries.
+
+mod chunks;
+pub mod map;
+mod set;
+mod sort;
+#[cfg(test)]
+mod tests;
+
+pub use map::SortedMap;
+pub use set::SortedSet;
+pub use sort::{sort, sort_by, sort_by_key};
