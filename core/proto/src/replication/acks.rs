@@ -222,6 +222,10 @@ impl Acks {
                 "the replica set is unknown, and it is stored in the data_dir of {}: open it there, or join a member that has it open",
                 list(&founding.keepers.iter().collect::<Vec<_>>())
             ));
+        } else if let Some(seed) = founding.and_then(|founding| founding.silent_seed()) {
+            causes.push(format!(
+                "the replica set is unknown, because {seed} has not answered: bring it back, or forget it if it is gone for good"
+            ));
         } else if is_of_set && self.replicas.others().is_none() {
             causes.push(String::from(match self.replicas.census().map(|census| census.seeds) {
                 Some(seeds) if seeds.standing == Standing::Unjoined => {

@@ -43,12 +43,16 @@ pub struct Witness {
     pub run: RunId,
     /// False for a member of an earlier release.
     pub can_answer: bool,
+    /// It has the address of one of this node's seeds.
+    pub is_seed: bool,
 }
 
 /// How far this node has got with its seeds.
 #[derive(Clone, Copy, Debug)]
 pub struct Seeds {
     pub standing: Standing,
+    /// The node has a seed other than itself.
+    pub has_any: bool,
     /// A seed neither answers nor refuses connections, so a member may be running there.
     pub has_silent: bool,
     /// The first round of calls, or a `join`, is still in progress.

@@ -479,6 +479,9 @@ impl Enrollment {
         let peers = self.peers.as_deref().unwrap_or_default();
         if let Some(census) = &self.census {
             self.set.observe(now, peers, census);
+            if let Stage::Newcomer(founding) = &mut self.stage {
+                founding.observe(census);
+            }
         }
         self.missing = self.set.missing(peers);
         if !self.missing.is_empty() {
@@ -502,6 +505,8 @@ impl Enrollment {
         if let (Stage::Newcomer(founding), Some(census)) = (&self.stage, &self.census)
             && self.have_peers_answered()
             && founding.may_found(census)
+            // A replica that has only just opened its store may know a larger set.
+            && !self.awaits_metadata()
         {
             self.settle(now);
         }

@@ -3,12 +3,12 @@
 //! A newcomer normally learns the set from the first settled replica that answers. If it sees none, replicas may still exist: it
 //! may have reached no seed, or only members without the collection, and a joiner does not get the dead entries of a member table.
 //! So it asks a few *witnesses* which replicas they list (LIST, LISTED), and adds those to its set. It relies on the answers only
-//! if they do not come from an island of other newcomers; see [`Standing`].
+//! if they do not come from an island of other newcomers; see [`Standing`]. If a seed has been live since the opening, one must answer.
 //!
 //! Two things show that a set exists although nobody lists it: a witness with a stored copy that it has not opened, and writes of
 //! other members in this replica's own store. Either rules out founding, until a replica answers or an operator forgets them.
 
-use super::census::{Census, Listed, Standing, Witness};
+use super::census::{Census, Standing, Witness};
 use crate::id::{NodeName, RunId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::view::MemberState;
@@ -20,22 +20,59 @@ const ROUNDS_FOR_ALL: u32 = 3;
 pub struct Founding {
     answers: SortedMap<RunId, Standing>,
     rounds: u32,
-    /// The witnesses that were asked and have never answered.
-    silent: SortedSet<RunId>,
+    seed: Seed,
+    /// A witness has had a seed's address. Until then any may be a seed, which need not advertise the address that was called.
+    knows_seed: bool,
     /// The witnesses that have a stored copy and have not opened it.
     pub keepers: SortedSet<NodeName>,
     /// The other members whose writes this replica has loaded without a replica set.
     pub co_writers: SortedSet<NodeName>,
 }
 
+/// What this node's seeds have said since the replica was opened.
+#[derive(Debug, Default)]
+enum Seed {
+    /// None has been a live member.
+    #[default]
+    Unseen,
+    /// None has answered, and this one was the last to be live.
+    Silent(NodeName, RunId),
+    /// The answer with the most weight.
+    Answered(Standing),
+}
+
 impl Founding {
+    /// Call it after each census and each answer.
+    pub fn observe(&mut self, census: &Census) {
+        if let Seed::Silent(name, run) = &self.seed {
+            let has_left = census.get(name).is_some_and(|listed| listed.state == MemberState::Left);
+            if has_left || census.forgotten.contains(run) || !census.seeds.has_any {
+                self.seed = Seed::Unseen;
+            }
+        }
+        if !self.knows_seed && census.witnesses.iter().any(|witness| witness.is_seed) {
+            (self.knows_seed, self.seed) = (true, Seed::Unseen);
+        }
+        let knows_seed = self.knows_seed;
+        for witness in census.witnesses.iter().filter(|witness| census.seeds.has_any && witness.is_seed == knows_seed) {
+            let Some(listed) = census.members.iter().find(|listed| listed.run == witness.run) else { continue };
+            self.seed = match (&self.seed, self.standing_of(witness)) {
+                (&Seed::Answered(best), standing) => Seed::Answered(best.max(standing.unwrap_or(best))),
+                (_, Some(standing)) => Seed::Answered(standing),
+                (_, None) => Seed::Silent(listed.name.clone(), listed.run),
+            };
+        }
+    }
+
+    /// The seed whose answer is outstanding, if no other has answered.
+    pub fn silent_seed(&self) -> Option<&NodeName> {
+        if let Seed::Silent(name, _) = &self.seed { Some(name) } else { None }
+    }
+
     /// Starts a round of questions. Returns the witnesses to ask.
     pub fn next_round<'a>(&'a mut self, census: &'a Census) -> impl Iterator<Item = RunId> + 'a {
         self.rounds = self.rounds.saturating_add(1);
         self.answers.retain(|run, _| census.witnesses.iter().any(|witness| witness.run == *run));
-        self.silent.retain(|&run| census.members.iter().any(|listed| listed.run == run));
-        let unanswered = census.witnesses.iter().filter(|witness| witness.can_answer).map(|witness| witness.run);
-        self.silent.extend(unanswered.filter(|run| !self.answers.contains_key(run)));
         let unasked = census.witnesses.iter().filter(|witness| self.standing_of(witness) != Some(Standing::Rooted));
         unasked.map(|witness| witness.run)
     }
@@ -43,7 +80,6 @@ impl Founding {
     pub fn on_answer(&mut self, census: &Census, from: RunId, standing: Standing, is_keeper: bool) {
         let is_witness = census.witnesses.iter().any(|witness| witness.run == from);
         let Some(listed) = census.members.iter().find(|listed| is_witness && listed.run == from) else { return };
-        self.silent.remove(&from);
         if is_keeper {
             self.keepers.insert(listed.name.clone());
         } else {
@@ -55,7 +91,11 @@ impl Founding {
 
     /// Returns whether the member had stood in the way of founding.
     pub fn forget(&mut self, name: &NodeName) -> bool {
-        self.keepers.remove(name) | self.co_writers.remove(name)
+        let is_seed = self.silent_seed() == Some(name);
+        if is_seed {
+            self.seed = Seed::Unseen;
+        }
+        is_seed | self.keepers.remove(name) | self.co_writers.remove(name)
     }
 
     /// Whether enough witnesses have answered, whatever their answers are worth.
@@ -68,14 +108,15 @@ impl Founding {
     pub fn may_found(&self, census: &Census) -> bool {
         let seeds = census.seeds;
         let best = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).max();
-        let died_silent = |listed: &Listed| listed.state == MemberState::Dead && self.silent.contains(&listed.run);
-        if best.is_none() && seeds.standing == Standing::Anchored && census.members.iter().any(died_silent) {
-            // Its only seed may have a stored copy, and has died before it could say so.
-            return false;
-        }
-        // A node that is alone now has only its own experience.
-        let best = best.unwrap_or(seeds.standing);
-        let is_rooted = seeds.standing.max(best) == Standing::Rooted || seeds.standing.min(best) == Standing::Anchored;
+        let anchor = match self.seed {
+            // It may have a stored copy. Other newcomers cannot speak for it.
+            Seed::Silent(..) => return false,
+            Seed::Answered(standing) => standing,
+            // A node that is alone now has only its own experience.
+            Seed::Unseen => best.unwrap_or(seeds.standing),
+        };
+        let is_rooted = [Some(seeds.standing), Some(anchor), best].contains(&Some(Standing::Rooted))
+            || seeds.standing.min(anchor) == Standing::Anchored;
         let is_refuted = !self.keepers.is_empty() || !self.co_writers.is_empty();
         is_rooted && !is_refuted && !seeds.is_calling && self.has_heard_enough(census)
     }

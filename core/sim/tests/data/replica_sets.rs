@@ -362,6 +362,20 @@ fn a_newcomer_founds_no_set_if_its_only_seed_dies_before_it_answers() {
 }
 
 #[test]
+fn newcomers_wait_for_a_silent_seed_until_an_operator_forgets_it() {
+    let mut cluster = Cluster::new(1, None);
+    let seed = cluster.member(&[]);
+    let newcomers = [cluster.member(&[seed]), cluster.member(&[seed])];
+    cluster.world.run_for(SECOND * 5);
+    cluster.world.power_off(seed);
+    newcomers.into_iter().for_each(|i| cluster.open(i, Vec::new()));
+    cluster.world.run_for(FORGET_DEAD * 2);
+    assert!(newcomers.iter().all(|&i| !cluster.confirms(i, Copies::Majority)));
+    cluster.world.forget_replica(newcomers[0], &NodeName::new("n0").unwrap());
+    assert!(newcomers.iter().all(|&i| cluster.confirms(i, Copies::Majority)));
+}
+
+#[test]
 fn a_wait_ends_when_enough_replicas_have_the_write() {
     let mut cluster = Cluster::of(5);
     assert!([Copies::Others(1), Copies::Majority, Copies::All].into_iter().all(|copies| cluster.confirms(0, copies)));
@@ -385,7 +399,10 @@ fn data_of_several_writers_without_a_set_confirms_nothing_until_another_such_rep
         let load = |replica: &mut Replica| {
             let replicas = &mut replica.acks_mut().replicas;
             replicas.resume(&[], true, &me).unwrap();
-            assert!(replicas.lacks_stored_set() && replicas.infer_from_writers([me.clone(), other].into_iter().collect(), &me));
+            assert!(
+                replicas.lacks_stored_set()
+                    && replicas.infer_from_writers([me.clone(), other].into_iter().collect(), &me)
+            );
         };
         cluster.world.open_collection_with(i, *MAP, Kind::Map, load).unwrap();
         i

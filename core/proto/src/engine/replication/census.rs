@@ -86,10 +86,12 @@ impl Engine {
         let mut live: Vec<&Entry> = others().filter(|entry| entry.is_live()).collect();
         sort_by_key(&mut live, |entry| (entry.epoch, entry.run));
         let (oldest, younger) = live.split_at(live.len().min(WITNESSES));
-        let seeds = younger.iter().filter(|entry| self.joining.contacts.is_seed(entry.addr())).take(WITNESSES);
+        let is_seed = |entry: &Entry| self.joining.contacts.is_seed(entry.addr());
+        let seeds = younger.iter().filter(|entry| is_seed(entry)).take(WITNESSES);
         let witness = |entry: &&Entry| Witness {
             run: entry.run,
             can_answer: entry.metadata.traits().flags & LISTS_REPLICAS != 0,
+            is_seed: is_seed(entry),
         };
         Arc::new(Census {
             me: self.listed(me),
@@ -121,7 +123,12 @@ impl Engine {
         } else {
             Standing::Unjoined
         };
-        Seeds { standing, has_silent: seeds.has_silent, is_calling: self.joining.contacts.is_calling() }
+        Seeds {
+            standing,
+            has_any: seeds.others > 0,
+            has_silent: seeds.has_silent,
+            is_calling: self.joining.contacts.is_calling(),
+        }
     }
 
     /// Passes a message on to the replicas, unless it is a question for the member table.
