@@ -4,12 +4,14 @@
 //! finds fewer, some are lost. Nobody can tell which, so every hole up to that point is in doubt: readers get a gap, and members that
 //! catch up try other members first.
 
+use alloc::vec::Vec;
+
 use serde::{Deserialize, Serialize};
 
 use super::index::Index;
 use super::positions::Positions;
 use super::record::Record;
-use super::recovery::Mark;
+use super::recovery::{self, CHECKPOINT, Mark};
 use super::store::{Found, Store, Stored};
 use crate::replication::version_vector::{Dot, VersionVector};
 
@@ -33,6 +35,26 @@ struct Count {
     cut_off: u64,
 }
 
+/// Stored after the [`Census`]: the records that it does not count, although their removal may fail or be interrupted. If they
+/// stay, they must not make up for lost ones. Each position is stored as its distance from the one before.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Uncounted(Vec<u64>);
+
+impl Uncounted {
+    /// Keeps a checkpoint small. Further records that stay can hide as many lost ones.
+    const MAX: usize = 16_384;
+
+    pub fn new(ascending: &[u64]) -> Uncounted {
+        let mut last = 0;
+        Uncounted(ascending.iter().take(Self::MAX).map(|&at| at - core::mem::replace(&mut last, at)).collect())
+    }
+
+    fn into_positions(mut self) -> Vec<u64> {
+        (1..self.0.len()).for_each(|at| self.0[at] = self.0[at].saturating_add(self.0[at - 1]));
+        self.0
+    }
+}
+
 impl Census {
     pub fn new(index: &Index, positions: &Positions, loss: Option<Mark>, joined_at: u64) -> Census {
         let count = |from| Count { from, records: index.size().0, cut_off: cut_off(index) };
@@ -47,9 +69,11 @@ impl Census {
     /// How many of the records before `checkpoint` the store no longer has.
     pub fn shortfall(&self, store: &dyn Store, index: &Index, checkpoint: u64) -> Stored<u64> {
         let Some(count) = self.count.filter(|count| cut_off(index) <= count.cut_off) else { return Ok(0) };
+        let stored = recovery::load::<(Mark, Census, Uncounted)>(store, CHECKPOINT);
+        let uncounted = stored.map_or(Vec::new(), |(.., uncounted)| uncounted.into_positions());
         let mut found = 0;
         store.read(count.from, &mut |position, _| {
-            found += u64::from(position < checkpoint);
+            found += u64::from(position < checkpoint && uncounted.binary_search(&position).is_err());
             position < checkpoint
         })?;
         Ok(count.records.saturating_sub(found))

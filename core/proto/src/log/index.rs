@@ -38,6 +38,8 @@ pub struct Index {
     writers: SortedMap<Writer, u64>,
     /// How many spans the store was not told of.
     untold: usize,
+    /// The store has confirmed the spans up to this position.
+    pub(super) saved_until: u64,
     /// Events up to these are not kept any more.
     floor: VersionVector,
 }
@@ -79,7 +81,11 @@ impl Index {
         let told = store.get(INDEX)?.and_then(|bytes| Index::read(&bytes).ok()).unwrap_or_default();
         // A description of more than there is belongs to another state of the store, and has to be replaced soon.
         let is_stale = told.end().is_some_and(|end| end > store.range().end);
-        Ok(if is_stale { Index { untold: usize::MAX / 2, ..Index::default() } } else { told })
+        Ok(if is_stale {
+            Index { untold: usize::MAX / 2, ..Index::default() }
+        } else {
+            Index { saved_until: told.end().unwrap_or(0), ..told }
+        })
     }
 
     /// Reads the further records before `until`. Returns how far each writer has come.
@@ -173,10 +179,11 @@ impl Index {
         spans.map(|span| (span.first..span.end, span.count == span.end - span.first))
     }
 
-    /// The last event of each writer in the spans that the store was not told of, and at least in the last two.
+    /// The last event of each writer in the spans that the store has not confirmed, and at least in the last two.
     pub fn recent(&self) -> VersionVector {
         let mut recent = VersionVector::default();
-        let spans = self.spans.iter().rev().take(self.untold.max(1));
+        let unsaved = self.spans.len() - self.spans.partition_point(|span| span.end <= self.saved_until);
+        let spans = self.spans.iter().rev().take(unsaved.max(1));
         spans.flat_map(|span| &span.dots).for_each(|&dot| recent.raise(dot));
         self.writers.iter().for_each(|(&writer, &seq)| recent.raise(Dot { writer, seq }));
         recent
@@ -376,9 +383,10 @@ impl Index {
     }
 }
 
-/// Keeps the description of a log.
-pub fn keep(store: &dyn Store, index: &[u8]) -> Stored<()> {
-    store.set(INDEX, index)
+/// Stores an encoded index. Returns the position up to which it describes the log.
+pub fn keep(store: &dyn Store, index: &[u8]) -> Stored<Option<u64>> {
+    store.set(INDEX, index)?;
+    Ok(Index::read(index).ok().and_then(|index| index.end()))
 }
 
 #[cfg(test)]

@@ -103,6 +103,8 @@ pub struct Done {
     pub examined: Option<Damage>,
     pub repaired: Option<Vec<u64>>,
     pub is_checkpointed: bool,
+    /// The stored index now reaches this position.
+    pub indexed_until: Option<u64>,
 }
 
 impl Job {
@@ -114,7 +116,7 @@ impl Job {
             Job::Find(sought) => done.reply = Some(sought.find(id, store)?),
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),
             Job::Repair(records, positions) => done.repaired = Some(repair(store, &records, &positions)?),
-            Job::KeepIndex(index) => keep(store, &index)?,
+            Job::KeepIndex(index) => done.indexed_until = keep(store, &index)?,
             Job::Checkpoint { positions, checkpoint, surplus } => {
                 positions.iter().try_for_each(|positions| store.set(POSITIONS, positions))?;
                 store.set(CHECKPOINT, &checkpoint)?;
@@ -125,7 +127,7 @@ impl Job {
             }
             Job::Cut { before, index } => {
                 // In this order, a crash in between leaves records that are cut again.
-                keep(store, &index)?;
+                done.indexed_until = keep(store, &index)?;
                 store.cut(before)?;
             }
         }

@@ -188,6 +188,10 @@ impl Positions {
         self.is_changed = true;
     }
 
+    pub(super) fn has_lost_tail(&self) -> bool {
+        !self.lost_tails.is_empty()
+    }
+
     /// Notes which events of lost tails have come back.
     pub(super) fn recount(&mut self, known: &VersionVector) {
         self.lost_tails.iter_mut().for_each(|tail| tail.lacking = tail.checkpoint.lacking(known));
@@ -222,7 +226,7 @@ impl Positions {
     /// How many events a reader misses if it finds no record at these positions.
     pub fn missed(&self, range: Range<u64>) -> u64 {
         let returned = |tail: &LostTail| {
-            let lost = self.count(range.start.max(tail.first)..range.end.min(tail.checkpoint.position));
+            let lost = self.count(tail.within(&range));
             lost.saturating_sub(tail.unnamed.saturating_add(tail.lacking))
         };
         self.lost_tails.iter().map(returned).fold(self.count(range.clone()), u64::saturating_sub)
@@ -230,12 +234,17 @@ impl Positions {
 
     /// How many of those were lost with the end of the store.
     pub fn missed_in_tails(&self, range: Range<u64>) -> u64 {
-        let missed =
-            |tail: &LostTail| self.missed(range.start.max(tail.first)..range.end.min(tail.checkpoint.position));
+        let missed = |tail: &LostTail| self.missed(tail.within(&range));
         self.lost_tails.iter().map(missed).fold(0, u64::saturating_add)
     }
 
-    pub(super) fn count(&self, range: Range<u64>) -> u64 {
+    /// How many events these positions had, apart from those that an earlier opening has found lost.
+    pub(super) fn count_beside_lost_tails(&self, range: Range<u64>) -> u64 {
+        let lost = |tail: &LostTail| self.count(tail.within(&range));
+        self.lost_tails.iter().map(lost).fold(self.count(range.clone()), u64::saturating_sub)
+    }
+
+    fn count(&self, range: Range<u64>) -> u64 {
         let events = |run: &Run| match run.end.min(range.end).saturating_sub(run.first.max(range.start)) {
             shared if shared == 0 || run.is_plain() => shared,
             _ => run.events,
@@ -247,6 +256,12 @@ impl Positions {
     fn runs(&self, from: u64) -> impl Iterator<Item = &Run> {
         let earlier = &self.earlier[self.earlier.partition_point(|run| run.end < from)..];
         earlier.iter().chain(Some(&self.last).filter(|last| last.end >= from.max(1)))
+    }
+}
+
+impl LostTail {
+    fn within(&self, range: &Range<u64>) -> Range<u64> {
+        range.start.max(self.first)..range.end.min(self.checkpoint.position)
     }
 }
 

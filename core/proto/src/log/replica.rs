@@ -21,7 +21,7 @@ use core::ops::Range;
 
 use super::access::{Access, Recipient};
 use super::batch::{Batch, Unfinished, WRITE_BYTES, What};
-use super::census::{self, Census};
+use super::census::{self, Census, Uncounted};
 use super::fetch::Repair;
 use super::index::Index;
 use super::messages::{self, Message};
@@ -42,7 +42,7 @@ use crate::message::{TOPIC_MAX, is_topic};
 use crate::replication::peers::Peers;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::rng::Rng;
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, sort};
 use crate::time::{Duration, Instant, Now, Wall};
 use crate::wire::cursor::Writer as Bytes;
 
@@ -144,6 +144,8 @@ pub struct Log {
     checkpoint: u64,
     /// The store has not confirmed the last list of positions.
     are_positions_unsaved: bool,
+    /// The compacted records whose removal the store has not confirmed, in ascending order. Each checkpoint tries again.
+    unremoved: Vec<u64>,
     /// The end when [`Log::has_too_many`] last looked.
     looked_at: u64,
     pub(super) index: Index,
@@ -201,8 +203,8 @@ impl Log {
         let census =
             recovery::load::<(Mark, Census)>(store, CHECKPOINT).map_or(Census::absent(end), |(_, census)| census);
         // A lost tail is fetched again, and `positions` accounts for it.
-        let is_short =
-            census.shortfall(store, &index, checkpoint.position)? > positions.count(end..checkpoint.position);
+        let is_short = census.shortfall(store, &index, checkpoint.position)?
+            > positions.count_beside_lost_tails(end..checkpoint.position);
         let shows_lost_head = !settings.keep.removes_single() && positions.start() < store.range().start;
         let lacks_head =
             checkpoint.position == 0 && !shows_lost_head && census::lacks_head(store, index.floor(), until)?;
@@ -235,6 +237,7 @@ impl Log {
             joined_at: (end > 0).then_some(census.joined_at),
             checkpoint: checkpoint.position,
             are_positions_unsaved: false,
+            unremoved: Vec::new(),
             looked_at: 0,
             index,
             last_ones,
@@ -541,8 +544,10 @@ impl Log {
         self.are_positions_unsaved |= is_changed;
         let positions = self.are_positions_unsaved.then(|| recovery::encode(&self.positions));
         let census = Census::new(&self.index, &self.positions, self.loss.clone(), self.joined_at());
-        let checkpoint = recovery::encode(&(Mark::new(end, recent), census));
-        out.jobs.push(Job::Checkpoint { positions, checkpoint, surplus });
+        self.unremoved.extend(surplus);
+        sort(&mut self.unremoved);
+        let checkpoint = recovery::encode(&(Mark::new(end, recent), census, Uncounted::new(&self.unremoved)));
+        out.jobs.push(Job::Checkpoint { positions, checkpoint, surplus: self.unremoved.clone() });
     }
 
     /// The store had no record at these positions. That is a loss unless compaction has removed them in the meantime.
@@ -826,7 +831,10 @@ impl Log {
     /// Takes the result of a job.
     pub fn done(&mut self, now: Now, done: Done, out: &mut Outcome) {
         out.outgoing.extend(done.reply);
-        self.are_positions_unsaved &= !done.is_checkpointed;
+        if done.is_checkpointed {
+            (self.are_positions_unsaved, self.unremoved) = (false, Vec::new());
+        }
+        self.index.saved_until = done.indexed_until.unwrap_or(self.index.saved_until);
         if let Some(Served { to, count, is_last }) = done.served {
             self.peers.has_served(now, to, count, is_last, &mut out.exchanged);
         }
