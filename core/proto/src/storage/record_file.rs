@@ -24,6 +24,8 @@ pub struct RecordFile {
     file: Arc<dyn File>,
     /// The end of the last intact record.
     len: u64,
+    /// The size of the last record, if an earlier process wrote it.
+    inherited: usize,
 }
 
 /// The parts of a file that could not be read.
@@ -52,14 +54,19 @@ pub fn push(buf: &mut Vec<u8>, parts: &[&[u8]]) {
 impl RecordFile {
     /// Creates an empty file, replacing any existing one.
     pub fn create(files: &dyn Files, name: &str) -> Stored<RecordFile> {
-        Ok(RecordFile { file: files.create_empty(name)?, len: 0 })
+        Ok(RecordFile { file: files.create_empty(name)?, len: 0, inherited: 0 })
     }
 
     /// Reads all records without changing the file. Returns `None` if it does not exist.
-    pub fn open(files: &dyn Files, name: &str, each: impl FnMut(&[u8])) -> Stored<Option<(RecordFile, Damage)>> {
+    pub fn open(files: &dyn Files, name: &str, mut each: impl FnMut(&[u8])) -> Stored<Option<(RecordFile, Damage)>> {
         let Some(file) = files.open(name)? else { return Ok(None) };
-        let (len, damage) = scan(|at, buf| file.read_at(at, buf), each)?;
-        Ok(Some((RecordFile { file, len }, damage)))
+        let mut inherited = 0;
+        let on_record = |record: &[u8]| {
+            inherited = HEAD + record.len();
+            each(record);
+        };
+        let (len, damage) = scan(|at, buf| file.read_at(at, buf), on_record)?;
+        Ok(Some((RecordFile { file, len, inherited }, damage)))
     }
 
     /// Removes everything after the last intact record. Call it before you append to an existing file.
@@ -68,10 +75,24 @@ impl RecordFile {
     }
 
     pub fn append(&mut self, records: &[Vec<u8>]) -> Stored<()> {
+        self.sync_inherited()?;
         let mut buf = Vec::new();
         records.iter().for_each(|record| push(&mut buf, &[record]));
         self.file.write_at(self.len, &buf)?;
         self.len += buf.len() as u64;
+        Ok(())
+    }
+
+    /// The last record may be only in the page cache, and a power cut would turn it into a hole before later ones. It is written
+    /// again first, because Linux marks pages clean when their fsync fails.
+    fn sync_inherited(&mut self) -> Stored<()> {
+        if self.inherited > 0 {
+            let (at, mut record) = (self.len - self.inherited as u64, alloc::vec![0; self.inherited]);
+            let read = self.file.read_at(at, &mut record)?;
+            self.file.write_at(at, &record[..read])?;
+            self.file.sync()?;
+            self.inherited = 0;
+        }
         Ok(())
     }
 
