@@ -20,7 +20,7 @@ const FULL: u64 = 400;
 /// How many runs may be spent on shrinking a failing plan.
 const EFFORT: usize = 400;
 
-/// One in this many data seeds runs twice, to check that it is deterministic.
+/// One in this many seeds runs twice, to check that it is deterministic.
 const REPEAT_EVERY: u64 = 16;
 
 #[derive(Default)]
@@ -207,7 +207,8 @@ impl Swarm for Clusters {
     type Outcome = swarm::Outcome;
 
     fn run(seed: u64) -> swarm::Outcome {
-        swarm::run_twice(&swarm::Plan::draw(seed))
+        let plan = swarm::Plan::draw(seed);
+        if seed.is_multiple_of(REPEAT_EVERY) { swarm::run_twice(&plan) } else { swarm::run(&plan) }
     }
 
     fn add(&mut self, seed: u64, outcome: swarm::Outcome) -> (u64, Option<String>) {

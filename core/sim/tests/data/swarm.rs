@@ -57,6 +57,31 @@ fn seeds_that_once_confirmed_a_false_majority_pass() {
     [2286, 2740].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
+/// Two newcomers took each other's word before their seed, which had a stored copy, had answered. In the last, the seed had opened
+/// that copy a moment ago, and the member table did not show it yet.
+#[test]
+fn newcomers_wait_for_their_seed() {
+    [1_001_423, 1_002_065, 1_001_672].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
+/// A copy that had lost all its segments began again like a new one, behind retention.
+#[test]
+fn a_reader_gets_a_gap_after_the_loss_of_all_segments() {
+    [1_000_062, 1_000_305, 1_003_510].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
+/// The count of records hid the loss: first behind records that a full disk could not remove, then behind a tail lost earlier.
+#[test]
+fn a_compacted_log_notices_a_lost_segment() {
+    [1_002_245, 1_002_455].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
+/// A journal was continued after a commit whose fsync had failed. A checkpoint relied on an index that the disk had refused.
+#[test]
+fn nothing_builds_on_a_failed_write() {
+    [1_001_056, 1_002_373].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));
