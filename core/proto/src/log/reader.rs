@@ -218,7 +218,7 @@ impl Reader {
     /// What comes next, with the place after it. `None`: [`Reader::fill`] has to look for more.
     pub fn pop(&mut self) -> Option<(LogNews, u64)> {
         let next = self.queue.pop_front();
-        self.place = next.as_ref().map_or_else(|| self.queued_place(), |&(_, place)| place);
+        self.place = next.as_ref().map_or_else(|| self.idle_place(), |&(_, place)| place);
         next
     }
 
@@ -285,7 +285,7 @@ impl Reader {
         }
         if self.queue.is_empty() && is_at_end && extent.is_complete && !self.is_ready {
             self.is_ready = true;
-            self.queue.push_back((LogNews::Ready, self.queued_place()));
+            self.queue.push_back((LogNews::Ready, self.idle_place()));
         }
         Ok(damaged)
     }
@@ -394,6 +394,9 @@ impl Reader {
             // Only the numbers tell how much retention has removed since a saved place. They count the log's own events too.
             let count = if is_resumed {
                 (left_out.last - after).saturating_sub(order.reported) + left_out.surplus
+            } else if order.counts_numbers && extent.positions.is_compacted {
+                // Nothing else counts the compacted events of the cuts that were left out.
+                left_out.last - after + left_out.surplus
             } else {
                 left_out.events
             };
@@ -455,8 +458,7 @@ impl Reader {
                 order.reported = order.reported.saturating_add(count);
             }
             self.missed = self.missed.saturating_add(count);
-            let superseded = core::mem::take(&mut self.superseded);
-            self.push_gap(count.saturating_add(superseded), self.queued_place());
+            self.push_gap(count, self.queued_place());
         }
     }
 
@@ -470,12 +472,22 @@ impl Reader {
         }
     }
 
+    /// The gap includes the superseded events, because its place lies behind them.
     fn push_gap(&mut self, count: u64, place: u64) {
+        if count == 0 {
+            return;
+        }
+        let count = count.saturating_add(core::mem::take(&mut self.superseded));
         match self.queue.back_mut() {
-            _ if count == 0 => {}
             Some((LogNews::Gap(Some(earlier)), after)) => (*earlier, *after) = (earlier.saturating_add(count), place),
             _ => self.queue.push_back((LogNews::Gap(Some(count)), place)),
         }
+    }
+
+    /// The place once the queue is empty. In total order an event can be compacted before its successor is ordered. The place then
+    /// stays before it, so that a reader that resumes there still gets the gap.
+    fn idle_place(&self) -> u64 {
+        if self.order.is_some() && self.superseded > 0 { self.place } else { self.queued_place() }
     }
 
     /// The place after all that is queued.
