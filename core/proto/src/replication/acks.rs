@@ -219,7 +219,7 @@ impl Acks {
             ));
         } else if let Some(founding) = founding.filter(|founding| !founding.keepers.is_empty()) {
             causes.push(format!(
-                "the replica set is unknown, and it is stored in the data_dir of {}: open it there, or join a member that has it open",
+                "the replica set is unknown, and it is stored in the data_dir of {}: open it there, join a member that has it open, or forget those that are gone for good",
                 list(&founding.keepers.iter().collect::<Vec<_>>())
             ));
         } else if let Some(seed) = founding.and_then(|founding| founding.silent_seed()) {

@@ -34,6 +34,9 @@ const WHILE_ABSENT: u32 = 25;
 const LEARNING_MAX: u32 = 16;
 const POLL: u32 = 4;
 
+/// After a partition members return one by one. For this long, the first ones do not expire the seats of the rest. Chosen.
+const HEALING: Duration = Duration::from_secs(30);
+
 mutants! {
     /// A newcomer takes the replicas that it happens to see for the whole set.
     FoundsBlindly,
@@ -70,6 +73,8 @@ pub struct Enrollment {
     rounds: u32,
     /// When to start the next poll for expiry.
     poll_at: Option<Instant>,
+    /// Since when a majority of the set has been live.
+    majority_since: Option<Instant>,
     /// Until then no peer is sent this set in reply to its own.
     reply_at: Instant,
     storage: Storage,
@@ -127,6 +132,7 @@ impl Enrollment {
             ask_at: None,
             rounds: 0,
             poll_at: None,
+            majority_since: None,
             reply_at: Instant::ZERO,
             storage: Storage::Current(0, false),
             stored_growth: u64::MAX,
@@ -488,6 +494,7 @@ impl Enrollment {
             self.ask_by(now + self.patience * WHILE_ABSENT);
         }
         self.found_if_allowed(now);
+        self.majority_since = self.is_majority(self.live().count()).then(|| self.majority_since.unwrap_or(now));
         let due = self.expiry();
         if matches!(self.stage, Stage::Polling { .. }) && due.is_none_or(|due| now < due) {
             self.stage = Stage::Settled;
@@ -520,10 +527,11 @@ impl Enrollment {
     /// When to poll for the expiry of a seat. `None` if none is absent, or if too few replicas are live to win a poll.
     fn expiry(&self) -> Option<Instant> {
         let census = self.census()?;
-        let since = self.set.absent_since().filter(|_| self.is_majority(self.live().count()))?;
+        let healed = self.majority_since? + HEALING.min(census.forget_dead);
+        let due = healed.max(self.set.absent_since()? + census.forget_dead);
         // Replicas take turns, so that usually only one polls.
         let rank = self.live().take_while(|peer| peer.name < census.me.name).take(ASKED_BEFORE_FOUNDING).count();
-        Some(since + census.forget_dead + self.patience * rank as u32)
+        Some(due + self.patience * rank as u32)
     }
 
     /// Whether this replica and so many others are more than half of the set.

@@ -20,7 +20,8 @@ const ROUNDS_FOR_ALL: u32 = 3;
 pub struct Founding {
     answers: SortedMap<RunId, Standing>,
     rounds: u32,
-    seed: Seed,
+    /// Of the seeds that have been live since the opening, the one whose answer has the most weight.
+    seed: Option<Seed>,
     /// A witness has had a seed's address. Until then any may be a seed, which need not advertise the address that was called.
     knows_seed: bool,
     /// The witnesses that have a stored copy and have not opened it.
@@ -29,44 +30,34 @@ pub struct Founding {
     pub co_writers: SortedSet<NodeName>,
 }
 
-/// What this node's seeds have said since the replica was opened.
-#[derive(Debug, Default)]
-enum Seed {
-    /// None has been a live member.
-    #[default]
-    Unseen,
-    /// None has answered, and this one was the last to be live.
-    Silent(NodeName, RunId),
-    /// The answer with the most weight.
-    Answered(Standing),
+#[derive(Debug)]
+struct Seed {
+    name: NodeName,
+    run: RunId,
+    answer: Option<Standing>,
 }
 
 impl Founding {
     /// Call it after each census and each answer.
     pub fn observe(&mut self, census: &Census) {
-        if let Seed::Silent(name, run) = &self.seed {
-            let has_left = census.get(name).is_some_and(|listed| listed.state == MemberState::Left);
-            if has_left || census.forgotten.contains(run) || !census.seeds.has_any {
-                self.seed = Seed::Unseen;
-            }
+        let has_left = |name: &NodeName| census.get(name).is_some_and(|listed| listed.state == MemberState::Left);
+        let is_gone = |seed: &Seed| has_left(&seed.name) || census.forgotten.contains(&seed.run);
+        let knows_seed = self.knows_seed || census.witnesses.iter().any(|witness| witness.is_seed);
+        if self.seed.as_ref().is_some_and(is_gone) || !census.seeds.has_any || knows_seed != self.knows_seed {
+            (self.seed, self.knows_seed) = (None, knows_seed);
         }
-        if !self.knows_seed && census.witnesses.iter().any(|witness| witness.is_seed) {
-            (self.knows_seed, self.seed) = (true, Seed::Unseen);
-        }
-        let knows_seed = self.knows_seed;
         for witness in census.witnesses.iter().filter(|witness| census.seeds.has_any && witness.is_seed == knows_seed) {
             let Some(listed) = census.members.iter().find(|listed| listed.run == witness.run) else { continue };
-            self.seed = match (&self.seed, self.standing_of(witness)) {
-                (&Seed::Answered(best), standing) => Seed::Answered(best.max(standing.unwrap_or(best))),
-                (_, Some(standing)) => Seed::Answered(standing),
-                (_, None) => Seed::Silent(listed.name.clone(), listed.run),
-            };
+            let answer = self.standing_of(witness);
+            if self.seed.as_ref().is_none_or(|best| best.answer <= answer) {
+                self.seed = Some(Seed { name: listed.name.clone(), run: listed.run, answer });
+            }
         }
     }
 
     /// The seed whose answer is outstanding, if no other has answered.
     pub fn silent_seed(&self) -> Option<&NodeName> {
-        if let Seed::Silent(name, _) = &self.seed { Some(name) } else { None }
+        self.seed.as_ref().filter(|seed| seed.answer.is_none()).map(|seed| &seed.name)
     }
 
     /// Starts a round of questions. Returns the witnesses to ask.
@@ -91,10 +82,7 @@ impl Founding {
 
     /// Returns whether the member had stood in the way of founding.
     pub fn forget(&mut self, name: &NodeName) -> bool {
-        let is_seed = self.silent_seed() == Some(name);
-        if is_seed {
-            self.seed = Seed::Unseen;
-        }
+        let is_seed = self.seed.take_if(|seed| seed.name == *name).is_some();
         is_seed | self.keepers.remove(name) | self.co_writers.remove(name)
     }
 
@@ -110,10 +98,10 @@ impl Founding {
         let best = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).max();
         let anchor = match self.seed {
             // It may have a stored copy. Other newcomers cannot speak for it.
-            Seed::Silent(..) => return false,
-            Seed::Answered(standing) => standing,
+            Some(Seed { answer: None, .. }) => return false,
+            Some(Seed { answer: Some(standing), .. }) => standing,
             // A node that is alone now has only its own experience.
-            Seed::Unseen => best.unwrap_or(seeds.standing),
+            None => best.unwrap_or(seeds.standing),
         };
         let is_rooted = [Some(seeds.standing), Some(anchor), best].contains(&Some(Standing::Rooted))
             || seeds.standing.min(anchor) == Standing::Anchored;

@@ -345,6 +345,19 @@ fn a_restarted_newcomer_founds_no_set_while_its_seed_has_a_closed_store() {
     }
 }
 
+#[test]
+fn forgetting_a_dead_seed_with_a_closed_store_lets_a_newcomer_found_a_set() {
+    let mut cluster = Cluster::new(1, None);
+    let seed = cluster.member(&[]);
+    cluster.world.call(seed, |engine, _, _| engine.set_stored(StoreKey::default(), true));
+    let newcomer = cluster.replica(&[seed]);
+    cluster.world.run_for(SECOND * 5);
+    cluster.world.power_off(seed);
+    assert!(!cluster.confirms(newcomer, Copies::Majority));
+    cluster.world.forget_replica(newcomer, &NodeName::new("n0").unwrap());
+    assert!(cluster.confirms(newcomer, Copies::Majority));
+}
+
 /// The seed died between the join and the newcomer's question. With no witness left, the newcomer founded a set of one.
 #[test]
 fn a_newcomer_founds_no_set_if_its_only_seed_dies_before_it_answers() {

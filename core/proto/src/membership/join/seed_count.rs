@@ -21,6 +21,8 @@ pub(super) struct Reach {
     has_many: bool,
     /// Another member has been found at one of them.
     is_reached: bool,
+    /// The last of them that a listed member had. Such an address is not called.
+    listed_at: Option<SocketAddr>,
     /// Until it is reached, the seed's latest addresses other than this node's. One resolution may deliver them in
     /// batches.
     candidates: VecDeque<SocketAddr>,
@@ -45,7 +47,9 @@ impl Reach {
                 self.has_own = true;
             } else {
                 self.has_other = true;
-                self.is_reached = self.is_reached || members.is_at(addr);
+                if members.is_at(addr) {
+                    (self.is_reached, self.listed_at) = (true, Some(addr));
+                }
                 if !self.is_reached && !self.candidates.contains(&addr) {
                     if self.candidates.len() == CANDIDATES_MAX {
                         self.candidates.pop_front();
@@ -93,7 +97,7 @@ impl Contacts {
     }
 
     pub fn is_seed(&self, addr: SocketAddr) -> bool {
-        self.seeds.iter().any(|seed| seed.addr == Some(addr))
+        self.seeds.iter().any(|seed| seed.addr == Some(addr) || seed.reach.listed_at == Some(addr))
     }
 
     /// Whether this node has no member table yet, and a first call to a seed or a join may still bring one.
