@@ -67,12 +67,23 @@ impl Replica {
 
     pub(super) fn apply_all_waiting(&mut self, now: Now, out: &mut Outcome) {
         // A delta that waits for an orphan is never woken, but a catch-up may have brought its writes.
+        let mut obsolete = Vec::new();
         self.waiting.retain(|(needed, _), waiting| {
             let is_obsolete = !self.known.common().covers(*needed)
                 && matches!(Message::read(&waiting.delta), Ok(Some(Message::Delta(delta))) if delta.last <= self.known.get(delta.writer));
-            self.waiting_bytes -= if is_obsolete { waiting.delta.len() } else { 0 };
+            obsolete.extend(is_obsolete.then(|| core::mem::take(&mut waiting.delta)));
             !is_obsolete
         });
+        for bytes in obsolete {
+            self.waiting_bytes -= bytes.len();
+            let Ok(Some(Message::Delta(delta))) = Message::read(&bytes) else { continue };
+            // Pages carry no tombstones, so only the delta says that the orphan is deleted.
+            for write in &delta.writes {
+                if write.replaced.iter().any(|&dot| !self.known.of(write.key).covers(dot)) {
+                    self.merge_among_orphans(now, write.key, &write.replaced, None, out);
+                }
+            }
+        }
         let writers: Vec<Writer> = self.waiting.keys().map(|(dot, _)| dot.writer).collect();
         writers.into_iter().for_each(|writer| self.apply_waiting(now, writer, out));
     }

@@ -82,6 +82,24 @@ fn nothing_builds_on_a_failed_write() {
     [1_001_056, 1_002_373].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
+/// A reader saved its place behind compacted events that it had not reported yet. In the last, damage elsewhere cost it several cuts.
+#[test]
+fn gaps_in_total_order_count_compacted_events() {
+    [2_001_033, 2_001_861, 2_002_232].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
+/// The first members to return made a majority, which at once expired the seat of one that returned a moment later.
+#[test]
+fn a_healing_partition_expires_no_seat() {
+    assert_passes(&Plan::draw(2_000_415));
+}
+
+/// A member deleted a value from a damaged file, and lost the tombstone to a full disk. The others had dropped its delta.
+#[test]
+fn a_deleted_orphan_does_not_return() {
+    assert_passes(&Plan::draw(2_007_248));
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));
