@@ -413,7 +413,8 @@ def test_a_position_counts_missed_events_over_restarts_and_is_foreign_to_an_olde
 
 def test_a_reader_in_total_order_is_told_of_retention():
     with alone("a", quorum="a", quorum_lease="1s") as node:
-        orders = node.log("orders", one_order=True, keep_events=5_000)
+        # Retention removes 4,096 events at once, which must leave the batch that the fast reader is about to read.
+        orders = node.log("orders", one_order=True, keep_events=6_000)
         orders.append(b"")
         slow, fast = orders.follow("billing", timeout=20), orders.follow(timeout=20)
         next(slow).done()
