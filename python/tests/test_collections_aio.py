@@ -117,3 +117,17 @@ def test_a_watch_ends_with_its_node():
         assert await asyncio.wait_for(asyncio.gather(*waiting), 10) == [None, None]
 
     asyncio.run(main())
+
+
+def test_leaving_ends_the_waits_that_no_replica_has_confirmed():
+    async def main():
+        async with bruit.aio.Node("a", bind="127.0.0.1:0") as node:
+            writes = [node.map("flags").put("dark", b"1"), await node.log("orders").append(b"17")]
+            waits = [asyncio.ensure_future(write.wait(1, timeout=None)) for write in writes]
+            await asyncio.sleep(0)
+            await node.leave()
+            for wait in waits:
+                with pytest.raises((bruit.CanceledError, bruit.StateError), match=r"[Ll]eft"):
+                    await asyncio.wait_for(wait, 30)
+
+    asyncio.run(main())

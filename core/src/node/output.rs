@@ -122,7 +122,10 @@ impl Shared {
             // A channel's error means that its thread no longer waits.
             match wake {
                 Wake::Joined(waiter, answered) => waiter.send(answered),
-                Wake::Left(waiter, told) => _ = waiter.try_send(told),
+                Wake::Left(waiter, told) => {
+                    self.services.replicas.cancel_waits();
+                    _ = waiter.try_send(told);
+                }
                 Wake::Settled(waiter, answer) => waiter.send(answer),
                 Wake::Answered(waiter, answer) => waiter.send(answer),
                 Wake::Admission => self.schedule_admission(),

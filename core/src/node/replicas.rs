@@ -131,6 +131,12 @@ impl Replicas {
         self.hand_overs.end(&Member(node));
     }
 
+    /// No acknowledgement reaches a node that has left.
+    pub fn cancel_waits(&self) {
+        self.collections.all().iter().for_each(|collection| collection.waiters.clear());
+        self.logs.all().iter().for_each(|log| log.waiters.clear());
+    }
+
     /// Why a leave has failed, if writes are the reason.
     pub fn lost_writes(&self, node: &Arc<Shared>) -> Option<String> {
         node.peek(|live| live.engine.has_lost_writes()).filter(|&has| has)?;
