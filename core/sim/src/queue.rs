@@ -14,10 +14,10 @@
 //! Brown (1988), "Calendar queues". Departure: the width of the buckets is fixed, because the density of events in
 //! these simulations is known.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 
-use bruit_proto::sorted::{SortedMap, sort_by};
 use bruit_proto::time::Instant;
 
 /// Nanoseconds of a bucket, as a power of two.
@@ -49,7 +49,7 @@ pub struct Queue<T> {
     /// How many entries `buckets` has.
     soon: usize,
     /// The entries of later windows.
-    later: SortedMap<u64, Vec<(Key, T)>>,
+    later: BTreeMap<u64, Vec<(Key, T)>>,
     len: usize,
 }
 
@@ -69,7 +69,7 @@ impl<T: Copy> Default for Queue<T> {
             buckets: (0..BUCKETS).map(|_| Vec::new()).collect(),
             spare: Vec::new(),
             soon: 0,
-            later: SortedMap::new(),
+            later: BTreeMap::new(),
             len: 0,
         }
     }
@@ -175,7 +175,7 @@ impl<T: Copy> Queue<T> {
     fn open(&mut self) {
         let mut bucket = mem::take(&mut self.buckets[self.cursor as usize % BUCKETS]);
         self.soon -= bucket.len();
-        sort_by(&mut bucket, |(a, _), (b, _)| b.cmp(a));
+        bucket.sort_unstable_by(|(a, _), (b, _)| b.cmp(a));
         bucket.append(&mut self.due);
         self.spare.push(mem::replace(&mut self.due, bucket));
     }

@@ -59,6 +59,7 @@ mod validation;
 pub mod window;
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -82,7 +83,7 @@ use crate::id::{NodeName, RunId};
 use crate::membership::table::Members;
 use crate::message::{Body, DATA_TOPIC, Delivery, Manner, Passage};
 use crate::outbox::Destination;
-use crate::sorted::{SortedMap, SortedSet};
+use crate::sorted::SortedSet;
 use crate::time::{Duration, Instant, earliest};
 use crate::wire::frame::{Gossip, Way};
 use crate::wire::query_terms::{Except, Terms};
@@ -141,7 +142,7 @@ pub struct Plumtree {
     /// The neighbours that are lazy in the shared tree, one bit each.
     shared: u16,
     newest: Newest,
-    origins: SortedMap<RunId, Origin>,
+    origins: BTreeMap<RunId, Origin>,
     departed: DepartedOrigins,
     topics: Topics,
     order: Order,
@@ -187,7 +188,7 @@ impl Plumtree {
             links: Links::new(),
             shared: 0,
             newest: Newest::none(born),
-            origins: SortedMap::new(),
+            origins: BTreeMap::new(),
             departed: DepartedOrigins::default(),
             topics: Topics::default(),
             order: Order::default(),

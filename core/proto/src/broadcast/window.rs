@@ -3,12 +3,11 @@
 //! `broadcast_window` bounds its size and `broadcast_keep` its age. At either bound the oldest broadcasts are dropped.
 //! docs/reference/limits.md lists all limits on broadcasts.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Bound::{Included, Unbounded};
 
 use crate::id::RunId;
 use crate::message::Body;
-use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
 use crate::wire::history::Place;
 
@@ -45,7 +44,7 @@ struct OriginWindow {
 
 #[derive(Debug, Default)]
 pub struct Window {
-    by_origin: SortedMap<RunId, OriginWindow>,
+    by_origin: BTreeMap<RunId, OriginWindow>,
     /// In arrival order.
     order: VecDeque<(Instant, RunId, u64)>,
     bytes: usize,

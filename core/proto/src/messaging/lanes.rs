@@ -41,7 +41,8 @@ mod outbound;
 mod pair;
 mod waiting;
 
-use alloc::collections::VecDeque;
+use alloc::collections::btree_map::{BTreeMap, Entry, VacantEntry};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use self::pair::{BULK, LANES, Pair, SMALL, STREAM, credit_in};
@@ -50,8 +51,6 @@ use crate::id::RunId;
 use crate::membership::table::Members;
 use crate::message::Body;
 use crate::outbox::{Destination, Via};
-use crate::sorted::SortedSet;
-use crate::sorted::map::{Entry, SortedMap, VacantEntry};
 use crate::time::Instant;
 use crate::view::about::{BothWays, Traffic};
 use crate::wire::frame::{Item, ItemKind, Lane};
@@ -119,15 +118,15 @@ pub enum Fate {
 
 #[derive(Debug, Default)]
 pub struct Lanes {
-    of: SortedMap<RunId, Pair>,
-    due: SortedSet<(Instant, RunId)>,
+    of: BTreeMap<RunId, Pair>,
+    due: BTreeSet<(Instant, RunId)>,
     forgotten: VecDeque<ForgottenLanes>,
     /// The number of the latest series.
     series: u64,
     /// The bytes queued in all stream lanes.
     streaming: usize,
     /// Members that were granted little credit.
-    starved: SortedSet<RunId>,
+    starved: BTreeSet<RunId>,
 }
 
 /// A forgotten run's receive positions. Everything before them was delivered.
@@ -394,7 +393,7 @@ impl Lanes {
     }
 
     fn pair<'a>(
-        of: &'a mut SortedMap<RunId, Pair>,
+        of: &'a mut BTreeMap<RunId, Pair>,
         forgotten: &mut VecDeque<ForgottenLanes>,
         run: RunId,
     ) -> &'a mut Pair {

@@ -1,17 +1,17 @@
 //! Tracks requests that are waiting for a reply.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::id::RunId;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct Requests {
     last: u64,
-    of: SortedMap<u64, OpenRequest>,
-    due: SortedSet<(Instant, u64)>,
-    by_run: SortedSet<(RunId, u64)>,
+    of: BTreeMap<u64, OpenRequest>,
+    due: BTreeSet<(Instant, u64)>,
+    by_run: BTreeSet<(RunId, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]

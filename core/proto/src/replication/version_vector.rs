@@ -1,12 +1,12 @@
 //! Who wrote what: each write has a dot, and a version vector says which dots a replica knows.
 
+use alloc::collections::BTreeMap;
 use core::fmt;
 use core::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
 use crate::rng::mix;
-use crate::sorted::SortedMap;
 
 /// One opening of a collection by one member, drawn at random. A restart, a second opening and a restored backup are new
 /// writers, so no dot is ever used twice.
@@ -58,7 +58,7 @@ impl fmt::Debug for Dot {
 /// How many writes of each writer are known. They are known without holes, from the first on.
 #[derive(Clone, Debug, Default)]
 pub struct VersionVector {
-    seqs: SortedMap<Writer, u64>,
+    seqs: BTreeMap<Writer, u64>,
     fingerprint: u64,
 }
 

@@ -1,6 +1,7 @@
 //! A sequence that is stored in short vectors, so that an insertion or a removal moves few items.
 
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::{mem, slice};
 
 /// A longer chunk is split, and a shorter one is merged with a neighbour. Both chosen.
@@ -54,14 +55,14 @@ impl<T> Chunks<T> {
         }
     }
 
-    /// The first position whose item is not `is_before`, by binary search.
-    pub fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> Position {
-        if self.len == 0 {
-            return Position::default();
+    /// Like `slice::binary_search_by`: the position of an equal item, or where one belongs.
+    pub fn search(&self, compare: impl Fn(&T) -> Ordering) -> Result<Position, Position> {
+        let [earlier @ .., last] = &self.chunks[..] else { return Err(Position::default()) };
+        let (Ok(chunk) | Err(chunk)) = bisect(earlier, |items| items.last().map_or(Ordering::Less, &compare));
+        match bisect(earlier.get(chunk).unwrap_or(last), &compare) {
+            Ok(index) => Ok(Position { chunk, index }),
+            Err(index) => Err(Position { chunk, index }),
         }
-        let chunk = bisect(self.chunks.len() - 1, |at| matches!(&self.chunks[at][..], [.., last] if is_before(last)));
-        let items = &self.chunks[chunk][..];
-        Position { chunk, index: bisect(items.len(), |at| is_before(&items[at])) }
     }
 
     #[inline(never)]
@@ -153,14 +154,18 @@ impl<T> Chunks<T> {
     }
 }
 
-/// The first index below `len` that is not `is_before`, or `len`.
-fn bisect(len: usize, is_before: impl Fn(usize) -> bool) -> usize {
-    let (mut low, mut high) = (0, len);
+/// A binary search that stops at the first match, which suits tables with few entries.
+fn bisect<T>(items: &[T], compare: impl Fn(&T) -> Ordering) -> Result<usize, usize> {
+    let (mut low, mut high) = (0, items.len());
     while low < high {
         let middle = (low + high) / 2;
-        if is_before(middle) { low = middle + 1 } else { high = middle }
+        match compare(&items[middle]) {
+            Ordering::Less => low = middle + 1,
+            Ordering::Equal => return Ok(middle),
+            Ordering::Greater => high = middle,
+        }
     }
-    low
+    Err(low)
 }
 
 pub struct Iter<'a, T> {

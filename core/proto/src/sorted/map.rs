@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;
+use core::cmp::Ordering;
 use core::ops::{Bound, Index, RangeBounds};
 use core::{fmt, mem, slice};
 
@@ -143,7 +144,8 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let after = |key: &Q| self.0.partition_point(|(other, _)| other.borrow() <= key);
+        let after =
+            |key: &Q| self.0.search(|(other, _)| other.borrow().cmp(key).then(Ordering::Less)).unwrap_or_else(|at| at);
         let before = |key: &Q| self.search(key).unwrap_or_else(|at| at);
         let start = match range.start_bound() {
             Bound::Included(key) => before(key),
@@ -172,8 +174,7 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let at = self.0.partition_point(|(other, _)| other.borrow() < key);
-        if matches!(self.0.get(at), Some((found, _)) if found.borrow() == key) { Ok(at) } else { Err(at) }
+        self.0.search(|(other, _)| other.borrow().cmp(key))
     }
 }
 
@@ -244,10 +245,6 @@ impl<'a, K, V> OccupiedEntry<'a, K, V> {
 }
 
 impl<'a, K, V> VacantEntry<'a, K, V> {
-    pub fn key(&self) -> &K {
-        &self.key
-    }
-
     pub fn insert(self, value: V) -> &'a mut V {
         &mut self.items.insert(self.at, (self.key, value)).1
     }

@@ -3,8 +3,9 @@
 //! The protocols have well over a hundred ordered tables, nearly all of different types. The compiler instantiates the standard
 //! B-tree for each, which would be half of this crate's LLVM IR, and the standard sort for each closure.
 //!
-//! Use these types for tables of members, timers and operations in flight. Use `BTreeMap` in public signatures, and for tables
-//! that grow with the application's data: a [`SortedMap`] has only two levels, so it falls behind at about a million entries.
+//! Use these types for tables of members, timers and operations in flight. Use `BTreeMap` in public signatures; for the few tables
+//! that every message consults, where its inlined search is faster; and for those that can reach millions of entries, because a
+//! [`SortedMap`] has only two levels.
 
 mod chunks;
 pub mod map;

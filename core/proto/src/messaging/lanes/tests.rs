@@ -199,7 +199,7 @@ fn everything_arrives_once_and_in_the_order_of_its_topic() {
     for seed in 0..60 {
         let mut two = Two::new(seed);
         two.lost = [0, 30, 100][seed as usize % 3];
-        let mut said: [SortedMap<String, Vec<usize>>; 2] = Default::default();
+        let mut said: [BTreeMap<String, Vec<usize>>; 2] = Default::default();
         for i in 0..120u64 {
             let side = two.rng.index(2);
             let topic = format!("t{}", two.rng.below(3));
@@ -217,7 +217,7 @@ fn everything_arrives_once_and_in_the_order_of_its_topic() {
         }
         two.run(LONG);
         for (side, said) in said.iter().enumerate() {
-            let mut heard: SortedMap<String, Vec<usize>> = SortedMap::new();
+            let mut heard: BTreeMap<String, Vec<usize>> = BTreeMap::new();
             for ArrivedMessage { body, .. } in &two.got[1 - side] {
                 let (fill, number) = body.data().split_at(body.data().len() - 8);
                 let i = u64::from_le_bytes(number.try_into().unwrap());
@@ -250,7 +250,7 @@ fn nothing_arrives_twice_or_in_pieces_if_one_side_sometimes_forgets_the_other() 
             }
         }
         two.run(LONG);
-        let mut heard: SortedMap<String, Vec<u64>> = SortedMap::new();
+        let mut heard: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         for ArrivedMessage { body, .. } in &two.got[1] {
             let (fill, number) = body.data().split_at(body.data().len() - 8);
             let i = u64::from_le_bytes(number.try_into().unwrap());
