@@ -359,7 +359,12 @@ impl Reader {
                     order.sorter.take(known(event), None);
                 }
             }
-            Ok(gap @ Record::Gap(_)) => self.lose(gap.events()),
+            Ok(ref gap @ Record::Gap(ref ranges)) => {
+                if let Some(order) = &mut self.order {
+                    ranges.iter().for_each(|&(first, seq)| order.sorter.lose(Dot { seq, ..first }));
+                }
+                self.lose(gap.events());
+            }
             Ok(note @ (Record::Removed(_) | Record::Skipped(_))) => {
                 let is_new = |backlog: &Backlog| match backlog.kept {
                     Some(_) => position >= backlog.end.max(extent.caught_up_at),

@@ -91,6 +91,8 @@ pub struct Sorter<T> {
     last: Cut,
     /// False until the first cut whose events are all there.
     has_begun: bool,
+    /// The last event of each writer that a gap has named.
+    lost: VersionVector,
     waiting: SortedMap<Writer, VecDeque<(Known, Option<T>)>>,
 }
 
@@ -103,6 +105,7 @@ impl<T> Sorter<T> {
             abandoned: 0,
             last: Cut::default(),
             has_begun: is_whole,
+            lost: VersionVector::default(),
             waiting: SortedMap::new(),
         }
     }
@@ -110,6 +113,11 @@ impl<T> Sorter<T> {
     /// Events are missing here. The order goes on with the cut after the next one.
     pub fn skip(&mut self) {
         self.has_begun = false;
+    }
+
+    /// A gap ends with this event. The cuts that cover its events are left out, even if others come first.
+    pub fn lose(&mut self, last: Dot) {
+        self.lost.raise(last);
     }
 
     /// The next event of the log.
@@ -131,7 +139,9 @@ impl<T> Sorter<T> {
         let present: usize = self.waiting.values().map(|events| events.iter().take_while(is_covered).count()).sum();
         // Retention can remove events on the sequencer before it has ordered them. Its cut has no numbers for those.
         let surplus = (present as u64).saturating_sub(self.last.size);
-        if !core::mem::replace(&mut self.has_begun, true) || surplus > 0 {
+        let may_cover = |lost: Dot| last.covered.get(lost.writer) < lost.seq.min(self.last.covered.get(lost.writer));
+        let has_gap = (present as u64) < self.last.size && self.lost.iter().any(may_cover);
+        if !core::mem::replace(&mut self.has_begun, true) || surplus > 0 || has_gap {
             // Some of its events may be gone, and the rest would come in another order than elsewhere.
             let covered = &self.last.covered;
             let dropped = self.waiting.values().flatten().filter(|(known, _)| covered.covers(known.dot));

@@ -100,6 +100,12 @@ fn a_deleted_orphan_does_not_return() {
     assert_passes(&Plan::draw(2_007_248));
 }
 
+/// The reader left out the cut that followed a gap, but the missing event belonged to a later one, which it numbered differently.
+#[test]
+fn a_gap_does_not_renumber_the_total_order() {
+    assert_passes(&Plan::draw(2_008_427));
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));
