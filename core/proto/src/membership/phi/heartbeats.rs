@@ -26,7 +26,6 @@ use crate::cx::Cx;
 use crate::id::{Peer, RunId};
 use crate::membership::table::Members;
 use crate::rng::mix;
-use crate::sorted::sort_by;
 use crate::time::{Duration, Instant, nanos};
 use crate::wire::envelope::OVERHEAD;
 use crate::wire::frame::{Beats, Frame};
@@ -270,7 +269,7 @@ impl Heartbeats {
         self.order.clear();
         let known = self.watches.iter().enumerate().filter_map(|(slot, w)| Some((slot, w.as_ref()?)));
         self.order.extend(known.filter(|(_, w)| w.rise > 0).map(|(slot, w)| (w.rise, slot as u32)));
-        sort_by(&mut self.order, |a, b| b.cmp(a));
+        self.order.sort_unstable_by(|a, b| b.cmp(a));
         self.beats.clear();
         Beats::push(&mut self.beats, me, self.count);
         let most = config.max_datagram.saturating_sub(OVERHEAD + ROOM + BEAT_MAX);
