@@ -809,8 +809,10 @@ static void collections_are_like_containers() {
     flags.put("dark", "bad");
     eventually([&] { return has_seen("1darkoff 3 1darkbad ") && thrown == 1; });
     b.unsubscribe(subscription);
-    there.watch("d", note);
+    subscription = there.watch("d", note);
     eventually([&] { return thrown == 2; });
+    // The node outlives the variables that this callback uses.
+    b.unsubscribe(subscription);
     flags.put("dark", "off");
 
     bruit::map moved = std::move(flags);
