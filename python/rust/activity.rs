@@ -56,7 +56,10 @@ pub fn exchange(
         match next {
             Ok(result) => return result.map(|done| raw_exchange(&done)).or_raise(),
             Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => {
-                return Err(error(Code::Canceled, "the node was stopped, or the collection or log was closed"));
+                return Err(error(
+                    Code::Canceled,
+                    "the node was stopped or has left, or the collection or log was closed",
+                ));
             }
             Err(_) if left > SLICE => py.check_signals().inspect_err(|_| stop(id))?,
             Err(_) => {
@@ -88,7 +91,10 @@ impl Caller {
 
 impl Drop for Caller {
     fn drop(&mut self) {
-        self.end(Err(Error::new(Code::Canceled, "the node was stopped, or the collection or log was closed")));
+        self.end(Err(Error::new(
+            Code::Canceled,
+            "the node was stopped or has left, or the collection or log was closed",
+        )));
     }
 }
 

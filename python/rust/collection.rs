@@ -369,7 +369,10 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        self.end(Some(Error::new(Code::Canceled, "the node was stopped, or the collection or log was closed")));
+        self.end(Some(Error::new(
+            Code::Canceled,
+            "the node was stopped or has left, or the collection or log was closed",
+        )));
     }
 }
 
