@@ -16,6 +16,7 @@ pub struct LogRing {
 
 pub struct Ring {
     capacity: usize,
+    process: u32,
     state: Mutex<State>,
     filled: Condvar,
     dropped: AtomicU64,
@@ -33,17 +34,13 @@ impl LogRing {
 }
 
 impl Ring {
-    /// Adds a record, or drops and counts it. Never waits for space, and tries the lock only twice.
+    /// Adds a record, or drops and counts it. Never waits for space.
     pub fn push(&self, line: Line) {
-        // Other threads hold the lock only briefly, but in a forked child it may be held forever.
-        let free = || self.state.try_lock().ok();
-        let Some(mut state) = free().or_else(|| {
-            std::thread::yield_now();
-            free()
-        }) else {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
+        // Other threads hold the lock only briefly, but in a forked child it may be held forever. The child has its own ring.
+        if self.process != std::process::id() {
             return;
-        };
+        }
+        let mut state = self.state.lock().expect("no thread panics under this lock");
         if state.closed || state.lines.len() >= self.capacity {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
@@ -58,7 +55,15 @@ impl LogRing {
     #[new]
     fn new(capacity: usize) -> LogRing {
         let state = Mutex::new(State { lines: VecDeque::new(), closed: false });
-        LogRing { ring: Arc::new(Ring { capacity, state, filled: Condvar::new(), dropped: AtomicU64::new(0) }) }
+        LogRing {
+            ring: Arc::new(Ring {
+                capacity,
+                process: std::process::id(),
+                state,
+                filled: Condvar::new(),
+                dropped: AtomicU64::new(0),
+            }),
+        }
     }
 
     /// Waits for records and returns up to `most`, with the number dropped since the last call. Returns None once the ring is
