@@ -614,7 +614,9 @@ void test_closed_waits(void) {
     OK(bruit_data_close(waiters[0].data));
     pthread_join(threads[0], NULL);
     EQ(waiters[0].result, BRUIT_E_CANCELED);
-    CHECK(test_asleep(waiters[1].thread));
+    /* Under valgrind a thread also sleeps between its time slices, so it may not have been waiting yet. */
+    EVENTUALLY(test_asleep(waiters[1].thread));
+    EQ(__atomic_load_n(&waiters[1].result, __ATOMIC_ACQUIRE), 1);
     OK(bruit_node_free(node));
     pthread_join(threads[1], NULL);
     EQ(waiters[1].result, BRUIT_E_CANCELED);

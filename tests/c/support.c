@@ -14,6 +14,9 @@ bruit_config *test_config(const char *name, const char *dispatch) {
     OK(bruit_config_set(config, "name", name));
     OK(bruit_config_set(config, "bind", "127.0.0.1:0"));
     OK(bruit_config_set(config, "dispatch", dispatch));
+    /* On a busy machine, valgrind takes longer than the profile's 3 s to translate the code of a first join. */
+    if (test_few)
+        OK(bruit_config_set(config, "join_timeout", "15s"));
     return config;
 }
 
