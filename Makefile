@@ -78,7 +78,7 @@ tools:
 LIB := build/debug/libbruit.so
 
 $(LIB): $(RUST_FILES) | tools
-	$(SAY) 'building libbruit (a minute or two the first time)'
+	$(SAY) 'building libbruit (about two minutes on two cores the first time)'
 	@$(CARGO) build --profile plain --package bruit-c --features like-wheel
 	@mkdir -p $(@D)
 	@cp -f target/plain/libbruit.so $(@D)/$(SONAME)
@@ -105,7 +105,7 @@ $(VENV)/maturin: $(VENV)/made
 	@touch $@
 
 $(VENV)/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES)
-	$(SAY) 'building the wheel (a minute or two the first time)'
+	$(SAY) 'building the wheel (under a minute after libbruit, otherwise two or three)'
 	@rm -rf build/wheels
 	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --profile plain --interpreter $(BIN)/python --out build/wheels
 	@$(BIN)/pip install --quiet --disable-pip-version-check --force-reinstall --no-deps build/wheels/*.whl
@@ -121,15 +121,19 @@ $(VENV)/tested-with: $(VENV)/made tests/requirements.txt python/requirements-dev
 demo: build/demo/node $(VENV)/wheel
 	@$(BIN)/python demo/run.py build/demo/node
 
+# This frozen test fails if its thread is preempted between opening a counter and adding to it, so it runs after all others.
+NEEDS_IDLE := test_writes_wait_as_coroutines
+
 # Many tests wait most of the time, so several jobs run at once. Compilers and simulations have a low priority, because tests with real
 # nodes watch the clock.
 test: tools
 	@$(MAKE) --no-print-directory --jobs=3 --output-sync=recurse test-rust test-wheel
+	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0d3d937/python/tests -k $(NEEDS_IDLE)
 	@echo; echo 'make test: all passed'
 
 test-wheel: tools
 	@$(MAKE) --no-print-directory test-python
-	@$(MAKE) --no-print-directory test-compat
+	@$(MAKE) --no-print-directory test-compat COMPAT_FLAGS="-k 'not $(NEEDS_IDLE)'"
 	@$(MAKE) --no-print-directory test-docs
 	@$(MAKE) --no-print-directory demo
 	@$(MAKE) --no-print-directory test-faults
@@ -206,7 +210,7 @@ test-compat: $(VENV)/wheel $(VENV)/tested-with
 	$(SAY) 'Python tests of earlier versions'
 	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0.1/python/tests
 	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0.1/python/tests/typed_sample.py
-	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0d3d937/python/tests
+	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0d3d937/python/tests $(COMPAT_FLAGS)
 	$(BIN)/mypy --strict --cache-dir build/mypy tests/compat/0d3d937/python/tests/typed_sample.py
 
 test-docs: $(LIB) $(VENV)/wheel $(VENV)/tested-with
