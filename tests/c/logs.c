@@ -376,6 +376,9 @@ void test_log_exchanges(void) {
     EVENTUALLY(has_seen(&all, "created paid "));
     OK(bruit_data_put(two, "sent", T, "2", T));
     OK(bruit_data_put(two, "paid", T, "3", T));
+    /* An exchange waits only briefly for the news that the other member has the log open. */
+    OK(bruit_data_wait(one, 0, 1, PATIENCE_MS));
+    OK(bruit_data_wait(two, 0, 1, PATIENCE_MS));
 
     bruit_exchange done;
     memset(&done, 0, sizeof done);
