@@ -38,7 +38,7 @@ pub struct Listed {
     pub lists_replicas: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Witness {
     pub run: RunId,
     /// False for a member of an earlier release.
@@ -48,7 +48,7 @@ pub struct Witness {
 }
 
 /// How far this node has got with its seeds.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seeds {
     pub standing: Standing,
     /// The node has a seed other than itself.
@@ -75,6 +75,13 @@ pub enum Standing {
 impl Census {
     pub fn get(&self, name: &NodeName) -> Option<&Listed> {
         self.members.binary_search_by(|listed| listed.name.cmp(name)).ok().map(|at| &self.members[at])
+    }
+
+    /// Whether both show the same members and seeds. Refused connections do not count.
+    pub fn has_same_view(&self, other: &Census) -> bool {
+        let key = |listed: &Listed| (listed.run, listed.state, listed.version);
+        self.members.iter().map(key).eq(other.members.iter().map(key))
+            && (key(&self.me), self.seeds, &self.witnesses) == (key(&other.me), other.seeds, &other.witnesses)
     }
 }
 

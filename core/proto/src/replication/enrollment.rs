@@ -62,6 +62,8 @@ pub struct Enrollment {
     peers: Option<Vec<ReplicaPeer>>,
     /// `None` if the driver has no membership layer. Then the peers are the whole set.
     census: Option<Arc<Census>>,
+    /// Its members or seeds differ from those of the census before it.
+    is_view_new: bool,
     set: ReplicaSet,
     /// The members of the set that are not live peers.
     missing: Vec<NodeName>,
@@ -125,6 +127,7 @@ impl Enrollment {
             patience,
             peers: None,
             census: None,
+            is_view_new: false,
             set: ReplicaSet::default(),
             missing: Vec::new(),
             stage: Stage::Newcomer(Founding::default()),
@@ -218,11 +221,6 @@ impl Enrollment {
 
     pub fn is_resumed(&self) -> bool {
         self.is_resumed
-    }
-
-    /// Whether a replica that sees no other one may call its copy complete.
-    pub fn may_be_complete_alone(&self) -> bool {
-        self.is_resumed || !self.is_cut_off()
     }
 
     pub fn digest(&self) -> u64 {
@@ -335,6 +333,7 @@ impl Enrollment {
 
     /// Call it before [`Enrollment::set_peers`], with the census that the peers belong to.
     pub fn set_census(&mut self, census: Arc<Census>) {
+        self.is_view_new = self.census().is_none_or(|before| !before.has_same_view(&census));
         self.census = Some(census);
     }
 
@@ -344,7 +343,9 @@ impl Enrollment {
         self.answered.retain(|run| peers.iter().any(|peer| peer.is_live && peer.run == *run));
         self.peers = Some(peers);
         self.refresh(now);
-        if matches!(self.stage, Stage::Newcomer(_)) || has_changed && was_alone {
+        // A refused question causes a census too. Asking again at once would never end.
+        let may_learn = matches!(self.stage, Stage::Newcomer(_)) && (has_changed || self.is_view_new);
+        if may_learn || has_changed && was_alone {
             self.ask_by(now);
         } else if has_changed {
             self.ask_by(now + self.patience * AFTER_CHANGE);

@@ -79,7 +79,10 @@ impl Peers {
 
     /// Whether no other replica is live, and none may be hiding behind a seed that does not answer.
     pub fn is_surely_alone(&self) -> bool {
-        self.live().next().is_none() && self.acks.replicas.may_be_complete_alone()
+        let replicas = &self.acks.replicas;
+        // A node that leaves passes on its member table before its seeds have had time to answer.
+        let is_early = self.acks.is_leaving() && replicas.census().is_some_and(|census| census.seeds.is_calling);
+        self.live().next().is_none() && (replicas.is_resumed() || !replicas.is_cut_off() && !is_early)
     }
 
     /// One that can be asked, and that is none of `others`.

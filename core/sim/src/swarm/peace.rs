@@ -8,13 +8,16 @@ use alloc::vec::Vec;
 use super::{Clocks, Heal, Swarm};
 use crate::NodeIndex;
 use crate::check::{Rule, Violation};
-use bruit_proto::config::Detector;
+use bruit_proto::config::{Detector, Membership};
 use bruit_proto::membership::gossip_schedule;
 use bruit_proto::membership::suspicion;
 use bruit_proto::time::Duration;
 use bruit_proto::view::{Event, EventKind};
 
 const PEACE: Duration = Duration::from_secs(60);
+
+/// Drawing a given neighbour takes this many times longer than expected about once in 500 million tries.
+const BAD_LUCK: u32 = 20;
 
 impl Swarm<'_> {
     pub(super) fn check_peace(&mut self) -> Result<(), Violation> {
@@ -87,8 +90,13 @@ impl Swarm<'_> {
         let times = gossip_schedule::times(config.rumor_mult, self.world.len()) as u32;
         // A clock may be slow.
         let round = config.gossip_interval.max(config.gossip_interval_max) * 11 / 10;
+        // With partial views, a round sends nothing unless it draws a neighbour that lacks the rumor.
+        let draws =
+            (config.membership == Membership::Partial).then(|| config.active_view.div_ceil(config.rumor_fanout));
         let (i, rumors) = self.most_rumors();
-        let end = self.world.now().mono + round * times * (rumors as u32 + 1);
+        let sends = times * (rumors as u32 + 1);
+        let rounds = draws.map_or(sends, |draws| draws as u32 * (2 * sends + BAD_LUCK));
+        let end = self.world.now().mono + round * rounds;
         while self.most_rumors().1 > 0 {
             if self.world.now().mono > end {
                 let left = self.most_rumors().1;

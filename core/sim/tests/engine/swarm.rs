@@ -10,7 +10,7 @@ use bruit_sim::swarm::{Coverage, Outcome, Plan, run, run_twice, run_with};
 /// How many seeds run. Together they must hit every coverage point.
 const SEEDS: u64 = 300;
 
-/// Runs the first seeds on all cores. Every tenth runs twice, to check that it is deterministic; `make swarm` repeats them all.
+/// Runs the first seeds on all cores. Every tenth runs twice, to check that it is deterministic.
 fn outcomes(seeds: u64) -> Vec<Outcome> {
     let next = AtomicU64::new(0);
     let worker = || {
@@ -50,6 +50,20 @@ fn a_deadline_that_has_passed_when_it_is_set_is_no_stall() {
 #[test]
 fn a_member_that_is_about_to_leave_does_not_count_as_healed() {
     assert_eq!(run_with(&Plan::draw(200_001_575), None).violation.map(|v| v.to_string()), None);
+}
+
+/// With `transport = tcp`, a newcomer asked a crashed replica again after each refused connection, thousands of times a second.
+#[test]
+fn a_refused_connection_does_not_trigger_the_next_question() {
+    for seed in [2_000_222, 2_004_867, 2_005_315] {
+        assert_eq!(run(&Plan::draw(seed)).violation.map(|v| v.to_string()), None);
+    }
+}
+
+/// With `rumor_fanout = 1`, most rounds drew a neighbour that had the remaining rumors already.
+#[test]
+fn rumors_may_wait_for_their_neighbour_to_be_drawn() {
+    assert_eq!(run(&Plan::draw(2_003_576)).violation.map(|v| v.to_string()), None);
 }
 
 /// For each rule that an engine can break, the checks that may notice it first.

@@ -55,7 +55,7 @@ impl Acks {
         hand_over.verdict.filter(|_| !core::mem::replace(&mut hand_over.is_reported, true))
     }
 
-    pub(super) fn is_leaving(&self) -> bool {
+    pub fn is_leaving(&self) -> bool {
         self.hand_over.is_some() && !self.replicas.rules.lack(Mutant::CountsWhileLeaving)
     }
 
