@@ -1,9 +1,10 @@
 //! Event log activity and exchange results. `bruit._exchange` wraps them in the public classes.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Instant;
 
-use bruit_core::error::{Code, Error, Result};
+use bruit_core::error::{Code, Result};
 use bruit_core::message::Body;
 use bruit_core::runtime::{Activity, ActivityReader, Choice, Exchange};
 use pyo3::prelude::*;
@@ -11,8 +12,9 @@ use pyo3::prelude::*;
 use crate::errors::{OrRaise, error, exception};
 use crate::log_event::{RawEvent, raw_event};
 use crate::loop_waker::{LoopWaker, Wakeups};
+use crate::owner::Owner;
 use crate::subscription::{Next, ReadyFn, Source, converted};
-use crate::wait::{SLICE, seconds};
+use crate::wait::{canceled, receive, seconds};
 
 /// (received, sent, seconds, peer)
 pub type RawExchange = (u64, u64, f64, String);
@@ -42,33 +44,19 @@ type ExchangedFn = Box<dyn FnOnce(Result<Exchange>) + Send>;
 /// Waits for the result of an exchange. Ctrl-C interrupts the wait.
 pub fn exchange(
     py: Python<'_>,
+    owner: &Owner,
     timeout: Option<f64>,
     begin: impl FnOnce(ExchangedFn) -> Result<u64> + Send,
-    stop: impl Fn(u64),
+    stop: impl FnOnce(u64) + Send,
 ) -> PyResult<RawExchange> {
     let until = seconds(timeout)?.map(|time| Instant::now() + time);
-    let (tell, told) = std::sync::mpsc::channel();
-    let id = py.detach(|| begin(Box::new(move |result| _ = tell.send(result)))).or_raise()?;
-    let told = std::sync::Mutex::new(told);
-    loop {
-        let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
-        let next = py.detach(|| told.lock().expect("only this thread has it").recv_timeout(left.min(SLICE)));
-        match next {
-            Ok(result) => return result.map(|done| raw_exchange(&done)).or_raise(),
-            Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => {
-                return Err(error(
-                    Code::Canceled,
-                    "the node was stopped or has left, or the collection or log was closed",
-                ));
-            }
-            Err(_) if left > SLICE => py.check_signals().inspect_err(|_| stop(id))?,
-            Err(_) => {
-                stop(id);
-                return Err(error(
-                    Code::Timeout,
-                    "the exchange did not finish in time; it continues in the background",
-                ));
-            }
+    let (sender, mut receiver) = channel();
+    let id = py.detach(|| begin(Box::new(move |result| _ = sender.send(result)))).or_raise()?;
+    match receive(py, owner, &mut receiver, until, move || stop(id))? {
+        Ok(result) => result.map(|done| raw_exchange(&done)).or_raise(),
+        Err(RecvTimeoutError::Disconnected) => Err(exception(&canceled())),
+        Err(RecvTimeoutError::Timeout) => {
+            Err(error(Code::Timeout, "the exchange did not finish in time; it continues in the background"))
         }
     }
 }
@@ -91,10 +79,7 @@ impl Caller {
 
 impl Drop for Caller {
     fn drop(&mut self) {
-        self.end(Err(Error::new(
-            Code::Canceled,
-            "the node was stopped or has left, or the collection or log was closed",
-        )));
+        self.end(Err(canceled()));
     }
 }
 

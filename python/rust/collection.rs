@@ -22,7 +22,7 @@ use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::owner::Owner;
 use crate::pending::Pending;
 use crate::subscription::Subscription;
-use crate::wait::{SLICE, seconds};
+use crate::wait::{acknowledgement, canceled, seconds};
 use crate::watch::{RawEntry, Watch, key_text, raw_entry, shown, value_bytes};
 
 /// An open collection, shared by the node and all Python objects that refer to it.
@@ -268,14 +268,9 @@ impl Collection {
     /// Waits for `others` members to acknowledge a write: a count, -1 for a majority, or -2 for all.
     fn _wait(&self, py: Python<'_>, write: u64, others: i64, timeout: Option<f64>) -> PyResult<()> {
         let (others, collection) = (copies(others), self.0.collection()?);
-        let until = seconds(timeout)?.map(|time| Instant::now() + time);
-        loop {
-            let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
-            match py.detach(|| collection.wait(write, others, Wait::For(left.min(SLICE)))) {
-                Err(Error { code: Code::Timeout, .. }) if left > SLICE => py.check_signals()?,
-                done => return done.or_raise(),
-            }
-        }
+        let begin = |f| collection.wait_start(write, others, f);
+        let check = || collection.wait(write, others, Wait::Now);
+        acknowledgement(py, &self.0.owner, timeout, begin, |id| collection.stop_waiting(id), check)
     }
 
     /// The event loop version of `_wait`: `waker` gets `token` on acknowledgement, or with an exception if the wait is
@@ -302,7 +297,13 @@ impl Collection {
     /// Runs an anti-entropy exchange with a member and returns the result.
     fn _exchange(&self, py: Python<'_>, member: Option<&str>, timeout: Option<f64>) -> PyResult<RawExchange> {
         let collection = self.checked()?;
-        exchange(py, timeout, |f| collection.exchange_start(member, f), |id| collection.stop_exchange(id))
+        exchange(
+            py,
+            &self.0.owner,
+            timeout,
+            |f| collection.exchange_start(member, f),
+            |id| collection.stop_exchange(id),
+        )
     }
 
     /// The event loop version of `_exchange`: `waker` gets `token` with the result. Returns an ID for `_stop_exchange`.
@@ -369,10 +370,7 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        self.end(Some(Error::new(
-            Code::Canceled,
-            "the node was stopped or has left, or the collection or log was closed",
-        )));
+        self.end(Some(canceled()));
     }
 }
 

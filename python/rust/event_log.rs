@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
 
 use bruit_core::Config;
 use bruit_core::error::{Code, Error};
@@ -29,7 +28,7 @@ use crate::message::payload;
 use crate::node::Node;
 use crate::owner::Owner;
 use crate::subscription::{Next, ReadyFn, Source, Subscription, converted};
-use crate::wait::{SLICE, seconds};
+use crate::wait::acknowledgement;
 
 /// The size of a reader's batch, in events and approximate bytes.
 const AHEAD_EVENTS: usize = 256;
@@ -40,7 +39,7 @@ const AHEAD_BYTES: usize = 256 << 10;
 pub struct EventLog {
     /// None only while it is being dropped.
     log: Option<runtime::EventLog>,
-    is_closed: AtomicBool,
+    is_closed: Arc<AtomicBool>,
     appending: Arc<Appending>,
     owner: Arc<Owner>,
     /// The store, if it is written in Python.
@@ -98,7 +97,7 @@ impl EventLog {
         let own = store.clone().map(|store| store as Arc<dyn Store>);
         let log = py.detach(|| node.log_for(name, access, config, own)).or_raise()?;
         owner.started_here();
-        let (log, is_closed) = (Some(log), AtomicBool::new(false));
+        let (log, is_closed) = (Some(log), Arc::default());
         Ok(EventLog { log, is_closed, appending: Arc::default(), owner, store })
     }
 
@@ -156,14 +155,9 @@ impl EventLog {
     /// Waits for `others` members to acknowledge an event: a count, -1 for a majority, or -2 for all.
     fn wait(&self, py: Python<'_>, event: u64, others: i64, timeout: Option<f64>) -> PyResult<()> {
         let (others, log) = (copies(others), self.log()?);
-        let until = seconds(timeout)?.map(|time| Instant::now() + time);
-        loop {
-            let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
-            match py.detach(|| log.wait(event, others, Wait::For(left.min(SLICE)))) {
-                Err(Error { code: Code::Timeout, .. }) if left > SLICE => py.check_signals()?,
-                done => return done.or_raise(),
-            }
-        }
+        let begin = |f| log.wait_start(event, others, f);
+        let check = || log.wait(event, others, Wait::Now);
+        acknowledgement(py, &self.owner, timeout, begin, |id| log.stop_waiting(id), check)
     }
 
     /// The event loop version of `wait`: `waker` gets `token` on acknowledgement, or with an exception if the wait is aborted.
@@ -190,7 +184,7 @@ impl EventLog {
     /// Runs an anti-entropy exchange with a member and returns the result.
     fn exchange(&self, py: Python<'_>, member: Option<&str>, timeout: Option<f64>) -> PyResult<RawExchange> {
         let log = self.log()?;
-        exchange(py, timeout, |f| log.exchange_start(member, f), |id| log.stop_exchange(id))
+        exchange(py, &self.owner, timeout, |f| log.exchange_start(member, f), |id| log.stop_exchange(id))
     }
 
     /// The event loop version of `exchange`: `waker` gets `token` with the result. Returns an ID for `stop_exchange`.
@@ -251,14 +245,14 @@ impl EventLog {
     ) -> PyResult<Subscription> {
         let log = self.log()?;
         let reader = py.detach(|| log.read(prefix, position.map(Place::from))).or_raise()?;
-        Ok(Subscription::new(LogReader::new(reader, is_own, to_end), &self.owner))
+        Ok(Subscription::new(LogReader::new(self, reader, is_own, to_end), &self.owner))
     }
 
     /// Like `read`, for a named reader that resumes from its last `done` position.
     fn follow(&self, py: Python<'_>, reader: &str, prefix: &str, is_own: Option<bool>) -> PyResult<Subscription> {
         let log = self.log()?;
         let reader = py.detach(|| log.follow(reader, prefix)).or_raise()?;
-        Ok(Subscription::new(LogReader::new(reader, is_own, false), &self.owner))
+        Ok(Subscription::new(LogReader::new(self, reader, is_own, false), &self.owner))
     }
 
     fn done(&self, reader: &str, position: u64) -> PyResult<()> {
@@ -365,6 +359,7 @@ pub struct LogReader {
     ahead: Mutex<VecDeque<Ahead>>,
     /// The reader has reached its end or was closed.
     has_ended: AtomicBool,
+    is_log_closed: Arc<AtomicBool>,
 }
 
 /// Missing events that no event has reported yet.
@@ -392,9 +387,9 @@ struct Ahead {
 }
 
 impl LogReader {
-    fn new(reader: runtime::LogReader, is_own: Option<bool>, to_end: bool) -> LogReader {
+    fn new(log: &EventLog, reader: runtime::LogReader, is_own: Option<bool>, to_end: bool) -> LogReader {
         let (taking, ahead, has_ended) = Default::default();
-        LogReader { reader, is_own, to_end, taking, ahead, has_ended }
+        LogReader { reader, is_own, to_end, taking, ahead, has_ended, is_log_closed: log.is_closed.clone() }
     }
 
     fn ahead(&self) -> MutexGuard<'_, VecDeque<Ahead>> {
@@ -436,6 +431,10 @@ impl LogReader {
 
 impl Source for LogReader {
     fn pop<'py>(&self, py: Python<'py>) -> Next<'py> {
+        // A follower could no longer commit the events that it has fetched ahead.
+        if !self.to_end && self.is_log_closed.load(Acquire) {
+            return Ok(None);
+        }
         let mut next = self.ahead().pop_front();
         if next.is_none() {
             py.detach(|| self.take()).or_raise()?;

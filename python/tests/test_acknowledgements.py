@@ -7,6 +7,7 @@ import contextlib
 import logging
 import signal
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import bruit
 import bruit.aio
@@ -80,6 +81,32 @@ def test_a_newcomer_confirms_nothing_until_a_seed_answers(replica, write):
         seed.send(signal.SIGCONT)
         written.wait("all", timeout=30)
         seed.expect(holding(write))
+
+
+def test_leaving_does_not_settle_a_newcomer_whose_seed_is_silent(replica):
+    seed = replica("seed")
+    freeze(seed)
+    with alone("newcomer", seeds=[seed.address], **{**OPTIONS, "join_timeout": "30s"}) as node:
+        data, events = node.map("data"), node.log("data")
+        write_to_map(node)
+        with contextlib.suppress(bruit.TimeoutError):
+            node.leave(timeout=1.5)
+        assert not data.is_complete
+        assert not events.is_complete
+
+
+@both_kinds
+def test_a_blocked_wait_lasts_until_the_node_has_left(replica, write):
+    seed = replica("seed")
+    freeze(seed)
+    with ThreadPoolExecutor(1) as pool, alone("newcomer", seeds=[seed.address], **OPTIONS) as node:
+        thread = pool.submit(threading.get_native_id).result()
+        waiting = pool.submit(write(node).wait, 1)
+        until(lambda: waiting.running() and asleep(thread))
+        node.settled(20)
+        with contextlib.suppress(bruit.TimeoutError):
+            node.leave(timeout=1)
+        assert isinstance(waiting.exception(30), bruit.CanceledError)
 
 
 def test_members_whose_seed_function_also_lists_themselves_bootstrap_a_set():

@@ -325,3 +325,13 @@ def test_a_forked_child_cannot_use_the_log():
                 os._exit(code)
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
         assert reader.next(20).data == b"1" and reader.next(0) is None
+
+
+def test_a_follower_gets_no_event_after_its_log_is_closed():
+    with alone() as node:
+        orders = node.log("orders")
+        orders.append_all([("paid", b"17")] * 100)
+        follower = orders.follow("billing")
+        next(follower).done()
+        orders.close()
+        assert list(follower) == []
