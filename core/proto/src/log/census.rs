@@ -99,3 +99,22 @@ pub(super) fn lacks_head(store: &dyn Store, floor: &VersionVector, until: u64) -
     })?;
     Ok(lacks)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checkpoints without their version byte, before and since commit 9b625d0. Never change them.
+    const WITHOUT_UNCOUNTED: &[u8] = &[9, 1, 7, 4, 1, 2, 5, 0, 0, 1];
+    const WITH_UNCOUNTED: &[u8] = &[9, 1, 7, 4, 1, 2, 5, 0, 0, 1, 2, 3, 5];
+
+    #[test]
+    fn checkpoints_of_both_formats_load() {
+        for bytes in [WITHOUT_UNCOUNTED, WITH_UNCOUNTED] {
+            let (mark, census): (Mark, Census) = postcard::from_bytes(bytes).unwrap();
+            assert_eq!((mark.position, census.count.map(|count| count.records), census.joined_at), (9, Some(5), 1));
+        }
+        let (.., uncounted): (Mark, Census, Uncounted) = postcard::from_bytes(WITH_UNCOUNTED).unwrap();
+        assert_eq!(uncounted.into_positions(), [3, 8]);
+    }
+}
