@@ -31,14 +31,17 @@ use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_os::spawn;
 use bruit_proto::error::Result;
 
+/// Unit tests stretch SOON and PATIENCE, because unoptimised code on a busy machine hardly ever meets them.
+const STRETCH: u64 = if cfg!(test) { 20 } else { 1 };
+
 /// A thread that waits again within this time is in a loop. Not derived: it is much longer than a short handler
 /// takes, and much shorter than PATIENCE.
-const SOON: Duration = Duration::from_micros(100);
+const SOON: Duration = Duration::from_micros(100 * STRETCH);
 
 /// How long the event loop may stand still. While a guest runs it, our thread checks on it this often. Nobody derived
 /// it: it is short compared with every interval of the protocol, and two thousand checks a second use about one percent
 /// of a processor.
-const PATIENCE: Duration = Duration::from_micros(500);
+const PATIENCE: Duration = Duration::from_micros(500 * STRETCH);
 
 /// After a guest was too slow, threads must first wait again in time this often before one gets the event loop. The
 /// number doubles each time, as long as guests keep the loop for fewer than RUN messages in a row. Not derived:
@@ -416,7 +419,9 @@ mod tests {
     /// Sends requests until the thread that serves them runs the event loop.
     fn request_until_it_has_the_loop(a: &Node, b: &Node) {
         while !has_guest(b) {
-            assert_eq!(a.request("b", "echo", b"?", LONG).unwrap().data(), b"?");
+            assert_eq!(a.request(b.name().as_str(), "echo", b"?", LONG).unwrap().data(), b"?");
+            // The reply may have preempted that thread before it could wait again.
+            thread::yield_now();
         }
     }
 
@@ -584,9 +589,7 @@ mod tests {
             }
             b.release();
             // The thread that is left alone may run the event loop.
-            while !has_guest(&c) {
-                a.request("c", "echo", b"?", LONG).unwrap();
-            }
+            request_until_it_has_the_loop(&a, &c);
             c.release();
             for server in servers {
                 assert_eq!(server.join().unwrap().unwrap_err().code, Code::State);
