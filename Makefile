@@ -38,7 +38,7 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test check build-check figures test-valgrind test-wheel test-rust test-core test-c test-counts test-python test-compat test-docs test-faults test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-c test-counts test-python test-compat test-docs test-faults test-install lint bench bench-peers bench-servers counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
@@ -140,10 +140,12 @@ test-wheel: tools
 	@nice $(MAKE) --no-print-directory test-install
 
 check: tools
-	@$(MAKE) --no-print-directory test-valgrind
-	@$(MAKE) --no-print-directory papers
-	@$(MAKE) --no-print-directory test-counts
+	@$(MAKE) --no-print-directory --jobs=2 --output-sync=recurse test-valgrind check-figures
 	@echo; echo 'make check: all passed'
+
+check-figures: tools
+	@nice $(MAKE) --no-print-directory papers
+	@nice $(MAKE) --no-print-directory test-counts
 
 # Both packages for either benchmark, so that one build of their dependencies serves both.
 CHECK_BENCH = $(CARGO) bench --quiet --package bruit-core --package bruit-sim

@@ -276,8 +276,27 @@ fn valgrind_finds_nothing_in_the_other_half() {
     under_valgrind(1);
 }
 
-/// Checks for definite leaks and invalid accesses, in the C tests and in the library. Valgrind uses one processor, and its
-/// tests come last, so two halves run at once.
+/// These tests check the memory, descriptors, limits or speed of the process, which would be valgrind's.
+const NOT_UNDER_VALGRIND: &[&str] = &[
+    "forked_child",
+    "forked_data",
+    "forked_holder",
+    "stopped_holder",
+    "daemons",
+    "manners",
+    "pid_namespaces",
+    "closed_descriptors",
+    "no_descriptors",
+    "core_dumps",
+    "rounds",
+    "unheard",
+];
+
+/// These tests need a fresh process, or leave nodes running.
+const NEED_OWN_PROCESS: &[&str] = &["options", "exit_while_running", "shared_runtime", "faults_in_callbacks"];
+
+/// Checks for definite leaks and invalid accesses, in the C tests and in the library. Valgrind uses one processor, so two halves run
+/// at once. Tests share a process where they can, because valgrind spends most of its time on translating the library.
 fn under_valgrind(half: usize) {
     if lacks("valgrind", "the C tests are not run under it") {
         return;
@@ -285,28 +304,15 @@ fn under_valgrind(half: usize) {
     // Valgrind writes to a file, because the test itself must print nothing.
     let log = c::out().join(format!("valgrind-{half}.log"));
     let suite = c::suite();
-    for name in SUITE.iter().skip(half).step_by(2) {
-        // These tests check the memory, descriptors or limits of the process, which are those of valgrind here.
-        let about_the_process = [
-            "forked_child",
-            "forked_data",
-            "forked_holder",
-            "stopped_holder",
-            "daemons",
-            "manners",
-            "pid_namespaces",
-            "closed_descriptors",
-            "no_descriptors",
-            "core_dumps",
-        ];
-        if ["rounds", "unheard"].contains(name) || about_the_process.contains(name) {
-            continue;
-        }
+    let names = SUITE.iter().filter(|name| !NOT_UNDER_VALGRIND.contains(name)).skip(half).step_by(2);
+    let (alone, together): (Vec<&str>, Vec<&str>) = names.partition(|name| NEED_OWN_PROCESS.contains(name));
+    for names in alone.chunks(1).chain([&together[..]]) {
         let log_file = format!("--log-file={}", log.display());
         let options = "--quiet --error-exitcode=9 --leak-check=full --errors-for-leak-kinds=definite \
                        --show-leak-kinds=definite --fair-sched=yes";
         let suppressions = concat!("--suppressions=", env!("CARGO_MANIFEST_DIR"), "/tests/c/valgrind.supp");
-        let options = options.split(' ').chain([suppressions, &*log_file, suite.to_str().unwrap(), name, "--few"]);
+        let options = options.split(' ').chain([suppressions, &*log_file, suite.to_str().unwrap()]);
+        let options = options.chain(names.iter().copied()).chain(["--few"]);
         let done = run("valgrind", &options.collect::<Vec<_>>());
         let complaints = fs::read_to_string(&log).unwrap();
         assert!(done.ok, "{complaints}\n{done:#?}");

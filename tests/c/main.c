@@ -1,4 +1,5 @@
-/* All tests in one program: `suite NAME` runs one, `suite NAME --few` with less of everything, `suite null_pointers --texts` prints what errors say. A test returns if it passes, and exits with 1 if it fails. */
+/* All tests in one program: `suite NAME...` runs some, and `--few` scales them down. `suite null_pointers --texts` prints the error
+ * messages. A test returns if it passes, and exits with 1 if it fails. */
 #include "test.h"
 
 #include <unistd.h>
@@ -112,29 +113,36 @@ int test_few, test_texts;
 #define DECLARE(name) void test_##name(void);
 TESTS(DECLARE)
 
-int main(int argc, char **argv) {
-    static const struct {
-        const char *name;
-        void (*run)(void);
-    } tests[] = {
+static const struct test {
+    const char *name;
+    void (*run)(void);
+} tests[] = {
 #define ENTRY(name) {#name, test_##name},
-        TESTS(ENTRY)
-    };
-    const size_t count = sizeof tests / sizeof *tests;
+    TESTS(ENTRY){NULL, NULL},
+};
+
+static int usage(void) {
+    fprintf(stderr, "usage: suite NAME... [--few | --texts] | --list\n");
+    return 2;
+}
+
+int main(int argc, char **argv) {
+    const struct test *test;
     if (argc == 2 && strcmp(argv[1], "--list") == 0) {
-        for (size_t n = 0; n < count; n++)
-            puts(tests[n].name);
+        for (test = tests; test->name != NULL; test++)
+            puts(test->name);
         return 0;
     }
-    test_few = argc == 3 && strcmp(argv[2], "--few") == 0;
-    test_texts = argc == 3 && strcmp(argv[2], "--texts") == 0;
-    for (size_t n = 0; n < count; n++) {
-        if (argc == 2 + test_few + test_texts && strcmp(argv[1], tests[n].name) == 0) {
-            alarm(20 * PATIENCE_MS / 1000); /* a test that hangs has failed, too; under valgrind it may take its time */
-            tests[n].run();
-            return 0;
-        }
+    test_few = strcmp(argv[argc - 1], "--few") == 0;
+    test_texts = strcmp(argv[argc - 1], "--texts") == 0;
+    argc -= test_few + test_texts;
+    for (int n = 1; n < argc; n++) {
+        for (test = tests; test->name != NULL && strcmp(argv[n], test->name) != 0; test++)
+            continue;
+        if (test->name == NULL)
+            return usage();
+        alarm(20 * PATIENCE_MS / 1000); /* a test that hangs has failed, too; under valgrind it may take its time */
+        test->run();
     }
-    fprintf(stderr, "usage: suite NAME [--few | --texts] | --list\n");
-    return 2;
+    return argc > 1 ? 0 : usage();
 }
