@@ -347,23 +347,28 @@ impl Log {
 
     /// The same for an atomic batch. Returns the number of its last event, or 0 if it is empty.
     pub fn append_all(&mut self, wall: Wall, events: &[(&str, &[u8])]) -> u64 {
+        self.append_after(wall, events, &[])
+    }
+
+    /// The same for events that also name these predecessors, even if retention has removed them.
+    pub(super) fn append_after(&mut self, wall: Wall, events: &[(&str, &[u8])], after: &[Dot]) -> u64 {
         if events.is_empty() {
             return 0;
         }
         let mut batch = self.open_batch();
         for (more, (topic, payload)) in (0..events.len() as u64).rev().zip(events) {
-            self.add_own(&mut batch, wall, (topic, payload), more);
+            self.add_own(&mut batch, wall, (topic, payload), more, after);
         }
         self.queue.push_back(batch);
         self.taken.raise(Dot { writer: self.settings.writer, seq: self.own.last });
         self.own.last
     }
 
-    fn add_own(&mut self, batch: &mut Batch, wall: Wall, (topic, payload): (&str, &[u8]), more: u64) {
+    fn add_own(&mut self, batch: &mut Batch, wall: Wall, (topic, payload): (&str, &[u8]), more: u64, after: &[Dot]) {
         let dot = Dot { writer: self.settings.writer, seq: self.own.last + 1 };
         let own = &mut self.own;
         let says_all = own.last == 0 || own.seen.len() > SEEN_MAX || dot.seq - own.whole >= BACK_MAX;
-        let seen = if says_all {
+        let mut seen: Vec<Dot> = if says_all {
             own.whole = dot.seq;
             own.seen.clear();
             let floor = self.index.floor();
@@ -372,6 +377,7 @@ impl Log {
         } else {
             own.seen.iter().map(|(&writer, &seq)| Dot { writer, seq }).collect()
         };
+        seen.extend(after.iter().filter(|before| before.writer != dot.writer));
         own.last = dot.seq;
         let back = dot.seq - own.whole;
         let event = Event { dot, created: wall.0, author: &self.settings.name, topic, back, seen, payload, more };

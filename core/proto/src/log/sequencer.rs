@@ -29,6 +29,9 @@ const ATTEMPT: Duration = Duration::from_secs(5);
 /// The pause after a failure. Chosen.
 const BACKOFF: Duration = Duration::from_millis(500);
 
+/// How many removed events one note names. Chosen to keep it below 20 KB.
+const NAMED_MAX: usize = 1024;
+
 #[derive(Debug, Default)]
 pub struct Sequencer {
     state: State,
@@ -222,20 +225,30 @@ impl Sequencer {
         }
         // The previous holder may have ended before its announcement. Readers ignore a second one.
         if last.cut.number > 0 && core::mem::replace(&mut self.announced, last.version) != last.version {
-            self.note(now, log, &last.cut.bytes());
+            self.note(now, log, &last.cut.bytes(), &[]);
             return (State::Leading(last), Step::Advanced);
         }
         if self.has_ordered(log.known(), log.writer()) {
             return (State::Leading(last), Step::Waiting);
         }
-        let known = log.known().clone();
+        let mut known = log.known().clone();
+        // The cut omits writers whose events are all gone here. Readers that still have those events must report a gap, so the cut
+        // covers notes that name them.
+        let omitted: Vec<Dot> =
+            known.iter().filter(|&dot| log.floor().covers(dot) && !self.covered.covers(dot)).collect();
+        let mut note = None;
+        for dots in omitted.chunks(NAMED_MAX) {
+            let seq = *note.insert(self.note(now, log, &[], dots));
+            known.raise(Dot { writer: log.writer(), seq });
+        }
+        let note = note.unwrap_or_else(|| self.note(now, log, &[], &[]));
         let proposal = Proposal { cut: last.cut.next(&known, log.floor()), after: last.version, known };
-        (State::Preparing { proposal, note: self.note(now, log, &[]) }, Step::Advanced)
+        (State::Preparing { proposal, note }, Step::Advanced)
     }
 
     /// Appends an event that applications do not see.
-    fn note(&mut self, now: Now, log: &mut Log, payload: &[u8]) -> u64 {
-        let seq = log.append(now.wall, CUT_TOPIC, payload);
+    fn note(&mut self, now: Now, log: &mut Log, payload: &[u8], after: &[Dot]) -> u64 {
+        let seq = log.append_after(now.wall, &[(CUT_TOPIC, payload)], after);
         self.notes.insert(seq);
         seq
     }

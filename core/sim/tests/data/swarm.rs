@@ -106,6 +106,12 @@ fn a_gap_does_not_renumber_the_total_order() {
     assert_passes(&Plan::draw(2_008_427));
 }
 
+/// A new sequencer caught up behind retention. Its cut omitted a writer whose events another member had not read yet.
+#[test]
+fn events_that_the_sequencer_never_had_leave_a_gap() {
+    assert_passes(&Plan::draw(3_000_632));
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));
