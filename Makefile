@@ -111,7 +111,7 @@ $(VENV)/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES)
 	@$(BIN)/pip install --quiet --disable-pip-version-check --force-reinstall --no-deps build/wheels/*.whl
 	@touch $@
 
-$(VENV)/tested-with: $(VENV)/made tests/requirements.txt python/requirements-dev.txt
+$(VENV)/tested-with: $(VENV)/maturin tests/requirements.txt python/requirements-dev.txt
 	$(SAY) 'installing the test tools into .venv'
 	@$(BIN)/pip install --quiet --disable-pip-version-check --requirement tests/requirements.txt
 	@touch $@
