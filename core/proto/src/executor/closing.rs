@@ -11,7 +11,7 @@ use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use super::collections::{self, CollectionLock};
 use super::logs::{self, LogLock};
-use super::{Host, Open, OpenAt, SessionLock, Wake, all, opening, send_writes};
+use super::{Host, Open, OpenAt, SessionLock, Wake, all, member_updates, opening, send_writes};
 use crate::crdt::messages::CollectionId;
 use crate::engine::Engine;
 use crate::error::Result;
@@ -208,6 +208,12 @@ fn remove<H: Host>(host: &H, closed: &OpenAt<H>) {
 }
 
 fn hand_over<H: Host>(host: &H, open: &OpenAt<H>, until: Instant) {
+    // The worker may lag. With an outdated member table the session would overlook a successor, and end as the last replica.
+    if open.session(|session| session.members_version().is_some()) {
+        for (_, members) in member_updates(host, &[open]) {
+            open.step(host, |session, now, actions| session.handle(now, members, actions));
+        }
+    }
     open.step(host, |session, now, actions| session.handle(now, Input::HandOver { until }, actions));
 }
 

@@ -12,6 +12,7 @@ use crate::view::MemberState;
 
 #[derive(Clone, Debug)]
 pub struct Census {
+    pub taken_at: Instant,
     pub me: Listed,
     /// All other members, sorted by name.
     pub members: Vec<Listed>,

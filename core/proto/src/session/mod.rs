@@ -250,7 +250,11 @@ impl<R: Replicated + ?Sized> Session<R> {
         if self.phase == Phase::Ended {
             return;
         }
-        if let Input::Members { version, .. } = input {
+        if let Input::Members { version, ref census, .. } = input {
+            // The worker and a hand-over both deliver these, and one can overtake the other.
+            if self.acks().replicas.census().is_some_and(|current| census.taken_at < current.taken_at) {
+                return;
+            }
             self.members_version = Some(version);
         }
         self.apply(now, actions, |replica, out| match input {

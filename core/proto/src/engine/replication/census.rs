@@ -94,6 +94,7 @@ impl Engine {
             is_seed: is_seed(entry),
         };
         Arc::new(Census {
+            taken_at: now.mono,
             me: self.listed(me),
             members,
             forgotten: self.departed.forgotten.runs(now.mono).collect(),
