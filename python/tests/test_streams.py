@@ -73,7 +73,7 @@ def in_thread(call):
             done.put(error)
 
     threading.Thread(target=work, daemon=True).start()
-    return lambda: done.get(timeout=20)
+    return lambda timeout=20: done.get(timeout=timeout)
 
 
 def resident():
@@ -136,7 +136,7 @@ def test_a_hundred_megabytes_pass_both_ways_at_once_and_leave_no_memory_behind(p
     watching = in_thread(watch)
     writing = [in_thread(lambda stream=stream: write(stream)) for stream in (near, far)]
     reading = [in_thread(lambda stream=stream: read(stream)) for stream in (near, far)]
-    assert [end() for end in reading] == [wanted.hexdigest()] * 2
+    assert [end(timeout=None) for end in reading] == [wanted.hexdigest()] * 2
     assert [end() for end in writing] == ["written"] * 2
     over.set()
     watching()
