@@ -238,7 +238,7 @@ def test_stopping_the_node_waits_for_a_handler_that_runs(node):
 
     orders.append(b"1")
     assert begun.wait(20)
-    with pytest.raises(bruit.TimeoutError, match="is still running"):
+    with pytest.raises(bruit.TimeoutError, match="is still (running|stopping)"):
         node.stop(0.01)
     may_return.set()
     node.stop()
