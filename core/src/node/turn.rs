@@ -163,7 +163,7 @@ impl Shared {
             let is_sooner = |at: Option<Instant>| at.is_some_and(|at| live.armed.is_none_or(|armed| at < armed));
             // Computing the full deadline takes ten times as long.
             let deadline = if origin == Origin::Sender {
-                let deadline = live.engine.messages_deadline();
+                let deadline = live.engine.messages_deadline(now.mono);
                 debug_assert!(
                     live.engine
                         .deadline(now.mono)

@@ -311,9 +311,12 @@ impl Engine {
         ])
     }
 
-    /// The part of [`Engine::deadline`] that concerns messages, requests and replies to single members. Sending one makes
-    /// nothing else due earlier.
-    pub fn messages_deadline(&self) -> Option<Instant> {
+    /// The part of [`Engine::deadline`] that a message, request or reply to a single member can bring forward.
+    pub fn messages_deadline(&self, now: Instant) -> Option<Instant> {
+        // Any turn can review the voters or publish their status, which sets other timers.
+        if !self.agreement.is_unused() {
+            return self.deadline(now);
+        }
         // The receipt of a message to this node itself may be due.
         earliest([
             self.messaging.lanes.deadline(),

@@ -7,6 +7,7 @@
 //! lease of the other group runs, and all fencing tokens are above those of both groups.
 
 use bruit_proto::consensus::mutants::Mutant;
+use bruit_proto::message::Body;
 use bruit_proto::outbox::{Agreed, Completion};
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Duration;
@@ -297,4 +298,24 @@ fn voters_that_restart_with_clocks_set_back_grant_locks_again() {
         cluster.world.run_for(secs(30));
         cluster.lock(client, b"again").map(drop)
     });
+}
+
+/// The group's seniority grows with time, and the next turn publishes it. If that turn sent a request, the driver missed the new timer.
+#[test]
+fn a_request_that_publishes_the_voters_status_reports_its_timers() -> Check {
+    let mut cluster = Cluster::formed(1, 2, "n0", None)?;
+    let mut brought_forward = 0;
+    for _ in 0..4_000 {
+        cluster.world.run_for(secs(1) / 107);
+        cluster.world.call(0, |engine, now, out| {
+            let before = engine.deadline(now.mono);
+            engine.request(now, "n1", Body::new("t", b"").unwrap(), None, out).unwrap();
+            if engine.deadline(now.mono) < before {
+                brought_forward += 1;
+                assert_eq!(engine.messages_deadline(now.mono), engine.deadline(now.mono));
+            }
+        });
+    }
+    assert!(brought_forward > 0, "no request has set a timer");
+    Ok(())
 }
