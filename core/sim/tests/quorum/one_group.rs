@@ -302,20 +302,25 @@ fn voters_that_restart_with_clocks_set_back_grant_locks_again() {
 
 /// The group's seniority grows with time, and the next turn publishes it. If that turn sent a request, the driver missed the new timer.
 #[test]
-fn a_request_that_publishes_the_voters_status_reports_its_timers() -> Check {
-    let mut cluster = Cluster::formed(1, 2, "n0", None)?;
-    let mut brought_forward = 0;
-    for _ in 0..4_000 {
-        cluster.world.run_for(secs(1) / 107);
-        cluster.world.call(0, |engine, now, out| {
+fn a_request_that_publishes_the_voters_status_reports_its_timers() {
+    let (mut world, mut config) = (bruit_sim::World::new(1), super::cluster::config("n0"));
+    config.set("gossip_interval", "1ms").and(config.set("probe_interval", "1m")).unwrap();
+    let nodes = world.cluster(2, &config);
+    world.acquaint(&nodes);
+    // Retransmissions back off, so after the first requests only gossip can be due soon.
+    world.pause(1);
+    let mut gossiped = 0;
+    for step in 0..300 {
+        world.run_for(secs(1) / 7);
+        world.call(0, |engine, now, out| {
             let before = engine.deadline(now.mono);
             engine.request(now, "n1", Body::new("t", b"").unwrap(), None, out).unwrap();
-            if engine.deadline(now.mono) < before {
-                brought_forward += 1;
-                assert_eq!(engine.messages_deadline(now.mono), engine.deadline(now.mono));
+            let after = engine.deadline(now.mono);
+            if step > 10 && after < before && after <= Some(now.mono + config.gossip_interval) {
+                gossiped += 1;
+                assert_eq!(engine.messages_deadline(now.mono), after);
             }
         });
     }
-    assert!(brought_forward > 0, "no request has set a timer");
-    Ok(())
+    assert!((1..=5).contains(&gossiped), "{gossiped} requests have started gossip; the seniority grew five times");
 }
