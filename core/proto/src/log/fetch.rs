@@ -462,7 +462,10 @@ impl Log {
             let doubted: Vec<_> = match &read {
                 _ if self.repair.doubted.is_empty() => Vec::new(),
                 Ok((_, Record::Event(event) | Record::Withheld(event))) => {
-                    self.doubted_upto(before(event.dot)).into_iter().collect()
+                    // An opening without a checkpoint takes all that a stored event has seen for compacted.
+                    let seen =
+                        event.seen.iter().copied().filter(|dot| dot.writer != event.dot.writer && !page.is_dense);
+                    [before(event.dot)].into_iter().chain(seen).filter_map(|dot| self.doubted_upto(dot)).collect()
                 }
                 Ok((_, Record::Removed(ranges))) => {
                     ranges.iter().filter_map(|&(first, _)| self.doubted_upto(before(first))).collect()

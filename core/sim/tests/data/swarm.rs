@@ -112,6 +112,12 @@ fn events_that_the_sequencer_never_had_leave_a_gap() {
     assert_passes(&Plan::draw(3_000_632));
 }
 
+/// A newcomer stored an event whose predecessors its source had lost, and crashed before its first checkpoint. It never fetched them.
+#[test]
+fn a_newcomer_takes_no_event_whose_predecessors_are_in_doubt() {
+    assert_passes(&Plan::draw(4_002_983));
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));
