@@ -61,8 +61,6 @@ pub const META_KEYS_MAX: usize = 1024;
 /// The minimum `max_datagram` with an identity, which adds up to 230 bytes to a member record.
 const IDENTITY_DATAGRAM: usize = 900;
 
-const _: () = assert!(DESCS.len() <= 128, "Config::explicit has a bit for each row");
-
 /// The description of one option.
 #[derive(Clone, Copy, Debug)]
 pub struct OptionDesc {
@@ -366,7 +364,7 @@ impl Config {
             let value = (access.get)(new);
             if desc.live {
                 (access.set)(&mut changed, &value)?;
-                changed.explicit = changed.explicit & !(1 << row) | new.explicit & 1 << row;
+                changed.explicit[row] = new.explicit[row];
             } else if value != (access.get)(self) {
                 later.push(desc.key);
             }
@@ -566,7 +564,7 @@ impl Config {
         let row = row(key)?;
         let old = (self.profile, self.resources);
         (ACCESS[row].set)(self, value)?;
-        self.explicit |= 1 << row;
+        self.explicit[row] = true;
         if (self.profile, self.resources) != old {
             self.follow_profile(old);
         }
@@ -576,7 +574,7 @@ impl Config {
     /// A directly assigned field has no bit in `explicit`, so it is recognised by differing from its default.
     fn follow_profile(&mut self, (profile, resources): (Profile, Resources)) {
         for (row, (desc, access)) in DESCS.iter().zip(ACCESS).enumerate() {
-            if self.explicit >> row & 1 == 0 && (access.get)(self) == desc.default_with(profile, resources) {
+            if !self.explicit[row] && (access.get)(self) == desc.default_with(profile, resources) {
                 let new = desc.default_with(self.profile, self.resources);
                 (access.set)(self, new).expect("a test reads every default");
             }

@@ -97,7 +97,7 @@ impl ConfigBuilder {
     /// Marks an option as set, so that `profile` and `resources` leave it alone.
     pub(super) fn written(mut self, key: &str) -> ConfigBuilder {
         let row = DESCS.iter().position(|desc| desc.key == key).expect("the methods are made from the same table");
-        self.config.explicit |= 1 << row;
+        self.config.explicit[row] = true;
         let before = core::mem::replace(&mut self.defaults, (self.config.profile, self.config.resources));
         if before != self.defaults {
             self.config.follow_profile(before);

@@ -50,8 +50,8 @@ macro_rules! options {
             pub keys: Vec<[u8; 32]>,
             /// The initial metadata. See [`Config::set_meta`].
             pub meta: Vec<(String, Vec<u8>)>,
-            /// One bit per option that was set explicitly.
-            pub(super) explicit: u128,
+            /// Which options were set explicitly.
+            pub(super) explicit: [bool; DESCS.len()],
             pub(super) exposure: Exposure,
         }
 
@@ -63,7 +63,7 @@ macro_rules! options {
                     seeds: Vec::new(),
                     keys: Vec::new(),
                     meta: Vec::new(),
-                    explicit: 0,
+                    explicit: [false; DESCS.len()],
                     exposure: Exposure::default(),
                 }
             }

@@ -134,7 +134,7 @@ impl Config {
         let Some(proxy) = Proxy::parse(&self.proxy) else {
             return refuse(format!("proxy: expected {}", ProxyUrl::EXPECTED));
         };
-        if self.transport == Transport::Both && super::row("transport").is_ok_and(|row| self.explicit >> row & 1 == 1) {
+        if self.transport == Transport::Both && super::row("transport").is_ok_and(|row| self.explicit[row]) {
             return refuse(
                 "proxy conflicts with transport = both: datagrams cannot use a proxy; set transport = tcp".into(),
             );
