@@ -196,6 +196,13 @@ choices! {
         /// Its neighbours in the overlay.
         Partial = "partial"
     } expected "full or partial"
+    /// What the voters do after a majority of them has lost its state.
+    Recovery {
+        /// Start over once all voters are up.
+        Auto = "auto",
+        /// Wait for `reset_voters`.
+        Manual = "manual"
+    } expected "auto or manual"
     /// How broadcasts are disseminated.
     Broadcast {
         /// Along a spanning tree (Plumtree).

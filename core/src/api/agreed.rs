@@ -140,14 +140,12 @@ impl AgreedKeys {
 
     /// Returns a key's entry from the local copy, which may be stale.
     pub fn get(&self, key: &[u8]) -> Result<Option<AgreedEntry>> {
-        let wanted = self.key(key);
-        Ok(self.read(|entry| entry.key == wanted)?.pop())
+        Ok(self.read(key, |found, wanted| found == wanted)?.pop())
     }
 
     /// Returns the entries whose keys start with `prefix` from the local copy, which may be stale.
     pub fn list(&self, prefix: &[u8]) -> Result<Vec<AgreedEntry>> {
-        let prefix = self.key(prefix);
-        self.read(|entry| entry.key.starts_with(&prefix))
+        self.read(prefix, <[u8]>::starts_with)
     }
 
     /// A read barrier: waits until the local copy has every change committed before the call, so the next read is
@@ -173,13 +171,17 @@ impl AgreedKeys {
         &self.0.node
     }
 
-    fn read(&self, is_wanted: impl Fn(&Entry) -> bool) -> Result<Vec<AgreedEntry>> {
+    /// Returns the entries from `first` on, for as long as their keys match it.
+    fn read(&self, first: &[u8], matches: fn(&[u8], &[u8]) -> bool) -> Result<Vec<AgreedEntry>> {
         let Keys { node, prefix, .. } = &*self.0;
         self.copy()?;
-        let skip = prefix.len();
-        let read =
-            |live: &mut Live| live.engine.agreed(prefix).filter(|e| is_wanted(e)).map(|e| entry(e, skip)).collect();
-        node.peek(read).ok_or_else(|| node.state_error())
+        let first = self.key(first);
+        let read = |live: &mut Live| {
+            live.engine.agreed_from(prefix, &first).take_while(|e| matches(&e.key, &first)).cloned().collect()
+        };
+        let found: Vec<Entry> = node.peek(read).ok_or_else(|| node.state_error())?;
+        // The values are copied outside the engine's lock.
+        Ok(found.iter().map(|found| entry(found, prefix.len())).collect())
     }
 
     /// Starts replicating the namespace to this node, unless this handle already has.

@@ -17,7 +17,7 @@ use super::text::{
 use super::websocket::{Token, UrlPath, WebSocketListen};
 use super::{
     Broadcast, ConfigBuilder, Detector, Dispatch, GossipOrder, Membership, Milli, OptionDesc, PhiModel, Plaintext,
-    ProbeOrder, Profile, Resources, Tools, Transport,
+    ProbeOrder, Profile, Recovery, Resources, Tools, Transport,
 };
 use crate::error::Result;
 use crate::time::Duration;
@@ -386,6 +386,8 @@ group "Consensus" {
     quorum_lease: Duration as Time = "10s" / "20s" / "5s", in "100ms" to "10m", from "Consul's minimum session TTL; typical for ZooKeeper";
     /// The Raft heartbeat interval. The election timeout is five to ten times as long.
     quorum_heartbeat: Duration as Time = "100ms" / "300ms" / "50ms", in "5ms" to "10s", from "etcd (lan)";
+    /// What happens after a majority of the voters has lost its state. `auto` starts over from the most complete log once all voters are up. `manual` waits for `reset_voters`: use it if a scheduler can replace voters that are only partitioned.
+    quorum_recovery: Recovery as Recovery = "auto", from "needs no operator";
 }
 
 group "WebSocket links" {

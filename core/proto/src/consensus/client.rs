@@ -24,23 +24,30 @@
 //!
 //! A client with nothing to hold, request or watch sends nothing, and its session expires.
 
+mod pipeline;
+mod replica;
+
 use alloc::vec::Vec;
 
+use self::pipeline::Pipeline;
+pub use self::pipeline::QUEUED_MAX;
+use self::replica::{Progress, Replica};
 use super::cx::{Cx, Say};
-use super::machine::UNSETTLED_MAX;
 use super::mutants::{Mutant, Rules};
 use super::raft::bootstrap::NUMBER_MAX;
 use crate::id::{NodeName, RunId};
 use crate::outbox::Agreed;
-use crate::sorted::{SortedMap, SortedSet};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
-use crate::wire::agreement::{
-    Act, Answer, Bytes, Entry, LIST_MAX, News, Refusal, Reply, Request, Standing, Watch, Write,
-};
+use crate::wire::agreement::{Act, Answer, Bytes, Entry, LIST_MAX, Refusal, Reply, Request, Standing, Write};
 use crate::wire::announcement::Grants;
 
 /// The maximum number of times that the retry timeout doubles.
 const DOUBLINGS: u32 = 3;
+
+/// While the unanswered acts are this small, a second request may repeat them instead of waiting for the reply. Beyond it, new acts
+/// are batched. Enough for a release and the next claim.
+const PIPELINED_MAX: usize = 512;
 
 #[derive(Debug)]
 pub struct Client {
@@ -58,9 +65,7 @@ pub struct Client {
     remembers: u64,
     /// The newest command version that the group accepts.
     commands: u32,
-    /// The number of the latest act.
-    last: u64,
-    acts: SortedMap<u64, Pending>,
+    acts: Pipeline,
     claims: SortedMap<u64, Holding>,
     /// Claims that have ended locally, and when the voters may be told.
     lingering: SortedMap<u64, Instant>,
@@ -71,7 +76,7 @@ pub struct Client {
     needs_new_session: bool,
     /// The leader that confirmed the last request.
     leader: Option<RunId>,
-    watches: SortedMap<Bytes, Watching>,
+    watches: SortedMap<Bytes, Replica>,
     /// This member is leaving. Its watched copies stay readable, but are no longer updated.
     has_ended: bool,
     /// When the last request was sent.
@@ -81,6 +86,8 @@ pub struct Client {
     /// Since when a reply has been outstanding, and the number of timeouts.
     asked: Option<Instant>,
     tries: u32,
+    /// The number of unanswered requests since the last timeout.
+    in_flight: u32,
     /// When to send the next request with new content.
     news: Option<Instant>,
     renewed: Instant,
@@ -102,15 +109,6 @@ enum Session {
 }
 
 #[derive(Debug)]
-struct Pending {
-    act: Act,
-    /// When the act was last sent.
-    sent: Option<Instant>,
-    /// The session in which it was sent, or 0.
-    session: u64,
-}
-
-#[derive(Debug)]
 struct Holding {
     claim: Act,
     /// `None` until the act is answered.
@@ -120,6 +118,8 @@ struct Holding {
     since: Instant,
     /// Another process may use the claim until this time.
     delegated: Instant,
+    /// A hand-over awaits its answer.
+    is_moving: bool,
 }
 
 impl Holding {
@@ -132,25 +132,6 @@ impl Holding {
 
     fn is_exceeded_by(&self, rivals: &Grants, fence: u64) -> bool {
         matches!(&self.claim, Act::Claim { key, .. } if rivals.may_exceed(key, fence))
-    }
-}
-
-/// A copy of all keys under a prefix.
-#[derive(Debug, Default)]
-struct Watching {
-    version: u64,
-    gone: u64,
-    entries: SortedMap<Bytes, Entry>,
-    /// Keys from before the copy was restarted, which may have been deleted since.
-    doubtful: SortedSet<Bytes>,
-    /// The copy includes everything committed before this time.
-    current: Option<Instant>,
-}
-
-impl Watching {
-    /// Requests all keys again. The copy stays readable meanwhile.
-    fn restart(&mut self) {
-        (self.version, self.gone) = (0, 0);
     }
 }
 
@@ -167,8 +148,7 @@ impl Client {
             lease: Duration::ZERO,
             remembers: 0,
             commands: 0,
-            last: 0,
-            acts: SortedMap::new(),
+            acts: Pipeline::default(),
             claims: SortedMap::new(),
             lingering: SortedMap::new(),
             rivals: Grants::default(),
@@ -181,6 +161,7 @@ impl Client {
             heard: None,
             asked: None,
             tries: 0,
+            in_flight: 0,
             news: None,
             renewed: Instant::ZERO,
             dirty_since: None,
@@ -203,8 +184,8 @@ impl Client {
         match self.session {
             // The new voters have the same names, and replied before gossip announced them.
             Session::Open { ticket, .. } if is_led && ticket >> 32 >= generation.into() => {}
-            Session::Open { ticket, .. } => self.lose(now, ticket, events),
-            Session::None { .. } => self.watches.values_mut().for_each(Watching::restart),
+            Session::Open { .. } => self.lose(now, events),
+            Session::None { .. } => self.watches.values_mut().for_each(Replica::restart),
         }
     }
 
@@ -249,7 +230,10 @@ impl Client {
     pub fn claim(&mut self, now: Instant, key: &Bytes, permits: u32, priority: u32, waits: bool) -> u64 {
         let claim = Act::Claim { key: key.clone(), permits, priority, waits };
         let number = self.act(now, claim.clone());
-        self.claims.insert(number, Holding { claim, standing: None, since: Instant::ZERO, delegated: Instant::ZERO });
+        self.claims.insert(
+            number,
+            Holding { claim, standing: None, since: Instant::ZERO, delegated: Instant::ZERO, is_moving: false },
+        );
         number
     }
 
@@ -264,7 +248,7 @@ impl Client {
             return Some(self.act(now, Act::Release { claim, fence }));
         }
         // A grant may be in flight. The leader ends any claim that a renewal omits.
-        self.acts.remove(&claim);
+        self.acts.remove(claim);
         self.renew_soon(now);
         None
     }
@@ -327,7 +311,10 @@ impl Client {
                 self.lingering.insert(claim, until);
             }
         }
-        (self.acts, self.dirty_since, self.has_ended) = (SortedMap::new(), None, true);
+        let keeps_writes = self.reaches_quorum(now);
+        self.acts.retain(|act| keeps_writes && matches!(act, Act::Write { .. }));
+        // A node that stops has no later turn.
+        (self.in_flight, self.dirty_since, self.has_ended) = (0, None, true);
         self.renew_soon(now);
     }
 
@@ -335,6 +322,7 @@ impl Client {
     /// the answer arrives the holder is unknown, and [`Client::check`] returns `None`.
     pub fn hand_over(&mut self, now: Instant, claim: u64, to: NodeName) -> Option<u64> {
         let fence = self.check(now, claim)?;
+        self.claims.get_mut(&claim)?.is_moving = true;
         Some(self.act(now, Act::HandOver { claim, fence, to }))
     }
 
@@ -343,17 +331,18 @@ impl Client {
     }
 
     fn act(&mut self, now: Instant, act: Act) -> u64 {
-        self.last += 1;
-        self.acts.insert(self.last, Pending { act, sent: None, session: 0 });
         self.news = Some(now);
-        self.last
+        self.acts.push(act)
     }
 
-    /// Stops waiting for an act, which may still take effect. A hand-over is kept, because its claim needs the answer.
+    /// Stops waiting for an act, which may still take effect, though not after a later one.
     pub fn forget(&mut self, number: u64) {
-        if self.acts.get(&number).is_some_and(|pending| !matches!(pending.act, Act::HandOver { .. })) {
-            self.acts.remove(&number);
-        }
+        self.acts.cancel_write(number);
+    }
+
+    /// Whether so many writes are unanswered that further ones must be refused.
+    pub fn is_congested(&self) -> bool {
+        self.acts.weight() >= QUEUED_MAX
     }
 
     /// Keeps a copy of all keys under that prefix.
@@ -381,8 +370,7 @@ impl Client {
 
     /// Whether a hand-over of the claim is awaiting its answer.
     pub fn is_moving(&self, claim: u64) -> bool {
-        let moves = |pending: &Pending| matches!(pending.act, Act::HandOver { claim: moved, .. } if moved == claim);
-        self.acts.values().any(moves) && !self.rules.lack(Mutant::HoldsOn)
+        self.claims.get(&claim).is_some_and(|holding| holding.is_moving) && !self.rules.lack(Mutant::HoldsOn)
     }
 
     /// When the claims expire, unless the session is renewed.
@@ -394,13 +382,18 @@ impl Client {
     }
 
     /// A possibly stale copy of the keys under a watched prefix.
-    pub fn entries(&self, prefix: &Bytes) -> impl Iterator<Item = &Entry> {
-        self.watches.get(prefix).into_iter().flat_map(|watching| watching.entries.values())
+    pub fn entries<'a>(&'a self, prefix: &Bytes) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        self.entries_from(prefix, &[])
+    }
+
+    /// The same, from the key `first` on.
+    pub fn entries_from<'a>(&'a self, prefix: &Bytes, first: &[u8]) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        self.watches.get(prefix).map(|replica| replica.entries_from(first)).into_iter().flatten()
     }
 
     /// [`Client::entries`] includes everything committed before this time.
     pub fn current(&self, prefix: &Bytes) -> Option<Instant> {
-        self.watches.get(prefix)?.current
+        self.watches.get(prefix)?.current()
     }
 
     /// Sends a request immediately, so that [`Client::current`] reaches `now`.
@@ -446,6 +439,7 @@ impl Client {
             (self.heard, self.leader) = (self.heard.max(Some(stamp)), Some(reply.leader));
             // Later requests may still be answered.
             (self.asked, self.tries) = ((stamp < self.sent).then_some(now), 0);
+            self.in_flight = self.asked.is_some().into();
             self.dirty_since = self.dirty_since.filter(|&since| stamp < since);
         }
         let confirmed = if self.rules.lack(Mutant::CountsFromReceipt) { now } else { stamp };
@@ -465,7 +459,7 @@ impl Client {
                 self.session = Session::Open { ticket, until: known.max(until) };
             }
             Session::Open { ticket, .. } if reply.session == ticket && !reply.is_open => {
-                self.lose(now, ticket, events);
+                self.lose(now, events);
             }
             _ => {}
         }
@@ -475,16 +469,25 @@ impl Client {
                 self.on_standing((now, stamp), claim, standing, events);
             }
         }
-        for news in reply.news {
-            self.on_news(now, stamp, reply.ticket, news, events);
+        for page in reply.news {
+            let Some(replica) = self.watches.get_mut(&page.prefix) else { continue };
+            match replica.on_page(stamp, reply.ticket, page, self.rules, events) {
+                Progress::Unchanged => {}
+                Progress::Partial => self.news = Some(now),
+                Progress::Complete => self.acknowledge(now),
+            }
         }
     }
 
     fn on_answer(&mut self, now: Instant, number: u64, answer: Answer, events: &mut Vec<Agreed>) {
-        let Some(Pending { act, .. }) = self.acts.remove(&number) else { return };
+        let Some(act) = self.acts.remove(number) else { return };
+        if self.acts.has_unsent() {
+            self.news = Some(now);
+        }
         if let Act::HandOver { claim, .. } = act {
             let is_kept = matches!(answer, Answer::Refused(_));
-            if is_kept && self.claims.contains_key(&claim) {
+            if is_kept && let Some(holding) = self.claims.get_mut(&claim) {
+                holding.is_moving = false;
                 events.push(Agreed::Kept { claim });
             } else if !is_kept && self.claims.remove(&claim).is_some() {
                 events.push(Agreed::Lost { claim });
@@ -557,74 +560,25 @@ impl Client {
         self.news.get_or_insert(now + Duration::from_millis(10));
     }
 
-    fn on_news(&mut self, now: Instant, stamp: Instant, last: u64, news: News, events: &mut Vec<Agreed>) {
-        let Some(watching) = self.watches.get_mut(&news.prefix) else { return };
-        // Either there is a gap before these changes, or they are all known.
-        if news.from > watching.version || news.upto < watching.version {
-            return;
-        }
-        if news.from == 0 {
-            watching.doubtful = watching.entries.keys().cloned().collect();
-        }
-        let is_news = !news.entries.is_empty();
-        (watching.version, watching.gone) = (news.upto, news.gone);
-        for entry in news.entries {
-            watching.doubtful.remove(&entry.key);
-            let old = match entry.is_gone() {
-                true => watching.entries.remove(&entry.key),
-                false => watching.entries.insert(entry.key.clone(), entry.clone()),
-            };
-            if old.as_ref().map_or(!entry.is_gone(), |old| *old != entry) {
-                events.push(Agreed::Changed(entry));
-            }
-        }
-        if news.upto >= last {
-            for key in core::mem::take(&mut watching.doubtful) {
-                watching.entries.remove(&key);
-                events.push(Agreed::Changed(Entry {
-                    key,
-                    version: last,
-                    value: None,
-                    is_old: false,
-                    holders: Vec::new(),
-                }));
-            }
-            if stamp > Instant::ZERO && watching.current < Some(stamp) {
-                watching.current = Some(stamp);
-                events.push(Agreed::Current { prefix: news.prefix, since: stamp });
-            }
-        }
-        if is_news {
-            self.acknowledge(now);
-        }
-    }
-
     /// Handles the end of the session.
-    fn lose(&mut self, now: Instant, old: u64, events: &mut Vec<Agreed>) {
+    fn lose(&mut self, now: Instant, events: &mut Vec<Agreed>) {
         (self.session, self.needs_new_session) = (Session::None { ticket: 0 }, false);
         self.lingering.clear();
         // The next session may be with another group, whose versions are unrelated.
-        self.watches.values_mut().for_each(Watching::restart);
-        let claims = core::mem::take(&mut self.claims);
-        for (number, holding) in claims {
+        self.watches.values_mut().for_each(Replica::restart);
+        let unknown = self.acts.end_session(self.rules).into_iter().filter(|number| !self.claims.contains_key(number));
+        let unknown: Vec<Agreed> = unknown.map(|number| Agreed::Done { number, answer: None }).collect();
+        for (number, holding) in core::mem::take(&mut self.claims) {
             match holding.standing {
                 Some(Standing::Holds(_)) => events.push(Agreed::Lost { claim: number }),
                 // The claim was not granted yet, so resubmit it in the next session.
                 _ => {
-                    self.acts.insert(number, Pending { act: holding.claim.clone(), sent: None, session: 0 });
+                    self.acts.resubmit(number, holding.claim.clone());
                     self.claims.insert(number, Holding { standing: None, ..holding });
                 }
             }
         }
-        if self.rules.lack(Mutant::Repeats) {
-            self.acts.values_mut().for_each(|pending| (pending.sent, pending.session) = (None, 0));
-        }
-        let is_unknown = |pending: &Pending| pending.sent.is_some() && pending.session == old;
-        let unknown: Vec<u64> = self.acts.iter().filter(|(_, pending)| is_unknown(pending)).map(|(&n, _)| n).collect();
-        for number in unknown {
-            self.acts.remove(&number);
-            events.push(Agreed::Done { number, answer: None });
-        }
+        events.extend(unknown);
         self.news = Some(now);
     }
 
@@ -632,10 +586,10 @@ impl Client {
 
     /// Runs expired timers and sends a request if one is due. Call it at the end of every turn.
     pub fn flush(&mut self, cx: &mut Cx<'_>, events: &mut Vec<Agreed>) {
-        if let Session::Open { ticket, until } = self.session
+        if let Session::Open { until, .. } = self.session
             && (until <= cx.now || self.needs_new_session && !self.is_delegating(cx.now))
         {
-            self.lose(cx.now, ticket, events);
+            self.lose(cx.now, events);
         }
         if self.lingering.values().any(|&until| until <= cx.now) {
             self.lingering.retain(|_, until| cx.now < *until);
@@ -650,7 +604,7 @@ impl Client {
             let answers = |run: &&RunId| self.silent.get(run).is_none_or(|&until| until <= cx.now);
             self.gateway = next.clone().find(answers).or(next.next()).copied();
             self.tries = (self.tries + 1).min(DOUBLINGS);
-            self.asked = None;
+            (self.asked, self.in_flight) = (None, 0);
             self.news = Some(cx.now);
         }
         if let Some(gateway) = self.gateway
@@ -672,28 +626,20 @@ impl Client {
     }
 
     fn request(&mut self, now: Instant, heartbeat: Duration) -> Request {
-        let retry_timeout = self.retry_timeout(heartbeat);
         let (session, is_open) = match self.session {
             Session::None { ticket } => (ticket, false),
             Session::Open { ticket, .. } => (ticket, true),
         };
-        let settled = self.acts.first_key_value().map_or(self.last + 1, |(&number, _)| number);
-        let mut acts = Vec::new();
         // An act sent before the session is confirmed could be applied twice.
-        if is_open {
-            for (&number, pending) in self.acts.iter_mut().take_while(|(number, _)| **number < settled + UNSETTLED_MAX)
-            {
-                if pending.sent.is_none_or(|at| at + retry_timeout <= now) {
-                    (pending.sent, pending.session) = (Some(now), session);
-                    acts.push((number, pending.act.clone()));
-                }
-            }
-        }
-        let is_renewal = self.dirty_since.is_some() || self.renewed + self.pause(heartbeat) <= now;
+        let acts = if is_open { self.acts.batch(self.rules) } else { Vec::new() };
+        // A leaving member keeps its locks until its last writes are sent.
+        let lists_claims = is_open && !(self.has_ended && self.acts.has_unsent());
+        let is_renewal = self.has_ended || self.dirty_since.is_some() || self.renewed + self.pause(heartbeat) <= now;
         if is_renewal {
             self.renewed = now;
         }
         (self.sent, self.asked, self.news) = (now, self.asked.or(Some(now)), None);
+        self.in_flight += 1;
         let waits =
             |(&number, holding): (&u64, &Holding)| (holding.standing == Some(Standing::Waits)).then_some(number);
         Request {
@@ -702,23 +648,19 @@ impl Client {
             session,
             open: (!is_open && session > 0).then(|| self.name.clone()),
             remembers: self.remembers,
-            settled,
-            upto: self.last,
-            claims: (is_renewal && is_open).then(|| self.wanted()),
+            settled: self.acts.settled(),
+            upto: self.acts.last(),
+            claims: (is_renewal && lists_claims).then(|| self.wanted()),
             waiting: self.claims.iter().filter_map(waits).take(LIST_MAX).collect(),
             acts,
-            watches: self
-                .watches
-                .iter()
-                .map(|(prefix, w)| Watch { prefix: prefix.clone(), version: w.version, gone: w.gone })
-                .collect(),
+            watches: self.watches.iter().map(|(prefix, replica)| replica.watch(prefix)).collect(),
         }
     }
 
     /// The claims that the leader must keep. This includes those being released, because a release must end its claim
     /// itself to learn the outcome.
     fn wanted(&self) -> Vec<u64> {
-        let released = self.acts.values().filter_map(|pending| match pending.act {
+        let released = self.acts.iter().filter_map(|(_, act)| match *act {
             Act::Release { claim, .. } => Some(claim),
             _ => None,
         });
@@ -739,9 +681,11 @@ impl Client {
             return ends;
         }
         let unanswered = self.asked.map(|at| at + self.retry_timeout(heartbeat));
-        let unsent =
-            self.acts.values().filter_map(|pending| pending.sent).map(|at| at + self.retry_timeout(heartbeat)).min();
+        let resend =
+            (self.valid_until().is_some() && !self.acts.is_empty()).then(|| self.sent + self.retry_timeout(heartbeat));
+        let window = if self.acts.weight() <= PIPELINED_MAX { 2 } else { 1 };
+        let news = self.news.filter(|_| self.in_flight < window);
         let renewal = self.asked.is_none().then_some(self.renewed + self.pause(heartbeat));
-        [self.news, unanswered, unsent, renewal, ends].into_iter().flatten().min()
+        [news, unanswered, resend, renewal, ends].into_iter().flatten().min()
     }
 }

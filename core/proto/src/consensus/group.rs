@@ -12,13 +12,14 @@ pub use super::cx::{Cx, Say};
 use super::leases::{CONTACTS_MAX, Leases, PENDING_MAX};
 use super::machine::{Effects, Machine, SESSIONS_MAX};
 use super::mutants::{Mutant, Rules};
+use super::raft::bootstrap::MayFound;
 use super::raft::{Conclusion, Cx as RaftCx, LOG_MAX, Raft, Timing, Wanted};
 use crate::id::{NodeName, RunId};
 use crate::sorted::SortedSet;
 use crate::time::Instant;
 use crate::wire::agreement::{Act, Command, Reply, Request};
 use crate::wire::announcement::{Grants, Role};
-use crate::wire::quorum::{Call, ENTRIES_MAX, Memory, Message, Payload, Roster, Voter};
+use crate::wire::quorum::{Call, ENTRIES_MAX, Entry, Generation, Memory, Message, Payload, Roster, Voter};
 
 #[derive(Debug)]
 pub struct Group {
@@ -36,7 +37,19 @@ pub struct Group {
     grants: Grants,
     /// The number of dropped messages that no correct voter sends.
     refused: u64,
+    incidents: Vec<Incident>,
+    /// The generation of the log at the end of the last turn.
+    generation: Generation,
     rules: Rules,
+}
+
+/// Something that an operator must learn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Incident {
+    /// A new generation has replaced the one whose log this voter had.
+    Recovered,
+    /// The majority is lost, and `quorum_recovery` is `manual`.
+    NeedsReset,
 }
 
 /// Calls Raft with a context borrowed from this turn's.
@@ -66,6 +79,8 @@ impl Group {
             sessions_version: 0,
             grants: Grants::default(),
             refused: 0,
+            incidents: Vec::new(),
+            generation: Generation::default(),
             rules,
         }
     }
@@ -159,7 +174,7 @@ impl Group {
     }
 
     /// See [`Raft::allow_founding`].
-    pub fn allow_founding(&mut self, may_found: bool) {
+    pub fn allow_founding(&mut self, may_found: MayFound) {
         self.raft.allow_founding(may_found);
     }
 
@@ -174,7 +189,10 @@ impl Group {
 
     fn conclude(&mut self, cx: &mut Cx<'_>, conclusion: Option<Conclusion>) {
         match conclusion {
-            Some(Conclusion::Founded { lease }) => {
+            Some(Conclusion::Founded { lease, unapplied }) => {
+                for command in unapplied.iter().filter_map(command_of) {
+                    self.machine.apply(&command, &mut Effects::default());
+                }
                 self.machine.begin(self.raft.group().number, lease);
                 self.on_new_state();
             }
@@ -221,14 +239,20 @@ impl Group {
         let mut effects = Effects::default();
         loop {
             while let Some((_, entry)) = self.raft.next_committed() {
-                if let Payload::Command(bytes) = &entry.payload {
-                    let command = Command::read(bytes).expect("checked when it came");
+                if let Some(command) = command_of(entry) {
                     self.apply(&command, &mut effects);
                 }
             }
             if !self.lead(cx, &mut effects) {
                 break;
             }
+        }
+        let before = core::mem::replace(&mut self.generation, self.raft.group());
+        if before.exists() && before != self.generation {
+            self.report(Incident::Recovered);
+        }
+        if self.raft.take_needs_order() {
+            self.report(Incident::NeedsReset);
         }
         self.raft.remember(Memory { generation: self.machine.generation(), ..Memory::default() });
         let machine = &self.machine;
@@ -250,6 +274,16 @@ impl Group {
         leases.on_effects(cx.now, &self.machine, core::mem::take(effects));
         leases.act(cx, &mut self.raft, &self.machine, &self.exited);
         self.raft.has_committed()
+    }
+
+    fn report(&mut self, incident: Incident) {
+        if !self.incidents.contains(&incident) {
+            self.incidents.push(incident);
+        }
+    }
+
+    pub fn next_incident(&mut self) -> Option<Incident> {
+        self.incidents.pop()
     }
 
     pub fn raft(&self) -> &Raft {
@@ -299,6 +333,11 @@ impl Group {
     pub fn refused(&self) -> u64 {
         self.refused
     }
+}
+
+fn command_of(entry: &Entry) -> Option<Command> {
+    let Payload::Command(bytes) = &entry.payload else { return None };
+    Some(Command::read(bytes).expect("checked when it came"))
 }
 
 /// Whether this voter can apply every command in the message.

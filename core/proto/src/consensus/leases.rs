@@ -33,10 +33,14 @@ pub const CONTACTS_MAX: usize = 2048;
 /// derived.
 pub const PENDING_MAX: usize = 2048;
 
+/// How long a new generation waits for the wall clock to pass its number. A clock that is further behind is wrong. Not derived.
+const CLOCK_WAIT: Duration = Duration::from_secs(3);
+
 #[derive(Debug)]
 pub struct Leases {
     term: Term,
     rules: Rules,
+    elected: Instant,
     by_run: SortedMap<RunId, Lease>,
     /// Sessions, ordered by a lower bound on their expiry.
     due: SortedSet<(Instant, RunId)>,
@@ -92,6 +96,7 @@ impl Leases {
         let mut leases = Leases {
             term,
             rules,
+            elected: now,
             by_run: SortedMap::new(),
             due: SortedSet::new(),
             grants_from: None,
@@ -147,13 +152,6 @@ impl Leases {
                 return;
             }
             lease.until = now + patience;
-            if let Some(claims) = &request.claims
-                && machine.has_others(session.run, request.upto, claims)
-                && !self.rules.lack(Mutant::Hoarder)
-            {
-                let (upto, claims) = (request.upto, claims.clone());
-                is_taken &= self.propose(raft, &Command::Keep { session, upto, claims });
-            }
             for (number, act) in core::mem::take(&mut request.acts) {
                 if machine.answer((session.run, number)).is_some() || self.is_proposed(session.run, number) {
                     continue;
@@ -162,8 +160,17 @@ impl Leases {
                 if self.propose(raft, &act) {
                     self.contacts.get_mut(&session.run).expect("it was just noted").proposed.insert(number);
                 } else {
+                    // Later acts must not overtake this one.
                     is_taken = false;
+                    break;
                 }
+            }
+            if let Some(claims) = &request.claims
+                && machine.has_others(session.run, request.upto, claims)
+                && !self.rules.lack(Mutant::Hoarder)
+            {
+                let (upto, claims) = (request.upto, claims.clone());
+                is_taken &= self.propose(raft, &Command::Keep { session, upto, claims });
             }
         } else if let Some(name) = &request.open {
             is_taken &= self.propose(raft, &Command::Open { session, name: name.clone() });
@@ -260,7 +267,11 @@ impl Leases {
     pub fn act(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, machine: &Machine, exited: &SortedSet<RunId>) {
         self.end_sessions(cx, raft, machine, exited);
         if self.grants_from.is_some_and(|until| until <= cx.now) {
-            let is_over = self.propose(raft, &Command::Resume);
+            // Voters that restart without any memory take their number from the clock, so it must have moved on by then.
+            let is_unique = cx.clock > machine.generation()
+                || self.elected + CLOCK_WAIT <= cx.now
+                || self.rules.lack(Mutant::ReusesSeconds);
+            let is_over = is_unique && self.propose(raft, &Command::Resume);
             self.grants_from = if is_over { None } else { Some(cx.now + cx.timing.heartbeat) };
         }
         self.answer(cx, raft, machine);

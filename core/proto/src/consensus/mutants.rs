@@ -22,6 +22,10 @@ mutants! {
     HastyFounder,
     /// The next generation takes its number from the clock alone.
     Forgetful,
+    /// A founder drops the entries that it has not applied.
+    DropsTail,
+    /// `quorum_recovery = manual` has no effect.
+    RecoversUnasked,
     // Sessions and claims.
     /// A new leader ends sessions whose renewals it has not seen.
     HastyLeader,
@@ -51,6 +55,12 @@ mutants! {
     NoEmbargo,
     /// A client keeps a claim although another group has issued higher fencing tokens for its key.
     KeepsLowTokens,
+    /// A request omits the unanswered acts before its new ones.
+    Overtakes,
+    /// A replica shows each page of changes as it arrives.
+    ShowsPages,
+    /// A generation grants claims within the second whose number it has.
+    ReusesSeconds,
     // The engine.
     /// A refused connection counts as proof that a process has exited.
     TrustsRefusals,

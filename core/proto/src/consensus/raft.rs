@@ -27,7 +27,7 @@ mod replication;
 
 use alloc::vec::Vec;
 
-use self::bootstrap::{Founder, Order};
+use self::bootstrap::{Founder, MayFound, Order};
 use self::election::Campaign;
 use self::log::Log;
 use self::replication::{Incoming, Leader};
@@ -77,8 +77,9 @@ pub struct Raft {
     wanted: Option<Wanted>,
     /// The application's order to start a new generation.
     order: Order,
-    /// False while another group may exist: this run neither founds a generation nor agrees to one.
-    may_found: bool,
+    may_found: MayFound,
+    /// Only `quorum_recovery = manual` has prevented a founding since [`Raft::take_needs_order`].
+    needs_order: bool,
     /// The founder whose generation this run has agreed to, and its term.
     promised: Option<(RunId, Term)>,
     /// The number of the latest generation that this run has founded by order, or 0.
@@ -121,8 +122,9 @@ enum Role {
 /// An action that the state machine must take before anything else.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Conclusion {
-    /// This run leads a new generation, which starts from the state machine's current state.
-    Founded { lease: Duration },
+    /// This run leads a new generation, which starts from the state machine's state after the `unapplied` entries. The last
+    /// leader may have acknowledged them.
+    Founded { lease: Duration, unapplied: Vec<Entry> },
     /// A snapshot has arrived. If it is valid, call [`Raft::install`].
     Snapshot(Snapshot),
 }
@@ -155,7 +157,8 @@ impl Raft {
             roster: Roster { seats, ..Roster::default() },
             wanted: None,
             order: Order::default(),
-            may_found: true,
+            may_found: MayFound::Always,
+            needs_order: false,
             promised: None,
             reset: 0,
             memory,

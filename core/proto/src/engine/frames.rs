@@ -412,7 +412,10 @@ impl Engine {
         }
         let (ours, least) = (self.config.app_version, self.config.app_version_min);
         if app.0 < least || ours < app.1 {
-            let text = format!("app version {}>={}, here {ours}>={least}", app.0, app.1);
+            let text = match app.0 < least {
+                true => format!("app version {} is below the seed's app_version_min {least}", app.0),
+                false => format!("the seed's app version {ours} is below app_version_min {}", app.1),
+            };
             return Some((REFUSED_APP_VERSION, text));
         }
         None

@@ -216,7 +216,24 @@ impl Entry {
     }
 }
 
+impl Write {
+    /// The bytes of its key and value.
+    pub fn size(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, |value| value.len())
+    }
+}
+
 impl Act {
+    /// Roughly the memory that it takes, and more than its encoding.
+    pub fn weight(&self) -> usize {
+        64 + match self {
+            Act::Claim { key, .. } => key.len(),
+            Act::Release { .. } => 0,
+            Act::HandOver { to, .. } => to.len(),
+            Act::Write { writes } => writes.iter().map(|write| 64 + write.size()).sum(),
+        }
+    }
+
     /// The first protocol whose voters understand it.
     pub fn version(&self) -> u32 {
         match self {
@@ -356,8 +373,7 @@ impl Act {
                     let value = if r.byte()? != 0 { Some(read_value(r)?) } else { None };
                     Ok(Write { key, expected, value })
                 })?;
-                let size = |write: &Write| write.key.len() + write.value.as_ref().map_or(0, |value| value.len());
-                if writes.iter().map(size).sum::<usize>() > WRITE_MAX {
+                if writes.iter().map(Write::size).sum::<usize>() > WRITE_MAX {
                     return Err(Malformed);
                 }
                 Act::Write { writes }

@@ -34,7 +34,7 @@
 //! **A failed founding is harmless.** A run that agreed has only entered a new term, as after a failed election. If the
 //! founder crashes later, the runs that have its state elect a leader as usual; otherwise all start over.
 //!
-//! The generation starts from the founder's state machine, so the keys that it still has survive.
+//! The generation starts from the founder's whole log, applied or not, so the keys that it still has survive.
 
 use alloc::vec::Vec;
 
@@ -51,6 +51,16 @@ const CLOCK_MAX: u32 = (1 << 30) - (1 << 20);
 
 /// Keeps fencing tokens below 2^62.
 pub const NUMBER_MAX: u32 = (1 << 30) - 1;
+
+/// Which generations a server founds or agrees to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MayFound {
+    /// Another group may exist.
+    Never,
+    /// The first one, and those that the application orders.
+    ByOrder,
+    Always,
+}
 
 #[derive(Debug)]
 pub struct Founder {
@@ -94,8 +104,22 @@ impl Raft {
         self.order = Order::default();
     }
 
-    pub fn allow_founding(&mut self, may_found: bool) {
+    pub fn allow_founding(&mut self, may_found: MayFound) {
         self.may_found = may_found;
+    }
+
+    /// Whether this server has found the majority lost, and waits for an order to recover.
+    pub fn take_needs_order(&mut self) -> bool {
+        core::mem::take(&mut self.needs_order)
+    }
+
+    /// Whether a generation with these voters would replace a known one without the required order.
+    fn lacks_order(&self, voters: &[Voter], founder: Generation) -> bool {
+        let is_recovery = founder.exists() || self.group.exists() || self.roster.group.exists();
+        is_recovery
+            && self.may_found == MayFound::ByOrder
+            && !self.is_ordered(voters)
+            && !self.rules.lack(Mutant::RecoversUnasked)
     }
 
     /// Whether this run has agreed to a generation that `from` founds in that term.
@@ -123,7 +147,7 @@ impl Raft {
         if self.order.until <= now {
             self.order.seats.clear();
         }
-        if !self.may_found {
+        if self.may_found == MayFound::Never {
             return None;
         }
         let configuration = self.log.configuration().1;
@@ -140,7 +164,11 @@ impl Raft {
         let voters: Vec<Voter> = seats.iter().map(|seat| self.holder(seat).cloned()).collect::<Option<_>>()?;
         // Compare runs, not epochs: this run's epoch rises if its clock is behind its predecessor's.
         let has_me = voters.iter().any(|voter| voter.run == self.me.run);
-        (has_me && (self.is_ordered(&voters) || !self.is_survived(&voters))).then_some(voters)
+        let is_due = has_me && (self.is_ordered(&voters) || !self.is_survived(&voters));
+        let lacks_order = self.lacks_order(&voters, self.group);
+        // A server without a log cannot tell a lost majority from an election.
+        self.needs_order |= is_due && lacks_order && self.group.exists();
+        (is_due && !lacks_order).then_some(voters)
     }
 
     /// Whether these are the seats in the operator's order.
@@ -197,7 +225,8 @@ impl Raft {
         let has_latest = (group, change) >= (self.roster.group, self.roster.change);
         let is_free = term > self.term || !is_trial && term == self.term && self.voted_for == Some(from);
         let granted = !self.hears_leader(cx)
-            && self.may_found
+            && self.may_found != MayFound::Never
+            && !self.lacks_order(voters, group)
             && has(from)
             && has(self.me.run)
             // Two first groups with different seats would not notice each other.
@@ -255,12 +284,14 @@ impl Raft {
             self.reset = number;
         }
         self.remember(Memory { generation: number, ..Memory::default() });
+        let unapplied = (self.applied.0 + 1..).map_while(|index| self.log.get(Index(index)).cloned());
+        let unapplied = unapplied.filter(|_| !self.rules.lack(Mutant::DropsTail)).collect();
         // The founder's state is the snapshot with which the log begins.
         let base = Position { term: self.term, index: Index(1) };
         self.log = Log::new(base, Configuration::of(voters));
         (self.commit, self.applied) = (base.index, base.index);
         self.roster = self.roster().expect("what a log begins with is committed");
         self.lead(cx);
-        Some(Conclusion::Founded { lease: Duration::from_millis(memory.lease.into()) })
+        Some(Conclusion::Founded { lease: Duration::from_millis(memory.lease.into()), unapplied })
     }
 }

@@ -35,9 +35,13 @@ pub(in crate::engine) enum Warning {
     Reset,
     /// Claims were left to their lease.
     Claims,
+    /// The voters have started a new generation.
+    Recovered,
+    /// They wait for `reset_voters`.
+    NeedsReset,
 }
 
-const WARNINGS: usize = 9;
+const WARNINGS: usize = Warning::NeedsReset as usize + 1;
 
 /// The maximum number of members named in warnings per interval. Beyond that, the network is at fault.
 const WARNED_OF_MAX: usize = 16;

@@ -11,8 +11,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Agreement, timing};
+use crate::config::Recovery;
 use crate::consensus::group::Group;
 use crate::consensus::mutants::Mutant;
+use crate::consensus::raft::bootstrap::MayFound;
 use crate::consensus::split_brain::{Evidence, Seat, Sighting};
 use crate::engine::application::view::Warning;
 use crate::engine::{Engine, Life};
@@ -139,10 +141,15 @@ impl Engine {
     }
 
     /// A member founds a group only after it has heard from its seeds, and only if it knows of no working one.
-    pub(super) fn may_found(&self) -> bool {
+    pub(super) fn may_found(&self) -> MayFound {
         let has_joined = (self.joining.settled || self.joining.contacts.is_first_round_over())
             && !self.joining.contacts.is_entering();
-        has_joined && !self.agreement.groups.is_any_working || self.agreement.rules.lack(Mutant::FoundsBlindly)
+        let is_needed = has_joined && !self.agreement.groups.is_any_working;
+        match self.config.quorum_recovery {
+            _ if !is_needed && !self.agreement.rules.lack(Mutant::FoundsBlindly) => MayFound::Never,
+            Recovery::Manual => MayFound::ByOrder,
+            Recovery::Auto => MayFound::Always,
+        }
     }
 
     /// Puts this member's announcement into its metadata, if it has changed.

@@ -8,11 +8,13 @@
 //! |---|---|
 //! | `groups` | which group this member follows |
 //! | `exits` | proof that a holder's process has exited |
+//! | `incidents` | warnings about this member's voter |
 //! | `sequencers` | the locks and cuts of logs in total order |
 //! | `voters` | the Raft configuration, and how the application changes it |
 
 mod exits;
 mod groups;
+mod incidents;
 mod sequencers;
 mod voters;
 
@@ -29,7 +31,7 @@ use super::application::view::Warning;
 use super::frames::Sender;
 use super::{Engine, Identity};
 use crate::config::{Config, Membership};
-use crate::consensus::client::Client;
+use crate::consensus::client::{Client, QUEUED_MAX};
 use crate::consensus::group::{Cx as GroupCx, Group, Say};
 use crate::consensus::mutants::{Mutant, Rules};
 use crate::consensus::raft::Timing;
@@ -241,11 +243,22 @@ impl Engine {
     /// [`Engine::claim`]; `E_TOO_BIG` if all keys and values have more than 16 KiB.
     pub fn write_agreed(&mut self, now: Now, writes: Vec<Write>, out: &mut Outbox) -> Result<u64> {
         let keys: Vec<&Bytes> = writes.iter().map(|write| &write.key).collect();
-        let size: usize = writes.iter().map(|w| w.key.len() + w.value.as_ref().map_or(0, |value| value.len())).sum();
+        let size: usize = writes.iter().map(Write::size).sum();
         if size > WRITE_MAX {
             let text =
                 format!("{size} bytes in one write of agreed keys, expected at most {WRITE_MAX}; nothing was written");
             return Err(Error::new(Code::TooBig, text));
+        }
+        if writes.len() > LIST_MAX {
+            let text = format!("{} keys in one write, expected at most {LIST_MAX}; nothing was written", writes.len());
+            return Err(Error::new(Code::TooBig, text));
+        }
+        if self.agreement.client.is_congested() {
+            let text = format!(
+                "{} MiB of agreed writes are unacknowledged: wait for earlier ones; nothing was written",
+                QUEUED_MAX >> 20
+            );
+            return Err(Error::new(Code::Busy, text));
         }
         self.must_agree(&keys, &Act::Write { writes: Vec::new() })?;
         Ok(self.agree(now, out, |agreement, cx, _| agreement.client.write(cx.now, writes)))
@@ -281,6 +294,11 @@ impl Engine {
     /// The watched keys with that prefix, as they were at some time.
     pub fn agreed(&self, prefix: &Bytes) -> impl Iterator<Item = &Entry> {
         self.agreement.client.entries(prefix)
+    }
+
+    /// The same, from the key `first` on, in key order.
+    pub fn agreed_from(&self, prefix: &Bytes, first: &[u8]) -> impl Iterator<Item = &Entry> {
+        self.agreement.client.entries_from(prefix, first)
     }
 
     /// The fence of a claim that is not known to be lost.
@@ -458,6 +476,7 @@ impl Engine {
         }
         self.find_voters(now, &mut events, out);
         self.witness_sessions(&mut events);
+        self.report_incidents(now, out);
         if is_reset_refused {
             self.views.warn(
                 now,

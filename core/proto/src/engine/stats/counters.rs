@@ -82,6 +82,7 @@ counters! {
     exits_witnessed: "local process exits that this voter observed, allowing leases to end early",
     quorum_conflicts: "other Raft groups encountered: a lock may have had two holders",
     quorum_mismatches: "times that the cluster's voters differed from the `quorum` option",
+    quorum_recoveries: "times that the voters started over after losing their majority",
     quorum_missing: "calls that failed with E_NO_QUORUM",
     quorum_leads: "times that this node became the Raft leader",
     quorum_term: "the Raft term; 0 on a non-voter",

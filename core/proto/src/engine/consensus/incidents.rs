@@ -1,0 +1,28 @@
+//! Turns the incidents of this member's voter into warnings and metrics.
+
+use crate::consensus::group::Incident;
+use crate::engine::Engine;
+use crate::engine::application::view::Warning;
+use crate::outbox::Outbox;
+use crate::time::Now;
+
+impl Engine {
+    pub(super) fn report_incidents(&mut self, now: Now, out: &mut Outbox) {
+        while let Some(incident) = self.agreement.group.as_mut().and_then(|group| group.next_incident()) {
+            let (warning, text) = match incident {
+                Incident::Recovered => {
+                    self.counters.quorum_recoveries += 1;
+                    let text = "the voters lost their majority and have started over from the most complete log: all locks are lost, \
+                                and recent writes of agreed keys may be. Check the keys that are flagged as old";
+                    (Warning::Recovered, text)
+                }
+                Incident::NeedsReset => {
+                    let text = "a majority of the voters has restarted without its state, and quorum_recovery is manual: locks and \
+                                agreed keys are unavailable. Make sure that the old processes are down, then call reset_voters";
+                    (Warning::NeedsReset, text)
+                }
+            };
+            self.views.warn(now, warning, || text.into(), out);
+        }
+    }
+}
