@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::LazyLock;
 
-use bruit_core::consensus::machine::Machine;
+use bruit_core::consensus::machine::snapshot::{Decoder, Encoder};
 use bruit_core::crdt::messages::{self as replicas, CollectionId};
 use bruit_core::crdt::text::span::{Content, Head};
 use bruit_core::log::messages as logs;
@@ -192,10 +192,13 @@ fn rosters(bytes: &[u8]) {
 }
 
 fn machines(bytes: &[u8]) {
-    if let Ok(machine) = Machine::read(bytes) {
-        // A snapshot is installed by other voters, so it has one form.
-        let written = machine.write();
-        assert_eq!(Machine::read(&written).expect("what is written can be read").write(), written);
+    let decode = |bytes: &[u8]| {
+        let mut decoder = Decoder::default();
+        decoder.push(bytes).and_then(|()| decoder.finish())
+    };
+    if let Ok(machine) = decode(bytes) {
+        let written: Vec<u8> = Encoder::new(machine.clone()).flatten().collect();
+        assert_eq!(decode(&written), Ok(machine));
     }
 }
 

@@ -10,9 +10,9 @@ use bruit_core::id::{Epoch, NodeName, RunId};
 use bruit_core::outbox::Agreed;
 use bruit_core::rng::Rng;
 use bruit_core::time::{Duration, Instant};
-use bruit_core::wire::agreement::{Reply, Request, Write};
+use bruit_core::wire::agreement::{Reply, Request, Settings, Write};
 use bruit_core::wire::cursor::{Reader, Writer};
-use bruit_core::wire::quorum::{Memory, Message, Voter};
+use bruit_core::wire::quorum::{Message, Voter};
 
 use crate::script::Script;
 
@@ -34,7 +34,7 @@ fn run_id(i: usize) -> RunId {
 }
 
 fn voter(i: usize) -> Voter {
-    Voter { seat: NodeName::new(&format!("s{i}")).expect("a valid name"), run: run_id(i), epoch: Epoch(1), version: 2 }
+    Voter { seat: NodeName::new(&format!("s{i}")).expect("a valid name"), run: run_id(i), epoch: Epoch(1), version: 3 }
 }
 
 pub fn run(data: &[u8]) {
@@ -59,8 +59,8 @@ impl World {
         let (now, mut rng, mut out) = (Instant::from_nanos(1 << 42), Rng::new(1), Vec::new());
         let mut cx = Cx { now, clock: 1_000_000, rng: &mut rng, timing: TIMING, out: &mut out };
         let seats: Vec<NodeName> = (0..SEATS).map(|i| voter(i).seat).collect();
-        let memory = Memory { lease: 2_000, ..Memory::default() };
-        let mut group = |i| Group::new(&mut cx, voter(i), seats.clone(), memory, Rules::without(None));
+        let settings = Settings { lease_ms: 2_000, max_keys: 1 << 20, max_bytes: 1 << 30 };
+        let mut group = |i| Group::new(&mut cx, voter(i), seats.clone(), settings, Rules::without(None));
         let mut groups: Vec<Group> = (0..SEATS).map(&mut group).collect();
         groups.iter_mut().for_each(|group| group.on_holders(now, (0..SEATS).map(voter)));
         let mut client = Client::new(run_id(SEATS), NodeName::new("m").expect("a valid name"), Rules::without(None));

@@ -5,6 +5,7 @@ use core::num::NonZeroU64;
 use core::ops::Deref;
 
 use ecow::EcoString;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::error::{Code, Error};
 
@@ -54,6 +55,30 @@ impl NodeName {
         // never stops early, which lets the compiler check eight bytes or more at a time.
         let plain = name.bytes().fold(true, |plain, b| plain & (0x20..0x7f).contains(&b));
         (1..=NAME_MAX).contains(&name.len()) && (plain || !name.chars().any(char::is_control))
+    }
+}
+
+impl Serialize for NodeName {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for NodeName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<NodeName, D::Error> {
+        struct Name;
+        impl de::Visitor<'_> for Name {
+            type Value = NodeName;
+
+            fn expecting(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+                f.write_str("a node name")
+            }
+
+            fn visit_str<E: de::Error>(self, name: &str) -> Result<NodeName, E> {
+                NodeName::new(name).map_err(|error| E::custom(error.text))
+            }
+        }
+        deserializer.deserialize_str(Name)
     }
 }
 
@@ -164,7 +189,7 @@ impl Version {
 }
 
 /// The random ID of one run (process lifetime) of a member. Packets, rumors and digests refer to members by it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RunId(NonZeroU64);
 
 impl RunId {

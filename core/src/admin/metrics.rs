@@ -46,6 +46,8 @@ const GAUGES: &[&str] = &[
     "messages_out_peak",
     "messages_out_rate",
     "neighbours",
+    "quorum_bytes",
+    "quorum_keys",
     "rumors_waiting",
     "sessions",
     "stream_bytes_unread",

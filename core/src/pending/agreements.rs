@@ -265,8 +265,9 @@ pub(crate) fn refused(answer: Answer) -> Error {
             format!("write {at}: the key has version {version}, not the expected one; nothing was written"),
         ),
         Answer::Refused(Refusal::Full) => {
-            (Code::Limit, "the voters' store is full: delete keys or release claims; nothing changed".to_owned())
+            (Code::Limit, "the voters' store is full: delete keys, release claims, or raise quorum_max_keys or quorum_max_bytes; nothing changed".to_owned())
         }
+        Answer::Refused(Refusal::Unsupported) => (Code::Unsupported, "a voter runs a release that lacks this operation: upgrade it; nothing changed".to_owned()),
         Answer::Refused(Refusal::Permits) => (
             Code::Invalid,
             "other claims of the key have a different number of permits; nothing was claimed".to_owned(),

@@ -388,6 +388,12 @@ group "Consensus" {
     quorum_heartbeat: Duration as Time = "100ms" / "300ms" / "50ms", in "5ms" to "10s", from "etcd (lan)";
     /// What happens after a majority of the voters has lost its state. `auto` starts over from the most complete log once all voters are up. `manual` waits for `reset_voters`: use it if a scheduler can replace voters that are only partitioned.
     quorum_recovery: Recovery as Recovery = "auto", from "needs no operator";
+    /// The maximum number of agreed keys with a value. Writes that would exceed it fail with E_LIMIT. The Raft leader's value applies.
+    quorum_max_keys: usize as Count = 1048576, in 1 to 4194304, unit "keys", from "heuristic: a few hundred MB per voter with small values";
+    /// The maximum total size of these keys and their values. Every voter keeps them in memory. The Raft leader's value applies.
+    quorum_max_bytes: usize as Size = "1GiB", in "1KiB" to "2GiB", from "half of etcd's quota, which includes history";
+    /// The maximum size of the keys and values in one write of agreed keys by this member. Above 16 KiB, the first key does not count, and all members must speak protocol 3.
+    quorum_max_write: usize as Size = "16KiB", in "16KiB" to "256KiB", from "the limit of protocol 2";
 }
 
 group "WebSocket links" {

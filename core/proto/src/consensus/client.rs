@@ -27,6 +27,7 @@
 mod pipeline;
 mod replica;
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use self::pipeline::Pipeline;
@@ -39,7 +40,9 @@ use crate::id::{NodeName, RunId};
 use crate::outbox::Agreed;
 use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
-use crate::wire::agreement::{Act, Answer, Bytes, Entry, LIST_MAX, Refusal, Reply, Request, Standing, Write};
+use crate::wire::agreement::{
+    ANY_FENCE, Act, Answer, Bytes, Entry, LARGE_STORE, LIST_MAX, Refusal, Reply, Request, Standing, Write,
+};
 use crate::wire::announcement::Grants;
 
 /// The maximum number of times that the retry timeout doubles.
@@ -67,6 +70,8 @@ pub struct Client {
     commands: u32,
     acts: Pipeline,
     claims: SortedMap<u64, Holding>,
+    /// The claims that wait, and some that no longer do.
+    waiting: VecDeque<u64>,
     /// Claims that have ended locally, and when the voters may be told.
     lingering: SortedMap<u64, Instant>,
     /// Other groups' grants, and the end of the resulting embargo.
@@ -150,6 +155,7 @@ impl Client {
             commands: 0,
             acts: Pipeline::default(),
             claims: SortedMap::new(),
+            waiting: VecDeque::new(),
             lingering: SortedMap::new(),
             rivals: Grants::default(),
             embargo: Instant::ZERO,
@@ -247,10 +253,22 @@ impl Client {
         if let Some(fence) = holding.fence() {
             return Some(self.act(now, Act::Release { claim, fence }));
         }
-        // A grant may be in flight. The leader ends any claim that a renewal omits.
-        self.acts.remove(claim);
-        self.renew_soon(now);
+        self.withdraw(now, claim);
         None
+    }
+
+    /// Ends a claim whose fencing token is unknown, because a grant may be in flight.
+    fn withdraw(&mut self, now: Instant, claim: u64) {
+        if self.acts.cancel(claim) {
+            return;
+        }
+        if self.commands >= LARGE_STORE && !self.rules.lack(Mutant::Hoarder) {
+            self.act(now, Act::Release { claim, fence: ANY_FENCE });
+        } else {
+            // The leader ends any claim that a renewal omits.
+            self.acts.remove(claim);
+            self.renew_soon(now);
+        }
     }
 
     /// Lets another process use the claim until `until`; nothing releases it earlier. Delegate a claim on
@@ -406,11 +424,6 @@ impl Client {
         self.heard.is_some_and(|at| now < at + self.lease / 2)
     }
 
-    /// The newest command version that the group accepts, or 0 before its first reply.
-    pub fn commands(&self) -> u32 {
-        self.commands
-    }
-
     /// Whether there is nothing to hold, request or watch.
     pub fn is_idle(&self) -> bool {
         let watches = !self.watches.is_empty() && !self.has_ended;
@@ -503,7 +516,11 @@ impl Client {
         match answer {
             Answer::Granted(fence) => self.on_grant(now, number, fence, events),
             // Do not overwrite a later grant that has already arrived.
-            Answer::Waits => _ = holding.standing.get_or_insert(Standing::Waits),
+            Answer::Waits if holding.standing.is_some() => {}
+            Answer::Waits => {
+                holding.standing = Some(Standing::Waits);
+                self.waiting.push_back(number);
+            }
             _ => {
                 self.claims.remove(&number);
                 events.push(Agreed::Refused { claim: number, answer });
@@ -547,7 +564,9 @@ impl Client {
             holding.standing = Some(Standing::Holds(fence));
             events.push(Agreed::Granted { claim, fence });
         } else if let Act::Claim { waits: true, .. } = holding.claim {
-            holding.standing = Some(Standing::Waits);
+            if holding.standing.replace(Standing::Waits).is_none() {
+                self.waiting.push_back(claim);
+            }
             self.needs_new_session |= is_low;
         } else {
             self.release(now, claim);
@@ -564,6 +583,7 @@ impl Client {
     fn lose(&mut self, now: Instant, events: &mut Vec<Agreed>) {
         (self.session, self.needs_new_session) = (Session::None { ticket: 0 }, false);
         self.lingering.clear();
+        self.waiting.clear();
         // The next session may be with another group, whose versions are unrelated.
         self.watches.values_mut().for_each(Replica::restart);
         let unknown = self.acts.end_session(self.rules).into_iter().filter(|number| !self.claims.contains_key(number));
@@ -591,9 +611,10 @@ impl Client {
         {
             self.lose(cx.now, events);
         }
-        if self.lingering.values().any(|&until| until <= cx.now) {
-            self.lingering.retain(|_, until| cx.now < *until);
-            self.renew_soon(cx.now);
+        let over = self.lingering.iter().filter(|(_, until)| **until <= cx.now).map(|(&claim, _)| claim);
+        for claim in over.collect::<Vec<_>>() {
+            self.lingering.remove(&claim);
+            self.withdraw(cx.now, claim);
         }
         if self.asked.is_some_and(|at| at + self.retry_timeout(cx.timing.heartbeat) <= cx.now) {
             // Fail over to another voter.
@@ -606,6 +627,15 @@ impl Client {
             self.tries = (self.tries + 1).min(DOUBLINGS);
             (self.asked, self.in_flight) = (None, 0);
             self.news = Some(cx.now);
+        }
+        if self.valid_until().is_some() {
+            while let Some((number, was_sent)) = self.acts.take_unsupported(self.commands) {
+                events.push(Agreed::Done {
+                    number,
+                    answer: (!was_sent).then_some(Answer::Refused(Refusal::Unsupported)),
+                });
+                self.news = Some(cx.now);
+            }
         }
         if let Some(gateway) = self.gateway
             && !self.is_idle()
@@ -631,7 +661,7 @@ impl Client {
             Session::Open { ticket, .. } => (ticket, true),
         };
         // An act sent before the session is confirmed could be applied twice.
-        let acts = if is_open { self.acts.batch(self.rules) } else { Vec::new() };
+        let acts = if is_open { self.acts.batch(self.commands, self.rules) } else { Vec::new() };
         // A leaving member keeps its locks until its last writes are sent.
         let lists_claims = is_open && !(self.has_ended && self.acts.has_unsent());
         let is_renewal = self.has_ended || self.dirty_since.is_some() || self.renewed + self.pause(heartbeat) <= now;
@@ -640,8 +670,7 @@ impl Client {
         }
         (self.sent, self.asked, self.news) = (now, self.asked.or(Some(now)), None);
         self.in_flight += 1;
-        let waits =
-            |(&number, holding): (&u64, &Holding)| (holding.standing == Some(Standing::Waits)).then_some(number);
+        let waiting = self.next_waiting();
         Request {
             client: self.run,
             stamp: now.as_nanos(),
@@ -650,28 +679,37 @@ impl Client {
             remembers: self.remembers,
             settled: self.acts.settled(),
             upto: self.acts.last(),
-            claims: (is_renewal && lists_claims).then(|| self.wanted()),
-            waiting: self.claims.iter().filter_map(waits).take(LIST_MAX).collect(),
+            claims: (is_renewal && lists_claims).then(|| self.wanted()).flatten(),
+            waiting,
             acts,
             watches: self.watches.iter().map(|(prefix, replica)| replica.watch(prefix)).collect(),
         }
     }
 
     /// The claims that the leader must keep. This includes those being released, because a release must end its claim
-    /// itself to learn the outcome.
-    fn wanted(&self) -> Vec<u64> {
+    /// itself to learn the outcome. `None` if they are too many for a request.
+    fn wanted(&self) -> Option<Vec<u64>> {
         let released = self.acts.iter().filter_map(|(_, act)| match *act {
             Act::Release { claim, .. } => Some(claim),
             _ => None,
         });
-        self.claims.keys().chain(self.lingering.keys()).copied().chain(released).take(LIST_MAX).collect()
+        let all = self.claims.keys().chain(self.lingering.keys()).copied().chain(released);
+        Some(all.take(LIST_MAX + 1).collect::<Vec<_>>()).filter(|all| all.len() <= LIST_MAX)
+    }
+
+    /// The waiting claims to ask about. If they are too many for a request, they take turns.
+    fn next_waiting(&mut self) -> Vec<u64> {
+        let waits =
+            |claim: &u64| self.claims.get(claim).is_some_and(|holding| holding.standing == Some(Standing::Waits));
+        let next: Vec<u64> = self.waiting.drain(..self.waiting.len().min(LIST_MAX)).filter(waits).collect();
+        self.waiting.extend(&next);
+        next
     }
 
     /// The renewal interval. A waiting client renews more often, because a new leader does not know whom to notify.
     fn pause(&self, heartbeat: Duration) -> Duration {
-        let waits = self.claims.values().any(|holding| holding.standing == Some(Standing::Waits));
         let pause = self.lease / 4;
-        if waits { pause.min(heartbeat * 5) } else { pause }
+        if self.waiting.is_empty() { pause } else { pause.min(heartbeat * 5) }
     }
 
     /// When to call [`Client::flush`].

@@ -6,20 +6,23 @@
 //! Every voter applies committed commands, and forwards requests and replies. The leader's additional state is in
 //! `leases`.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 pub use super::cx::{Cx, Say};
 use super::leases::{CONTACTS_MAX, Leases, PENDING_MAX};
+use super::machine::snapshot::{Decoder, Encoder};
 use super::machine::{Effects, Machine, SESSIONS_MAX};
 use super::mutants::{Mutant, Rules};
 use super::raft::bootstrap::MayFound;
-use super::raft::{Conclusion, Cx as RaftCx, LOG_MAX, Raft, Timing, Wanted};
+use super::raft::{Conclusion, Cx as RaftCx, LOG_MAX, Parts, Raft, Timing, Wanted};
+use super::upgrade::{self, Upgrade};
 use crate::id::{NodeName, RunId};
 use crate::sorted::SortedSet;
 use crate::time::Instant;
-use crate::wire::agreement::{Act, Command, Reply, Request};
+use crate::wire::agreement::{Act, Command, LARGE_STORE, Reply, Request, Settings};
 use crate::wire::announcement::{Grants, Role};
-use crate::wire::quorum::{Call, ENTRIES_MAX, Entry, Generation, Memory, Message, Payload, Roster, Voter};
+use crate::wire::quorum::{Call, Entry, Generation, Memory, Message, Payload, Roster, Voter};
 
 #[derive(Debug)]
 pub struct Group {
@@ -28,6 +31,11 @@ pub struct Group {
     version: u32,
     raft: Raft,
     machine: Machine,
+    /// The snapshot that is arriving.
+    incoming: Option<Decoder>,
+    /// From this member's options.
+    settings: Settings,
+    upgrade: Upgrade,
     leases: Option<Leases>,
     /// Runs that still have a session, although a kernel has reported the exit of their process.
     exited: SortedSet<RunId>,
@@ -50,6 +58,8 @@ pub enum Incident {
     Recovered,
     /// The majority is lost, and `quorum_recovery` is `manual`.
     NeedsReset,
+    /// A seat is held by a release that cannot hold the state.
+    Outgrown,
 }
 
 /// Calls Raft with a context borrowed from this turn's.
@@ -66,7 +76,8 @@ macro_rules! raft {
 
 impl Group {
     /// `seats` comes from the configuration, and should be the same on all voters.
-    pub fn new(cx: &mut Cx<'_>, me: Voter, seats: Vec<NodeName>, memory: Memory, rules: Rules) -> Group {
+    pub fn new(cx: &mut Cx<'_>, me: Voter, seats: Vec<NodeName>, settings: Settings, rules: Rules) -> Group {
+        let memory = Memory { lease: settings.lease_ms, ..Memory::default() };
         let mut out = Vec::new();
         let inner = &mut RaftCx { now: cx.now, clock: cx.clock, rng: cx.rng, timing: cx.timing, out: &mut out };
         Group {
@@ -74,6 +85,9 @@ impl Group {
             version: me.version,
             raft: Raft::new(inner, me, seats, memory, rules),
             machine: Machine::default(),
+            incoming: None,
+            settings,
+            upgrade: Upgrade::default(),
             leases: None,
             exited: SortedSet::new(),
             sessions_version: 0,
@@ -196,14 +210,19 @@ impl Group {
                 self.machine.begin(self.raft.group().number, lease);
                 self.on_new_state();
             }
-            Some(Conclusion::Snapshot(snapshot)) => match Machine::read(&snapshot.state) {
-                Ok(machine) => {
-                    self.machine = machine;
-                    self.on_new_state();
-                    raft!(self, cx, |raft, inner| raft.install(inner, snapshot));
+            Some(Conclusion::Part { is_first, bytes, completes }) => {
+                let decoder = if is_first { Some(Decoder::default()) } else { self.incoming.take() };
+                self.incoming = decoder.and_then(|mut decoder| decoder.push(&bytes).is_ok().then_some(decoder));
+                let Some(snapshot) = completes else { return };
+                match self.incoming.take().map(Decoder::finish) {
+                    Some(Ok(machine)) => {
+                        self.machine = machine;
+                        self.on_new_state();
+                        raft!(self, cx, |raft, inner| raft.install(inner, snapshot));
+                    }
+                    _ => self.refused += 1,
                 }
-                Err(_) => self.refused += 1,
-            },
+            }
             None => {}
         }
     }
@@ -256,7 +275,17 @@ impl Group {
         }
         self.raft.remember(Memory { generation: self.machine.generation(), ..Memory::default() });
         let machine = &self.machine;
-        raft!(self, cx, |raft, inner| raft.flush(inner, || machine.write()));
+        self.raft.set_state_size(machine.usage().weight);
+        let is_upgrading = self.raft.oldest_version() < LARGE_STORE && upgrade::is_under_way(&self.raft);
+        let state = |version: u32| {
+            let encoder = match version.min(self.version) {
+                LARGE_STORE.. => Encoder::new(machine.clone()),
+                _ if is_upgrading => return None,
+                _ => Encoder::for_protocol_2(machine)?,
+            };
+            Some(Box::new(encoder) as Parts)
+        };
+        raft!(self, cx, |raft, inner| raft.flush(inner, state));
     }
 
     /// Performs the leader's duties. Returns `true` if that committed an entry, as it can with a single voter.
@@ -270,6 +299,10 @@ impl Group {
             self.leases = Some(Leases::new(cx.now, term, &self.machine, self.rules));
         }
         self.raft.want(cx.now, self.machine.wanted_voters().map(|(change, seats)| Wanted { change, seats }));
+        let settings = Settings { lease_ms: self.machine.lease().as_millis() as u32, ..self.settings };
+        if self.upgrade.negotiate(cx, &mut self.raft, &self.machine, settings).is_err() {
+            self.report(Incident::Outgrown);
+        }
         let leases = self.leases.as_mut().expect("it was just made");
         leases.on_effects(cx.now, &self.machine, core::mem::take(effects));
         leases.act(cx, &mut self.raft, &self.machine, &self.exited);
@@ -322,7 +355,7 @@ impl Group {
     pub fn loads(&self) -> [(&'static str, usize, usize); 4] {
         let (contacts, pending) = self.leases.as_ref().map_or((0, 0), Leases::load);
         [
-            ("bytes of the voters' log", self.raft.log_weight(), LOG_MAX + 2 * ENTRIES_MAX),
+            ("bytes of the voters' log", self.raft.log_weight(), LOG_MAX),
             ("sessions with the voters", self.machine.sessions().count(), SESSIONS_MAX),
             ("clients of the leading voter", contacts, CONTACTS_MAX),
             ("requests to the voters", pending, PENDING_MAX),

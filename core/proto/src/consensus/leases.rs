@@ -19,10 +19,10 @@ use super::cx::{Cx, Say};
 use super::machine::{Effects, Machine};
 use super::mutants::{Mutant, Rules};
 use super::raft::Raft;
+use super::upgrade::commands;
 use crate::id::RunId;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant};
-use crate::wire::PROTOCOL_MAX;
 use crate::wire::agreement::{Command, LIST_MAX, News, Reply, Request, Session, Standing, Watch};
 use crate::wire::quorum::{Index, Term};
 
@@ -32,6 +32,9 @@ pub const CONTACTS_MAX: usize = 2048;
 /// The maximum number of requests waiting for a quorum. Beyond it the oldest is dropped, and its client retries. Not
 /// derived.
 pub const PENDING_MAX: usize = 2048;
+
+/// A reply takes no further watch update beyond this size. With the largest entry it still fits in an envelope.
+const PAGES_MAX: usize = 96 << 10;
 
 /// How long a new generation waits for the wall clock to pass its number. A clock that is further behind is wrong. Not derived.
 const CLOCK_WAIT: Duration = Duration::from_secs(3);
@@ -143,7 +146,7 @@ impl Leases {
         let before = raft.last().index;
         let mut is_taken = true;
         if request.remembers > machine.last() && !self.rules.lack(Mutant::Forgetful) {
-            is_taken &= self.propose(raft, &Command::Raise { above: request.remembers });
+            is_taken &= self.propose(raft, machine, &Command::Raise { above: request.remembers });
         }
         if machine.has(session) {
             let patience = self.patience(machine);
@@ -156,8 +159,12 @@ impl Leases {
                 if machine.answer((session.run, number)).is_some() || self.is_proposed(session.run, number) {
                     continue;
                 }
+                // The reply tells the client which commands the group accepts.
+                if act.version() > commands(raft, machine) && !self.rules.lack(Mutant::Modern) {
+                    break;
+                }
                 let act = Command::Act { session, number, settled: request.settled, act };
-                if self.propose(raft, &act) {
+                if self.propose(raft, machine, &act) {
                     self.contacts.get_mut(&session.run).expect("it was just noted").proposed.insert(number);
                 } else {
                     // Later acts must not overtake this one.
@@ -170,10 +177,10 @@ impl Leases {
                 && !self.rules.lack(Mutant::Hoarder)
             {
                 let (upto, claims) = (request.upto, claims.clone());
-                is_taken &= self.propose(raft, &Command::Keep { session, upto, claims });
+                is_taken &= self.propose(raft, machine, &Command::Keep { session, upto, claims });
             }
         } else if let Some(name) = &request.open {
-            is_taken &= self.propose(raft, &Command::Open { session, name: name.clone() });
+            is_taken &= self.propose(raft, machine, &Command::Open { session, name: name.clone() });
         }
         let has_more = raft.last().index > before || !self.contacts[&session.run].proposed.is_empty();
         let index = if has_more { raft.last().index } else { Index(0) };
@@ -191,8 +198,8 @@ impl Leases {
     }
 
     /// Proposes a command. Returns `false` if the log is full, or if some voter would not understand the command.
-    fn propose(&self, raft: &mut Raft, command: &Command) -> bool {
-        if command.version() > commands(raft) && !self.rules.lack(Mutant::Modern) {
+    fn propose(&self, raft: &mut Raft, machine: &Machine, command: &Command) -> bool {
+        if command.version() > commands(raft, machine) && !self.rules.lack(Mutant::Modern) {
             return false;
         }
         let mut bytes = Vec::new();
@@ -271,7 +278,7 @@ impl Leases {
             let is_unique = cx.clock > machine.generation()
                 || self.elected + CLOCK_WAIT <= cx.now
                 || self.rules.lack(Mutant::ReusesSeconds);
-            let is_over = is_unique && self.propose(raft, &Command::Resume);
+            let is_over = is_unique && self.propose(raft, machine, &Command::Resume);
             self.grants_from = if is_over { None } else { Some(cx.now + cx.timing.heartbeat) };
         }
         self.answer(cx, raft, machine);
@@ -300,7 +307,7 @@ impl Leases {
 
     fn end(&mut self, raft: &mut Raft, machine: &Machine, run: RunId) -> bool {
         let session = machine.session(run).expect("every lease has a session");
-        let is_ending = self.propose(raft, &Command::End { session });
+        let is_ending = self.propose(raft, machine, &Command::End { session });
         self.by_run.get_mut(&run).expect("it was just looked up").is_ending = is_ending;
         is_ending
     }
@@ -323,7 +330,8 @@ impl Leases {
                 let lost = request.claims.iter().flatten().map(standing).filter(|(_, s)| *s == Standing::Over);
                 reply.claims = waiting.chain(lost).take(LIST_MAX).collect();
             }
-            reply.news = request.watches.iter().map(|watch| machine.news(watch)).collect();
+            let mut budget = PAGES_MAX;
+            reply.news = request.watches.iter().map(|watch| machine.news(watch, &mut budget)).collect();
             let brings_news = reply.news.iter().any(|news| !news.entries.is_empty());
             if let Some(contact) = self.contacts.get_mut(&run) {
                 contact.is_told = brings_news;
@@ -354,13 +362,15 @@ impl Leases {
             let mut reply = blank(raft, machine, contact.session);
             let granted = contact.granted.iter().map(|&number| (number, machine.standing((run, number))));
             reply.claims = granted.take(LIST_MAX).collect();
+            let mut budget = PAGES_MAX;
             for watch in &contact.watches {
                 if !machine.knows(watch) {
-                    reply.news.push(machine.news(watch));
+                    reply.news.push(machine.news(watch, &mut budget));
                     continue;
                 }
                 // Skip the entries that are known to be unchanged.
-                let news = machine.news(&Watch { version: watch.version.max(contact.unchanged), ..watch.clone() });
+                let news = machine
+                    .news(&Watch { version: watch.version.max(contact.unchanged), ..watch.clone() }, &mut budget);
                 if !news.entries.is_empty() {
                     reply.news.push(News { from: watch.version, ..news });
                 }
@@ -382,13 +392,6 @@ impl Leases {
     }
 }
 
-/// The newest protocol version whose commands all voters understand. No voter ever skips an unknown command.
-fn commands(raft: &Raft) -> u32 {
-    let configuration = raft.configuration();
-    let versions = configuration.voters.iter().chain(&configuration.old).map(|voter| voter.version);
-    versions.min().unwrap_or(0).min(PROTOCOL_MAX)
-}
-
 fn blank(raft: &Raft, machine: &Machine, session: Session) -> Reply {
     Reply {
         client: session.run,
@@ -397,9 +400,9 @@ fn blank(raft: &Raft, machine: &Machine, session: Session) -> Reply {
         session: session.ticket,
         is_open: machine.has(session),
         ticket: machine.last(),
-        lease: machine.lease().as_millis() as u32,
+        lease: machine.lease_of(session.run).as_millis() as u32,
         generation: machine.generation(),
-        commands: commands(raft),
+        commands: commands(raft, machine),
         answers: Vec::new(),
         claims: Vec::new(),
         news: Vec::new(),

@@ -15,19 +15,22 @@
 //! it, so a retried act changes nothing and gets the same answer.
 
 mod claims;
-mod snapshot;
+mod keyspace;
+mod quota;
+pub mod snapshot;
+mod snapshot_v1;
 
 use alloc::vec::Vec;
 
-pub use self::claims::Claim;
-use self::claims::Place;
+pub use self::keyspace::{Claim, Usage};
+use self::keyspace::{Item, Keyspace};
 use super::raft::bootstrap::NUMBER_MAX;
 use crate::id::{NodeName, RunId};
-use crate::sorted::{SortedMap, SortedSet};
+use crate::sorted::{CowMap, SortedMap};
 use crate::time::Duration;
 use crate::wire::agreement::{
-    Act, Answer, Bytes, Command, DELEGATION_KEY, Entry, LIST_MAX, News, Refusal, Session, Standing, WRITE_MAX, Watch,
-    Write,
+    ANY_FENCE, Act, Answer, Bytes, Command, DELEGATION_KEY, Entry, FIRST_COMMANDS, LIST_MAX, News, Refusal, Session,
+    Settings, Standing, Watch, Write,
 };
 use crate::wire::cursor::{Reader, Writer};
 use crate::wire::quorum::{read_seats, write_seats};
@@ -38,19 +41,10 @@ pub const SESSIONS_MAX: usize = 1024;
 /// The number of answers kept per session, which bounds a client's outstanding acts.
 pub const UNSETTLED_MAX: u64 = 64;
 
-/// The maximum total size of keys, values and claims. With as much again for sessions and answers, the state fits in
-/// the largest snapshot. Not derived.
-pub const STATE_MAX: usize = 1 << 20;
-
 /// The application changes the voters by writing their names to this key. No collection's keys start with a zero byte.
 pub const VOTERS_KEY: &[u8] = b"\0voters";
 
-/// The number of tombstones kept, so that a client that was briefly offline receives only the changes. Not derived.
-const GONE_MAX: usize = 1024;
-
-/// The overhead charged per key, claim or answer.
-const WEIGHT: usize = 64;
-
+/// A clone shares the keys, so it is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     last: u64,
@@ -61,36 +55,21 @@ pub struct Machine {
     /// The number at which a session last ended. An older ticket might belong to an ended session.
     ended: u64,
     clients: SortedMap<RunId, Client>,
-    keys: SortedMap<Bytes, Item>,
-    /// Keys by their versions, deleted ones included.
-    changes: SortedMap<u64, Bytes>,
-    /// The versions of deleted keys.
-    gone: SortedSet<u64>,
-    /// Deletions up to this version are forgotten.
-    horizon: u64,
-    weight: usize,
+    keys: Keyspace,
+    settings: Option<Settings>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Client {
     ticket: u64,
     name: NodeName,
+    /// Fixed for the session, so that its client and all leaders agree on it.
+    lease: Duration,
     /// The client has acknowledged all answers below this number.
     settled: u64,
     answers: SortedMap<u64, Answer>,
     /// The keys that the client holds or waits for, by claim number.
-    claims: SortedMap<u64, Bytes>,
-}
-
-/// A key's value, holders and waiters. An item with none of these is a tombstone.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Item {
-    version: u64,
-    value: Option<(NodeName, Bytes)>,
-    is_old: bool,
-    permits: u32,
-    holders: SortedMap<Claim, u64>,
-    queue: SortedMap<Place, Claim>,
+    claims: CowMap<u64, Bytes>,
 }
 
 /// The effects of a command that the leader acts on.
@@ -109,17 +88,6 @@ pub fn write_voters(seats: &[NodeName]) -> Write {
     Write { key: VOTERS_KEY.into(), expected: None, value: Some(names.into()) }
 }
 
-impl Item {
-    fn is_gone(&self) -> bool {
-        self.value.is_none() && self.holders.is_empty() && self.queue.is_empty()
-    }
-
-    fn weight(&self, key: &Bytes) -> usize {
-        let value = self.value.as_ref().map_or(0, |(name, value)| name.len() + value.len());
-        WEIGHT + key.len() + value + (self.holders.len() + self.queue.len()) * WEIGHT
-    }
-}
-
 impl Machine {
     /// Starts a generation with the values that this voter still has. Sessions, claims and the requested voters are
     /// dropped.
@@ -127,16 +95,15 @@ impl Machine {
         self.last = self.last.max(u64::from(generation) << 32);
         (self.lease, self.is_resting) = (lease, true);
         self.clients.clear();
-        self.keys.retain(|key, item| item.value.is_some() && **key != *VOTERS_KEY);
-        (self.changes, self.gone, self.weight) = Default::default();
-        for (key, item) in &mut self.keys {
-            self.last += 1;
-            let value = item.value.take();
-            *item = Item { version: self.last, value, is_old: true, ..Item::default() };
-            self.changes.insert(self.last, key.clone());
-            self.weight += item.weight(key);
+        for (key, old) in core::mem::take(&mut self.keys).iter_from(&[]) {
+            if old.value.is_some() && **key != *VOTERS_KEY {
+                self.change(key, |item, _| (item.value, item.is_old) = (old.value.clone(), true));
+            }
         }
-        (self.ended, self.horizon) = (self.last, self.last);
+        (self.ended, self.keys.horizon) = (self.last, self.last);
+        self.settings = self.settings.map(|settings| Settings { lease_ms: lease.as_millis() as u32, ..settings });
+        // The new voters may speak protocol 2.
+        self.configure(None);
     }
 
     pub fn apply(&mut self, command: &Command, effects: &mut Effects) {
@@ -161,20 +128,21 @@ impl Machine {
                 }
             }
             Command::Keep { session, upto, claims } => {
-                let Some(client) = self.client(*session) else { return };
-                let unwanted = client.claims.range(..=upto).map(|(&number, _)| number);
-                let unwanted: Vec<u64> = unwanted.filter(|number| !claims.contains(number)).collect();
-                self.release_all(session.run, unwanted, effects);
+                if self.has(*session) {
+                    let unwanted = self.unlisted(session.run, *upto, claims).collect();
+                    self.release_all(session.run, unwanted, effects);
+                }
             }
             Command::Resume => {
                 self.is_resting = false;
-                let keys: Vec<Bytes> = self.keys.keys().cloned().collect();
+                let keys: Vec<Bytes> = self.keys.claimed().cloned().collect();
                 keys.iter().for_each(|key| self.grant(key, effects));
             }
             Command::Raise { above } if *above > self.last => {
                 self.last = ((above >> 32).min(u64::from(NUMBER_MAX) - 1) + 1) << 32
             }
             Command::Raise { .. } => {}
+            Command::Configure(settings) => self.configure(*settings),
         }
     }
 
@@ -192,7 +160,8 @@ impl Machine {
             self.end(session.run, effects);
         }
         let (answers, claims) = Default::default();
-        let client = Client { ticket: session.ticket, name: name.clone(), settled: 0, answers, claims };
+        let client =
+            Client { ticket: session.ticket, name: name.clone(), lease: self.lease, settled: 0, answers, claims };
         self.clients.insert(session.run, client);
         // Make the next ticket distinct.
         self.last += 1;
@@ -210,11 +179,15 @@ impl Machine {
 
     fn act(&mut self, run: RunId, number: u64, act: &Act, effects: &mut Effects) -> Answer {
         match act {
+            // The group went back to protocol 2 after this was proposed.
+            _ if self.settings.is_none() && act.version() > FIRST_COMMANDS => Answer::Refused(Refusal::Full),
             Act::Claim { key, permits, priority, waits } => {
                 self.claim((run, number), key, (*permits, *priority, *waits), effects)
             }
             Act::Release { claim, fence } => match self.fence((run, *claim)) {
-                Some(held) if held == *fence => self.release(run, *claim, effects),
+                Some(held) if held == *fence || *fence == ANY_FENCE && self.settings.is_some() => {
+                    self.release(run, *claim, effects)
+                }
                 _ => Answer::Lost,
             },
             Act::HandOver { claim, fence, to } => self.hand_over((run, *claim), *fence, to, effects),
@@ -223,13 +196,12 @@ impl Machine {
     }
 
     fn put(&mut self, run: RunId, writes: &[Write]) -> Answer {
-        let current = |key| self.keys.get(key).filter(|item| !item.is_gone()).map_or(0, |item| item.version);
+        let current = |key: &[u8]| self.keys.get(key).filter(|item| !item.is_gone()).map_or(0, |item| item.version);
         let changed = writes.iter().position(|w| w.expected.is_some_and(|version| version != current(&w.key)));
         if let Some(at) = changed {
             return Answer::Changed { at: at as u32, version: current(&writes[at].key) };
         }
-        let more: usize = writes.iter().map(|w| w.value.as_ref().map_or(0, |v| WEIGHT + w.key.len() + v.len())).sum();
-        if more > 0 && self.weight + more > STATE_MAX {
+        if !self.has_room_for_writes(writes) {
             return Answer::Refused(Refusal::Full);
         }
         let name = self.clients[&run].name.clone();
@@ -245,27 +217,11 @@ impl Machine {
     /// Changes a key, and gives it the next version.
     fn change<T>(&mut self, key: &Bytes, change: impl FnOnce(&mut Item, u64) -> T) -> T {
         self.last += 1;
-        let version = self.last;
-        let item = self.keys.entry(key.clone()).or_default();
-        if item.version > 0 {
-            self.changes.remove(&item.version);
-            self.gone.remove(&item.version);
-            self.weight -= item.weight(key);
-        }
-        item.version = version;
-        let result = change(item, version);
-        self.weight += item.weight(key);
-        self.changes.insert(version, key.clone());
-        if item.is_gone() {
-            self.gone.insert(version);
-        }
-        if self.gone.len() > GONE_MAX
-            && let Some(version) = self.gone.pop_first()
-            && let Some(key) = self.changes.remove(&version)
-        {
-            self.weight -= self.keys.remove(&key).map_or(0, |item| item.weight(&key));
-            self.horizon = version;
-        }
+        let result = self.keys.update(key, |item| {
+            item.version = self.last;
+            change(item, self.last)
+        });
+        self.trim_tombstones();
         result
     }
 
@@ -281,7 +237,12 @@ impl Machine {
         (self.last >> 32) as u32
     }
 
-    /// How long a session lasts without a renewal.
+    /// The lease of the run's session, or else that of a new one.
+    pub fn lease_of(&self, run: RunId) -> Duration {
+        self.clients.get(&run).map_or(self.lease, |client| client.lease)
+    }
+
+    /// How long a new session lasts without a renewal.
     pub fn lease(&self) -> Duration {
         self.lease
     }
@@ -305,7 +266,9 @@ impl Machine {
 
     /// Whether the run's session claims [`DELEGATION_KEY`].
     pub fn has_delegated(&self, run: RunId) -> bool {
-        self.clients.get(&run).is_some_and(|client| client.claims.values().any(|key| **key == *DELEGATION_KEY))
+        self.keys.get(DELEGATION_KEY).is_some_and(|item| {
+            item.holders().any(|(claim, _)| claim.0 == run) || item.queue().any(|(_, claim)| claim.0 == run)
+        })
     }
 
     pub fn answer(&self, (run, number): Claim) -> Option<Answer> {
@@ -328,53 +291,67 @@ impl Machine {
 
     /// Whether the session has claims that its client no longer lists.
     pub fn has_others(&self, run: RunId, upto: u64, wanted: &[u64]) -> bool {
-        let claims = self.clients.get(&run).map(|client| client.claims.range(..=upto));
-        claims.into_iter().flatten().any(|(number, _)| !wanted.contains(number))
+        self.unlisted(run, upto, wanted).next().is_some()
+    }
+
+    fn unlisted(&self, run: RunId, upto: u64, wanted: &[u64]) -> impl Iterator<Item = u64> {
+        let claims = self.clients.get(&run).into_iter().flat_map(|client| client.claims.keys().copied());
+        claims.take_while(move |&number| number <= upto).filter(|number| !wanted.contains(number))
     }
 
     /// Whether the watch can be served incrementally. A client must start over if it was offline too long, or has seen
     /// state that was lost with a quorum.
     pub fn knows(&self, watch: &Watch) -> bool {
         let Watch { version, gone, .. } = watch;
-        *version > 0 && *version.max(gone) >= self.horizon && *version <= self.last
+        *version > 0 && *version.max(gone) >= self.keys.horizon && *version <= self.last
     }
 
-    /// The changes under a prefix, up to the size of one message.
-    pub fn news(&self, watch: &Watch) -> News {
+    /// The next page of changes under a prefix. It ends once it has used up `budget`, in bytes.
+    pub fn news(&self, watch: &Watch, budget: &mut usize) -> News {
         let Watch { prefix, version, gone } = watch;
         let (from, gone) = if self.knows(watch) { (*version, *gone) } else { (0, self.last) };
-        let (mut entries, mut size, mut upto) = (Vec::new(), 0, self.last);
-        for (&version, key) in self.changes.range(from + 1..) {
-            let item = &self.keys[key];
-            if !key.starts_with(prefix) || from == 0 && item.is_gone() {
+        let (mut entries, mut upto) = (Vec::new(), self.last);
+        for key in self.keys.changed(prefix, from, self.last) {
+            let item = self.keys.get(key).expect("every indexed key has an item");
+            // The client has never seen a key that was deleted before its resync.
+            if item.is_gone() && item.version <= gone {
                 continue;
             }
-            size += item.weight(key);
-            if size > WRITE_MAX && !entries.is_empty() || entries.len() == LIST_MAX {
-                upto = version - 1;
+            if *budget == 0 || entries.len() == LIST_MAX {
+                upto = item.version - 1;
                 break;
             }
-            entries.push(self.entry(key, item));
+            let entry = self.entry(key, item);
+            *budget = budget.saturating_sub(entry.weight());
+            entries.push(entry);
         }
         News { prefix: prefix.clone(), from, upto, gone, entries }
     }
 
     /// The key as clients see it, or `None` if it has neither a value nor claims.
     pub fn get(&self, key: &[u8]) -> Option<Entry> {
-        let (key, item) = self.keys.get_key_value(key).filter(|(_, item)| !item.is_gone())?;
-        Some(self.entry(key, item))
+        self.keys.get(key).filter(|item| !item.is_gone()).map(|item| self.entry(&key.into(), item))
     }
 
     /// The keys that members hold.
     pub fn held(&self) -> impl Iterator<Item = Entry> + '_ {
-        let held = self.keys.iter().filter(|(key, item)| !item.holders.is_empty() && ***key != *DELEGATION_KEY);
-        held.map(|(key, item)| self.entry(key, item))
+        let claimed = self.keys.claimed().filter(|key| ***key != *DELEGATION_KEY);
+        claimed.filter_map(|key| self.get(key)).filter(|entry| !entry.holders.is_empty())
     }
 
     /// The keys that applications have written.
     pub fn written(&self) -> impl Iterator<Item = Entry> + '_ {
-        let written = self.keys.iter().filter(|(key, item)| item.value.is_some() && ***key != *VOTERS_KEY);
+        let written = self.keys.iter_from(&[]).filter(|(key, item)| item.value.is_some() && **key != *VOTERS_KEY);
         written.map(|(key, item)| self.entry(key, item))
+    }
+
+    pub fn usage(&self) -> Usage {
+        self.keys.usage()
+    }
+
+    /// `None` while the limits of protocol 2 apply.
+    pub fn settings(&self) -> Option<Settings> {
+        self.settings
     }
 
     /// The voters that the application requested, if any, and the number of that change.
@@ -387,7 +364,7 @@ impl Machine {
 
     fn entry(&self, key: &Bytes, item: &Item) -> Entry {
         let name = |run: &RunId| self.clients[run].name.clone();
-        let holders = item.holders.iter().take(LIST_MAX).map(|((run, _), &fence)| (name(run), fence)).collect();
+        let holders = item.holders().take(LIST_MAX).map(|((run, _), fence)| (name(&run), fence)).collect();
         Entry { key: key.clone(), version: item.version, value: item.value.clone(), is_old: item.is_old, holders }
     }
 }

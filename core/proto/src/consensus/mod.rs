@@ -33,3 +33,4 @@ pub mod machine;
 pub mod mutants;
 pub mod raft;
 pub mod split_brain;
+mod upgrade;

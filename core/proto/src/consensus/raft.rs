@@ -7,7 +7,8 @@
 //! |---|---|
 //! | `log` | the entries, including configurations |
 //! | `election` | pre-vote, voting, and leadership transfer |
-//! | `replication` | log replication, snapshots, and commitment |
+//! | `replication` | log replication and commitment |
+//! | `snapshot` | catching up a follower that is behind the log |
 //! | `reconfiguration` | joint consensus: a restarted process retakes its seat, or the application changes the seats |
 //! | `bootstrap` | starting a group, and restarting it after the loss of a majority |
 //!
@@ -24,13 +25,16 @@ mod election;
 pub mod log;
 mod reconfiguration;
 mod replication;
+mod snapshot;
 
 use alloc::vec::Vec;
 
 use self::bootstrap::{Founder, MayFound, Order};
 use self::election::Campaign;
 use self::log::Log;
-use self::replication::{Incoming, Leader};
+use self::replication::Leader;
+use self::snapshot::Incoming;
+pub use self::snapshot::{Parts, Snapshot};
 use super::mutants::Rules;
 use crate::id::{NodeName, RunId};
 use crate::rng::Rng;
@@ -39,13 +43,17 @@ use crate::wire::quorum::{
     Call, Configuration, Entry, Generation, Index, Memory, Message, Payload, Position, Roster, Term, Voter,
 };
 
-/// The bytes of applied entries kept for lagging followers. At twice this size the log is compacted back to it. Not
-/// derived.
-const LOG_KEPT: usize = 512 << 10;
+/// The bytes of applied entries kept for lagging followers: a quarter of the state, within these bounds. A follower must be able to
+/// continue after the time that a snapshot takes. Not derived.
+const KEPT_MIN: usize = 512 << 10;
+const KEPT_MAX: usize = 64 << 20;
 
-/// The maximum size of the log. Applied entries are compacted much earlier, so only uncommitted entries can fill it.
-/// The leader then refuses commands, and followers refuse entries.
-pub const LOG_MAX: usize = 2 << 20;
+/// With more bytes of unapplied entries, the leader refuses commands. Followers take twice as many, so that a new leader can always
+/// commit its first entry.
+const UNAPPLIED_MAX: usize = 1 << 20;
+
+/// The maximum size of the log.
+pub const LOG_MAX: usize = KEPT_MAX + 3 * UNAPPLIED_MAX;
 
 /// Raft's timeouts, which should be the same on all voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +100,8 @@ pub struct Raft {
     term: Term,
     voted_for: Option<RunId>,
     log: Log,
+    /// The size to which the log is compacted.
+    kept: usize,
     commit: Index,
     applied: Index,
     role: Role,
@@ -125,19 +135,8 @@ pub enum Conclusion {
     /// This run leads a new generation, which starts from the state machine's state after the `unapplied` entries. The last
     /// leader may have acknowledged them.
     Founded { lease: Duration, unapplied: Vec<Entry> },
-    /// A snapshot has arrived. If it is valid, call [`Raft::install`].
-    Snapshot(Snapshot),
-}
-
-/// Raft §7: a state, and the last entry that it contains.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Snapshot {
-    pub group: Generation,
-    pub last: Position,
-    pub configuration: Configuration,
-    pub state: Vec<u8>,
-    from: RunId,
-    round: u64,
+    /// The next part of a snapshot has arrived. If it `completes` a valid one, call [`Raft::install`].
+    Part { is_first: bool, bytes: Vec<u8>, completes: Option<Snapshot> },
 }
 
 /// Why a command was not accepted. Nothing has changed.
@@ -166,6 +165,7 @@ impl Raft {
             term: Term(0),
             voted_for: None,
             log: Log::default(),
+            kept: KEPT_MIN,
             commit: Index(0),
             applied: Index(0),
             role: Role::Follower { leader: None },
@@ -217,7 +217,7 @@ impl Raft {
             Call::Appended { round, matched, upto } => self.on_appended(cx, from, term, round, matched, upto),
             Call::InstallSnapshot { round, last, configuration, size, offset, part } => {
                 if self.on_leader(cx, from, (group, term)) {
-                    let header = Snapshot { group, last, configuration, state: Vec::new(), from, round };
+                    let header = Snapshot { group, last, configuration, from, round };
                     return self.on_install_snapshot(cx, header, size, offset, part);
                 }
             }
@@ -257,7 +257,7 @@ impl Raft {
     /// Appends a command to the log. It is committed when [`Raft::next_committed`] returns it, and may be lost until then.
     pub fn propose(&mut self, command: &[u8]) -> Result<Index, Refusal> {
         let Role::Leader(leader) = &self.role else { return Err(Refusal::NotLeader) };
-        if leader.is_handing_over() || self.log.weight() > LOG_MAX {
+        if leader.is_handing_over() || self.log.weight_after(self.applied) > UNAPPLIED_MAX {
             return Err(Refusal::Busy);
         }
         let entry = Entry { term: self.term, payload: Payload::Command(command.into()) };
@@ -272,11 +272,21 @@ impl Raft {
             return None;
         }
         self.applied.0 += 1;
-        if self.log.weight() > 2 * LOG_KEPT {
-            self.log.compact(Index(self.applied.0 - 1), LOG_KEPT);
+        if self.log.weight() > self.kept + KEPT_MIN {
+            self.log.compact(Index(self.applied.0 - 1), self.kept);
         }
         let entry = self.log.get(self.applied).expect("what is committed and not applied is in the log");
         Some((self.applied, entry))
+    }
+
+    /// The entries that [`Raft::next_committed`] has not returned, committed or not.
+    pub fn unapplied(&self) -> impl Iterator<Item = &Entry> {
+        self.log.after(self.applied)
+    }
+
+    /// Scales the log to a state of this many bytes.
+    pub fn set_state_size(&mut self, size: usize) {
+        self.kept = (size / 4).clamp(KEPT_MIN, KEPT_MAX);
     }
 
     /// Sets the current seat holders. For each seat, the highest epoch wins.

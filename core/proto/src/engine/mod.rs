@@ -356,6 +356,8 @@ impl Engine {
             streams: self.messaging.streams.len() as u64,
             stream_bytes_waiting: self.messaging.lanes.streaming() as u64,
             health: self.detection.probe.health().into(),
+            quorum_keys: self.agreement.group.as_ref().map_or(0, |group| group.machine().usage().keys as u64),
+            quorum_bytes: self.agreement.group.as_ref().map_or(0, |group| group.machine().usage().bytes as u64),
             quorum_term: self.agreement.group.as_ref().map_or(0, |group| group.raft().term().0),
             ..self.counters.clone()
         };

@@ -6,6 +6,8 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use serde::{Deserialize, Serialize};
+
 use super::cursor::{Malformed, Read, Reader, Writer};
 use crate::id::{COUNTER_MAX, NodeName, RunId};
 
@@ -16,14 +18,27 @@ pub const FIRST_COMMANDS: u32 = 2;
 /// The maximum size of a key, including its collection's name.
 pub const KEY_MAX: usize = 1 << 10;
 
-/// The maximum total size of the keys and values in one write.
-pub const WRITE_MAX: usize = 16 << 10;
+/// The protocol version that introduced [`Settings`], streamed snapshots and durable voters.
+pub const LARGE_STORE: u32 = 3;
 
-/// The maximum number of claims per session, and the maximum length of any list in a message.
+/// The maximum total size of the keys and values in one write: a value of 256 KiB under the longest key.
+pub const WRITE_MAX: usize = (256 << 10) + KEY_MAX;
+pub const WRITE_MAX_V2: usize = 16 << 10;
+
+/// The maximum length of any list in a message.
 pub const LIST_MAX: usize = 1 << 10;
 
+/// The maximum number of claims per session. In protocol 2 it is [`LIST_MAX`]. Not derived.
+pub const CLAIMS_MAX: usize = 128 << 10;
+
 /// The maximum number of prefixes that one client watches.
-pub const WATCHES_MAX: usize = 32;
+pub const WATCHES_MAX: usize = LIST_MAX;
+pub const WATCHES_MAX_V2: usize = 32;
+
+/// In [`Act::Release`]: the claim ends whether it holds or waits. Without [`Settings`], it matches no claim.
+pub const ANY_FENCE: u64 = COUNTER_MAX;
+
+const CONFIGURE: u8 = 7;
 
 /// A session that holds this key has delegated its claims to other processes, so it survives the exit of its own
 /// process. The key is a semaphore with a permit for every session.
@@ -61,8 +76,8 @@ pub struct Write {
     pub value: Option<Bytes>,
 }
 
-/// The result of an act.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The result of an act. Snapshots store it, so only append variants, here and in [`Refusal`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     /// The claim holds its key, with this fencing token.
     Granted(u64),
@@ -82,7 +97,7 @@ pub enum Answer {
     Refused(Refusal),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
     /// The group's state is at its limit.
     Full,
@@ -92,6 +107,17 @@ pub enum Refusal {
     NoCandidate,
     /// The group has just started, and grants nothing until an earlier group's leases have expired.
     Resting,
+    /// A voter's protocol is too old for the act. Only the client itself gives this answer.
+    Unsupported,
+}
+
+/// The options that all voters must apply alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// The lease of new sessions.
+    pub lease_ms: u32,
+    pub max_keys: u64,
+    pub max_bytes: u64,
 }
 
 /// A run's session with the group. Its claims end with it.
@@ -117,6 +143,8 @@ pub enum Command {
     Resume,
     /// Raises the counter above a number that a client remembers from an earlier generation.
     Raise { above: u64 },
+    /// Changes the settings. `None` returns to the limits of protocol 2 if the state fits them.
+    Configure(Option<Settings>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -214,6 +242,12 @@ impl Entry {
     pub fn is_gone(&self) -> bool {
         self.value.is_none() && self.holders.is_empty()
     }
+
+    /// An upper bound of its encoded size.
+    pub fn weight(&self) -> usize {
+        let value = self.value.as_ref().map_or(0, |(name, value)| name.len() + value.len());
+        32 + self.key.len() + value + self.holders.iter().map(|(name, _)| 16 + name.len()).sum::<usize>()
+    }
 }
 
 impl Write {
@@ -237,6 +271,7 @@ impl Act {
     /// The first protocol whose voters understand it.
     pub fn version(&self) -> u32 {
         match self {
+            Act::Write { writes } if writes.iter().map(Write::size).sum::<usize>() > WRITE_MAX_V2 => LARGE_STORE,
             Act::Claim { .. } | Act::Release { .. } | Act::HandOver { .. } | Act::Write { .. } => FIRST_COMMANDS,
         }
     }
@@ -247,6 +282,7 @@ impl Command {
     pub fn version(&self) -> u32 {
         match self {
             Command::Act { act, .. } => act.version(),
+            Command::Configure(_) => LARGE_STORE,
             Command::Open { .. }
             | Command::End { .. }
             | Command::Keep { .. }
@@ -449,11 +485,20 @@ impl Command {
                 write_numbers(w, claims);
             }
             Command::Resume => w.byte(5),
+            Command::Configure(settings) => {
+                w.byte(CONFIGURE);
+                w.value(settings);
+            }
             Command::Raise { above } => {
                 w.byte(6);
                 w.varint(*above);
             }
         }
+    }
+
+    /// Whether these bytes are a [`Command::Configure`].
+    pub fn configures(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&CONFIGURE)
     }
 
     /// Rejects an unknown command, or one with unknown trailing fields, because voters that applied different things
@@ -471,6 +516,7 @@ impl Command {
             3 => Command::End { session: Session::read(r)? },
             4 => Command::Keep { session: Session::read(r)?, upto: r.counter()?, claims: read_numbers(r)? },
             5 => Command::Resume,
+            CONFIGURE => Command::Configure(r.value()?),
             6 => Command::Raise { above: r.counter()? },
             _ => return Err(Malformed),
         };
@@ -483,6 +529,13 @@ impl Watch {
         w.bytes(&self.prefix);
         w.varint(self.version);
         w.varint(self.gone);
+    }
+
+    /// The reply repeats all prefixes, and must fit in an envelope. A namespace's prefix has at most 256 bytes.
+    fn read_all(r: &mut Reader<'_>) -> Read<Vec<Watch>> {
+        let watches = read_list(r, Watch::read)?;
+        let size: usize = watches.iter().map(|watch| watch.prefix.len()).sum();
+        if size <= WATCHES_MAX * 256 { Ok(watches) } else { Err(Malformed) }
     }
 
     fn read(r: &mut Reader<'_>) -> Read<Watch> {
@@ -525,7 +578,7 @@ impl Request {
             claims,
             waiting: read_numbers(r)?,
             acts: read_list(r, |r| Ok((r.counter()?, Act::read(r)?)))?,
-            watches: Some(read_list(r, Watch::read)?).filter(|w| w.len() <= WATCHES_MAX).ok_or(Malformed)?,
+            watches: Watch::read_all(r)?,
         })
     }
 }

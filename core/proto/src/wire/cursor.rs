@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::id::{COUNTER_MAX, RunId};
 
@@ -189,6 +189,11 @@ impl Writer<'_> {
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.varint(bytes.len() as u64);
         self.0.extend_from_slice(bytes);
+    }
+
+    /// Any serde value, in postcard.
+    pub fn value(&mut self, value: &impl Serialize) {
+        *self.0 = postcard::to_extend(value, core::mem::take(self.0)).expect("a vector takes any number of bytes");
     }
 
     pub fn text(&mut self, text: &str) {

@@ -22,4 +22,4 @@ pub mod tools;
 /// Versions of the protocol that this build speaks. HELLO offers the range, and two members use the highest version
 /// that both speak.
 pub const PROTOCOL_MIN: u32 = 2;
-pub const PROTOCOL_MAX: u32 = 2;
+pub const PROTOCOL_MAX: u32 = 3;

@@ -13,14 +13,14 @@ use crate::id::{Epoch, NodeName, RunId};
 
 pub use crate::config::SEATS_MAX;
 
-/// The maximum size of the commands in one message, and of a single command.
+/// The maximum size of the commands in one message, unless it has only one.
 pub const ENTRIES_MAX: usize = 32 << 10;
 
 /// The size of a snapshot chunk.
-pub const PART_MAX: usize = 32 << 10;
+pub const PART_MAX: usize = 96 << 10;
 
-/// The largest snapshot, in bytes.
-pub const SNAPSHOT_MAX: usize = 4 << 20;
+/// The largest snapshot in protocol 2, in bytes.
+pub const SNAPSHOT_MAX_V2: usize = 4 << 20;
 
 /// Raft §5.1: terms act as a logical clock. Each has at most one leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -442,7 +442,7 @@ impl Message {
             INSTALL_SNAPSHOT => {
                 let (round, last, configuration) = (r.varint()?, read_position(r)?, Configuration::read(r)?);
                 let (size, offset, part) = (r.short()?, r.short()?, r.bytes()?);
-                if size as usize > SNAPSHOT_MAX || u64::from(offset) + part.len() as u64 > size.into() {
+                if u64::from(offset) + part.len() as u64 > size.into() {
                     return Err(Malformed);
                 }
                 Call::InstallSnapshot { round, last, configuration, size, offset, part: part.into() }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use bruit_proto::consensus::machine::{Effects, Machine};
+use bruit_proto::consensus::machine::snapshot::{Decoder, Encoder};
+use bruit_proto::consensus::machine::{Effects, Machine, write_voters};
 use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Duration;
-use bruit_proto::wire::agreement::{Act, Answer, Bytes, Command, Refusal, Session, Standing, Watch, Write};
+use bruit_proto::wire::agreement::{Act, Answer, Bytes, Command, Refusal, Session, Settings, Standing, Watch, Write};
+use bruit_proto::wire::cursor::Read;
 
 struct Group {
     machine: Machine,
@@ -268,12 +270,25 @@ fn news_and_snapshots_say_everything() {
         let is_seen = |entry: &bruit_proto::wire::agreement::Entry| !entry.is_gone();
         let truth: BTreeMap<_, _> = keys.filter(is_seen).map(|entry| (entry.key.clone(), entry)).collect();
         assert_eq!(known, truth, "seed {seed}");
-        assert_eq!(Machine::read(&group.machine.write()).as_ref(), Ok(&group.machine), "seed {seed}");
+        for bytes in snapshots(&group.machine) {
+            assert_eq!(decode(&bytes).as_ref(), Ok(&group.machine), "seed {seed}");
+        }
     }
 }
 
+/// In both formats.
+fn snapshots(machine: &Machine) -> [Vec<u8>; 2] {
+    [Encoder::for_protocol_2(machine).unwrap(), Encoder::new(machine.clone())].map(|parts| parts.flatten().collect())
+}
+
+fn decode(bytes: &[u8]) -> Read<Machine> {
+    let mut decoder = Decoder::default();
+    bytes.chunks(1000).try_for_each(|part| decoder.push(part))?;
+    decoder.finish()
+}
+
 fn learn(group: &Group, watch: &mut Watch, known: &mut BTreeMap<Bytes, bruit_proto::wire::agreement::Entry>) {
-    let news = group.machine.news(watch);
+    let news = group.machine.news(watch, &mut 16_000);
     if news.from == 0 {
         known.clear();
     }
@@ -291,13 +306,41 @@ fn a_damaged_snapshot_is_read_or_refused() {
     let mut group = Group::new(3);
     (1..=3).for_each(|run| _ = group.lock(run, "a"));
     group.act(1, Act::Write { writes: vec![put("a", "1", None), put("b", "2", None)] });
-    let bytes = group.machine.write();
-    for at in 0..bytes.len() {
-        assert!(Machine::read(&bytes[..at]).is_err());
+    for (bytes, at) in snapshots(&group.machine).iter().flat_map(|bytes| (0..bytes.len()).map(move |at| (bytes, at))) {
+        assert!(decode(&bytes[..at]).is_err());
         for change in [1, 0x80, 0xff] {
             let mut other = bytes.clone();
             other[at] ^= change;
-            let _ = Machine::read(&other);
+            let _ = decode(&other);
         }
+    }
+}
+
+#[test]
+fn a_full_store_refuses_only_growth() {
+    let mut group = Group::new(1);
+    let limits = |max_keys, max_bytes| Command::Configure(Some(Settings { lease_ms: 10_000, max_keys, max_bytes }));
+    let fits = |group: &mut Group, writes| group.act(1, Act::Write { writes }).1 != Answer::Refused(Refusal::Full);
+    let delete = |key| Write { key: bytes(key), value: None, expected: None };
+    group.apply(&limits(2, 10));
+    assert!(fits(&mut group, vec![put("a", "1234", None), put("b", "12", None)]));
+    assert!(!fits(&mut group, vec![put("c", "", None)]), "too many keys");
+    assert!(!fits(&mut group, vec![put("b", "12345", None)]), "too many bytes");
+    assert!(!fits(&mut group, vec![delete("a"), delete("a"), put("c", "", None), put("d", "", None)]));
+    assert!(fits(&mut group, vec![put("c", "1234", None), delete("a")]));
+    group.apply(&limits(1, 1));
+    assert!(fits(&mut group, vec![put("c", "4321", None)]) && fits(&mut group, vec![put("c", "1", None)]));
+    assert!(fits(&mut group, vec![write_voters(&[name(1)])]) && fits(&mut group, vec![delete("b")]));
+    assert!(matches!(group.lock(1, "lock").1, Answer::Granted(_)));
+}
+
+#[test]
+fn a_machine_returns_to_protocol_2_only_if_its_state_fits() {
+    let mut group = Group::new(1);
+    group.apply(&Command::Configure(Some(Settings { lease_ms: 10_000, max_keys: 9, max_bytes: 1 << 30 })));
+    for (size, fits) in [(20_000, false), (10_000, true)] {
+        group.act(1, Act::Write { writes: vec![put("a", &"v".repeat(size), None)] });
+        group.apply(&Command::Configure(None));
+        assert_eq!(Encoder::for_protocol_2(&group.machine).is_some(), fits);
     }
 }

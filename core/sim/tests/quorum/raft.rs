@@ -186,9 +186,9 @@ impl World {
                 self.begins.insert(server.raft.group(), begin.1.len());
                 self.truths.insert(server.raft.group(), begin);
             }
-            Some(Conclusion::Snapshot(snapshot)) => {
-                server.list = snapshot.state.chunks(8).map(|c| u64::from_le_bytes(c.try_into().unwrap())).collect();
-                server.raft.install(&mut cx, snapshot);
+            Some(Conclusion::Part { bytes, completes, .. }) => {
+                server.list = bytes.chunks(8).map(|c| u64::from_le_bytes(c.try_into().unwrap())).collect();
+                server.raft.install(&mut cx, completes.expect("a list is sent in one part"));
             }
             None => {}
         }
@@ -231,7 +231,9 @@ impl World {
         }
         let roster = server.raft.roster().filter(|roster| *roster > self.roster);
         let list = &server.list;
-        server.raft.flush(&mut cx, || list.iter().flat_map(|n| n.to_le_bytes()).collect());
+        server
+            .raft
+            .flush(&mut cx, |_| Some(Box::new([list.iter().flat_map(|n| n.to_le_bytes()).collect()].into_iter())));
         if server.raft.leads() {
             self.elections += u64::from(!led);
             let first = *self.leaders.entry((server.raft.group(), server.raft.term())).or_insert(run);

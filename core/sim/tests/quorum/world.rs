@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use bruit_proto::consensus::client::Client;
 use bruit_proto::consensus::group::{Cx, Group, Say};
+use bruit_proto::consensus::machine::snapshot::Encoder;
 use bruit_proto::consensus::machine::write_voters;
 use bruit_proto::consensus::mutants::{Mutant, Rules};
 use bruit_proto::consensus::raft::Timing;
@@ -19,9 +20,9 @@ use bruit_proto::id::{Epoch, NodeName, RunId};
 use bruit_proto::outbox::Agreed;
 use bruit_proto::rng::Rng;
 use bruit_proto::time::{Duration, Instant};
-use bruit_proto::wire::agreement::{Answer, Bytes, Reply, Request, Write};
+use bruit_proto::wire::agreement::{Answer, Bytes, Reply, Request, Settings, Write};
 use bruit_proto::wire::cursor::{Reader, Writer};
-use bruit_proto::wire::quorum::{Generation, Index, Memory, Message, Roster, Voter};
+use bruit_proto::wire::quorum::{Generation, Index, Message, Roster, Voter};
 
 pub const TIMING: Timing = Timing { heartbeat: Duration::from_millis(100), election: Duration::from_millis(500) };
 pub const LEASE: Duration = Duration::from_secs(2);
@@ -174,7 +175,7 @@ impl World {
         for seat in 0..seats {
             let seat = NodeName::new(&format!("s{seat}")).unwrap();
             let run = RunId::new(u64::MAX).unwrap();
-            world.seats.push((Voter { seat, run, epoch: Epoch(0), version: 2 }, false));
+            world.seats.push((Voter { seat, run, epoch: Epoch(0), version: 3 }, false));
         }
         (0..seats).for_each(|seat| world.start(seat));
         (0..members).for_each(|_| _ = world.join());
@@ -219,8 +220,8 @@ impl World {
         let mut node = self.node(me.seat.clone(), None);
         let (now, mut out) = (node.clock(self.now), Vec::new());
         let mut cx = Cx { now, clock: 0, rng: &mut node.rng, timing: TIMING, out: &mut out };
-        let memory = Memory { lease: LEASE.as_millis() as u32, ..Memory::default() };
-        node.group = Some(Group::new(&mut cx, me.clone(), names, memory, Rules::without(self.mutant)));
+        let settings = Settings { lease_ms: LEASE.as_millis() as u32, max_keys: 1 << 20, max_bytes: 1 << 30 };
+        node.group = Some(Group::new(&mut cx, me.clone(), names, settings, Rules::without(self.mutant)));
         self.nodes.insert(me.run, node);
         self.tell_holders();
     }
@@ -574,7 +575,9 @@ impl World {
             self.versions.clear();
         }
         if raft.applied().0 % 16 == 0 && raft.applied() > Index(1) {
-            let sum = machine.write().iter().fold(0u64, |sum, &b| sum.wrapping_mul(31).wrapping_add(b.into()));
+            let sum = Encoder::new(machine.clone())
+                .flatten()
+                .fold(0u64, |sum, b| sum.wrapping_mul(31).wrapping_add(b.into()));
             let at = (raft.group(), raft.applied());
             if *self.states.entry(at).or_insert(sum) != sum {
                 return Err(format!("{} has another state at {at:?} than others", node.name));

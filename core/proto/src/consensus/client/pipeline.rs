@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use super::super::machine::UNSETTLED_MAX;
 use super::super::mutants::{Mutant, Rules};
 use crate::sorted::SortedMap;
-use crate::wire::agreement::Act;
+use crate::wire::agreement::{Act, FIRST_COMMANDS};
 
 /// A request takes no further act beyond this size. With the largest act and the watches, it still fits in an envelope.
 const BATCH_MAX: usize = 128 << 10;
@@ -45,11 +45,23 @@ impl Pipeline {
         self.acts.remove(&number).inspect(|act| self.weight -= act.weight())
     }
 
-    /// Drops a write unless it has been sent: a delayed copy of it could then follow later writes.
+    /// Drops an act unless it has been sent: a delayed copy of it could then follow later acts.
+    pub fn cancel(&mut self, number: u64) -> bool {
+        number > self.sent && self.remove(number).is_some()
+    }
+
     pub fn cancel_write(&mut self, number: u64) {
-        if number > self.sent && matches!(self.acts.get(&number), Some(Act::Write { .. })) {
-            self.remove(number);
+        if matches!(self.acts.get(&number), Some(Act::Write { .. })) {
+            self.cancel(number);
         }
+    }
+
+    /// Drops the oldest act if it needs a newer protocol than `commands`. Returns its number, and whether it was sent.
+    pub fn take_unsupported(&mut self, commands: u32) -> Option<(u64, bool)> {
+        let (&number, _) =
+            self.acts.first_key_value().filter(|(_, act)| act.version() > commands.max(FIRST_COMMANDS))?;
+        self.remove(number);
+        Some((number, number <= self.sent))
     }
 
     pub fn retain(&mut self, keeps: impl Fn(&Act) -> bool) {
@@ -66,11 +78,11 @@ impl Pipeline {
     }
 
     /// The acts for the next request.
-    pub fn batch(&mut self, rules: Rules) -> Vec<(u64, Act)> {
+    pub fn batch(&mut self, commands: u32, rules: Rules) -> Vec<(u64, Act)> {
         let first = if rules.lack(Mutant::Overtakes) && self.has_unsent() { self.sent + 1 } else { 0 };
         let (mut batch, mut weight, end) = (Vec::new(), 0, self.settled() + UNSETTLED_MAX);
         for (&number, act) in self.acts.range(first..) {
-            if number >= end || weight >= BATCH_MAX {
+            if number >= end || weight >= BATCH_MAX || act.version() > commands {
                 break;
             }
             weight += act.weight();

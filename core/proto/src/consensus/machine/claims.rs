@@ -3,15 +3,10 @@
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::{Effects, Item, Machine, STATE_MAX, WEIGHT};
+use super::keyspace::{Claim, Item};
+use super::{Effects, Machine};
 use crate::id::{NodeName, RunId};
-use crate::wire::agreement::{Answer, Bytes, LIST_MAX, Refusal};
-
-/// A session's run, and the number of its act.
-pub type Claim = (RunId, u64);
-
-/// A claim's position in a wait queue, lowest first: its priority, then its arrival number.
-pub type Place = (Reverse<u32>, u64);
+use crate::wire::agreement::{Answer, Bytes, Refusal};
 
 impl Machine {
     pub(super) fn claim(
@@ -22,8 +17,8 @@ impl Machine {
         effects: &mut Effects,
     ) -> Answer {
         let (held, is_free) = match self.keys.get(key) {
-            Some(item) if !item.holders.is_empty() || !item.queue.is_empty() => {
-                (item.permits, item.queue.is_empty() && item.holders.len() < item.permits as usize)
+            Some(Item { claims: Some(claims), permits, .. }) => {
+                (*permits, claims.queue.is_empty() && claims.holders.len() < *permits as usize)
             }
             _ => (permits, true),
         };
@@ -36,11 +31,10 @@ impl Machine {
         if !waits && !is_free {
             return Answer::Taken;
         }
-        let client = self.clients.get_mut(&claim.0).expect("its session was looked up");
-        if client.claims.len() >= LIST_MAX || self.weight + key.len() + 2 * WEIGHT > STATE_MAX {
+        if !self.has_room_for_claim(&self.clients[&claim.0], key) {
             return Answer::Refused(Refusal::Full);
         }
-        client.claims.insert(claim.1, key.clone());
+        self.clients.get_mut(&claim.0).expect("its session was looked up").claims.insert(claim.1, key.clone());
         self.enqueue(claim, key, permits, priority);
         self.grant(key, effects);
         // The answer already reports the grant.
@@ -53,24 +47,27 @@ impl Machine {
 
     /// Enqueues a claim. Waiters are invisible to other clients, so the key's version does not change.
     fn enqueue(&mut self, claim: Claim, key: &Bytes, permits: u32, priority: u32) {
-        if !self.keys.contains_key(key) {
+        if self.keys.get(key).is_none() {
             self.change(key, |_, _| ());
         }
-        let item = self.keys.get_mut(key).expect("it was just made");
-        self.gone.remove(&item.version);
         self.last += 1;
-        item.permits = permits;
-        item.queue.insert((Reverse(priority), self.last), claim);
-        self.weight += WEIGHT;
+        self.keys.update(key, |item| {
+            item.permits = permits;
+            item.claims_mut().queue.insert((Reverse(priority), self.last), claim);
+        });
     }
 
     /// Grants the key to the next waiters while permits remain.
     pub(super) fn grant(&mut self, key: &Bytes, effects: &mut Effects) {
-        let may = |item: &Item| item.holders.len() < item.permits as usize && !item.queue.is_empty();
+        let may = |item: &Item| {
+            item.claims
+                .as_ref()
+                .is_some_and(|claims| claims.holders.len() < item.permits as usize && !claims.queue.is_empty())
+        };
         while !self.is_resting && self.keys.get(key).is_some_and(may) {
             let claim = self.change(key, |item, fence| {
-                let (_, claim) = item.queue.pop_first().expect("somebody waits");
-                item.holders.insert(claim, fence);
+                let (_, claim) = item.claims_mut().queue.pop_first().expect("somebody waits");
+                item.claims_mut().holders.insert(claim, fence);
                 claim
             });
             effects.granted.push(claim);
@@ -83,8 +80,8 @@ impl Machine {
             return Answer::Lost;
         };
         self.change(&key, |item, _| {
-            if item.holders.remove(&(run, number)).is_none() {
-                item.queue.retain(|_, claim| *claim != (run, number));
+            if item.claims_mut().holders.remove(&(run, number)).is_none() {
+                item.claims_mut().queue.retain(|_, claim| *claim != (run, number));
             }
         });
         self.grant(&key, effects);
@@ -102,17 +99,17 @@ impl Machine {
         if fence == 0 || self.fence(claim) != Some(fence) {
             return Answer::Lost;
         }
-        let key = self.clients[&claim.0].claims[&claim.1].clone();
-        let item = &self.keys[&key];
-        let successor = item.queue.iter().find(|(_, (run, _))| self.clients[run].name == *to);
-        let Some((&place, &successor)) = successor else {
+        let key = self.clients[&claim.0].claims.get(&claim.1).expect("it holds a key").clone();
+        let successor =
+            self.keys.get(&key).into_iter().flat_map(Item::queue).find(|(_, (run, _))| self.clients[run].name == *to);
+        let Some((place, successor)) = successor else {
             return Answer::Refused(Refusal::NoCandidate);
         };
         self.clients.get_mut(&claim.0).expect("it holds the key").claims.remove(&claim.1);
         self.change(&key, |item, fence| {
-            item.holders.remove(&claim);
-            item.queue.remove(&place);
-            item.holders.insert(successor, fence);
+            item.claims_mut().holders.remove(&claim);
+            item.claims_mut().queue.remove(&place);
+            item.claims_mut().holders.insert(successor, fence);
         });
         effects.granted.push(successor);
         Answer::Ended
@@ -121,6 +118,6 @@ impl Machine {
     /// A claim's fencing token, 0 while it waits, or `None` if it does not exist.
     pub(super) fn fence(&self, claim: Claim) -> Option<u64> {
         let key = self.clients.get(&claim.0)?.claims.get(&claim.1)?;
-        Some(self.keys[key].holders.get(&claim).copied().unwrap_or(0))
+        Some(self.keys.get(key)?.claims.as_ref()?.holders.get(&claim).copied().unwrap_or(0))
     }
 }

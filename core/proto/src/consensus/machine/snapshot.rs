@@ -1,121 +1,219 @@
-//! Snapshots of the state machine, for voters that are new or too far behind.
+//! Snapshots of the state machine, for the disk and for voters that are new or too far behind.
+//!
+//! A snapshot is a byte stream: the format, then [`Record`]s in postcard. It is encoded from a copy-on-write clone and decoded as it
+//! arrives, so it is never in memory as a whole. Voters of protocol 2 use [format 1](super::snapshot_v1).
 
+use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::{Client, GONE_MAX, Item, Machine, SESSIONS_MAX};
-use crate::id::NodeName;
-use crate::sorted::SortedMap;
-use crate::time::Duration;
-use crate::wire::agreement::{Answer, Bytes, KEY_MAX, WRITE_MAX};
-use crate::wire::cursor::{Malformed, Read, Reader, Writer};
+use serde::{Deserialize, Serialize};
 
-/// The format version. A voter rejects any other.
-const FORMAT: u8 = 1;
+use super::keyspace::{Claim, Item};
+use super::{Client, Machine, SESSIONS_MAX, UNSETTLED_MAX, snapshot_v1};
+use crate::id::{COUNTER_MAX, NodeName, RunId};
+use crate::sorted::CowMap;
+use crate::time::Duration;
+use crate::wire::agreement::{Answer, Bytes, KEY_MAX, Settings, WRITE_MAX};
+use crate::wire::cursor::{Malformed, Read, Writer};
+use crate::wire::quorum::PART_MAX;
+
+const FORMAT: u8 = 2;
+
+/// The largest record: a key for which all claims wait. It also exceeds any snapshot in format 1.
+const RECORD_MAX: usize = 16 << 20;
+
+/// This is a stored format: only append variants.
+#[derive(Serialize, Deserialize)]
+enum Record<'a> {
+    Begin {
+        last: u64,
+        lease_ms: u32,
+        is_resting: bool,
+        ended: u64,
+        horizon: u64,
+        settings: Option<Settings>,
+    },
+    Session {
+        run: RunId,
+        ticket: u64,
+        name: NodeName,
+        lease_ms: u32,
+        settled: u64,
+        answers: Vec<(u64, Answer)>,
+    },
+    Key {
+        key: &'a [u8],
+        version: u64,
+        #[serde(borrow)]
+        value: Option<(NodeName, &'a [u8])>,
+        is_old: bool,
+        permits: u32,
+        holders: Vec<(Claim, u64)>,
+        /// With each claim's priority and arrival number.
+        queue: Vec<(Claim, u32, u64)>,
+    },
+    End,
+}
+
+/// Yields a snapshot in parts of at most [`PART_MAX`] bytes. Equal states yield equal parts.
+pub struct Encoder {
+    /// The state and its next key, until all is encoded.
+    rest: Option<(Machine, Bytes)>,
+    buf: Vec<u8>,
+}
+
+/// Builds a state machine from the parts of a snapshot in any format.
+#[derive(Debug, Default)]
+pub struct Decoder {
+    format: Option<u8>,
+    buf: Vec<u8>,
+    machine: Option<Machine>,
+    has_ended: bool,
+}
+
+impl Encoder {
+    pub fn new(machine: Machine) -> Encoder {
+        let mut buf = vec![FORMAT];
+        let (w, ms) = (&mut Writer(&mut buf), |lease: Duration| lease.as_millis() as u32);
+        let Machine { last, is_resting, ended, settings, .. } = machine;
+        w.value(&Record::Begin {
+            last,
+            lease_ms: ms(machine.lease),
+            is_resting,
+            ended,
+            horizon: machine.keys.horizon,
+            settings,
+        });
+        for (&run, client) in &machine.clients {
+            let answers = client.answers.iter().map(|(&number, &answer)| (number, answer)).collect();
+            let Client { ticket, settled, lease, .. } = *client;
+            w.value(&Record::Session { run, ticket, name: client.name.clone(), lease_ms: ms(lease), settled, answers });
+        }
+        Encoder { rest: Some((machine, Bytes::default())), buf }
+    }
+
+    /// A snapshot for a voter of protocol 2, or `None` if the machine has outgrown that.
+    pub fn for_protocol_2(machine: &Machine) -> Option<Encoder> {
+        machine.settings.is_none().then(|| Encoder { rest: None, buf: snapshot_v1::write(machine) })
+    }
+
+    fn fill(&mut self) {
+        let Some((machine, next)) = &mut self.rest else { return };
+        for (key, item) in machine.keys.iter_from(next) {
+            if self.buf.len() >= PART_MAX {
+                *next = key.clone();
+                return;
+            }
+            Writer(&mut self.buf).value(&Record::Key {
+                key,
+                version: item.version,
+                value: item.value.as_ref().map(|(name, value)| (name.clone(), &**value)),
+                is_old: item.is_old,
+                permits: item.permits,
+                holders: item.holders().collect(),
+                queue: item.queue().map(|((Reverse(priority), since), claim)| (claim, priority, since)).collect(),
+            });
+        }
+        Writer(&mut self.buf).value(&Record::End);
+        self.rest = None;
+    }
+}
+
+impl Iterator for Encoder {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        self.fill();
+        let rest = self.buf.split_off(self.buf.len().min(PART_MAX));
+        Some(core::mem::replace(&mut self.buf, rest)).filter(|part| !part.is_empty())
+    }
+}
+
+impl Decoder {
+    /// Takes the next part. After an error, drop the decoder.
+    pub fn push(&mut self, mut part: &[u8]) -> Read<()> {
+        if self.format.is_none() {
+            self.format = part.split_off_first().copied();
+        }
+        let mut buf = core::mem::take(&mut self.buf);
+        buf.extend_from_slice(part);
+        let mut rest = &buf[..];
+        while self.format == Some(FORMAT) {
+            match postcard::take_from_bytes(rest) {
+                Ok((record, after)) => {
+                    self.on_record(record)?;
+                    rest = after;
+                }
+                Err(postcard::Error::DeserializeUnexpectedEnd) => break,
+                Err(_) => return Err(Malformed),
+            }
+        }
+        let decoded = buf.len() - rest.len();
+        buf.drain(..decoded);
+        self.buf = buf;
+        if self.buf.len() <= RECORD_MAX { Ok(()) } else { Err(Malformed) }
+    }
+
+    /// Fails unless the snapshot is complete, because a voter with partial state is worse than none.
+    pub fn finish(self) -> Read<Machine> {
+        match self.format {
+            Some(snapshot_v1::FORMAT) => snapshot_v1::read(&self.buf),
+            _ => self.machine.filter(|_| self.has_ended && self.buf.is_empty()).ok_or(Malformed),
+        }
+    }
+
+    fn on_record(&mut self, record: Record<'_>) -> Read<()> {
+        let duration = |ms: u32| Duration::from_millis(ms.into());
+        match (record, &mut self.machine) {
+            _ if self.has_ended => return Err(Malformed),
+            (Record::Begin { last, lease_ms, is_resting, ended, horizon, settings }, None) if last <= COUNTER_MAX => {
+                let machine =
+                    Machine { last, lease: duration(lease_ms), is_resting, ended, settings, ..Machine::default() };
+                self.machine.insert(machine).keys.horizon = horizon;
+            }
+            (Record::Session { run, ticket, name, lease_ms, settled, answers }, Some(machine)) => {
+                let (answers, lease) = (answers.into_iter().collect(), duration(lease_ms));
+                machine
+                    .load_session(run, Client { ticket, name, lease, settled, answers, claims: CowMap::default() })?;
+            }
+            (Record::Key { key, version, value, is_old, permits, holders, queue }, Some(machine)) => {
+                let value = value.map(|(name, value)| (name, value.into()));
+                let mut item = Item { version, value, is_old, permits, claims: None };
+                holders.into_iter().for_each(|(claim, fence)| _ = item.claims_mut().holders.insert(claim, fence));
+                for (claim, priority, since) in queue {
+                    item.claims_mut().queue.insert((Reverse(priority), since), claim);
+                }
+                machine.load_key(&key.into(), item)?;
+            }
+            (Record::End, Some(_)) => self.has_ended = true,
+            _ => return Err(Malformed),
+        }
+        Ok(())
+    }
+}
 
 impl Machine {
-    pub fn write(&self) -> Vec<u8> {
-        let mut buf = Vec::new();
-        let w = &mut Writer(&mut buf);
-        w.byte(FORMAT);
-        w.byte(self.is_resting.into());
-        let lease = self.lease.as_millis() as u64;
-        [self.last, lease, self.ended, self.horizon, self.clients.len() as u64].iter().for_each(|&n| w.varint(n));
-        for (&run, client) in &self.clients {
-            w.run(run);
-            w.text(&client.name);
-            [client.ticket, client.settled, client.answers.len() as u64].iter().for_each(|&n| w.varint(n));
-            for (&number, answer) in &client.answers {
-                w.varint(number);
-                answer.write(w);
-            }
-        }
-        w.varint(self.keys.len() as u64);
-        for (key, item) in &self.keys {
-            w.bytes(key);
-            w.varint(item.version);
-            w.byte(u8::from(item.value.is_some()) | u8::from(item.is_old) << 1);
-            if let Some((name, value)) = &item.value {
-                w.text(name);
-                w.bytes(value);
-            }
-            [item.permits.into(), item.holders.len() as u64].iter().for_each(|&n| w.varint(n));
-            for (&(run, number), &fence) in &item.holders {
-                w.run(run);
-                w.varint(number);
-                w.varint(fence);
-            }
-            w.varint(item.queue.len() as u64);
-            for (&(Reverse(priority), since), &(run, number)) in &item.queue {
-                w.varint(priority.into());
-                w.varint(since);
-                w.run(run);
-                w.varint(number);
-            }
-        }
-        buf
+    pub(super) fn load_session(&mut self, run: RunId, client: Client) -> Read<()> {
+        let is_sound = client.ticket.max(client.settled) <= COUNTER_MAX && client.answers.len() as u64 <= UNSETTLED_MAX;
+        let is_new = self.clients.len() < SESSIONS_MAX && self.clients.insert(run, client).is_none();
+        if is_sound && is_new { Ok(()) } else { Err(Malformed) }
     }
 
-    /// Accepts only the exact bytes that [`Machine::write`] would produce, because a voter with partial state is worse
-    /// than none.
-    pub fn read(bytes: &[u8]) -> Read<Machine> {
-        let r = &mut Reader::new(bytes);
-        if r.byte()? != FORMAT {
+    pub(super) fn load_key(&mut self, key: &Bytes, item: Item) -> Read<()> {
+        let is_sound = key.len() <= KEY_MAX
+            && item.usage(key).bytes <= WRITE_MAX
+            && (1..=self.last).contains(&item.version)
+            && item.holders().all(|(_, fence)| fence <= self.last);
+        if !is_sound || self.keys.has_version(item.version) || self.keys.get(key).is_some() {
             return Err(Malformed);
         }
-        let mut machine = Machine { is_resting: r.byte()? != 0, last: r.counter()?, ..Machine::default() };
-        machine.lease = Duration::from_millis(r.short()?.into());
-        (machine.ended, machine.horizon) = (r.counter()?, r.counter()?);
-        let sessions = r.varint()?;
-        if sessions > SESSIONS_MAX as u64 {
-            return Err(Malformed);
-        }
-        for _ in 0..sessions {
-            let (run, name) = (r.run()?, NodeName::new(r.text()?).map_err(|_| Malformed)?);
-            let (ticket, settled, count) = (r.counter()?, r.counter()?, r.varint()?);
-            let mut answers = SortedMap::new();
-            for _ in 0..count {
-                answers.insert(r.counter()?, Answer::read(r)?);
-            }
-            machine.clients.insert(run, Client { ticket, name, settled, answers, claims: SortedMap::new() });
-        }
-        for _ in 0..r.varint()? {
-            let key: Bytes = r.bytes()?.into();
-            let (version, flags) = (r.counter()?, r.byte()?);
-            let mut item = Item { version, is_old: flags & 2 != 0, ..Item::default() };
-            if flags & 1 != 0 {
-                item.value = Some((NodeName::new(r.text()?).map_err(|_| Malformed)?, r.bytes()?.into()));
-            }
-            item.permits = r.short()?;
-            for _ in 0..r.varint()? {
-                let claim = (r.run()?, r.counter()?);
-                item.holders.insert(claim, r.counter()?);
-            }
-            for _ in 0..r.varint()? {
-                let place = (Reverse(r.short()?), r.counter()?);
-                item.queue.insert(place, (r.run()?, r.counter()?));
-            }
-            machine.take(key, item)?;
-        }
-        if machine.gone.len() <= GONE_MAX && machine.write() == bytes { Ok(machine) } else { Err(Malformed) }
-    }
-
-    fn take(&mut self, key: Bytes, item: Item) -> Read<()> {
-        let value = item.value.as_ref().map_or(0, |(_, value)| value.len());
-        let is_sound = key.len() <= KEY_MAX && value <= WRITE_MAX && (1..=self.last).contains(&item.version);
-        if !is_sound || self.changes.insert(item.version, key.clone()).is_some() {
-            return Err(Malformed);
-        }
-        for &(run, number) in item.holders.keys().chain(item.queue.values()) {
-            let client = self.clients.get_mut(&run).ok_or(Malformed)?;
-            if client.claims.insert(number, key.clone()).is_some() {
+        for (run, number) in item.holders().map(|(claim, _)| claim).chain(item.queue().map(|(_, claim)| claim)) {
+            if self.clients.get_mut(&run).ok_or(Malformed)?.claims.insert(number, key.clone()).is_some() {
                 return Err(Malformed);
             }
         }
-        if item.is_gone() {
-            self.gone.insert(item.version);
-        }
-        self.weight += item.weight(&key);
-        if self.keys.insert(key, item).is_some() { Err(Malformed) } else { Ok(()) }
+        self.keys.update(key, |new| *new = item);
+        Ok(())
     }
 }

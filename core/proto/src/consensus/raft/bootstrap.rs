@@ -284,8 +284,7 @@ impl Raft {
             self.reset = number;
         }
         self.remember(Memory { generation: number, ..Memory::default() });
-        let unapplied = (self.applied.0 + 1..).map_while(|index| self.log.get(Index(index)).cloned());
-        let unapplied = unapplied.filter(|_| !self.rules.lack(Mutant::DropsTail)).collect();
+        let unapplied = self.unapplied().filter(|_| !self.rules.lack(Mutant::DropsTail)).cloned().collect();
         // The founder's state is the snapshot with which the log begins.
         let base = Position { term: self.term, index: Index(1) };
         self.log = Log::new(base, Configuration::of(voters));

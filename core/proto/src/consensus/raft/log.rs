@@ -10,13 +10,15 @@ use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use crate::wire::quorum::{Configuration, ENTRIES_MAX, Entry, Index, Payload, Position, Term};
+use crate::wire::quorum::{Configuration, Entry, Index, Payload, Position, Term};
 
 #[derive(Debug)]
 pub struct Log {
     base: Position,
-    entries: VecDeque<Entry>,
-    weight: usize,
+    /// Each with the total weight of all entries ever before it.
+    entries: VecDeque<(u64, Entry)>,
+    /// The same for the next entry.
+    end: u64,
     /// Each configuration and its index. The first was in force at `base`.
     configurations: Vec<(Index, Configuration)>,
 }
@@ -31,7 +33,7 @@ impl Default for Log {
 impl Log {
     /// An empty log that follows a snapshot.
     pub fn new(base: Position, configuration: Configuration) -> Log {
-        Log { base, entries: VecDeque::new(), weight: 0, configurations: vec![(base.index, configuration)] }
+        Log { base, entries: VecDeque::new(), end: 0, configurations: vec![(base.index, configuration)] }
     }
 
     /// The last compacted entry.
@@ -41,17 +43,28 @@ impl Log {
 
     pub fn last(&self) -> Position {
         let index = Index(self.base.index.0 + self.entries.len() as u64);
-        Position { term: self.entries.back().map_or(self.base.term, |entry| entry.term), index }
+        Position { term: self.entries.back().map_or(self.base.term, |(_, entry)| entry.term), index }
     }
 
     /// The memory used by the entries.
     pub fn weight(&self) -> usize {
-        self.weight
+        self.weight_after(self.base.index)
+    }
+
+    /// The memory used by the entries after `index`.
+    pub fn weight_after(&self, index: Index) -> usize {
+        let at = usize::try_from(index.0.saturating_sub(self.base.index.0)).unwrap_or(usize::MAX);
+        self.entries.get(at).map_or(0, |(start, _)| (self.end - start) as usize)
+    }
+
+    /// The entries after `index`, or none if the first of them is compacted.
+    pub fn after(&self, index: Index) -> impl Iterator<Item = &Entry> {
+        (index.0 + 1..).map_while(|index| self.get(Index(index)))
     }
 
     pub fn get(&self, index: Index) -> Option<&Entry> {
         let at = index.0.checked_sub(self.base.index.0 + 1)?;
-        self.entries.get(usize::try_from(at).ok()?)
+        self.entries.get(usize::try_from(at).ok()?).map(|(_, entry)| entry)
     }
 
     /// The entry's term and index, or `None` if it is compacted or beyond the end.
@@ -63,29 +76,29 @@ impl Log {
     }
 
     pub fn push(&mut self, entry: Entry) -> Index {
-        self.weight += entry.weight();
+        let start = self.end;
+        self.end += entry.weight() as u64;
         let index = Index(self.last().index.0 + 1);
         if let Payload::Configuration(configuration) = &entry.payload {
             self.configurations.push((index, configuration.clone()));
         }
-        self.entries.push_back(entry);
+        self.entries.push_back((start, entry));
         index
     }
 
     /// Drops the entries after `index`.
     pub fn truncate(&mut self, index: Index) {
         while self.last().index > index {
-            let Some(entry) = self.entries.pop_back() else { return };
-            self.weight -= entry.weight();
+            let Some((start, _)) = self.entries.pop_back() else { return };
+            self.end = start;
         }
         self.configurations.retain(|&(at, _)| at <= index);
     }
 
     /// Drops the oldest applied entries until at most `most` bytes remain.
     pub fn compact(&mut self, applied: Index, most: usize) {
-        while self.weight > most && self.base.index < applied {
-            let Some(entry) = self.entries.pop_front() else { return };
-            self.weight -= entry.weight();
+        while self.weight() > most && self.base.index < applied {
+            let Some((_, entry)) = self.entries.pop_front() else { return };
             self.base = self.base.next(entry.term);
         }
         let base = self.base.index;
@@ -111,13 +124,13 @@ impl Log {
         at > commit || configuration.is_joint()
     }
 
-    /// The entries from `next` on that fit into one message.
-    pub fn batch(&self, next: Index) -> Vec<Entry> {
+    /// The entries from `next` on that fit into `most` bytes, but at least one.
+    pub fn batch(&self, next: Index, most: usize) -> Vec<Entry> {
         let (mut batch, mut weight) = (Vec::new(), 0);
         let mut index = next;
         while let Some(entry) = self.get(index) {
             weight += entry.weight();
-            if weight > ENTRIES_MAX && !batch.is_empty() {
+            if weight > most && !batch.is_empty() {
                 break;
             }
             batch.push(entry.clone());
@@ -172,7 +185,7 @@ mod tests {
         log.compact(Index(4), 0);
         assert_eq!(log.base(), Position { term: Term(3), index: Index(4) });
         assert_eq!((log.last().index, log.configuration().1, log.weight()), (Index(5), &of(2), entry(3).weight()));
-        assert_eq!((log.position(Index(3)), log.batch(Index(5)).len()), (None, 1));
+        assert_eq!((log.position(Index(3)), log.batch(Index(5), 0).len()), (None, 1));
     }
 
     #[test]

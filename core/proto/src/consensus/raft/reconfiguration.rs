@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use super::super::mutants::Mutant;
 use super::{Raft, Role, Wanted};
 use crate::id::{NodeName, RunId};
-use crate::sorted::SortedSet;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::quorum::{Configuration, Entry, Generation, Index, Memory, Payload, Roster, Voter};
 
@@ -140,14 +140,14 @@ impl Raft {
         configuration.is_quorum(&agrees) || self.rules.lack(Mutant::Half) && half()
     }
 
-    /// The voters and learners that a leader replicates to.
-    pub(super) fn replication_targets(&self) -> SortedSet<RunId> {
+    /// The voters and learners that a leader replicates to, and their protocol versions.
+    pub(super) fn replication_targets(&self) -> SortedMap<RunId, u32> {
         let configuration = self.log.configuration().1;
-        let learners = configuration.voters.iter().filter_map(|voter| self.successor(voter)).map(|voter| voter.run);
+        let learners = configuration.voters.iter().filter_map(|voter| self.successor(voter));
         let wanted = self.wanted.iter().filter(|wanted| wanted.change > configuration.change);
-        let newcomers =
-            wanted.flat_map(|wanted| &wanted.seats).filter_map(|seat| self.holder(seat)).map(|voter| voter.run);
-        configuration.runs().chain(learners).chain(newcomers).filter(|&run| run != self.me.run).collect()
+        let newcomers = wanted.flat_map(|wanted| &wanted.seats).filter_map(|seat| self.holder(seat));
+        let all = configuration.old.iter().chain(&configuration.voters).chain(learners).chain(newcomers);
+        all.filter(|voter| voter.run != self.me.run).map(|voter| (voter.run, voter.version)).collect()
     }
 
     /// Raft §6: a leader that is not in C_new "steps down once it has committed the C_new log entry".

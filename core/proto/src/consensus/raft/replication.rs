@@ -14,18 +14,22 @@
 //! sent after the read arrived. Messages carry a *round*, which replies echo. Commands need no extra round, because the
 //! majority that stores an entry confirms its leader.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::super::mutants::Mutant;
 use super::log::Log;
-use super::{Conclusion, Cx, LOG_MAX, Raft, Role, Snapshot, Timing};
+use super::snapshot::{Parts, Transfer};
+use super::{Cx, Raft, Role, Timing, UNAPPLIED_MAX};
 use crate::id::RunId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
-use crate::wire::quorum::{
-    Call, Configuration, Entry, Generation, Index, Memory, Message, PART_MAX, Payload, Position, Term,
-};
+use crate::wire::quorum::{Call, ENTRIES_MAX, Entry, Index, Message, Payload, Position, Term};
+
+/// The bytes of entries in flight to one follower. Eight followers' messages fit in an outbox.
+const WINDOW: usize = 8 * ENTRIES_MAX;
+
+/// A silent follower that lacks more than a datagram of entries gets them only with a heartbeat, not in every round.
+const PROBE_MAX: usize = 1 << 10;
 
 /// After this many consecutive rejections, a follower waits for the next heartbeat or round. One bad message from a
 /// faulty voter can make it reject forever, and the two would then loop at full speed. Not derived; a normal rejection
@@ -47,6 +51,9 @@ pub struct Leader {
 
 #[derive(Debug)]
 struct Follower {
+    version: u32,
+    /// The entries from here to `next` are in flight.
+    window: Index,
     matched: Index,
     next: Index,
     /// The latest round that the follower has answered.
@@ -59,29 +66,11 @@ struct Follower {
     transfer: Option<Transfer>,
 }
 
-/// A snapshot being sent to a follower.
-#[derive(Clone, Debug)]
-struct Transfer {
-    last: Position,
-    configuration: Configuration,
-    state: Arc<[u8]>,
-    received: usize,
-    /// A chunk is in flight.
-    is_sent: bool,
-}
-
-/// A snapshot being received.
-#[derive(Debug)]
-pub struct Incoming {
-    group: Generation,
-    term: Term,
-    last: Position,
-    state: Vec<u8>,
-}
-
 impl Follower {
-    fn new(now: Instant, next: Index) -> Follower {
+    fn new(now: Instant, next: Index, version: u32) -> Follower {
         Follower {
+            version,
+            window: next,
             matched: Index(0),
             next,
             round: 0,
@@ -91,6 +80,11 @@ impl Follower {
             refusals: 0,
             transfer: None,
         }
+    }
+
+    fn has_room(&self, log: &Log) -> bool {
+        let from = |index: Index| log.weight_after(Index(index.0 - 1));
+        from(self.window) < from(self.next) + WINDOW
     }
 
     /// When the next heartbeat is due. It comes sooner while entries are unacknowledged.
@@ -145,11 +139,20 @@ impl Raft {
     pub(super) fn update_followers(&mut self, now: Instant) {
         let replication_targets = self.replication_targets();
         let Role::Leader(leader) = &mut self.role else { return };
-        leader.followers.retain(|run, _| replication_targets.contains(run));
-        for run in replication_targets {
-            leader.followers.entry(run).or_insert_with(|| Follower::new(now, leader.first));
+        leader.followers.retain(|run, _| replication_targets.contains_key(run));
+        for (run, version) in replication_targets {
+            // An older learner would drop a probe with entries that it cannot read.
+            let is_older = version < self.me.version && !self.log.configuration().1.has(run);
+            let next = if is_older { Index(1) } else { leader.first };
+            leader.followers.entry(run).or_insert_with(|| Follower::new(now, next, version)).version = version;
         }
         leader.ask();
+    }
+
+    /// The oldest protocol among this server and, if it leads, its voters and learners.
+    pub fn oldest_version(&self) -> u32 {
+        let Role::Leader(leader) = &self.role else { return self.me.version };
+        leader.followers.values().map(|follower| follower.version).fold(self.me.version, u32::min)
     }
 
     /// Starts confirming this server's leadership. Returns the round that [`Raft::confirmed`] must reach.
@@ -228,11 +231,11 @@ impl Raft {
     }
 
     /// Sends the messages that are due. Call it last in a turn, so that proposals are batched. `state` serializes the
-    /// state machine, including everything that [`Raft::next_committed`] has returned.
-    pub fn flush(&mut self, cx: &mut Cx<'_>, state: impl Fn() -> Vec<u8>) {
+    /// state machine, including everything that [`Raft::next_committed`] has returned, for a follower of that protocol version,
+    /// if it can.
+    pub fn flush(&mut self, cx: &mut Cx<'_>, state: impl Fn(u32) -> Option<Parts>) {
         let Raft { role: Role::Leader(leader), log, group, term, commit, applied, .. } = self else { return };
         let asks = core::mem::take(&mut leader.asks);
-        let mut snapshot: Option<Transfer> = None;
         for (&run, follower) in &mut leader.followers {
             let mut send = |call| cx.out.push((run, Message { group: *group, term: *term, call }));
             let is_due = follower.due(cx.timing) <= cx.now;
@@ -243,24 +246,18 @@ impl Raft {
                 (follower.is_probed, follower.transfer) = (true, None);
             }
             if follower.next <= log.base().index && !follower.is_probed && follower.transfer.is_none() {
-                let transfer = snapshot.get_or_insert_with(|| Transfer {
-                    last: log.position(*applied).expect("the log goes back to what is applied"),
-                    configuration: log.configuration_at(*applied).clone(),
-                    state: state().into(),
-                    received: 0,
-                    is_sent: false,
-                });
-                follower.transfer = Some(transfer.clone());
+                follower.transfer = state(follower.version).map(|parts| Transfer::new(log, *applied, parts));
+                follower.is_probed = follower.transfer.is_none();
             }
             if let Some(transfer) = &mut follower.transfer {
                 if !transfer.is_sent || is_due {
                     transfer.is_sent = true;
                     follower.sent = cx.now;
-                    send(transfer.part(leader.round));
+                    send(transfer.call(leader.round));
                 }
                 continue;
             }
-            let has_news = !follower.is_probed && follower.next <= log.last().index;
+            let has_news = !follower.is_probed && follower.next <= log.last().index && follower.has_room(log);
             if !(asks || is_due || has_news) {
                 continue;
             }
@@ -269,14 +266,20 @@ impl Raft {
                 // A silent follower that is behind the base gets a snapshot once it replies.
                 let next = follower.next.max(Index(log.base().index.0 + 1));
                 let previous = log.position(Index(next.0 - 1)).expect("nobody is ahead of the log");
-                let entries = log.batch(next);
+                let is_full = if follower.is_probed {
+                    !is_due && log.weight_after(previous.index) > PROBE_MAX
+                } else {
+                    !follower.has_room(log)
+                };
+                // A follower that needs a snapshot may not understand these entries.
+                let entries = if is_full || next > follower.next { Vec::new() } else { log.batch(next, ENTRIES_MAX) };
                 let count = entries.len() as u64;
                 send(Call::AppendEntries { round: leader.round, previous, commit: *commit, entries });
                 if follower.is_probed {
                     break;
                 }
                 follower.next.0 += count;
-                if follower.next > log.last().index {
+                if follower.next > log.last().index || !follower.has_room(log) {
                     break;
                 }
             }
@@ -298,11 +301,13 @@ impl Raft {
         follower.refusals = if matched { 0 } else { follower.refusals.saturating_add(1) };
         follower.is_probed = follower.refusals > REFUSALS_MAX;
         if matched {
-            follower.transfer = None;
+            follower.transfer.take_if(|transfer| transfer.last.index <= upto);
             follower.matched = follower.matched.max(upto);
             follower.next = follower.next.max(Index(follower.matched.0 + 1));
+            follower.window = follower.window.max(Index(follower.matched.0 + 1));
         } else if follower.transfer.is_none() {
             follower.next = Index(follower.matched.max(upto).0 + 1);
+            follower.window = follower.next;
         }
         self.advance_commit();
         self.reconfigure(cx.now);
@@ -324,10 +329,7 @@ impl Raft {
         bytes: u32,
     ) {
         let Some(follower) = self.answering(cx.now, from, term, round) else { return };
-        if let Some(transfer) = follower.transfer.as_mut().filter(|transfer| transfer.last == last) {
-            transfer.received = (bytes as usize).min(transfer.state.len());
-            transfer.is_sent = false;
-        }
+        follower.transfer.take_if(|transfer| transfer.last == last && !transfer.on_received(bytes as usize));
     }
 
     /// Records a follower's reply in the current term, and returns that follower.
@@ -337,20 +339,6 @@ impl Raft {
         follower.heard = now;
         follower.round = follower.round.max(round.min(leader.round));
         Some(follower)
-    }
-}
-
-impl Transfer {
-    fn part(&self, round: u64) -> Call {
-        let end = self.state.len().min(self.received + PART_MAX);
-        Call::InstallSnapshot {
-            round,
-            last: self.last,
-            configuration: self.configuration.clone(),
-            size: self.state.len() as u32,
-            offset: self.received as u32,
-            part: self.state[self.received..end].into(),
-        }
     }
 }
 
@@ -394,7 +382,7 @@ impl Raft {
                     if conflict.is_some() {
                         self.log.truncate(matched);
                     }
-                    if self.log.weight() > LOG_MAX {
+                    if self.log.weight_after(self.applied) > 2 * UNAPPLIED_MAX {
                         break;
                     }
                     self.log.push(entry);
@@ -404,51 +392,5 @@ impl Raft {
         }
         self.commit = self.commit.max(commit.min(matched));
         self.answer(cx, from, group, Call::Appended { round, matched: true, upto: matched });
-    }
-
-    pub(super) fn on_install_snapshot(
-        &mut self,
-        cx: &mut Cx<'_>,
-        mut snapshot: Snapshot,
-        size: u32,
-        offset: u32,
-        part: Vec<u8>,
-    ) -> Option<Conclusion> {
-        let Snapshot { group, last, from, round, .. } = snapshot;
-        if group == self.group && last.index <= self.commit {
-            self.answer(cx, from, group, Call::Appended { round, matched: true, upto: last.index });
-            return None;
-        }
-        let term = self.term;
-        let same = |known: &Incoming| (known.group, known.term, known.last) == (group, term, last);
-        let mut incoming =
-            self.incoming.take().filter(same).unwrap_or(Incoming { group, term, last, state: Vec::new() });
-        if offset as usize == incoming.state.len() {
-            incoming.state.extend(part);
-        }
-        if incoming.state.len() < size as usize {
-            let bytes = incoming.state.len() as u32;
-            self.incoming = Some(incoming);
-            self.answer(cx, from, group, Call::Received { round, last, bytes });
-            return None;
-        }
-        snapshot.state = incoming.state;
-        Some(Conclusion::Snapshot(snapshot))
-    }
-
-    /// Completes the installation, after the state machine has loaded the snapshot.
-    pub fn install(&mut self, cx: &mut Cx<'_>, snapshot: Snapshot) {
-        let Snapshot { group, last, configuration, from, round, .. } = snapshot;
-        // §7: "if existing log entry has same index and term as snapshot's last included entry, retain log entries following it".
-        // They may have been counted.
-        if group == self.group && self.log.position(last.index) == Some(last) {
-            self.log.compact(last.index, 0);
-        } else {
-            self.log = Log::new(last, configuration);
-        }
-        self.group = group;
-        self.remember(Memory { generation: group.number, ..Memory::default() });
-        (self.commit, self.applied) = (last.index, last.index);
-        self.answer(cx, from, group, Call::Appended { round, matched: true, upto: last.index });
     }
 }

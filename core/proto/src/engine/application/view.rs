@@ -37,6 +37,8 @@ pub(in crate::engine) enum Warning {
     Claims,
     /// The voters have started a new generation.
     Recovered,
+    /// A voter is too old for their state.
+    Outgrown,
     /// They wait for `reset_voters`.
     NeedsReset,
 }

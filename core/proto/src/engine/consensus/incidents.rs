@@ -16,6 +16,10 @@ impl Engine {
                                 and recent writes of agreed keys may be. Check the keys that are flagged as old";
                     (Warning::Recovered, text)
                 }
+                Incident::Outgrown => {
+                    let text = "a voter runs a release that cannot hold the present agreed keys and locks, so it has no vote: upgrade it";
+                    (Warning::Outgrown, text)
+                }
                 Incident::NeedsReset => {
                     let text = "a majority of the voters has restarted without its state, and quorum_recovery is manual: locks and \
                                 agreed keys are unavailable. Make sure that the old processes are down, then call reset_voters";

@@ -42,11 +42,14 @@ use crate::outbox::{Agreed, Completion, Destination, Outbox, Via};
 use crate::rng::Rng;
 use crate::sorted::SortedSet;
 use crate::time::{Instant, Now, earliest};
-use crate::wire::agreement::{Act, Bytes, Entry, KEY_MAX, LIST_MAX, Reply, Request, WATCHES_MAX, WRITE_MAX, Write};
+use crate::wire::agreement::{
+    Bytes, CLAIMS_MAX, Entry, KEY_MAX, LARGE_STORE, LIST_MAX, Reply, Request, Settings, WATCHES_MAX, WATCHES_MAX_V2,
+    WRITE_MAX_V2, Write,
+};
 use crate::wire::announcement::Process;
 use crate::wire::cursor::{Reader, Writer};
 use crate::wire::frame::Frame;
-use crate::wire::quorum::{Call, Memory, Message, Voter};
+use crate::wire::quorum::{Call, Message, Voter};
 
 /// The election timeout in heartbeats: a few may be lost, and a leader that is gone is missed soon. Chosen.
 const ELECTION: u32 = 5;
@@ -82,9 +85,9 @@ pub(super) struct Agreement {
     leads: bool,
     /// The leader after that turn, and when it became the leader.
     pub leader: (Option<RunId>, Instant),
-    /// This run as a voter, and the lease that it would grant.
+    /// This run as a voter, and the settings that it would propose.
     me: Voter,
-    lease: u32,
+    settings: Settings,
     /// What the engine itself has to keep.
     pub rules: Rules,
 }
@@ -125,7 +128,11 @@ impl Agreement {
             leads: false,
             leader: (None, now.mono),
             me: Voter { seat: me.name.clone(), run: me.run, epoch: me.epoch, version: crate::wire::PROTOCOL_MAX },
-            lease: config.quorum_lease.as_millis() as u32,
+            settings: Settings {
+                lease_ms: config.quorum_lease.as_millis() as u32,
+                max_keys: config.quorum_max_keys as u64,
+                max_bytes: config.quorum_max_bytes as u64,
+            },
             rules: Rules::default(),
         };
         if agreement.arbiter.roster().seats.contains(&me.name) {
@@ -138,8 +145,8 @@ impl Agreement {
     /// Takes part in the group, if it does not yet. It votes when the others have agreed on that.
     pub fn join(&mut self, cx: &mut GroupCx<'_>) -> &mut Group {
         self.group.get_or_insert_with(|| {
-            let (roster, memory) = (self.arbiter.roster(), Memory { lease: self.lease, ..Memory::default() });
-            let mut group = Box::new(Group::new(cx, self.me.clone(), roster.seats.clone(), memory, self.rules));
+            let roster = self.arbiter.roster();
+            let mut group = Box::new(Group::new(cx, self.me.clone(), roster.seats.clone(), self.settings, self.rules));
             group.on_roster(roster);
             group.on_holders(cx.now, self.holders.iter().map(|(voter, _)| voter.clone()));
             group
@@ -170,6 +177,11 @@ impl Agreement {
         earliest([group, self.client.deadline(timing.heartbeat), self.arbiter.deadline(), self.reset.deadline()])
     }
 
+    /// Whether a seat is held by a member of protocol 2.
+    fn has_old_voter(&self) -> bool {
+        self.holders.iter().any(|(voter, _)| voter.version < LARGE_STORE)
+    }
+
     pub fn address(&self, run: RunId) -> Option<SocketAddr> {
         self.holders.iter().find(|(voter, _)| voter.run == run).map(|&(_, addr)| addr)
     }
@@ -189,20 +201,18 @@ impl Engine {
 
     /// Claims a key. The result is the claim's number in each [`Agreed`] about it.
     ///
-    /// `E_STATE` unless the node is a member, and if no seats are configured; `E_UNSUPPORTED` with `membership = partial`, or if
-    /// a voter is too old; `E_INVALID` for no permits; `E_TOO_BIG` for a key of more than 1 KiB; `E_LIMIT` for more than 1,024
+    /// `E_STATE` unless the node is a member, and if no seats are configured; `E_UNSUPPORTED` with `membership = partial`;
+    /// `E_INVALID` for no permits; `E_TOO_BIG` for a key of more than 1 KiB; `E_LIMIT` for too many
     /// claims of this node. Nothing was claimed then.
     pub fn claim(&mut self, now: Now, key: &Bytes, claim: Claim, out: &mut Outbox) -> Result<u64> {
         let Claim { permits, priority, waits } = claim;
         if permits == 0 {
             return Err(Error::new(Code::Invalid, "a claim with 0 permits: expected 1 or more; nothing was claimed"));
         }
-        self.must_agree(&[key], &Act::Claim { key: key.clone(), permits, priority, waits })?;
-        if self.agreement.client.len() >= LIST_MAX {
-            return Err(Error::new(
-                Code::Limit,
-                format!("this node has {LIST_MAX} claims already; nothing was claimed"),
-            ));
+        self.must_agree(&[key])?;
+        let most = if self.agreement.has_old_voter() { LIST_MAX } else { CLAIMS_MAX };
+        if self.agreement.client.len() >= most {
+            return Err(Error::new(Code::Limit, format!("this node has {most} claims already; nothing was claimed")));
         }
         Ok(self.agree(now, out, |agreement, cx, _| agreement.client.claim(cx.now, key, permits, priority, waits)))
     }
@@ -240,15 +250,10 @@ impl Engine {
     }
 
     /// Writes keys, all or none. An [`Agreed::Done`] with the returned number follows. The errors are those of
-    /// [`Engine::claim`]; `E_TOO_BIG` if all keys and values have more than 16 KiB.
+    /// [`Engine::claim`]; `E_TOO_BIG` if all keys and values exceed `quorum_max_write`.
     pub fn write_agreed(&mut self, now: Now, writes: Vec<Write>, out: &mut Outbox) -> Result<u64> {
         let keys: Vec<&Bytes> = writes.iter().map(|write| &write.key).collect();
-        let size: usize = writes.iter().map(Write::size).sum();
-        if size > WRITE_MAX {
-            let text =
-                format!("{size} bytes in one write of agreed keys, expected at most {WRITE_MAX}; nothing was written");
-            return Err(Error::new(Code::TooBig, text));
-        }
+        self.check_write_size(&writes)?;
         if writes.len() > LIST_MAX {
             let text = format!("{} keys in one write, expected at most {LIST_MAX}; nothing was written", writes.len());
             return Err(Error::new(Code::TooBig, text));
@@ -260,8 +265,27 @@ impl Engine {
             );
             return Err(Error::new(Code::Busy, text));
         }
-        self.must_agree(&keys, &Act::Write { writes: Vec::new() })?;
+        self.must_agree(&keys)?;
         Ok(self.agree(now, out, |agreement, cx, _| agreement.client.write(cx.now, writes)))
+    }
+
+    fn check_write_size(&self, writes: &[Write]) -> Result<()> {
+        let (size, most) = (writes.iter().map(Write::size).sum::<usize>(), self.config.quorum_max_write);
+        // So that a value can have the whole size.
+        let first_key = writes.first().filter(|_| most > WRITE_MAX_V2).map_or(0, |write| write.key.len());
+        if size - first_key > most {
+            let text = format!(
+                "{size} bytes in one write of agreed keys, expected at most {most} (quorum_max_write); nothing was written"
+            );
+            return Err(Error::new(Code::TooBig, text));
+        }
+        if size > WRITE_MAX_V2
+            && let Some((_, old)) = self.members.live().find(|(_, entry)| u32::from(entry.protocol) < LARGE_STORE)
+        {
+            let text = format!("member {} cannot read a write above 16 KiB: upgrade it; nothing was written", old.name);
+            return Err(Error::new(Code::Unsupported, text));
+        }
+        Ok(())
     }
 
     /// Stops tracking the result of an act. The act may still be applied.
@@ -269,13 +293,14 @@ impl Engine {
         self.agreement.client.forget(number);
     }
 
-    /// Keeps a copy of all keys with that prefix. Each change is an [`Agreed::Changed`]. `E_LIMIT` for more than 32 prefixes.
+    /// Keeps a copy of all keys with that prefix. Each change is an [`Agreed::Changed`]. `E_LIMIT` for too many prefixes.
     pub fn watch_agreed(&mut self, now: Now, prefix: &Bytes, out: &mut Outbox) -> Result<()> {
-        self.must_agree(&[prefix], &Act::Write { writes: Vec::new() })?;
-        if self.agreement.client.watches() >= WATCHES_MAX {
+        self.must_agree(&[prefix])?;
+        let most = if self.agreement.has_old_voter() { WATCHES_MAX_V2 } else { WATCHES_MAX };
+        if self.agreement.client.watches() >= most {
             return Err(Error::new(
                 Code::Limit,
-                format!("{WATCHES_MAX} prefixes are watched already; nothing changed"),
+                format!("this node reads agreed keys under {most} names already; close some of them"),
             ));
         }
         self.agree(now, out, |agreement, cx, _| agreement.client.watch(cx.now, prefix));
@@ -346,7 +371,7 @@ impl Engine {
         self.agreement.group.iter_mut().for_each(|group| group.set_rules(self.agreement.rules));
     }
 
-    fn must_agree(&self, keys: &[&Bytes], act: &Act) -> Result<()> {
+    fn must_agree(&self, keys: &[&Bytes]) -> Result<()> {
         self.must_be_able_to_agree()?;
         if self.roster().seats.is_empty() {
             let text =
@@ -356,11 +381,6 @@ impl Engine {
         if let Some(key) = keys.iter().find(|key| key.len() > KEY_MAX) {
             let text = format!("a key of {} bytes, expected at most {KEY_MAX}; nothing changed", key.len());
             return Err(Error::new(Code::TooBig, text));
-        }
-        let commands = self.agreement.client.commands();
-        if commands > 0 && act.version() > commands {
-            let text = "a voter runs a version of bruit that does not know this yet; nothing changed";
-            return Err(Error::new(Code::Unsupported, text));
         }
         Ok(())
     }
@@ -487,7 +507,7 @@ impl Engine {
         }
         self.count_agreed(now, &events);
         events.iter().for_each(|event| out.wake |= self.agreement.sequencers.observe(event));
-        to_others.iter().for_each(|(to, say)| self.tell_voter(*to, say, out));
+        to_others.into_iter().for_each(|(to, say)| self.tell_voter(to, say, out));
         out.completions.extend(events.into_iter().map(Completion::Agreed));
         result
     }
@@ -505,7 +525,7 @@ impl Engine {
         }
     }
 
-    fn tell_voter(&self, to: RunId, say: &Say, out: &mut Outbox) {
+    fn tell_voter(&self, to: RunId, say: Say, out: &mut Outbox) {
         let is_new = matches!(say, Say::Raft(Message { call: Call::Exited { .. }, .. }));
         let Some(to) = self.whereabouts(to).filter(|_| !is_new || self.published_status(to).is_some()) else { return };
         let mut body = Vec::new();
@@ -519,7 +539,14 @@ impl Engine {
                 request.write(w);
                 out.send(to, &Frame::Agree { body: &body });
             }
-            Say::Reply(reply) => {
+            Say::Reply(mut reply) => {
+                // Protocol 2 would drop the whole reply, and lose its locks.
+                let client = self.members.find(reply.client).and_then(|peer| self.members.get(peer));
+                if client.is_some_and(|client| u32::from(client.protocol) < LARGE_STORE) {
+                    let is_readable =
+                        |entry: &Entry| entry.value.as_ref().is_none_or(|(_, value)| value.len() <= WRITE_MAX_V2);
+                    reply.news.retain(|page| page.entries.iter().all(is_readable));
+                }
                 reply.write(w);
                 out.send(to, &Frame::Agreed { body: &body });
             }

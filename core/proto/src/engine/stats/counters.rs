@@ -85,6 +85,8 @@ counters! {
     quorum_recoveries: "times that the voters started over after losing their majority",
     quorum_missing: "calls that failed with E_NO_QUORUM",
     quorum_leads: "times that this node became the Raft leader",
+    quorum_keys: "agreed keys with a value, of `quorum_max_keys`; 0 on a non-voter",
+    quorum_bytes: "the size of these keys and values, of `quorum_max_bytes`",
     quorum_term: "the Raft term; 0 on a non-voter",
     packets_relayed: "packets relayed for members with `reachable = false`",
     packets_unrelayed: "packets not relayed because the sender or receiver is not a live member",
