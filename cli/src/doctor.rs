@@ -57,6 +57,7 @@ pub fn doctor(args: &Args) -> Result<u8> {
     }));
     look_at_way(&program, &mut problems);
     compare(&findings, &mut problems);
+    problems.extend(mixed_voters(findings.iter().filter_map(|finding| finding.info.as_ref())));
     look_at_keys(&mut program, &mut problems)?;
     look_at_names(&program.ask_one(&Request::Options {})?, &mut problems);
     let notes = look_at_counters(&program.ask_one(&Request::Stats {})?, &output::text(&info, "name"));
@@ -250,6 +251,23 @@ fn look_at_names(options: &Value, problems: &mut Vec<String>) {
     }
 }
 
+/// Durable and volatile voters together can lose acknowledged writes.
+fn mixed_voters<'a>(infos: impl Iterator<Item = &'a Value> + Clone) -> Option<String> {
+    let names = |is_durable: bool| -> Vec<String> {
+        infos
+            .clone()
+            .filter(|info| info["durable_voter"] == is_durable)
+            .map(|info| output::text(info, "name"))
+            .collect()
+    };
+    let (durable, volatile) = (names(true).join(", "), names(false).join(", "));
+    (!durable.is_empty() && !volatile.is_empty()).then(|| {
+        format!(
+            "only some voters are durable ({durable}), so restarts can lose agreed keys; set data_dir on {volatile}"
+        )
+    })
+}
+
 fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
     let mut notes = Vec::new();
     for (counter, what) in [
@@ -260,6 +278,9 @@ fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
         ("broadcasts_lost", "broadcasts were lost permanently"),
         ("members_full", "members were not listed because max_members was reached"),
         ("quorum_conflicts", "two quorum groups met (split brain), so a lock may have had two holders"),
+        ("quorum_recoveries", "the voters started over after losing their majority, so agreed keys may be stale"),
+        ("quorum_flush_failures", "the Raft log could not be written to data_dir"),
+        ("quorum_stores_rejected", "the Raft store in data_dir was damaged, rolled back or another member's"),
         ("quorum_mismatches", "the cluster's voters differed from the `quorum` option"),
         (
             "claims_abandoned",
@@ -277,6 +298,14 @@ fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_mix_of_durable_and_volatile_voters_is_reported() {
+        let infos = [("a", Some(true)), ("client", None), ("b", Some(false))]
+            .map(|(name, is)| json!({ "name": name, "durable_voter": is }));
+        assert!(mixed_voters(infos.iter()).unwrap().ends_with("set data_dir on b"));
+        assert_eq!((mixed_voters(infos[..2].iter()), mixed_voters(infos[1..].iter())), (None, None));
+    }
 
     #[test]
     fn a_slow_response_is_not_clock_skew() {

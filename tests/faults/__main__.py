@@ -63,6 +63,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--steps", type=steps, help="these steps instead of the seed's, such as kill-one,drop+restart-all")
     parser.add_argument("--python", type=interpreter, help="the interpreter whose bruit is tested (default: this one)")
     parser.add_argument("--previous", type=interpreter, help="an interpreter with an earlier release, for two of the members")
+    parser.add_argument("--volatile", type=int, default=0, help="the number of members without a data_dir, voters first")
     parser.add_argument("--loopback", action="store_true", help="use no namespaces, as without root")
     parser.add_argument("--patience", type=float, default=90, help="the seconds that recovery may take")
     parser.add_argument("--output", type=Path, default=Path("build/faults"), help="where histories, logs and data are written")
@@ -100,6 +101,7 @@ def settle(arguments: argparse.Namespace) -> trial.Settings:
         patience=arguments.patience,
         has_namespaces=obstacle is None,
         has_disks=disk_obstacle is None,
+        volatile=arguments.volatile,
         steps=arguments.steps,
     )
     if obstacle:
@@ -123,8 +125,8 @@ def report(arguments: argparse.Namespace, seed: int, outcome: trial.Outcome) -> 
         if len(details) > FINDINGS_SHOWN:
             print(f"  {kind}: and {len(details) - FINDINGS_SHOWN} more")
     options = ["--loopback"] if arguments.loopback else []
-    for name in "python", "previous":
-        options += [f"--{name}", getattr(arguments, name)] if getattr(arguments, name) else []
+    for name in "python", "previous", "volatile":
+        options += [f"--{name}", str(getattr(arguments, name))] if getattr(arguments, name) else []
     if arguments.steps:
         options += ["--steps", ",".join("+".join(step) for step in arguments.steps)]
     print(f"repeat: make faults SEED={seed} MINUTES=0" + (f" ARGS={shlex.quote(shlex.join(options))}" if options else ""))

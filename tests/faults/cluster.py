@@ -181,10 +181,12 @@ class Cluster:
         self.dead.append(member.name)
 
     def _ending(self, members: Iterable[Member]) -> list[tuple[Member, Run]]:
-        """A voter is one run. Its successor counts only once all voters have been seen ready."""
+        """A volatile voter is one run. Its successor counts only once all voters have been seen ready."""
         runs = [(member, member.run) for member in members if member.run is not None]
         self._ended.update(member.name for member, _ in runs)
-        if 2 * len(self._ended.intersection(self.voters)) >= len(self.voters):
+        # One voter of the previous release makes all volatile.
+        are_durable = all(member.is_durable and member.is_trusted for member in self.members)
+        if not are_durable and 2 * len(self._ended.intersection(self.voters)) >= len(self.voters):
             self._has_lost_majority = True
             self.record("majority_lost")
         return runs

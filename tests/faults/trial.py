@@ -27,6 +27,8 @@ class Settings:
     patience: float
     has_namespaces: bool
     has_disks: bool
+    volatile: int
+    """The number of the first members, which vote, that have no `data_dir`."""
     steps: list[Step] | None
     """None: the seed selects them."""
 
@@ -64,7 +66,10 @@ def run(settings: Settings, seed: int, deadline: float) -> Outcome:
         cluster = Cluster(directory, network, seed, settings.python, settings.patience, has_disks)
         with contextlib.closing(cluster):
             # With a previous release, it runs on a voter and on the last member.
-            cluster.members = [cluster.create(previous=settings.previous if n in (0, SIZE - 1) else None) for n in range(SIZE)]
+            cluster.members = [
+                cluster.create(durable=n >= settings.volatile, previous=settings.previous if n in (0, SIZE - 1) else None)
+                for n in range(SIZE)
+            ]
             cluster.voters = [member.name for member in cluster.members[:voters]]
             return run_steps(cluster, seed, [("drop",) if is_split else (), *steps], deadline)
 

@@ -115,6 +115,8 @@ pub enum Agreed {
     Witness { run: RunId, process: Process },
     /// This node was a voter in a generation that has lost against another group. These were its keys.
     SetAside { generation: u32, entries: Vec<agreement::Entry> },
+    /// This member's voter has something to store: [`Engine::take_voter_flush`](crate::engine::Engine::take_voter_flush).
+    Flush,
     /// A watched key has changed, or is gone.
     Changed(agreement::Entry),
     /// The copy of the keys under that prefix includes everything committed before `since`.

@@ -18,6 +18,7 @@ mod prefetch;
 mod replicas;
 mod seen;
 mod turn;
+mod voter_store;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

@@ -39,6 +39,9 @@ pub(super) fn trouble(node: &Arc<Shared>) -> Option<String> {
     if let Some(name) = node.services.replicas.collections.first_unsaved() {
         return Some(format!("collection {name:?} cannot be written to data_dir; free space or repair the disk"));
     }
+    if node.peek(|live| live.engine.is_voter_store_failing()) == Some(true) {
+        return Some("this voter's Raft log cannot be written to data_dir; free space or repair the disk".into());
+    }
     let worst = node.config.lock().local_health_max as u32;
     let look = node.peek(|live| (live.engine.settled(), live.engine.health(), live.engine.live()));
     match look {

@@ -68,7 +68,10 @@ impl DataDir {
         match ownership.try_lock(data_dir) {
             Ok(_) => Ok(None),
             Err(cause @ LockError::HeldByOtherProcess) => Err(error(data_dir, cause)),
-            Err(cause) => Ok(Some(format!("{}; until then, no collection or log opens", error(data_dir, cause).text))),
+            Err(cause) => Ok(Some(format!(
+                "{}; until then, no collection or log opens, and this run stores no Raft state",
+                error(data_dir, cause).text
+            ))),
         }
     }
 

@@ -5,7 +5,9 @@
 //! | `data_dir` | exclusive ownership of the data directory |
 //! | `identity` | the identity file and its certificate |
 //! | `set_aside` | the keys of a Raft group that lost a merge |
+//! | `voter_store` | the thread that writes a durable voter's Raft state |
 
 pub(crate) mod data_dir;
 pub(crate) mod identity;
 pub(crate) mod set_aside;
+pub(crate) mod voter_store;

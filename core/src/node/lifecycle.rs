@@ -66,18 +66,22 @@ impl Shared {
         let config = self.config.lock().clone();
         // Children of a fork must not use the random name that their parent generated.
         let needs_new_name = config.name.is_empty() && std::process::id() != self.creator;
-        let (mut websockets, mut without_data_dir) = (None, None);
+        let (mut websockets, mut storage_warning) = (None, None);
         let name = if needs_new_name { automatic_name() } else { Ok(self.first_name.clone()) };
         let opened = name.and_then(|name| {
-            without_data_dir = self.services.data_dir.lock_at_start(&config.data_dir)?;
+            storage_warning = self.services.data_dir.lock_at_start(&config.data_dir)?;
             let keys = self.keys.lock().clone();
-            let opened = open::open(self, &config, keys, self.adopt, &name)?;
+            let mut opened = open::open(self, &config, keys, self.adopt, &name)?;
+            if !config.data_dir.is_empty() && storage_warning.is_none() {
+                let owner = self.services.data_dir.share()?;
+                storage_warning = self.services.voter.open(&owner, &config.data_dir, &name, &mut opened.engine)?;
+            }
             websockets = self.services.dialer.websockets.bind(self, &config)?;
             Ok((name, opened))
         });
         let begun = self.begin(opened)?;
         websockets.into_iter().for_each(|listener| self.services.dialer.websockets.listen(self, listener));
-        without_data_dir.into_iter().for_each(|text| self.warn(text));
+        storage_warning.into_iter().for_each(|text| self.warn(text));
         if let Some(why) = begun.open_to_all {
             let text =
                 format!("{why}: anybody who can reach this node can join the cluster, read messages and forge them");
@@ -219,7 +223,11 @@ impl Shared {
         self.delivery.view_watches.close();
         self.services.admin.close();
         self.delivery.close(&self.tally);
-        let live = self.live.lock().take();
+        let mut live = self.live.lock().take();
+        if let Some(live) = &mut live {
+            // It has the release of this node's locks.
+            self.services.voter.end(live.engine.take_voter_flush());
+        }
         self.end_engine(live);
         self.services.remembered.end(self.last.lock().view.as_deref());
         threads.iter().for_each(|threads| threads.call_all());
@@ -237,6 +245,7 @@ impl Shared {
     fn end_engine(&self, live: Option<Live>) {
         self.services.seeds.end();
         let Some(mut live) = live else { return };
+        self.services.voter.end(None);
         let now = clock::now();
         live.pending.streams.end(|| self.interrupted());
         let _ = catch_unwind(AssertUnwindSafe(|| {
@@ -251,6 +260,7 @@ impl Shared {
             || !self.delivery.callbacks.clear(deadline)
             || !self.services.replicas.join(deadline)
             || !self.services.remembered.join(deadline)
+            || !self.services.voter.join(deadline)
         {
             return false;
         }

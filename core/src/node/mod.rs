@@ -54,6 +54,7 @@ use crate::delivery::router::Router;
 use crate::discovery::remembered::Remembered;
 use crate::discovery::seeds::Seeds;
 use crate::files::data_dir::DataDir;
+use crate::files::voter_store::VoterWriter;
 use crate::net::bind::bound_at;
 use crate::net::dialer::Dialer;
 use crate::net::driven::IoState;
@@ -127,6 +128,7 @@ pub(crate) struct Services {
     pub throughput: Throughput,
     pub admin: Box<dyn Admin>,
     remembered: Remembered,
+    voter: VoterWriter,
     foreign: ForeignPackets,
 }
 
@@ -201,6 +203,7 @@ impl Shared {
                 throughput: Throughput::default(),
                 admin,
                 remembered: Remembered::default(),
+                voter: VoterWriter::default(),
                 foreign: ForeignPackets::default(),
             },
             keys: Mutex::new(config.take_keys()),

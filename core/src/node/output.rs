@@ -138,6 +138,7 @@ impl Shared {
                 Wake::Claim(notifier) => notifier.notify(),
                 Wake::Watch(queue) => queue.announce(),
                 Wake::Stream(pipe) => pipe.announce(),
+                Wake::VoterStore => self.services.voter.wake(self, || self.services.data_dir.share()),
                 Wake::Witness(run, process) => self.witness(run, process),
                 Wake::SetAside(generation, entries) => {
                     set_aside::save(self, |node| node.services.data_dir.share(), generation, entries)

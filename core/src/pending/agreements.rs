@@ -208,6 +208,7 @@ impl Agreements {
                     wakes.push(Wake::Claim(state.notifier.clone()));
                 }
             }
+            Agreed::Flush => wakes.push(Wake::VoterStore),
             Agreed::Witness { run, process } => wakes.push(Wake::Witness(run, process)),
             Agreed::SetAside { generation, entries } => wakes.push(Wake::SetAside(generation, entries)),
             Agreed::Voters => wakes.extend(self.voter_waiters.drain(..).map(Wake::Agreed)),

@@ -58,6 +58,8 @@ pub(crate) enum Wake {
     Settled(oneshot::Sender<Result<()>>, Result<()>),
     /// Run the admission handlers.
     Admission,
+    /// The voter has something to store.
+    VoterStore,
     Replied(spawn::Id, Sender<Result<Body>>, Result<Body>),
     /// The reply to a ping or a sync.
     Answered(oneshot::Sender<Result<Body>>, Result<Body>),

@@ -356,7 +356,7 @@ fn raft() -> Vec<u8> {
     let call = Call::AppendEntries { round: 12, previous, commit: Index(298), entries };
     let group = Generation { number: 61_000_000, founder: 1 };
     let mut bytes = Vec::new();
-    quorum::Message { group, term: Term(7), call }.write(&mut Writer(&mut bytes));
+    quorum::Message::new(group, Term(7), call).write(&mut Writer(&mut bytes));
     bytes
 }
 

@@ -1,7 +1,7 @@
 """Linearizability of agreed keys, decided by Porcupine (see ../linearizable).
 
-Voters keep their state in memory, so keys may be lost when a majority of their runs ends, and only then. The history is split
-there: the keys of an era are checked up to the first such loss, and members move on to fresh keys once the voters are back.
+Durable voters must never lose a key. With volatile voters, keys may be lost when a majority of the runs ends. The history is
+split there: the keys of an era are checked up to the first such loss, and members move on to fresh keys once the voters are back.
 
 Every write has a unique value. So a write with an unknown outcome that nobody read can be left out, which keeps the search small,
 and a read of a refused write has no explanation.

@@ -354,7 +354,7 @@ group "Messages" {
 }
 
 group "Shared collections" {
-    /// The directory that persists collections and logs, created if missing. Each node needs its own, and locks it while running. Empty keeps them in memory only.
+    /// The directory that persists collections, logs and a voter's Raft state, created if missing. Each node needs its own, and locks it while running. Empty keeps them in memory only.
     data_dir: String as Path = "", from "most shared state is ephemeral";
     /// The memory quota of one map, set or counter. Beyond it, local writes of new keys or larger values fail with E_LIMIT; remote writes are still applied.
     collection_bytes: usize as Size = "1GiB", in "1MiB" to "1024GiB", from "heuristic: about 4 million 100-byte values";

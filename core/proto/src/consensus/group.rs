@@ -4,29 +4,38 @@
 //! member ──Request──▶ any voter ──▶ leader: propose ──majority──▶ apply ──▶ Reply, back the same way
 //! ```
 //! Every voter applies committed commands, and forwards requests and replies. The leader's additional state is in
-//! `leases`.
+//! `requests`.
+
+mod peers;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use self::peers::Peers;
 pub use super::cx::{Cx, Say};
-use super::leases::{CONTACTS_MAX, Leases, PENDING_MAX};
+use super::durability::flusher::Flusher;
+use super::durability::recovery::{Fault, Recovered, Recovery};
+use super::durability::store::{Flush, Flushed};
+use super::leases::Leading;
 use super::machine::snapshot::{Decoder, Encoder};
 use super::machine::{Effects, Machine, SESSIONS_MAX};
 use super::mutants::{Mutant, Rules};
+use super::overdue::Overdue;
 use super::raft::bootstrap::MayFound;
 use super::raft::{Conclusion, Cx as RaftCx, LOG_MAX, Parts, Raft, Timing, Wanted};
+use super::requests::{CONTACTS_MAX, PENDING_MAX, Requests};
 use super::upgrade::{self, Upgrade};
 use crate::id::{NodeName, RunId};
 use crate::sorted::SortedSet;
 use crate::time::Instant;
 use crate::wire::agreement::{Act, Command, LARGE_STORE, Reply, Request, Settings};
 use crate::wire::announcement::{Grants, Role};
-use crate::wire::quorum::{Call, Entry, Generation, Memory, Message, Payload, Roster, Voter};
+use crate::wire::quorum::{Ballot, Call, Entry, Generation, Memory, Message, Payload, Roster, Voter};
+use crate::wire::voter_trailer::{StoreMark, Trailer};
 
 #[derive(Debug)]
 pub struct Group {
-    me: RunId,
+    peers: Peers,
     /// The newest command version that this voter understands.
     version: u32,
     raft: Raft,
@@ -36,7 +45,12 @@ pub struct Group {
     /// From this member's options.
     settings: Settings,
     upgrade: Upgrade,
-    leases: Option<Leases>,
+    requests: Option<Requests>,
+    overdue: Overdue,
+    /// `None` for a volatile voter.
+    flusher: Option<Flusher>,
+    /// This turn's messages, by server id.
+    outgoing: Vec<(RunId, Message)>,
     /// Runs that still have a session, although a kernel has reported the exit of their process.
     exited: SortedSet<RunId>,
     /// Changes whenever a session begins or ends.
@@ -60,18 +74,31 @@ pub enum Incident {
     NeedsReset,
     /// A seat is held by a release that cannot hold the state.
     Outgrown,
+    /// A peer has seen a later state of this voter's store.
+    RolledBack,
 }
 
 /// Calls Raft with a context borrowed from this turn's.
 macro_rules! raft {
     ($group:ident, $cx:ident, |$raft:ident, $inner:ident| $do:expr) => {{
-        let mut out = Vec::new();
-        let $inner = &mut RaftCx { now: $cx.now, clock: $cx.clock, rng: $cx.rng, timing: $cx.timing, out: &mut out };
+        let $inner =
+            &mut RaftCx { now: $cx.now, clock: $cx.clock, rng: $cx.rng, timing: $cx.timing, out: &mut $group.outgoing };
         let $raft = &mut $group.raft;
-        let result = $do;
-        $cx.out.extend(out.into_iter().map(|(to, message)| (to, Say::Raft(message))));
-        result
+        $do
     }};
+}
+
+/// Borrows the parts of the voter that the leader's duties use.
+macro_rules! leading {
+    ($group:ident) => {
+        Leading {
+            run: $group.peers.me,
+            raft: &mut $group.raft,
+            machine: &$group.machine,
+            overdue: &mut $group.overdue,
+            rules: $group.rules,
+        }
+    };
 }
 
 impl Group {
@@ -81,14 +108,17 @@ impl Group {
         let mut out = Vec::new();
         let inner = &mut RaftCx { now: cx.now, clock: cx.clock, rng: cx.rng, timing: cx.timing, out: &mut out };
         Group {
-            me: me.run,
+            peers: Peers::new(me.clone()),
             version: me.version,
             raft: Raft::new(inner, me, seats, memory, rules),
             machine: Machine::default(),
             incoming: None,
             settings,
             upgrade: Upgrade::default(),
-            leases: None,
+            requests: None,
+            overdue: Overdue::default(),
+            flusher: None,
+            outgoing: Vec::new(),
             exited: SortedSet::new(),
             sessions_version: 0,
             grants: Grants::default(),
@@ -99,38 +129,109 @@ impl Group {
         }
     }
 
-    pub fn on_message(&mut self, cx: &mut Cx<'_>, from: RunId, message: Message) {
+    /// Makes a new voter durable.
+    pub fn use_store(&mut self) {
+        self.flusher = Some(Flusher::new(0));
+        self.raft.use_store();
+    }
+
+    /// Lets a new, durable voter continue from its store.
+    pub fn resume(&mut self, cx: &mut Cx<'_>, Recovery { state, fault }: Recovery) {
+        if fault == Some(Fault::Damaged) {
+            self.raft.on_lost_log();
+        }
+        let Some(state) = state else { return };
+        let Recovered { saved, writes, witness, log, applied, machine, .. } = *state;
+        // A voter of protocol 2 knows servers only by their runs.
+        let is_known = log.configuration().1.voters.iter().all(|voter| voter.version >= LARGE_STORE);
+        let is_intact = is_known && (fault.is_none() || self.rules.lack(Mutant::TrustsDamage));
+        raft!(self, cx, |raft, inner| raft.resume(inner, saved, (log, applied), is_intact));
+        (self.machine, self.peers.witness, self.generation) = (machine, witness, self.raft.group());
+        self.flusher = Some(Flusher::new(writes));
+        self.on_new_state();
+        // The store does not say which keys were ever claimed.
+        self.grants = Grants { keys: !0, top: self.machine.generation(), ..self.grants };
+    }
+
+    /// Takes the store back from another voter of this member.
+    pub fn reclaim_store(&mut self) {
+        self.flusher.iter_mut().for_each(|flusher| flusher.start_over(&mut self.raft));
+    }
+
+    /// Returns `true` once when the driver should call [`Group::take_flush`].
+    pub fn announce_flush(&mut self) -> bool {
+        self.flusher.as_mut().is_some_and(Flusher::announce)
+    }
+
+    /// `option` is stored for the engine.
+    pub fn take_flush(&mut self, option: u64) -> Option<Flush> {
+        self.flusher.as_mut()?.take(&mut self.raft, &self.machine, &self.peers.witness, option)
+    }
+
+    /// Handles the end of a flush, which has failed if there is no `result`.
+    pub fn on_flushed(&mut self, cx: &mut Cx<'_>, result: Option<Flushed>) {
+        let Some(flusher) = &mut self.flusher else { return };
+        raft!(self, cx, |raft, inner| flusher.on_flushed(inner, raft, result));
+        self.finish(cx);
+    }
+
+    pub fn on_message(&mut self, cx: &mut Cx<'_>, run: RunId, message: Message) {
         if !knows_all(&message, self.version) {
             // A voter that skipped an entry would diverge from the others.
             self.refused += 1;
             return;
         }
-        if let Call::Exited { run } = message.call {
-            if self.raft.leads() && self.raft.configuration().has(from) {
-                self.on_exit(cx, run);
-            }
+        let Some(from) = self.peers.identify(cx, &mut self.raft, self.rules, run, message.trailer.store) else {
             return;
+        };
+        match message.call {
+            Call::Exited { run } if self.raft.leads() && self.raft.configuration().has(from) => self.note_exit(run),
+            Call::RolledBack { id } if id == self.raft.run() && id != self.peers.me => {
+                raft!(self, cx, |raft, inner| raft.renounce(inner, self.peers.me));
+                self.peers.update(cx.now, &mut self.raft);
+                self.report(Incident::RolledBack);
+            }
+            Call::RequestVote { .. } | Call::Vote { .. }
+                if self.peers.is_on_probation(cx.now, cx.timing, &self.raft) => {}
+            _ => self.step(cx, from, message),
         }
-        let conclusion = raft!(self, cx, |raft, inner| raft.on_message(inner, from, message));
-        self.conclude(cx, conclusion);
-        self.finish(cx);
         // The report may have been lost, or the leader may be new.
         if self.raft.leader() == Some(from) {
-            self.report_exits(cx);
+            self.report_exits();
         }
+        self.finish(cx);
+    }
+
+    /// Passes a message to Raft, and keeps its list of overdue sessions.
+    fn step(&mut self, cx: &mut Cx<'_>, from: RunId, mut message: Message) {
+        let (term, mut list, mut leader_round) = (message.term, message.trailer.overdue.take(), None);
+        match message.call {
+            Call::AppendEntries { round, .. } | Call::InstallSnapshot { round, .. } => leader_round = Some(round),
+            Call::Vote { ballot: Ballot::Vote | Ballot::Transfer, granted: true }
+                if term == self.raft.term() && self.raft.configuration().has(from) =>
+            {
+                list.take().into_iter().for_each(|list| self.overdue.on_vote(cx.now, from, term, list, self.rules));
+            }
+            _ => {}
+        }
+        let conclusion = raft!(self, cx, |raft, inner| raft.on_message(inner, from, message));
+        if let Some(round) = leader_round.filter(|_| (self.raft.leader(), self.raft.term()) == (Some(from), term)) {
+            self.overdue.on_leader(cx.now, (term, round), list);
+        }
+        self.conclude(cx, conclusion);
     }
 
     /// Handles a request from a client, or one that a voter forwarded.
     pub fn on_request(&mut self, cx: &mut Cx<'_>, from: RunId, request: Request) {
         let is_own = from == request.client;
-        if !is_own && !self.raft.configuration().has(from) {
+        if !is_own && !self.is_voter(from) {
             self.refused += 1;
             return;
         }
-        if let Some(leases) = &mut self.leases {
-            leases.on_request(cx.now, &mut self.raft, &self.machine, from, request);
+        if let Some(requests) = &mut self.requests {
+            requests.on_request(cx, &mut leading!(self), from, request);
             self.finish(cx);
-        } else if let Some(leader) = self.raft.leader().filter(|&leader| is_own && leader != self.me)
+        } else if let Some(leader) = self.leader().filter(|&leader| is_own && leader != self.peers.me)
             && !self.rules.lack(Mutant::Aloof)
         {
             cx.out.push((leader, Say::Request(request)));
@@ -139,7 +240,7 @@ impl Group {
 
     /// Forwards a reply to the client whose request this voter forwarded.
     pub fn on_reply(&mut self, cx: &mut Cx<'_>, from: RunId, reply: Reply) {
-        if self.raft.configuration().has(from) && reply.client != self.me {
+        if self.is_voter(from) && reply.client != self.peers.me {
             cx.out.push((reply.client, Say::Reply(reply)));
         }
     }
@@ -151,35 +252,47 @@ impl Group {
     }
 
     pub fn deadline(&self, timing: Timing) -> Instant {
-        let leader = self.leases.as_ref().and_then(Leases::deadline);
-        leader.into_iter().fold(self.raft.deadline(timing), Instant::min)
+        let leader = self.requests.as_ref().and_then(Requests::deadline);
+        let flusher = self.flusher.as_ref().and_then(Flusher::deadline);
+        [leader, flusher, self.peers.deadline()].into_iter().flatten().fold(self.raft.deadline(timing), Instant::min)
     }
 
     /// Sets the current seat holders.
     pub fn on_holders(&mut self, now: Instant, holders: impl Iterator<Item = Voter>) {
-        self.raft.on_holders(now, holders);
+        self.peers.on_holders(now, &mut self.raft, holders.collect());
+    }
+
+    /// Sets the stores that the holders publish. Call [`Group::on_holders`] next.
+    pub fn on_stores(&mut self, stores: impl Iterator<Item = (RunId, StoreMark)>) {
+        self.peers.on_stores(&self.raft, self.rules, stores);
     }
 
     /// Handles the kernel's report that a run's process has exited. Its session ends without waiting for the lease.
     pub fn on_exit(&mut self, cx: &mut Cx<'_>, run: RunId) {
-        if self.machine.session(run).is_some() && self.exited.insert(run) {
-            self.finish(cx);
-            self.report_exits(cx);
+        self.note_exit(run);
+        self.report_exits();
+        self.finish(cx);
+    }
+
+    fn note_exit(&mut self, run: RunId) {
+        if self.machine.session(run).is_some() {
+            self.exited.insert(run);
         }
     }
 
-    fn report_exits(&self, cx: &mut Cx<'_>) {
-        let Some(leader) = self.raft.leader().filter(|&leader| leader != self.me) else { return };
-        let (group, term) = (self.raft.group(), self.raft.term());
+    fn report_exits(&mut self) {
+        let Some(leader) = self.raft.leader().filter(|_| !self.raft.leads()) else { return };
         for &run in self.exited.iter().filter(|&&run| !self.machine.has_delegated(run)) {
-            cx.out.push((leader, Say::Raft(Message { group, term, call: Call::Exited { run } })));
+            self.outgoing.push((leader, Message::new(self.raft.group(), self.raft.term(), Call::Exited { run })));
         }
     }
 
     /// Transfers leadership before this process leaves. Returns `false` if it is not the leader or there is no
     /// successor.
     pub fn hand_over(&mut self, cx: &mut Cx<'_>) -> bool {
-        raft!(self, cx, |raft, inner| raft.hand_over(inner))
+        let has_successor = raft!(self, cx, |raft, inner| raft.hand_over(inner));
+        self.send(cx);
+        has_successor
     }
 
     /// Merges the roster that other members publish.
@@ -286,26 +399,47 @@ impl Group {
             Some(Box::new(encoder) as Parts)
         };
         raft!(self, cx, |raft, inner| raft.flush(inner, state));
+        self.peers.tick(cx, &self.raft);
+        self.send(cx);
+    }
+
+    /// Sends those of Raft's messages that need not wait for the store.
+    fn send(&mut self, cx: &mut Cx<'_>) {
+        if let Some(flusher) = &mut self.flusher {
+            for message in core::mem::take(&mut self.outgoing) {
+                flusher.gate((cx.now, cx.timing), &self.raft, self.rules, message, &mut self.outgoing);
+            }
+            flusher.schedule(cx.now, cx.timing, &self.raft, &self.peers.witness);
+        }
+        let store = self.store();
+        for (to, mut message) in self.outgoing.drain(..) {
+            message.trailer = Trailer { overdue: self.overdue.list_for(cx.now, &message.call), store };
+            cx.out.push((self.peers.run_of(&self.raft, to), Say::Raft(message)));
+        }
     }
 
     /// Performs the leader's duties. Returns `true` if that committed an entry, as it can with a single voter.
     fn lead(&mut self, cx: &mut Cx<'_>, effects: &mut Effects) -> bool {
+        if self.raft.leads() {
+            self.overdue.lead(cx.now, &self.raft, &self.machine, self.rules);
+        }
         if !self.raft.is_informed_leader() {
-            self.leases = None;
+            self.requests = None;
             return false;
         }
-        let term = self.raft.term();
-        if self.leases.as_ref().is_none_or(|leases| leases.term() != term) {
-            self.leases = Some(Leases::new(cx.now, term, &self.machine, self.rules));
-        }
         self.raft.want(cx.now, self.machine.wanted_voters().map(|(change, seats)| Wanted { change, seats }));
-        let settings = Settings { lease_ms: self.machine.lease().as_millis() as u32, ..self.settings };
+        // A volatile group gets a new lease with its next generation, but a durable one may never have another.
+        let keeps_lease = self.flusher.is_none() || self.machine.is_resting();
+        let lease_ms = if keeps_lease { self.machine.lease().as_millis() as u32 } else { self.settings.lease_ms };
+        let settings = Settings { lease_ms, ..self.settings };
         if self.upgrade.negotiate(cx, &mut self.raft, &self.machine, settings).is_err() {
             self.report(Incident::Outgrown);
         }
-        let leases = self.leases.as_mut().expect("it was just made");
-        leases.on_effects(cx.now, &self.machine, core::mem::take(effects));
-        leases.act(cx, &mut self.raft, &self.machine, &self.exited);
+        let leader = &mut leading!(self);
+        self.requests.take_if(|requests| requests.term() != leader.raft.term());
+        let requests = self.requests.get_or_insert_with(|| Requests::new(cx.now, leader));
+        requests.on_effects(cx.now, leader, core::mem::take(effects));
+        requests.act(cx, leader, &self.exited);
         self.raft.has_committed()
     }
 
@@ -319,6 +453,24 @@ impl Group {
         self.incidents.pop()
     }
 
+    /// The leader's run, if it is known.
+    pub fn leader(&self) -> Option<RunId> {
+        self.raft.leader().map(|id| self.peers.run_of(&self.raft, id))
+    }
+
+    fn is_voter(&self, run: RunId) -> bool {
+        self.raft.configuration().has(self.peers.id_of(&self.raft, run))
+    }
+
+    /// `None` for a volatile voter.
+    pub fn store(&self) -> Option<StoreMark> {
+        self.flusher.as_ref().map(|flusher| flusher.mark(&self.raft))
+    }
+
+    pub fn is_store_failing(&self) -> bool {
+        self.flusher.as_ref().is_some_and(Flusher::is_failing)
+    }
+
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
@@ -327,10 +479,10 @@ impl Group {
         &self.machine
     }
 
-    /// Applies from the next term as leader. Raft keeps its initial rules.
     #[cfg(feature = "testing")]
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
+        self.raft.set_rules(rules);
     }
 
     pub fn sessions_version(&self) -> u64 {
@@ -353,7 +505,7 @@ impl Group {
 
     /// The name, size and limit of each structure that peers can grow.
     pub fn loads(&self) -> [(&'static str, usize, usize); 4] {
-        let (contacts, pending) = self.leases.as_ref().map_or((0, 0), Leases::load);
+        let (contacts, pending) = self.requests.as_ref().map_or((0, 0), Requests::load);
         [
             ("bytes of the voters' log", self.raft.log_weight(), LOG_MAX),
             ("sessions with the voters", self.machine.sessions().count(), SESSIONS_MAX),

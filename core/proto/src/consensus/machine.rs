@@ -264,6 +264,10 @@ impl Machine {
         self.clients.get(&run).map(|client| Session { run, ticket: client.ticket })
     }
 
+    pub fn has_claims(&self, run: RunId) -> bool {
+        self.clients.get(&run).is_some_and(|client| !client.claims.is_empty())
+    }
+
     /// Whether the run's session claims [`DELEGATION_KEY`].
     pub fn has_delegated(&self, run: RunId) -> bool {
         self.keys.get(DELEGATION_KEY).is_some_and(|item| {

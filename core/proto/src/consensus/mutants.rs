@@ -26,7 +26,22 @@ mutants! {
     DropsTail,
     /// `quorum_recovery = manual` has no effect.
     RecoversUnasked,
+    // Durable voters.
+    /// A follower acknowledges entries before they are durable.
+    AcksUnsynced,
+    /// The leader counts its own copy before it is durable.
+    CountsUnsynced,
+    /// A server answers before its term and vote are durable.
+    VotesUnsynced,
+    /// A voter keeps its id although its store is damaged.
+    TrustsDamage,
+    /// Peers accept a store that has gone back.
+    TrustsBackups,
     // Sessions and claims.
+    /// Every new leader gives all sessions a whole lease.
+    RestartsLeases,
+    /// A new leader ignores its voters' lists of overdue sessions.
+    TrustsOwnList,
     /// A new leader ends sessions whose renewals it has not seen.
     HastyLeader,
     /// A new generation grants claims at once.

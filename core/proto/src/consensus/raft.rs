@@ -1,4 +1,4 @@
-//! Raft, with all state in memory.
+//! Raft, for volatile and durable servers.
 //!
 //! "Raft" cites Ongaro and Ousterhout, *In search of an understandable consensus algorithm* (2014). "Dissertation"
 //! cites Ongaro, *Consensus: bridging theory and practice* (2014). The code uses their terms.
@@ -9,16 +9,18 @@
 //! | `election` | pre-vote, voting, and leadership transfer |
 //! | `replication` | log replication and commitment |
 //! | `snapshot` | catching up a follower that is behind the log |
+//! | `stable` | what a durable server stores |
 //! | `reconfiguration` | joint consensus: a restarted process retakes its seat, or the application changes the seats |
 //! | `bootstrap` | starting a group, and restarting it after the loss of a majority |
 //!
 //! Departures:
 //!
-//! - Nothing is persisted. Raft's safety proof requires that a server never forgets its term, vote or log. Here a
+//! - A server need not be durable. Raft's safety proof requires that a server never forgets its term, vote or log. A volatile
 //!   server is one *run* of a process, and a crashed run never returns, so its amnesia is unobservable. The restarted
-//!   process is a different server, and joins through a configuration change.
-//! - Losing a majority therefore ends a group, and `bootstrap`, which Raft lacks, starts the next.
-//! - The state machine is its own snapshot, and is serialized only when a follower needs it.
+//!   process is a different server, and joins through a configuration change. A durable server keeps the id of its first
+//!   run, and "run" means the server throughout these modules.
+//! - Losing a majority of the servers ends a group, and `bootstrap`, which Raft lacks, starts the next.
+//! - The state machine is its own snapshot, and is serialized only when a follower or the store needs it.
 
 pub mod bootstrap;
 mod election;
@@ -26,6 +28,7 @@ pub mod log;
 mod reconfiguration;
 mod replication;
 mod snapshot;
+mod stable;
 
 use alloc::vec::Vec;
 
@@ -35,6 +38,8 @@ use self::log::Log;
 use self::replication::Leader;
 use self::snapshot::Incoming;
 pub use self::snapshot::{Parts, Snapshot};
+use self::stable::Stable;
+pub use self::stable::{HardState, Saved};
 use super::mutants::Rules;
 use crate::id::{NodeName, RunId};
 use crate::rng::Rng;
@@ -45,7 +50,7 @@ use crate::wire::quorum::{
 
 /// The bytes of applied entries kept for lagging followers: a quarter of the state, within these bounds. A follower must be able to
 /// continue after the time that a snapshot takes. Not derived.
-const KEPT_MIN: usize = 512 << 10;
+pub const KEPT_MIN: usize = 512 << 10;
 const KEPT_MAX: usize = 64 << 20;
 
 /// With more bytes of unapplied entries, the leader refuses commands. Followers take twice as many, so that a new leader can always
@@ -102,6 +107,12 @@ pub struct Raft {
     log: Log,
     /// The size to which the log is compacted.
     kept: usize,
+    /// `None` for a volatile server.
+    stable: Option<Stable>,
+    /// The log comes from the store, and may be of a group that has been replaced. The server hears its seeds before it campaigns.
+    is_resuming: bool,
+    /// The store was unreadable, so a new generation is not the first.
+    has_lost_log: bool,
     commit: Index,
     applied: Index,
     role: Role,
@@ -166,6 +177,9 @@ impl Raft {
             voted_for: None,
             log: Log::default(),
             kept: KEPT_MIN,
+            stable: None,
+            is_resuming: false,
+            has_lost_log: false,
             commit: Index(0),
             applied: Index(0),
             role: Role::Follower { leader: None },
@@ -178,8 +192,8 @@ impl Raft {
     }
 
     pub fn on_message(&mut self, cx: &mut Cx<'_>, from: RunId, message: Message) -> Option<Conclusion> {
-        let Message { group, term, call } = message;
-        if from == self.me.run || matches!(call, Call::Exited { .. }) {
+        let Message { group, term, call, .. } = message;
+        if from == self.me.run || matches!(call, Call::Exited { .. } | Call::RolledBack { .. }) {
             return None;
         }
         let is_request = matches!(
@@ -230,7 +244,7 @@ impl Raft {
             Call::Founding { is_trial, granted, memory } => {
                 return self.on_founding(cx, from, term, is_trial, granted, memory);
             }
-            Call::Exited { .. } => {}
+            Call::Exited { .. } | Call::RolledBack { .. } => {}
         }
         None
     }
@@ -273,7 +287,7 @@ impl Raft {
         }
         self.applied.0 += 1;
         if self.log.weight() > self.kept + KEPT_MIN {
-            self.log.compact(Index(self.applied.0 - 1), self.kept);
+            self.log.compact(self.compactable(Index(self.applied.0 - 1)), self.kept);
         }
         let entry = self.log.get(self.applied).expect("what is committed and not applied is in the log");
         Some((self.applied, entry))
@@ -300,6 +314,11 @@ impl Raft {
         self.memory = self.memory.merge(memory);
     }
 
+    #[cfg(feature = "testing")]
+    pub fn set_rules(&mut self, rules: Rules) {
+        self.rules = rules;
+    }
+
     pub fn leads(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
@@ -321,8 +340,9 @@ impl Raft {
     /// Whether this run is a voter in a committed configuration and knows a leader. If so, a rolling deployment may
     /// proceed.
     pub fn is_ready(&self) -> bool {
-        let is_led = self.leader().is_some() && !self.is_dismissed();
-        is_led && self.log.configuration_at(self.applied).voters.iter().any(|v| v.run == self.me.run)
+        let is_led = self.leader().is_some() && !self.is_dismissed() && self.durable() > Index(0);
+        is_led
+            && self.log.configuration_at(self.applied.min(self.durable())).voters.iter().any(|v| v.run == self.me.run)
     }
 
     /// Whether this run is a voter according to its own log, and has not lost its seat.
@@ -398,6 +418,7 @@ impl Raft {
             return false;
         }
         self.follow(cx, term, Some(from));
+        self.is_resuming = false;
         self.order.seats.clear();
         true
     }
@@ -419,11 +440,11 @@ impl Raft {
     }
 
     fn ask(&self, cx: &mut Cx<'_>, to: RunId, term: Term, call: Call) {
-        cx.out.push((to, Message { group: self.group, term, call }));
+        cx.out.push((to, Message::new(self.group, term, call)));
     }
 
     /// Replies to a request from that group.
     fn answer(&self, cx: &mut Cx<'_>, to: RunId, group: Generation, call: Call) {
-        cx.out.push((to, Message { group, term: self.term, call }));
+        cx.out.push((to, Message::new(group, self.term, call)));
     }
 }

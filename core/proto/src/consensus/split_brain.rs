@@ -187,7 +187,7 @@ impl Arbiter {
     pub fn status(&self, now: Instant, role: Role) -> Status {
         let abandoned = self.abandoned.map(|(group, grants, _)| (group, grants));
         let seniority = self.seniority(now);
-        Status { process: None, role, reset: self.reset, seniority, grants: self.grants, abandoned }
+        Status { role, reset: self.reset, seniority, grants: self.grants, abandoned, ..Status::default() }
     }
 
     fn age(&self, now: Instant) -> Duration {

@@ -121,7 +121,7 @@ pub struct Settings {
 }
 
 /// A run's session with the group. Its claims end with it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Session {
     pub run: RunId,
     /// The group's counter from before the session began, which distinguishes the sessions of one run.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cursor::{Malformed, Read, Reader, Writer};
 use super::quorum::{Generation, Roster};
+use super::voter_trailer::StoreMark;
 use crate::time::Duration;
 
 const FORMAT: u8 = 1;
@@ -39,6 +40,10 @@ pub struct Status {
     pub grants: Grants,
     /// A group that the member has just abandoned for this one. Its leases may still be running.
     pub abandoned: Option<(Generation, Grants)>,
+    /// The store of a durable voter, with 0 for `writes`.
+    pub store: Option<StoreMark>,
+    /// A digest of its option `quorum`, if that was edited since the seats last changed.
+    pub edited_option: Option<u64>,
 }
 
 /// Lets a member on the same machine find a run's process. The numbers prove nothing by themselves: a witness checks
@@ -146,6 +151,8 @@ mod tests {
                 seniority: 9,
                 grants,
                 abandoned: Some((group, grants)),
+                store: None,
+                edited_option: None,
             }),
         }
     }

@@ -18,6 +18,7 @@ pub mod query_terms;
 pub mod quorum;
 pub mod stream;
 pub mod tools;
+pub mod voter_trailer;
 
 /// Versions of the protocol that this build speaks. HELLO offers the range, and two members use the highest version
 /// that both speak.

@@ -1,7 +1,9 @@
 //! Raft's RPCs and their responses, as exchanged by the voters of a group.
 //!
-//! A message is `group · term · kind (u8) · fields`. The group identifies the sender's log: each generation starts its
+//! A message is `group · term · kind (u8) · fields · trailer`. The group identifies the sender's log: each generation starts its
 //! own, and positions from different generations must never be compared.
+//!
+//! Durable voters store the types that derive `Serialize`, so their fields are fixed.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,6 +11,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::cursor::{Malformed, Read, Reader, Writer};
+use super::voter_trailer::Trailer;
 use crate::id::{Epoch, NodeName, RunId};
 
 pub use crate::config::SEATS_MAX;
@@ -23,15 +26,15 @@ pub const PART_MAX: usize = 96 << 10;
 pub const SNAPSHOT_MAX_V2: usize = 4 << 20;
 
 /// Raft §5.1: terms act as a logical clock. Each has at most one leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Term(pub u64);
 
 /// Counts the entries of a log, from 1.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Index(pub u64);
 
 /// An entry's place. Raft §5.4.1: of two logs, the one whose last entry has the greater position is more up-to-date.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     pub term: Term,
     pub index: Index,
@@ -51,11 +54,13 @@ pub struct Generation {
 const LINEAGE: u64 = !0 << 24;
 
 /// A run that holds a seat.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voter {
     pub seat: NodeName,
+    /// The server's id. A durable voter keeps that of the run that created its store.
     pub run: RunId,
-    /// Orders the successive runs that held the seat.
+    /// Orders the successive runs that held the seat. It is not stored, because clocks may go back while all members are down.
+    #[serde(skip)]
     pub epoch: Epoch,
     /// The protocol that it speaks. It understands no newer commands.
     pub version: u32,
@@ -63,7 +68,7 @@ pub struct Voter {
 
 /// The voting membership. Raft §6: during a change (C_old,new), a decision needs a majority of both the old and the new
 /// voters.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
     pub voters: Vec<Voter>,
     /// Empty unless a change is under way.
@@ -73,7 +78,7 @@ pub struct Configuration {
 }
 
 /// The seats, as all members remember them. Within a lineage the greatest one counts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Roster {
     pub group: Generation,
     /// That of the [`Configuration`].
@@ -81,13 +86,13 @@ pub struct Roster {
     pub seats: Vec<NodeName>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub term: Term,
     pub payload: Payload,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
     /// Raft §8: the no-op that a new leader commits to learn the commit index.
     Nothing,
@@ -124,6 +129,7 @@ pub struct Message {
     pub group: Generation,
     pub term: Term,
     pub call: Call,
+    pub trailer: Trailer,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,6 +191,10 @@ pub enum Call {
     /// To the leader: the sender's kernel has reported that the process of this run has exited.
     Exited {
         run: RunId,
+    },
+    /// The sender has seen a later state of the receiver's store.
+    RolledBack {
+        id: RunId,
     },
 }
 
@@ -347,8 +357,13 @@ const TIMEOUT_NOW: u8 = 7;
 const FOUND: u8 = 8;
 const FOUNDING: u8 = 9;
 const EXITED: u8 = 10;
+const ROLLED_BACK: u8 = 11;
 
 impl Message {
+    pub fn new(group: Generation, term: Term, call: Call) -> Message {
+        Message { group, term, call, trailer: Trailer::default() }
+    }
+
     pub fn write(&self, w: &mut Writer<'_>) {
         write_generation(w, self.group);
         w.varint(self.term.0);
@@ -411,7 +426,12 @@ impl Message {
                 w.byte(EXITED);
                 w.run(*run);
             }
+            Call::RolledBack { id } => {
+                w.byte(ROLLED_BACK);
+                w.run(*id);
+            }
         }
+        self.trailer.write(w);
     }
 
     /// `None`: a kind of message that only later versions know.
@@ -461,13 +481,14 @@ impl Message {
                 granted: r.byte()? != 0,
                 memory: Memory { generation: r.short()?, clock: r.short()?, lease: r.short()? },
             },
+            ROLLED_BACK => Call::RolledBack { id: r.run()? },
             EXITED => Call::Exited { run: r.run()? },
             _ => {
                 r.take(r.len())?;
                 return Ok(None);
             }
         };
-        Ok(Some(Message { group, term, call }))
+        Ok(Some(Message { group, term, call, trailer: Trailer::read(r)? }))
     }
 }
 
@@ -570,12 +591,13 @@ mod tests {
             Call::InstallSnapshot { round: 1, last, configuration: joint(), size: 9, offset: 4, part: vec![7; 5] },
             Call::Received { round: 1, last, bytes: 9 },
             Call::TimeoutNow,
+            Call::RolledBack { id: RunId::new(5).unwrap() },
             Call::Found { is_trial: true, last, voters: joint().old, change: 7, order: 8 },
             Call::Founding { is_trial: false, granted: true, memory },
             Call::Exited { run: RunId::new(5).unwrap() },
         ];
         let groups = [Generation::default(), Generation { number: 7, founder: 8 }];
-        let message = |call: &Call, group| Message { group, term: Term(4), call: call.clone() };
+        let message = |call: &Call, group| Message::new(group, Term(4), call.clone());
         calls.iter().flat_map(|call| groups.map(|group| message(call, group))).collect()
     }
 
@@ -626,7 +648,7 @@ mod tests {
         let entries = vec![Entry { term: Term(1), payload: Payload::Nothing }];
         let call = Call::AppendEntries { round: 0, previous: Position::default(), commit: Index(0), entries };
         let mut buf = Vec::new();
-        Message { group: Generation::default(), term: Term(1), call }.write(&mut Writer(&mut buf));
+        Message::new(Generation::default(), Term(1), call).write(&mut Writer(&mut buf));
         *buf.last_mut().unwrap() = 200;
         assert_eq!(Message::read(&mut Reader::new(&buf)), Err(Malformed));
     }

@@ -11,6 +11,7 @@ use ring::digest::{SHA256, digest};
 
 use super::packets::Unsent;
 use super::replicas::Replicas;
+use super::voter_store::VoterWriter;
 use super::{BIRTH, NodeIndex, World, address};
 use crate::faulty_network::chance;
 use bruit_proto::config::Config;
@@ -89,6 +90,7 @@ pub(super) struct Node {
     /// Messages under topics that the application has stopped reading.
     pub unread: SortedMap<String, VecDeque<Delivery>>,
     pub replicas: Replicas,
+    pub voter: Option<Box<VoterWriter>>,
     pub completions: Vec<Completion>,
     pub streams: Vec<Streamed>,
     pub config: Arc<Config>,
@@ -299,6 +301,7 @@ impl World {
             messages: Vec::new(),
             unread: SortedMap::new(),
             replicas: Replicas::default(),
+            voter: None,
             completions: Vec::new(),
             streams: Vec::new(),
             config,

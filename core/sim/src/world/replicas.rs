@@ -57,6 +57,7 @@ impl World {
             .filter_map(|name| store_names::key_of_entry(name))
             .for_each(|key| node.engine.set_stored(key, true));
         node.replicas.disk = Some((disk.clone(), disk.life()));
+        self.attach_voter_store(i, disk);
     }
 
     pub fn set_flush_hook(&mut self, i: NodeIndex, hook: FlushHook) {

@@ -10,7 +10,7 @@ use bruit_proto::config::Transport;
 use bruit_proto::engine::{Engine, Input};
 use bruit_proto::id::RunId;
 use bruit_proto::message::{Delivery, Manner, Verdict};
-use bruit_proto::outbox::{Completion, Destination, Outbox, Via};
+use bruit_proto::outbox::{Agreed, Completion, Destination, Outbox, Via};
 use bruit_proto::rng::mix;
 use bruit_proto::time::{Duration, Instant, Now};
 use bruit_proto::wire::envelope;
@@ -136,6 +136,9 @@ impl World {
                 self.nodes[i].messages.push((self.now, message));
             }
         }
+        if out.completions.extract_if(.., |done| matches!(done, Completion::Agreed(Agreed::Flush))).count() > 0 {
+            self.wake_voter_writer(i);
+        }
         self.nodes[i].completions.append(&mut out.completions);
         self.nodes[i].streams.append(&mut out.streams);
         for question in out.questions.drain(..) {
@@ -242,7 +245,7 @@ impl World {
         });
     }
 
-    fn set_deadline(&mut self, i: NodeIndex) {
+    pub(super) fn set_deadline(&mut self, i: NodeIndex) {
         let node = &mut self.nodes[i];
         let deadline = match node.state {
             Machine::Hung { stuck: true } => node.engine.deadline_while_hung(),

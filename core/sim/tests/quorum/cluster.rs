@@ -1,4 +1,6 @@
-//! Whole engines in the simulator, with what the swarms `one_holder` and `one_group` do to them.
+//! Whole engines in the simulator, with what swarms and scenarios do to them.
+
+use std::collections::BTreeMap;
 
 use bruit_proto::config::Config;
 use bruit_proto::consensus::mutants::Mutant;
@@ -6,8 +8,9 @@ use bruit_proto::engine::Claim;
 use bruit_proto::outbox::{Agreed, Completion};
 use bruit_proto::time::{Duration, Instant};
 use bruit_proto::view::EventKind;
-use bruit_proto::wire::agreement::{Answer, Write};
+use bruit_proto::wire::agreement::{Answer, Bytes, Entry, Write};
 use bruit_proto::wire::announcement::Process;
+use bruit_sim::disk::Disk;
 use bruit_sim::{NodeIndex, World};
 
 use super::Check;
@@ -17,6 +20,7 @@ pub const LEASE: Duration = Duration::from_secs(4);
 pub struct Cluster {
     pub world: World,
     pub nodes: Vec<NodeIndex>,
+    pub disks: Vec<Disk>,
     mutant: Option<Mutant>,
 }
 
@@ -32,14 +36,32 @@ pub fn config(voters: &str) -> Config {
     config
 }
 
+pub fn config_with(voters: &str, option: &str, value: &str) -> Config {
+    let mut config = config(voters);
+    config.set(option, value).unwrap();
+    config
+}
+
 impl Cluster {
     /// Members n0, n1 and so on, whose group grants claims.
     pub fn formed(seed: u64, size: usize, voters: &str, mutant: Option<Mutant>) -> Result<Cluster, String> {
+        Cluster::with_disks(seed, size, &config(voters), 0, mutant)
+    }
+
+    /// The same, where the first members have disks.
+    pub fn with_disks(
+        seed: u64,
+        size: usize,
+        config: &Config,
+        disks: usize,
+        mutant: Option<Mutant>,
+    ) -> Result<Cluster, String> {
         let mut world = World::new(seed);
-        let nodes = world.cluster(size, &config(voters));
-        world.acquaint(&nodes);
-        let mut cluster = Cluster { world, nodes: nodes.clone(), mutant };
+        let nodes = world.cluster(size, config);
+        let disks = (0..disks as u64).map(|i| Disk::new(seed << 8 | i)).collect();
+        let mut cluster = Cluster { world, nodes: nodes.clone(), disks, mutant };
         nodes.iter().for_each(|&i| cluster.prepare(i));
+        cluster.world.acquaint(&nodes);
         let claim = cluster.claim(nodes[0], b"first", 1).ok_or("the first claim is refused")?;
         cluster.until("the group grants claims", secs(30), |world| world.fence(nodes[0], claim).is_some())?;
         cluster.release(nodes[0], claim);
@@ -52,6 +74,7 @@ impl Cluster {
             engine.break_agreement(mutant);
             engine.set_process(Process { id: i as u32, marker: 3 });
         });
+        self.disks.get(i).into_iter().for_each(|disk| self.world.attach_disk(i, disk));
     }
 
     /// A new member, which has no seeds.
@@ -72,6 +95,56 @@ impl Cluster {
         let others: Vec<_> = self.nodes.iter().filter(|&&j| j != i).map(|&j| vec![self.world.address(j)]).collect();
         // A member that leaves refuses.
         let _ = self.world.call(i, |engine, now, out| engine.join(now, &others, out));
+    }
+
+    pub fn rejoin(&mut self, nodes: &[NodeIndex]) {
+        nodes.iter().for_each(|&i| self.restart(i));
+        nodes.iter().for_each(|&i| self.join(i));
+    }
+
+    pub fn cut_power(&mut self, i: NodeIndex) {
+        self.world.power_off(i);
+        self.disks.get(i).into_iter().for_each(Disk::lose_power);
+    }
+
+    /// Waits for a leader among the first three members. Returns them with the leader first.
+    pub fn roles(&mut self) -> Result<[NodeIndex; 3], String> {
+        let leads = |world: &World, i| {
+            world.is_running(i) && world.engine(i).overview(world.now()).voting.is_some_and(|v| v.leads)
+        };
+        self.until("a voter leads", secs(30), |world| (0..3).any(|i| leads(world, i)))?;
+        let mut voters = [0, 1, 2];
+        voters.sort_by_key(|&i| !leads(&self.world, i));
+        Ok(voters)
+    }
+
+    /// Whether all members know the same voters, and these are ready.
+    pub fn are_voters_ready(&self) -> bool {
+        let roster = self.world.engine(0).roster();
+        self.nodes.iter().map(|&i| (self.world.name(i), self.world.engine(i))).all(|(name, engine)| {
+            engine.roster() == roster && (engine.is_ready_voter() || !roster.seats.contains(name))
+        })
+    }
+
+    /// Starts a transaction, and returns its number.
+    pub fn put(&mut self, i: NodeIndex, pairs: &[(&str, &[u8])]) -> Option<u64> {
+        let write = |&(key, value): &(&str, &[u8])| Write {
+            key: key.as_bytes().into(),
+            value: Some(value.into()),
+            expected: None,
+        };
+        self.world.call(i, |engine, now, out| engine.write_agreed(now, pairs.iter().map(write).collect(), out)).ok()
+    }
+
+    /// A linearizable read of the keys under a prefix.
+    pub fn read(&mut self, i: NodeIndex, prefix: &str) -> Result<BTreeMap<String, Entry>, String> {
+        let (prefix, began) = (Bytes::from(prefix.as_bytes()), self.now());
+        self.world.call(i, |engine, now, out| engine.watch_agreed(now, &prefix, out)).map_err(|e| e.text)?;
+        let is_current =
+            |done: &Completion| matches!(done, Completion::Agreed(Agreed::Current { since, .. }) if *since >= began);
+        self.until("the replica is current", secs(60), |world| world.completions(i).iter().rev().any(is_current))?;
+        let entries = self.world.engine(i).agreed(&prefix);
+        Ok(entries.map(|entry| (String::from_utf8_lossy(&entry.key).into(), entry.clone())).collect())
     }
 
     pub fn now(&self) -> Instant {

@@ -2,10 +2,13 @@
 
 mod client;
 mod cluster;
+mod durable;
+mod large_state;
 mod machine;
 mod one_group;
 mod one_holder;
 mod raft;
+mod restarts;
 mod rules;
 mod swarm;
 mod world;
@@ -13,6 +16,10 @@ mod world;
 use bruit_proto::consensus::mutants::Mutant;
 
 type Check = Result<(), String>;
+
+fn ensure(is_so: bool, otherwise: &str) -> Check {
+    if is_so { Ok(()) } else { Err(otherwise.into()) }
+}
 
 /// That scenario ends well, and not where the rule is broken.
 fn needs_rule(rule: Mutant, scenario: impl Fn(Option<Mutant>) -> Check) {

@@ -15,7 +15,7 @@ use bruit_proto::wire::agreement::DELEGATION_KEY;
 use bruit_sim::{NodeIndex, World};
 
 use super::cluster::{Cluster, LEASE, secs};
-use super::{Check, catches, each_seed};
+use super::{Check, catches, each_seed, ensure, needs_rule};
 
 const LOCK: &[u8] = b"lock";
 const VOTERS: usize = 3;
@@ -260,4 +260,49 @@ fn a_leave_keeps_claims_valid_until_the_work_has_ended() {
     cluster.world.call(3, |engine, now, out| engine.end_work(now, out));
     assert!(cluster.world.completions(3).contains(&Completion::Agreed(Agreed::Withdrawn { claim: held })));
     cluster.until("the next has it", Duration::from_millis(50), |world| world.fence(4, next).is_some()).unwrap();
+}
+
+#[test]
+fn a_silent_holders_lease_ends_however_often_the_leader_changes() {
+    needs_rule(Mutant::RestartsLeases, |mutant| {
+        (0..10).try_for_each(|seed| {
+            let mut cluster = Cluster::formed(seed, 5, "n0,n1,n2", mutant)?;
+            cluster.lock(3, LOCK)?;
+            cluster.world.pause(3);
+            let end = cluster.now() + LEASE * 3 / 2;
+            loop {
+                let [leader, ..] = cluster.roles()?;
+                cluster.world.pause(leader);
+                let [next, ..] = cluster.roles()?;
+                cluster.world.resume(leader);
+                let is_last = cluster.now() >= end;
+                cluster.world.run_for(Duration::from_millis(100));
+                if is_last {
+                    return ensure(cluster.world.engine(next).held_keys(1).is_empty(), "the lock is still held");
+                }
+            }
+        })
+    });
+}
+
+/// A holder renews late. The voter that has missed this becomes the leader.
+#[test]
+fn a_new_leader_honours_a_renewal_that_only_another_voter_knows() {
+    needs_rule(Mutant::TrustsOwnList, |mutant| {
+        (0..10).try_for_each(|seed| {
+            let mut swarm = Swarm::new(seed, mutant)?;
+            swarm.run_for(LEASE * 2)?;
+            swarm.claims.insert(3, [swarm.cluster.lock(3, LOCK)?.0, 0]);
+            swarm.claim(4);
+            let [leader, _, ignorant] = swarm.cluster.roles()?;
+            swarm.cluster.world.pause(3);
+            swarm.run_for(LEASE * 3 / 4)?;
+            swarm.cluster.world.part(&[leader], &[ignorant]);
+            swarm.cluster.world.resume(3);
+            swarm.run_for(Duration::from_millis(50))?;
+            swarm.cluster.world.part(&[3], &[0, 1, 2, 4]);
+            swarm.cluster.world.power_off(leader);
+            swarm.run_for(LEASE * 2)
+        })
+    });
 }

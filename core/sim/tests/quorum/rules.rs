@@ -345,3 +345,24 @@ fn a_release_says_that_it_has_ended_its_claim() {
         assert_eq!(world.released.pop(), Some(Some(Answer::Ended)));
     }
 }
+
+#[test]
+fn voters_roll_back_to_protocol_2_and_forward_again_under_a_lock() -> Check {
+    let (mut world, members) = settled(3, 1, None)?;
+    lock(&mut world, members[0])?;
+    let fence = world.fence(members[0], LOCK);
+    for (version, seat) in [2, 3].into_iter().flat_map(|version| (0..3).map(move |seat| (version, seat))) {
+        world.turn(world.run(seat), |node, cx, _| _ = node.group.as_mut().unwrap().hand_over(cx))?;
+        world.run_for(Duration::from_millis(100))?;
+        world.kill(world.run(seat), true);
+        world.seats[seat].0.version = version;
+        world.start(seat);
+        world.write(members[0], REGISTER, false)?;
+        world.until("it votes", Duration::from_secs(10), World::all_are_ready)?;
+        world.run_for(LEASE)?;
+        let machine = world.nodes[&world.run(seat)].group.as_ref().unwrap().machine();
+        assert_eq!(machine.settings().is_some(), (version, seat) == (3, 2));
+    }
+    assert_eq!((world.fence(members[0], LOCK), world.written), (fence, 6));
+    Ok(())
+}

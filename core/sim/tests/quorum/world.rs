@@ -518,7 +518,9 @@ impl World {
                 }
             }
             Agreed::Kept { .. } | Agreed::Voters | Agreed::Changed(_) | Agreed::Current { .. } => {}
-            Agreed::Witness { .. } | Agreed::SetAside { .. } => unreachable!("only the engine reports these"),
+            Agreed::Flush | Agreed::Witness { .. } | Agreed::SetAside { .. } => {
+                unreachable!("only the engine reports these")
+            }
         }
         Ok(())
     }

@@ -80,6 +80,7 @@ fn info(node: &Node) -> Result<Value> {
         "max_datagram": config.max_datagram,
         "tools": config.get("tools")?,
         "voters": names(&node.voters().unwrap_or_default()),
+        "durable_voter": shared.peek(|live| live.engine.is_durable_voter()).flatten(),
         "leader": voting.as_ref().and_then(|voting| voting.leader.as_deref()),
         "leader_age": voting.as_ref().map(|voting| voting.age.as_secs_f64()),
         "elections": voting.as_ref().map(|voting| voting.elections),

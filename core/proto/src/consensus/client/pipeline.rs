@@ -82,7 +82,7 @@ impl Pipeline {
         let first = if rules.lack(Mutant::Overtakes) && self.has_unsent() { self.sent + 1 } else { 0 };
         let (mut batch, mut weight, end) = (Vec::new(), 0, self.settled() + UNSETTLED_MAX);
         for (&number, act) in self.acts.range(first..) {
-            if number >= end || weight >= BATCH_MAX || act.version() > commands {
+            if number >= end || weight >= BATCH_MAX || act.version() > commands.max(FIRST_COMMANDS) {
                 break;
             }
             weight += act.weight();

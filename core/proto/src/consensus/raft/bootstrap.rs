@@ -1,4 +1,4 @@
-//! Bootstraps a group. Raft assumes an initial configuration on every server's disk, but these servers have no disk.
+//! Bootstraps a group. Raft assumes an initial configuration on every server's disk, but these servers start with none.
 //!
 //! A *founding* is an election in which *every* seat must vote:
 //!
@@ -53,9 +53,11 @@ const CLOCK_MAX: u32 = (1 << 30) - (1 << 20);
 pub const NUMBER_MAX: u32 = (1 << 30) - 1;
 
 /// Which generations a server founds or agrees to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MayFound {
-    /// Another group may exist.
+    /// The member has not heard from its seeds.
+    NotYet,
+    /// Another group works.
     Never,
     /// The first one, and those that the application orders.
     ByOrder,
@@ -115,7 +117,7 @@ impl Raft {
 
     /// Whether a generation with these voters would replace a known one without the required order.
     fn lacks_order(&self, voters: &[Voter], founder: Generation) -> bool {
-        let is_recovery = founder.exists() || self.group.exists() || self.roster.group.exists();
+        let is_recovery = founder.exists() || self.group.exists() || self.roster.group.exists() || self.has_lost_log;
         is_recovery
             && self.may_found == MayFound::ByOrder
             && !self.is_ordered(voters)
@@ -147,7 +149,7 @@ impl Raft {
         if self.order.until <= now {
             self.order.seats.clear();
         }
-        if self.may_found == MayFound::Never {
+        if self.may_found <= MayFound::Never {
             return None;
         }
         let configuration = self.log.configuration().1;
@@ -167,7 +169,7 @@ impl Raft {
         let is_due = has_me && (self.is_ordered(&voters) || !self.is_survived(&voters));
         let lacks_order = self.lacks_order(&voters, self.group);
         // A server without a log cannot tell a lost majority from an election.
-        self.needs_order |= is_due && lacks_order && self.group.exists();
+        self.needs_order |= is_due && lacks_order && (self.group.exists() || voters.len() == 1);
         (is_due && !lacks_order).then_some(voters)
     }
 
@@ -225,7 +227,7 @@ impl Raft {
         let has_latest = (group, change) >= (self.roster.group, self.roster.change);
         let is_free = term > self.term || !is_trial && term == self.term && self.voted_for == Some(from);
         let granted = !self.hears_leader(cx)
-            && self.may_found != MayFound::Never
+            && self.may_found > MayFound::Never
             && !self.lacks_order(voters, group)
             && has(from)
             && has(self.me.run)
@@ -288,6 +290,7 @@ impl Raft {
         // The founder's state is the snapshot with which the log begins.
         let base = Position { term: self.term, index: Index(1) };
         self.log = Log::new(base, Configuration::of(voters));
+        self.invalidate_store(Index(0));
         (self.commit, self.applied) = (base.index, base.index);
         self.roster = self.roster().expect("what a log begins with is committed");
         self.lead(cx);

@@ -10,6 +10,7 @@
 //! leader refuses it.
 
 use super::super::mutants::Mutant;
+use super::bootstrap::MayFound;
 use super::{Conclusion, Cx, Raft, Role};
 use crate::id::RunId;
 use crate::sorted::SortedSet;
@@ -26,7 +27,8 @@ impl Raft {
         if let Some(voters) = self.founders(cx.now) {
             return self.start_trial(cx, voters);
         }
-        if self.is_voter() {
+        self.is_resuming &= self.may_found == MayFound::NotYet;
+        if self.is_voter() && !self.is_resuming {
             self.campaign(cx, if self.rules.lack(Mutant::NoPreVote) { Ballot::Vote } else { Ballot::PreVote });
         } else {
             self.role = Role::Follower { leader: None };

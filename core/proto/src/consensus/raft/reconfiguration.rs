@@ -35,8 +35,14 @@ impl Raft {
             let next = if configuration.is_joint() {
                 Configuration { old: Vec::new(), ..configuration.clone() }
             } else {
-                let is_ready = |learner: &&Voter| leader.is_up_to_date(learner.run, self.commit);
-                let exchange = |voter: &Voter| self.successor(voter).filter(is_ready).unwrap_or(voter).clone();
+                let is_ready =
+                    |learner: &&Voter| learner.run == self.me.run || leader.is_up_to_date(learner.run, self.commit);
+                // A durable voter keeps its id when it restarts with another release.
+                let upgraded = |voter: &Voter| {
+                    self.holder(&voter.seat).filter(|holder| holder.run == voter.run && holder.version != voter.version)
+                };
+                let exchange =
+                    |voter: &Voter| self.successor(voter).or(upgraded(voter)).filter(is_ready).unwrap_or(voter).clone();
                 let (mut voters, mut change) =
                     (configuration.voters.iter().map(exchange).collect::<Vec<Voter>>(), configuration.change);
                 if let Some(wanted) = self.wanted.as_ref().filter(|wanted| wanted.change > change) {

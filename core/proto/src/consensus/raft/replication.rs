@@ -185,7 +185,7 @@ impl Raft {
     /// currentTerm: set commitIndex = N".
     pub(super) fn advance_commit(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
-        let last = self.log.last().index;
+        let last = self.own_match();
         let matched =
             |run| if run == self.me.run { last } else { leader.followers.get(&run).map_or(Index(0), |f| f.matched) };
         let decided = self.decided(leader.followers.values().map(|f| f.matched).chain([last]), matched);
@@ -237,7 +237,7 @@ impl Raft {
         let Raft { role: Role::Leader(leader), log, group, term, commit, applied, .. } = self else { return };
         let asks = core::mem::take(&mut leader.asks);
         for (&run, follower) in &mut leader.followers {
-            let mut send = |call| cx.out.push((run, Message { group: *group, term: *term, call }));
+            let mut send = |call| cx.out.push((run, Message::new(*group, *term, call)));
             let is_due = follower.due(cx.timing) <= cx.now;
             if is_due || asks {
                 follower.refusals = 0;
@@ -309,6 +309,11 @@ impl Raft {
             follower.next = Index(follower.matched.max(upto).0 + 1);
             follower.window = follower.next;
         }
+        self.on_progress(cx);
+    }
+
+    /// A follower or the leader's own store has more entries.
+    pub(super) fn on_progress(&mut self, cx: &mut Cx<'_>) {
         self.advance_commit();
         self.reconfigure(cx.now);
         self.send_timeout_now(cx);
@@ -381,6 +386,7 @@ impl Raft {
                 conflict => {
                     if conflict.is_some() {
                         self.log.truncate(matched);
+                        self.invalidate_store(matched);
                     }
                     if self.log.weight_after(self.applied) > 2 * UNAPPLIED_MAX {
                         break;

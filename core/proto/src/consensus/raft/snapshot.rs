@@ -126,6 +126,7 @@ impl Raft {
         } else {
             self.log = Log::new(last, configuration);
         }
+        self.invalidate_store(Index(0));
         self.group = group;
         self.remember(Memory { generation: group.number, ..Memory::default() });
         (self.commit, self.applied) = (last.index, last.index);

@@ -39,6 +39,10 @@ pub(in crate::engine) enum Warning {
     Recovered,
     /// A voter is too old for their state.
     Outgrown,
+    /// This voter cannot write its store.
+    VoterStore,
+    /// Its store has gone back.
+    RolledBack,
     /// They wait for `reset_voters`.
     NeedsReset,
 }

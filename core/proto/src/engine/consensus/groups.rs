@@ -10,6 +10,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::option::names;
 use super::{Agreement, timing};
 use crate::config::Recovery;
 use crate::consensus::group::Group;
@@ -25,6 +26,7 @@ use crate::outbox::{Agreed, Outbox};
 use crate::time::Now;
 use crate::wire::announcement::{Announcement, Role, Status};
 use crate::wire::quorum::{Generation, Message, Roster};
+use crate::wire::voter_trailer::StoreMark;
 
 /// For how many election timeouts a group without a leader keeps its voters, although another group works: 10 s by default.
 /// Chosen: several failed elections, and the time that gossip needs to find the other voters after a partition.
@@ -54,10 +56,6 @@ pub(super) struct Groups {
 
 fn announcement(entry: &Entry) -> Option<Announcement> {
     Announcement::read(entry.metadata.voters()?).ok()
-}
-
-fn names(seats: &[NodeName]) -> String {
-    seats.iter().map(|seat| &**seat).collect::<Vec<_>>().join(",")
 }
 
 impl Engine {
@@ -99,9 +97,7 @@ impl Engine {
         if verdict.new_rivals > 0 {
             self.views.warn(now, Warning::Rival, || rival_warning(verdict.abandoned.as_ref(), &roster), out);
         }
-        if roster != before && is_unrelated {
-            self.check_option(now, &roster, out);
-        }
+        self.review_option(now, &before, out);
     }
 
     fn sightings(&mut self) -> Vec<Sighting> {
@@ -124,29 +120,14 @@ impl Engine {
         announcers.iter().filter_map(|&peer| sighting(members.get(peer)?)).collect()
     }
 
-    /// Warns if this member has found a group with other voters than its option `quorum` names.
-    fn check_option(&mut self, now: Now, roster: &Roster, out: &mut Outbox) {
-        let configured: Vec<NodeName> = self.config.seats().collect();
-        if !configured.is_empty() && !roster.has_seats(&configured) {
-            self.counters.quorum_mismatches += 1;
-            let (option, voters) = (names(&configured), names(&roster.seats));
-            let text = || {
-                format!(
-                    "the option quorum = {option} conflicts with the cluster, whose voters are {voters}: this member uses those \
-                     voters. Set quorum = {voters}, or change the voters with set_voters"
-                )
-            };
-            self.views.warn(now, Warning::Quorum, text, out);
-        }
-    }
-
     /// A member founds a group only after it has heard from its seeds, and only if it knows of no working one.
     pub(super) fn may_found(&self) -> MayFound {
         let has_joined = (self.joining.settled || self.joining.contacts.is_first_round_over())
             && !self.joining.contacts.is_entering();
-        let is_needed = has_joined && !self.agreement.groups.is_any_working;
         match self.config.quorum_recovery {
-            _ if !is_needed && !self.agreement.rules.lack(Mutant::FoundsBlindly) => MayFound::Never,
+            _ if self.agreement.rules.lack(Mutant::FoundsBlindly) => MayFound::Always,
+            _ if !has_joined => MayFound::NotYet,
+            _ if self.agreement.groups.is_any_working => MayFound::Never,
             Recovery::Manual => MayFound::ByOrder,
             Recovery::Auto => MayFound::Always,
         }
@@ -164,7 +145,14 @@ impl Engine {
         let status = agreement.arbiter.status(now.mono, agreement.role());
         let has_news = agreement.group.is_some() || status.abandoned.is_some();
         let roster = Some(agreement.arbiter.roster()).filter(|roster| has_news && roster.group.exists());
-        let status = Status { process: agreement.process, ..roster.map_or_else(Status::default, |_| status) };
+        let store =
+            agreement.group.as_ref().and_then(|group| group.store()).map(|mark| StoreMark { writes: 0, ..mark });
+        let status = Status {
+            process: agreement.process,
+            store,
+            edited_option: agreement.option.edit(),
+            ..roster.map_or_else(Status::default, |_| status)
+        };
         let published = Some((roster.map(|roster| (roster.group, roster.change)), status));
         if core::mem::replace(&mut agreement.groups.published, published) == published {
             return;
@@ -221,7 +209,8 @@ impl Agreement {
         let lineage = |group: &Group| group.raft().group();
         let is_foreign = |group: &Group| lineage(group).exists() && !lineage(group).is_related(roster.group);
         let resumed = self.groups.suspended.iter().position(|group| !is_foreign(group));
-        let resumed = resumed.map(|at| Box::new(self.groups.suspended.remove(at)));
+        let mut resumed = resumed.map(|at| Box::new(self.groups.suspended.remove(at)));
+        resumed.iter_mut().for_each(|group| group.reclaim_store());
         if let Some(loser) = self.group.take_if(|group| is_foreign(group)) {
             events.push(Agreed::SetAside {
                 generation: lineage(&loser).number,
@@ -245,6 +234,7 @@ impl Agreement {
         let (own, followed) = (raft.map(|raft| raft.group()).unwrap_or_default(), self.arbiter.roster().group);
         let is_known = message.group.is_related(own) || message.group.is_related(followed);
         let is_first = !message.group.exists() || !own.exists() && !followed.exists();
+        let from = message.trailer.store.map_or(from, |mark| mark.id);
         let is_forsaken = self.groups.forsaken.iter().any(|lineage| lineage.is_related(message.group));
         (is_known || is_first || raft.is_some_and(|raft| raft.has_promised(from, message.term))) && !is_forsaken
     }

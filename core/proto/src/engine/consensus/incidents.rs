@@ -20,6 +20,12 @@ impl Engine {
                     let text = "a voter runs a release that cannot hold the present agreed keys and locks, so it has no vote: upgrade it";
                     (Warning::Outgrown, text)
                 }
+                Incident::RolledBack => {
+                    self.counters.quorum_stores_rejected += 1;
+                    let text = "another voter has seen a later state of this member's Raft store, so this member rejoins as a learner. Its \
+                                data_dir was restored or cloned, or its disk loses synced writes";
+                    (Warning::RolledBack, text)
+                }
                 Incident::NeedsReset => {
                     let text = "a majority of the voters has restarted without its state, and quorum_recovery is manual: locks and \
                                 agreed keys are unavailable. Make sure that the old processes are down, then call reset_voters";

@@ -9,13 +9,17 @@
 //! | `groups` | which group this member follows |
 //! | `exits` | proof that a holder's process has exited |
 //! | `incidents` | warnings about this member's voter |
+//! | `option` | an option `quorum` that differs from the voters |
 //! | `sequencers` | the locks and cuts of logs in total order |
+//! | `store` | the driver's interface to a durable voter |
 //! | `voters` | the Raft configuration, and how the application changes it |
 
 mod exits;
 mod groups;
 mod incidents;
+mod option;
 mod sequencers;
+mod store;
 mod voters;
 
 use alloc::boxed::Box;
@@ -25,6 +29,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use self::groups::Groups;
+use self::option::QuorumOption;
 use self::sequencers::Sequencers;
 use self::voters::Reset;
 use super::application::view::Warning;
@@ -62,6 +67,7 @@ pub(super) struct Agreement {
     /// Knows the group that this node follows, and its seats.
     pub arbiter: Arbiter,
     groups: Groups,
+    option: QuorumOption,
     reset: Reset,
     /// Only if this node has a seat, had one, or is about to get one.
     pub group: Option<Box<Group>>,
@@ -88,6 +94,8 @@ pub(super) struct Agreement {
     /// This run as a voter, and the settings that it would propose.
     me: Voter,
     settings: Settings,
+    /// The driver has a store for the voter.
+    is_durable: bool,
     /// What the engine itself has to keep.
     pub rules: Rules,
 }
@@ -114,6 +122,7 @@ impl Agreement {
         let mut agreement = Agreement {
             arbiter: Arbiter::new(config.seats().collect()),
             groups: Groups::default(),
+            option: QuorumOption::new(config),
             reset: Reset::default(),
             group: None,
             client: Client::new(me.run, me.name.clone(), Rules::default()),
@@ -125,6 +134,7 @@ impl Agreement {
             witnessed: SortedSet::new(),
             witnessed_versions: (0, 0),
             is_retired: false,
+            is_durable: false,
             leads: false,
             leader: (None, now.mono),
             me: Voter { seat: me.name.clone(), run: me.run, epoch: me.epoch, version: crate::wire::PROTOCOL_MAX },
@@ -147,6 +157,9 @@ impl Agreement {
         self.group.get_or_insert_with(|| {
             let roster = self.arbiter.roster();
             let mut group = Box::new(Group::new(cx, self.me.clone(), roster.seats.clone(), self.settings, self.rules));
+            if self.is_durable {
+                group.use_store();
+            }
             group.on_roster(roster);
             group.on_holders(cx.now, self.holders.iter().map(|(voter, _)| voter.clone()));
             group
@@ -497,6 +510,9 @@ impl Engine {
         self.find_voters(now, &mut events, out);
         self.witness_sessions(&mut events);
         self.report_incidents(now, out);
+        if self.agreement.group.as_mut().is_some_and(|group| group.announce_flush()) {
+            events.push(Agreed::Flush);
+        }
         if is_reset_refused {
             self.views.warn(
                 now,
@@ -519,7 +535,7 @@ impl Engine {
         let leads = self.agreement.group.as_ref().is_some_and(|group| group.raft().is_informed_leader());
         self.counters.quorum_leads += u64::from(leads && !self.agreement.leads);
         self.agreement.leads = leads;
-        let leader = self.agreement.group.as_ref().and_then(|group| group.raft().leader());
+        let leader = self.agreement.group.as_ref().and_then(|group| group.leader());
         if leader != self.agreement.leader.0 {
             self.agreement.leader = (leader, now.mono);
         }

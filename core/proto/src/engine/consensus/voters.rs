@@ -173,7 +173,13 @@ impl Engine {
             }
         }
         agreement.sought = seats;
-        agreement.tell_holders(now);
+        let is_live = |run: &RunId| {
+            self.members.find(*run).and_then(|peer| self.members.get(peer)).is_some_and(|entry| entry.is_live())
+        };
+        let runs = self.agreement.holders.iter().map(|(voter, _)| voter.run).filter(is_live);
+        let stores: Vec<_> = runs.filter_map(|run| Some((run, self.published_status(run)?.store?))).collect();
+        self.agreement.group.iter_mut().for_each(|group| group.on_stores(stores.iter().copied()));
+        self.agreement.tell_holders(now);
     }
 }
 

@@ -1,0 +1,17 @@
+//! Durable voters. The voter *is* its store: any number may restart at once, and continue under their old ids.
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`flusher`] | what to write and when, and which messages wait for it; under the engine's lock |
+//! | [`store`] | writes and compacts the file; on the driver's storage thread |
+//! | [`recovery`] | reads the file, and tells a torn tail from damage |
+//! | [`record`] | the file's format |
+//! | [`witness`] | which run has which store, and whether a store has gone back in time |
+//!
+//! A store that may have forgotten a promise keeps its log but loses its id. Its voter rejoins as a learner, like a volatile one.
+
+pub mod flusher;
+pub mod record;
+pub mod recovery;
+pub mod store;
+pub mod witness;

@@ -1,0 +1,329 @@
+//! The leader's handling of client requests, and the replies that they wait for.
+//!
+//! ```text
+//! request ──propose──▶ confirming ──a majority answers──▶ committing ──applied──▶ reply
+//! ```
+//! A later grant is pushed immediately, and repeated until the client acknowledges it. While slow disks stall the log, a confirmed
+//! request also gets a reply without its answers, which renews its session.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use super::cx::{Cx, Say};
+use super::leases::{Leading, Leases};
+use super::machine::{Effects, Machine};
+use super::mutants::Mutant;
+use super::upgrade::commands;
+use crate::id::RunId;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::time::Instant;
+use crate::wire::agreement::{Command, LIST_MAX, News, Reply, Request, Session, Standing, Watch};
+use crate::wire::quorum::{Index, Term};
+
+/// The maximum number of clients that a leader tracks. Requests from further clients get no reply. Not derived.
+pub const CONTACTS_MAX: usize = 2048;
+
+/// The maximum number of requests waiting for a quorum. Beyond it the oldest is dropped, and its client retries. Not
+/// derived.
+pub const PENDING_MAX: usize = 2048;
+
+/// A reply takes no further watch update beyond this size. With the largest entry it still fits in an envelope.
+const PAGES_MAX: usize = 96 << 10;
+
+#[derive(Debug)]
+pub struct Requests {
+    term: Term,
+    leases: Leases,
+    confirming: VecDeque<PendingRequest>,
+    committing: VecDeque<PendingRequest>,
+    /// The applied index, and since when later entries have been waiting for a majority.
+    progress: Option<(Index, Instant)>,
+    contacts: SortedMap<RunId, Contact>,
+    /// Scheduled notifications, by time and client.
+    again: SortedSet<(Instant, RunId)>,
+    /// The state machine's last number when watchers were last notified.
+    told: u64,
+}
+
+/// A request that waits for its reply.
+#[derive(Debug)]
+struct PendingRequest {
+    via: RunId,
+    request: Request,
+    /// The round in which a majority must confirm this leader.
+    round: u64,
+    /// The last entry that the request proposed.
+    index: Index,
+}
+
+#[derive(Debug)]
+struct Contact {
+    /// The voter that forwards the client's requests, or the client itself.
+    via: RunId,
+    heard: Instant,
+    session: Session,
+    /// Acts that are in the log but not yet applied.
+    proposed: SortedSet<u64>,
+    /// Grants that the client has not acknowledged.
+    granted: SortedSet<u64>,
+    watches: Vec<Watch>,
+    /// No watched key has changed up to this version.
+    unchanged: u64,
+    /// Watch updates are in flight to the client.
+    is_told: bool,
+    /// The client's entry in `again`.
+    notify_at: Option<Instant>,
+}
+
+impl Requests {
+    pub fn new(now: Instant, leader: &Leading<'_>) -> Requests {
+        Requests {
+            term: leader.raft.term(),
+            leases: Leases::new(now, leader),
+            confirming: VecDeque::new(),
+            committing: VecDeque::new(),
+            progress: None,
+            contacts: SortedMap::new(),
+            again: SortedSet::new(),
+            told: 0,
+        }
+    }
+
+    /// The numbers of tracked clients and of pending requests.
+    pub fn load(&self) -> (usize, usize) {
+        (self.contacts.len(), self.confirming.len() + self.committing.len())
+    }
+
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    pub fn on_request(&mut self, cx: &Cx<'_>, leader: &mut Leading<'_>, via: RunId, mut request: Request) {
+        let (machine, session) = (leader.machine, Session { run: request.client, ticket: request.session });
+        if !self.note(cx.now, machine, via, session, &request) {
+            return;
+        }
+        let before = leader.raft.last().index;
+        let mut is_taken = true;
+        if request.remembers > machine.last() && !leader.rules.lack(Mutant::Forgetful) {
+            is_taken &= leader.propose(&Command::Raise { above: request.remembers });
+        }
+        if machine.has(session) {
+            if !self.leases.renew(cx.now, leader, session) {
+                return;
+            }
+            is_taken = is_taken && self.propose_acts(leader, session, &mut request);
+        } else if let Some(name) = &request.open {
+            is_taken &= leader.propose(&Command::Open { session, name: name.clone() });
+        }
+        let last = leader.raft.last().index;
+        let index = if last > before || !self.contacts[&session.run].proposed.is_empty() { last } else { Index(0) };
+        // If the log is full, the client retries.
+        if (is_taken || machine.has(session) && self.is_stalled(cx))
+            && let Some(round) = leader.raft.confirm()
+        {
+            if self.load().1 == PENDING_MAX {
+                self.committing.pop_front().or_else(|| self.confirming.pop_front());
+            }
+            self.confirming.push_back(PendingRequest { via, request, round, index });
+        }
+    }
+
+    /// Proposes the request's new acts in order, and stops at the first that fails. Returns `false` if the log is full.
+    fn propose_acts(&mut self, leader: &mut Leading<'_>, session: Session, request: &mut Request) -> bool {
+        let proposed = &mut self.contacts.get_mut(&session.run).expect("it was just noted").proposed;
+        for (number, act) in core::mem::take(&mut request.acts) {
+            if leader.machine.answer((session.run, number)).is_some() || proposed.contains(&number) {
+                continue;
+            }
+            // The reply tells the client which commands the group accepts.
+            if !leader.accepts(act.version()) {
+                break;
+            }
+            if !leader.propose(&Command::Act { session, number, settled: request.settled, act }) {
+                return false;
+            }
+            proposed.insert(number);
+        }
+        let Some(claims) = request.claims.as_ref().filter(|_| !leader.rules.lack(Mutant::Hoarder)) else { return true };
+        !leader.machine.has_others(session.run, request.upto, claims)
+            || leader.propose(&Command::Keep { session, upto: request.upto, claims: claims.clone() })
+    }
+
+    fn is_stalled(&self, cx: &Cx<'_>) -> bool {
+        self.progress.is_some_and(|(_, since)| since + cx.timing.heartbeat / 2 <= cx.now)
+    }
+
+    /// Updates the client's state from its request. Returns `false` at the client limit.
+    fn note(&mut self, now: Instant, machine: &Machine, via: RunId, session: Session, request: &Request) -> bool {
+        if self.contacts.len() >= CONTACTS_MAX && !self.contacts.contains_key(&session.run) {
+            let silent = |contact: &Contact| contact.heard + machine.lease() * 2 < now;
+            self.contacts.retain(|_, contact| !silent(contact));
+            if self.contacts.len() >= CONTACTS_MAX {
+                return false;
+            }
+        }
+        let contact = self.contacts.entry(session.run).or_insert_with(|| Contact {
+            via,
+            heard: now,
+            session,
+            proposed: SortedSet::new(),
+            granted: SortedSet::new(),
+            watches: Vec::new(),
+            unchanged: 0,
+            is_told: false,
+            notify_at: None,
+        });
+        if contact.session != session {
+            contact.proposed.clear();
+            contact.granted.clear();
+        }
+        (contact.via, contact.heard, contact.session) = (via, now, session);
+        contact.proposed.retain(|&number| number >= request.settled);
+        contact.proposed.retain(|&number| machine.answer((session.run, number)).is_none());
+        contact.granted.retain(|number| request.waiting.contains(number) || *number > request.upto);
+        contact.watches.clone_from(&request.watches);
+        contact.unchanged = 0;
+        // The reply to this request carries the watch updates.
+        contact.is_told = !request.watches.is_empty();
+        true
+    }
+
+    /// Handles the effects of applied commands.
+    pub fn on_effects(&mut self, now: Instant, leader: &mut Leading<'_>, effects: Effects) {
+        effects.sessions.into_iter().for_each(|run| self.leases.on_session(now, leader, run));
+        for (run, number) in effects.granted {
+            if let Some(contact) = self.contacts.get_mut(&run) {
+                contact.granted.insert(number);
+                self.schedule_notification(run, now);
+            }
+        }
+    }
+
+    /// Schedules a notification to the client.
+    fn schedule_notification(&mut self, run: RunId, at: Instant) {
+        let Some(contact) = self.contacts.get_mut(&run) else { return };
+        if let Some(old) = contact.notify_at.replace(at) {
+            self.again.remove(&(old, run));
+        }
+        self.again.insert((at, run));
+    }
+
+    /// Expires sessions, and sends the replies and notifications that are due.
+    pub fn act(&mut self, cx: &mut Cx<'_>, leader: &mut Leading<'_>, exited: &SortedSet<RunId>) {
+        self.leases.tick(cx, leader, exited);
+        self.answer(cx, leader);
+        self.notify(cx, leader);
+    }
+
+    /// Replies to the requests that a majority has confirmed. Both queues become ready in order.
+    fn answer(&mut self, cx: &mut Cx<'_>, leader: &Leading<'_>) {
+        let (confirmed, applied) = (leader.raft.confirmed(), leader.raft.applied());
+        let progress = self.progress.filter(|&(index, _)| index == applied).unwrap_or((applied, cx.now));
+        self.progress = (applied < leader.raft.last().index).then_some(progress);
+        while self.committing.front().is_some_and(|pending| pending.index <= applied) {
+            let pending = self.committing.pop_front().expect("there is a first");
+            self.reply(cx, leader, &pending);
+        }
+        while self.confirming.front().is_some_and(|pending| pending.round <= confirmed) {
+            let pending = self.confirming.pop_front().expect("there is a first");
+            let is_open = leader.machine.has(Session { run: pending.request.client, ticket: pending.request.session });
+            if pending.index <= applied || is_open && self.is_stalled(cx) {
+                self.reply(cx, leader, &pending);
+            }
+            if pending.index > applied {
+                self.committing.push_back(pending);
+            }
+        }
+    }
+
+    fn reply(&mut self, cx: &mut Cx<'_>, leader: &Leading<'_>, PendingRequest { via, request, .. }: &PendingRequest) {
+        let machine = leader.machine;
+        let run = request.client;
+        let session = Session { run, ticket: request.session };
+        let mut reply = blank(leader, session);
+        reply.stamp = request.stamp;
+        if reply.is_open {
+            reply.answers = machine.answers(run, request.settled).take(LIST_MAX).collect();
+            let standing = |&number: &u64| (number, machine.standing((run, number)));
+            let waiting = request.waiting.iter().map(standing).filter(|(_, s)| *s != Standing::Waits);
+            let lost = request.claims.iter().flatten().map(standing).filter(|(_, s)| *s == Standing::Over);
+            reply.claims = waiting.chain(lost).take(LIST_MAX).collect();
+        }
+        let mut budget = PAGES_MAX;
+        reply.news = request.watches.iter().map(|watch| machine.news(watch, &mut budget)).collect();
+        let brings_news = reply.news.iter().any(|news| !news.entries.is_empty());
+        if let Some(contact) = self.contacts.get_mut(&run) {
+            contact.is_told = brings_news;
+        }
+        if brings_news {
+            self.schedule_notification(run, cx.now + cx.timing.heartbeat);
+        }
+        cx.out.push((*via, Say::Reply(reply)));
+    }
+
+    /// Pushes grants and watch updates to clients.
+    fn notify(&mut self, cx: &mut Cx<'_>, leader: &Leading<'_>) {
+        let machine = leader.machine;
+        if self.told < machine.last() {
+            self.told = machine.last();
+            let watching = self.contacts.iter().filter(|(_, contact)| !contact.watches.is_empty() && !contact.is_told);
+            let watching: Vec<RunId> = watching.map(|(&run, _)| run).collect();
+            watching.into_iter().for_each(|run| self.schedule_notification(run, cx.now));
+        }
+        while let Some(&(at, run)) = self.again.first().filter(|(at, _)| *at <= cx.now) {
+            self.again.remove(&(at, run));
+            let Some(contact) = self.contacts.get_mut(&run) else { continue };
+            contact.notify_at = None;
+            if contact.heard + machine.lease() * 2 < cx.now {
+                self.contacts.remove(&run);
+                continue;
+            }
+            let mut reply = blank(leader, contact.session);
+            let granted = contact.granted.iter().map(|&number| (number, machine.standing((run, number))));
+            reply.claims = granted.take(LIST_MAX).collect();
+            let mut budget = PAGES_MAX;
+            for watch in &contact.watches {
+                if !machine.knows(watch) {
+                    reply.news.push(machine.news(watch, &mut budget));
+                    continue;
+                }
+                // Skip the entries that are known to be unchanged.
+                let news = machine
+                    .news(&Watch { version: watch.version.max(contact.unchanged), ..watch.clone() }, &mut budget);
+                if !news.entries.is_empty() {
+                    reply.news.push(News { from: watch.version, ..news });
+                }
+            }
+            contact.is_told = !reply.news.is_empty();
+            if reply.news.is_empty() {
+                contact.unchanged = machine.last();
+            }
+            if !reply.claims.is_empty() || contact.is_told {
+                cx.out.push((contact.via, Say::Reply(reply)));
+                self.schedule_notification(run, cx.now + cx.timing.heartbeat);
+            }
+        }
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.again.first().map(|&(at, _)| at).into_iter().chain(self.leases.deadline()).min()
+    }
+}
+
+fn blank(Leading { run, raft, machine, .. }: &Leading<'_>, session: Session) -> Reply {
+    Reply {
+        client: session.run,
+        leader: *run,
+        stamp: 0,
+        session: session.ticket,
+        is_open: machine.has(session),
+        ticket: machine.last(),
+        lease: machine.lease_of(session.run).as_millis() as u32,
+        generation: machine.generation(),
+        commands: commands(raft, machine),
+        answers: Vec::new(),
+        claims: Vec::new(),
+        news: Vec::new(),
+    }
+}

@@ -1,0 +1,86 @@
+//! The option `quorum`, where it differs from the voters.
+//!
+//! Volatile voters adopt an edited option when all restart. Durable voters would ignore it forever, so each stores the option that it
+//! had when the seats last changed. Once a majority publishes the same edit, the leader makes it a change of the voters. One member's
+//! mistake, or an option that `set_voters` has outdated, changes nothing.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::config::Config;
+use crate::consensus::machine::write_voters;
+use crate::engine::Engine;
+use crate::engine::application::view::Warning;
+use crate::id::NodeName;
+use crate::outbox::Outbox;
+use crate::rng::mix;
+use crate::time::Now;
+use crate::wire::quorum::Roster;
+
+pub(super) struct QuorumOption {
+    /// The digests of this run's option, and of the one at the last change of the seats.
+    digest: u64,
+    pub baseline: u64,
+    /// The roster comes from the store, and has not been compared with the option yet.
+    pub is_unchecked: bool,
+    is_requested: bool,
+}
+
+impl QuorumOption {
+    pub fn new(config: &Config) -> QuorumOption {
+        let digest = config.seats().fold(0, |digest, seat| digest ^ mix(crc32fast::hash(seat.as_bytes()).into()));
+        QuorumOption { digest, baseline: digest, is_unchecked: false, is_requested: false }
+    }
+
+    /// The option's digest, if it was edited and is not empty.
+    pub fn edit(&self) -> Option<u64> {
+        Some(self.digest).filter(|&digest| digest != self.baseline && digest != 0)
+    }
+}
+
+pub(super) fn names(seats: &[NodeName]) -> String {
+    seats.iter().map(|seat| &**seat).collect::<Vec<_>>().join(",")
+}
+
+impl Engine {
+    /// Compares the option with the voters, after a review that began with the roster `before`.
+    pub(super) fn review_option(&mut self, now: Now, before: &Roster, out: &mut Outbox) {
+        let (roster, configured) = (self.roster().clone(), self.config.seats().collect::<Vec<_>>());
+        let (option, conflicts) =
+            (&mut self.agreement.option, !configured.is_empty() && !roster.has_seats(&configured));
+        if !conflicts || !roster.has_seats(&before.seats) {
+            option.baseline = option.digest;
+        }
+        let is_new_group = roster != *before && !roster.group.is_related(before.group);
+        if (core::mem::take(&mut option.is_unchecked) || is_new_group) && conflicts {
+            self.counters.quorum_mismatches += 1;
+            let (option, voters) = (names(&configured), names(&roster.seats));
+            let text = || {
+                format!(
+                    "the option quorum = {option} conflicts with the cluster, whose voters are {voters}: this member uses those \
+                     voters. Set quorum = {voters}, or change the voters with set_voters"
+                )
+            };
+            self.views.warn(now, Warning::Quorum, text, out);
+        }
+        if self.is_edit_due(&configured) {
+            self.agreement.option.is_requested = true;
+            self.agreement.client.write(now.mono, [write_voters(&configured)].into());
+        }
+    }
+
+    fn is_edit_due(&self, configured: &[NodeName]) -> bool {
+        let Some(edit) = self.agreement.option.edit().filter(|_| !self.agreement.option.is_requested) else {
+            return false;
+        };
+        let live = |seat: &NodeName| self.members.get(self.members.find_name(seat)?).filter(|entry| entry.is_live());
+        let agrees = |seat: &&NodeName| {
+            live(seat).and_then(|entry| self.published_status(entry.run)?.edited_option) == Some(edit)
+        };
+        let seats = &self.roster().seats;
+        self.agreement.group.as_ref().is_some_and(|group| group.raft().leads())
+            && seats.iter().filter(agrees).count() > seats.len() / 2
+            && configured.iter().all(|seat| live(seat).is_some())
+    }
+}

@@ -1,0 +1,133 @@
+"""Voters with a `data_dir`, on real files: restarts, kills, damage, and the limits of the store."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import bruit
+import pytest
+from conftest import until
+
+WRITER = """
+    import itertools, sys
+    import bruit
+
+    keys = bruit.Node("a", bind="127.0.0.1:0", quorum="a", quorum_lease="2s", data_dir=sys.argv[1]).start().agreed("config")
+    for number in itertools.count():
+        # The filler makes the store compact its file.
+        keys.write({str(number): "", "filler": bytes(15_000)}, timeout=30)
+        print("wrote", number)
+"""
+
+
+@contextlib.contextmanager
+def voters(root: Path, names: str, **options: Any) -> Iterator[list[bruit.Node]]:
+    """One node per letter, on a new port at every start."""
+    options = {"bind": "127.0.0.1:0", "quorum": ",".join(names), "quorum_lease": "2s", "quorum_recovery": "manual", **options}
+    with contextlib.ExitStack() as stack:
+        nodes: list[bruit.Node] = []
+        for name in names:
+            nodes.append(bruit.Node(name, data_dir=str(root / name), seeds=[node.address for node in nodes], **options).start())
+            stack.callback(nodes[-1].stop)
+        yield nodes
+
+
+def await_votes(nodes: list[bruit.Node]) -> None:
+    until(lambda: all(node.is_ready_voter for node in nodes), 30)
+
+
+def test_a_majority_restarts_with_all_keys_and_higher_tokens(tmp_path):
+    with voters(tmp_path, "abc") as nodes:
+        await_votes(nodes)
+        with nodes[0].lock("job", timeout=30) as lock:
+            fence = lock.fence
+        version = nodes[0].agreed("config").put("k", "v", timeout=30)
+    with voters(tmp_path, "bc", quorum="a,b,c") as (b, _):
+        entry = b.agreed("config").refresh(30).entry("k")
+        assert (entry.value, entry.version, entry.is_old) == (b"v", version, False)
+        assert b.lock("job").acquire(0) > fence
+
+
+def test_a_kill_loses_no_acknowledged_write(tmp_path, script):
+    writer = script(WRITER, str(tmp_path / "a"))
+    writer.expect("wrote 700", 120)
+    writer.process.kill()
+    writer.process.wait()
+    assert (tmp_path / "a" / "raft").stat().st_size < 6 << 20
+    with voters(tmp_path, "a") as (a,):
+        assert set(a.agreed("config").refresh(30)) >= set(map(str, range(701)))
+        assert a.stats()["quorum_stores_rejected"] == 0
+
+
+def test_a_voter_with_a_damaged_store_fetches_the_state_and_keeps_the_file(tmp_path):
+    with voters(tmp_path, "abc") as nodes:
+        await_votes(nodes)
+        nodes[0].agreed("config").put("k", "v", timeout=30)
+    damaged = (tmp_path / "a" / "raft").read_bytes()[:100]
+    (tmp_path / "a" / "raft").write_bytes(damaged)
+    with voters(tmp_path, "abc") as nodes:
+        await_votes(nodes)
+        assert nodes[0].agreed("config").refresh(30)["k"] == b"v"
+        assert [node.stats()["quorum_stores_rejected"] for node in nodes] == [1, 0, 0]
+    assert (tmp_path / "a" / "raft.old").read_bytes() == damaged
+
+
+def test_one_backup_restores_the_keys(tmp_path):
+    with voters(tmp_path, "abc") as nodes:
+        nodes[0].agreed("config").put("k", "v", timeout=30)
+        until(lambda: nodes[0].stats()["quorum_keys"] == 1)
+    for name in "bc":
+        shutil.rmtree(tmp_path / name)
+    with voters(tmp_path, "abc") as (a, _, c):
+        a.wait_for(3, timeout=30)
+        a.reset_voters("a", "b", "c", timeout=30)
+        assert c.agreed("config").refresh(30).entry("k").is_old
+
+
+def test_an_edited_option_changes_the_voters_and_keeps_the_keys(tmp_path):
+    with voters(tmp_path, "a") as (a,):
+        a.agreed("config").put("k", "v", timeout=30)
+    with voters(tmp_path, "abc") as nodes:
+        await_votes(nodes)
+        nodes[0].set_voters("b", timeout=30)
+    # The option is outdated now, but it was not edited.
+    with voters(tmp_path, "bac", quorum="a,b,c") as (b, _, _):
+        assert not b.agreed("config").refresh(30).entry("k").is_old
+        assert b.voters == ["b"]
+
+
+def test_a_member_without_a_seat_stores_nothing(tmp_path):
+    with voters(tmp_path, "ab", quorum="a") as (_, b):
+        b.agreed("config").put("k", "v", timeout=30)
+    assert not list((tmp_path / "b").glob("raft*"))
+
+
+def test_a_full_store_still_locks_shrinks_and_changes_its_voters(tmp_path):
+    with voters(tmp_path, "ab", quorum="a", quorum_max_bytes="300KiB", quorum_max_write="256KiB") as (a, b):
+        keys = b.agreed("config")
+        keys.put("large", bytes(256 << 10), timeout=30)
+        with pytest.raises(bruit.LimitError, match="quorum_max_bytes"):
+            keys.put("more", bytes(100 << 10))
+        keys.put("large", bytes(255 << 10))
+        with b.lock("job", timeout=30):
+            a.set_voters("b", timeout=30)
+        assert len(a.agreed("config").refresh()["large"]) == 255 << 10
+
+
+def test_unacknowledged_writes_apply_in_call_order_even_before_a_leave(tmp_path):
+    with voters(tmp_path, "ab", quorum="a") as (a, b):
+        keys = b.agreed("config")
+        keys.put("k", "first", timeout=30)
+        for number in range(1000):
+            keys.put("k", str(number), timeout=0)
+        b.leave(timeout=30)
+        assert a.agreed("config").refresh()["k"] == b"999"
+
+
+def test_a_transaction_of_too_many_keys_is_refused(tmp_path):
+    with voters(tmp_path, "a") as (a,), pytest.raises(bruit.TooBigError, match="1025 keys"):
+        a.agreed("c").write({str(number): "" for number in range(1025)})
