@@ -22,7 +22,7 @@ use bruit_proto::wire::agreement::{Answer, Bytes, Entry, Write};
 /// A namespace in the Raft-backed key-value store, with locks and elections. Members share it by name.
 ///
 /// A majority of the voters (option `quorum`) commits every change. Without a quorum nothing changes, and calls return
-/// `E_NO_QUORUM`. To start, and after losing their majority, the voters must all be up.
+/// `E_NO_QUORUM`. For their first start the voters must all be up. They are durable if they have a `data_dir`.
 ///
 /// Reads are local and may be stale. The first read starts the replication, so it may find nothing. Call
 /// [`AgreedKeys::refresh`] first for a linearizable read.
@@ -101,13 +101,14 @@ impl Node {
 }
 
 impl AgreedKeys {
-    /// Writes keys in one atomic transaction. Returns the new version of the last key.
+    /// Writes keys in one atomic transaction. Returns the new version of the last key. A node's writes apply in call order.
     ///
     /// # Errors
     ///
     /// - `E_CHANGED`: a key does not have the expected version. Nothing was written.
     /// - `E_LIMIT`: the store is full. Nothing was written.
-    /// - `E_TOO_BIG`: keys and values exceed 16 KiB. Nothing was written.
+    /// - `E_TOO_BIG`: there are more than 1,024 keys, or they and their values exceed `quorum_max_write`. Nothing was written.
+    /// - `E_BUSY`: too many writes are unacknowledged. Nothing was written.
     /// - `E_NO_QUORUM`, `E_TIMEOUT`: the outcome is unknown, and the write may still commit.
     pub fn write(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {
         block_on(self.write_task(writes, wait))
