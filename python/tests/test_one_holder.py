@@ -76,6 +76,14 @@ def test_the_kernel_reports_the_exit_of_a_holder_on_the_same_machine(voter, scri
     assert is_free(voter, name)
 
 
+@pytest.mark.parametrize("timeout", [0, 2])
+def test_a_timeout_names_the_lock_and_its_holder(voter, timeout):
+    with member(f"web-{timeout}", voter) as node, node.lock("invoices", timeout=30):
+        wait_until_seen(voter)
+        with pytest.raises(TimeoutError, match=f"invoices.*web-{timeout}"):
+            voter.lock("invoices").acquire(timeout)
+
+
 def witnesses(pid: int) -> bool:
     """Whether this process has a pidfd of that one."""
     for info in Path("/proc/self/fdinfo").iterdir():

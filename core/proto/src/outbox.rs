@@ -99,6 +99,8 @@ pub enum Completion {
 pub enum Agreed {
     /// The claim holds its key now.
     Granted { claim: u64, fence: u64 },
+    /// That member holds the key that the claim wants.
+    Blocked { claim: u64, holder: NodeName },
     /// The claim will not be granted.
     Refused { claim: u64, answer: agreement::Answer },
     /// The claim ended without being released. A handed-over claim is reported before its act completes.

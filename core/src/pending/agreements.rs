@@ -7,9 +7,11 @@ use super::Wake;
 use crate::delivery::notifier::Notifier;
 use crate::delivery::oneshot::Sender;
 use crate::delivery::watch::{Note, WatchQueue};
+use bruit_os::lock::Mutex;
 use bruit_proto::crdt::blob::Blob;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::id::NodeName;
 use bruit_proto::outbox::{Agreed, Outbox};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Instant, Now};
@@ -35,6 +37,8 @@ pub(crate) struct Agreements {
 pub(crate) struct ClaimState {
     /// The fencing token, or 0 before the grant.
     pub fence: AtomicU64,
+    /// The member that held the key at the last report. Only error messages read it.
+    pub blocker: Mutex<Option<NodeName>>,
     /// The claim is being handed over, and the voters have not answered yet.
     pub is_moving: AtomicBool,
     /// Why the claim has ended.
@@ -182,6 +186,11 @@ impl Agreements {
                     claimant.wake(wakes);
                 }
             }
+            Agreed::Blocked { claim, holder } => {
+                if let Some(claimant) = self.claims.get(&claim) {
+                    *claimant.state.blocker.lock() = Some(holder);
+                }
+            }
             Agreed::Kept { claim } => {
                 if let Some(claimant) = self.claims.get(&claim) {
                     claimant.state.is_moving.store(false, Release);
@@ -237,8 +246,11 @@ impl Agreements {
         }
     }
 
-    fn end(&mut self, claim: u64, why: Error, wakes: &mut Vec<Wake>) {
+    fn end(&mut self, claim: u64, mut why: Error, wakes: &mut Vec<Wake>) {
         if let Some(claimant) = self.claims.remove(&claim) {
+            if let Some(holder) = claimant.state.blocker.lock().as_ref().filter(|_| why.code == Code::Busy) {
+                why.text = format!("{} ({holder})", why.text);
+            }
             let _ = claimant.state.end.set(why);
             claimant.wake(wakes);
         }

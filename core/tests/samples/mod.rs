@@ -404,6 +404,7 @@ fn reply() -> Vec<u8> {
         answers: vec![(5, Answer::Written(301)), (6, Answer::Changed { at: 0, version: 301 })],
         claims: vec![(4, Standing::Holds(300))],
         news: vec![News { prefix: key("k"), from: 300, upto: 301, gone: 300, entries: vec![entry] }],
+        blockers: Vec::new(),
     };
     let mut bytes = Vec::new();
     reply.write(&mut Writer(&mut bytes));

@@ -125,6 +125,8 @@ struct Holding {
     delegated: Instant,
     /// A hand-over awaits its answer.
     is_moving: bool,
+    /// The last reported holder of the key, while the claim waits.
+    blocker: Option<NodeName>,
 }
 
 impl Holding {
@@ -238,7 +240,14 @@ impl Client {
         let number = self.act(now, claim.clone());
         self.claims.insert(
             number,
-            Holding { claim, standing: None, since: Instant::ZERO, delegated: Instant::ZERO, is_moving: false },
+            Holding {
+                claim,
+                standing: None,
+                since: Instant::ZERO,
+                delegated: Instant::ZERO,
+                is_moving: false,
+                blocker: None,
+            },
         );
         number
     }
@@ -477,6 +486,15 @@ impl Client {
             _ => {}
         }
         if matches!(self.session, Session::Open { ticket, .. } if ticket == reply.session) {
+            for (claim, holder) in reply.blockers {
+                if self
+                    .claims
+                    .get_mut(&claim)
+                    .is_some_and(|holding| holding.blocker.replace(holder.clone()).as_ref() != Some(&holder))
+                {
+                    events.push(Agreed::Blocked { claim, holder });
+                }
+            }
             reply.answers.into_iter().for_each(|(number, answer)| self.on_answer(now, number, answer, events));
             for (claim, standing) in reply.claims {
                 self.on_standing((now, stamp), claim, standing, events);

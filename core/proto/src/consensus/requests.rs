@@ -14,10 +14,10 @@ use super::leases::{Leading, Leases};
 use super::machine::{Effects, Machine};
 use super::mutants::Mutant;
 use super::upgrade::commands;
-use crate::id::RunId;
+use crate::id::{NodeName, RunId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
-use crate::wire::agreement::{Command, LIST_MAX, News, Reply, Request, Session, Standing, Watch};
+use crate::wire::agreement::{Act, Command, LIST_MAX, News, Reply, Request, Session, Standing, Watch};
 use crate::wire::quorum::{Index, Term};
 
 /// The maximum number of clients that a leader tracks. Requests from further clients get no reply. Not derived.
@@ -29,6 +29,9 @@ pub const PENDING_MAX: usize = 2048;
 
 /// A reply takes no further watch update beyond this size. With the largest entry it still fits in an envelope.
 const PAGES_MAX: usize = 96 << 10;
+
+/// The number of waiting claims whose blocker each reply updates. A few dozen names fit in a datagram.
+const BLOCKERS_MAX: usize = 32;
 
 #[derive(Debug)]
 pub struct Requests {
@@ -133,6 +136,10 @@ impl Requests {
     fn propose_acts(&mut self, leader: &mut Leading<'_>, session: Session, request: &mut Request) -> bool {
         let proposed = &mut self.contacts.get_mut(&session.run).expect("it was just noted").proposed;
         for (number, act) in core::mem::take(&mut request.acts) {
+            // The reply needs only the claims.
+            if matches!(act, Act::Claim { .. }) {
+                request.acts.push((number, act.clone()));
+            }
             if leader.machine.answer((session.run, number)).is_some() || proposed.contains(&number) {
                 continue;
             }
@@ -248,6 +255,7 @@ impl Requests {
             let standing = |&number: &u64| (number, machine.standing((run, number)));
             let waiting = request.waiting.iter().map(standing).filter(|(_, s)| *s != Standing::Waits);
             let lost = request.claims.iter().flatten().map(standing).filter(|(_, s)| *s == Standing::Over);
+            reply.blockers = blockers(machine, request);
             reply.claims = waiting.chain(lost).take(LIST_MAX).collect();
         }
         let mut budget = PAGES_MAX;
@@ -311,6 +319,23 @@ impl Requests {
     }
 }
 
+/// Who holds the keys of the request's new claims, and of its latest waiting ones.
+fn blockers(machine: &Machine, request: &Request) -> Vec<(u64, NodeName)> {
+    let new = request.acts.iter().filter_map(|(number, act)| match act {
+        Act::Claim { key, .. } => Some((*number, key)),
+        _ => None,
+    });
+    let waiting = request
+        .waiting
+        .iter()
+        .rev()
+        .take(BLOCKERS_MAX)
+        .filter_map(|&number| Some((number, machine.key_of((request.client, number))?)));
+    new.chain(waiting)
+        .filter_map(|(number, key)| Some((number, machine.blocker((request.client, number), key)?.clone())))
+        .collect()
+}
+
 fn blank(Leading { run, raft, machine, .. }: &Leading<'_>, session: Session) -> Reply {
     Reply {
         client: session.run,
@@ -325,5 +350,6 @@ fn blank(Leading { run, raft, machine, .. }: &Leading<'_>, session: Session) -> 
         answers: Vec::new(),
         claims: Vec::new(),
         news: Vec::new(),
+        blockers: Vec::new(),
     }
 }

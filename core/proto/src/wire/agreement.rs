@@ -201,6 +201,8 @@ pub struct Reply {
     pub answers: Vec<(u64, Answer)>,
     pub claims: Vec<(u64, Standing)>,
     pub news: Vec<News>,
+    /// For error messages: a member that holds the key of each claim that was not granted. Protocol 2 ignores it.
+    pub blockers: Vec<(u64, NodeName)>,
 }
 
 /// The state of a claim.
@@ -648,6 +650,9 @@ impl Reply {
             w.varint(news.gone);
             write_list(w, &news.entries, |w, entry| entry.write(w));
         });
+        if !self.blockers.is_empty() {
+            w.value(&self.blockers);
+        }
     }
 
     pub fn read(r: &mut Reader<'_>) -> Read<Reply> {
@@ -667,6 +672,7 @@ impl Reply {
                 let (prefix, from, upto, gone) = (read_key(r)?, r.counter()?, r.counter()?, r.counter()?);
                 Ok(News { prefix, from, upto, gone, entries: read_list(r, Entry::read)? })
             })?,
+            blockers: r.value()?,
         })
     }
 }

@@ -51,6 +51,7 @@ impl Talk {
             answers,
             claims,
             news: Vec::new(),
+            blockers: Vec::new(),
         };
         self.client.on_reply(self.now, reply, &mut self.events);
     }

@@ -517,7 +517,11 @@ impl World {
                     return self.saw(&node.name, key, floor, Some((version, value)), true);
                 }
             }
-            Agreed::Kept { .. } | Agreed::Voters | Agreed::Changed(_) | Agreed::Current { .. } => {}
+            Agreed::Blocked { .. }
+            | Agreed::Kept { .. }
+            | Agreed::Voters
+            | Agreed::Changed(_)
+            | Agreed::Current { .. } => {}
             Agreed::Flush | Agreed::Witness { .. } | Agreed::SetAside { .. } => {
                 unreachable!("only the engine reports these")
             }

@@ -24,6 +24,7 @@ const TRY_LOCK_TIMEOUT: bruit_proto::time::Duration = bruit_proto::time::Duratio
 pub struct Claimed {
     pub(super) node: Arc<Shared>,
     pub(super) claim: u64,
+    key: Bytes,
     state: Arc<ClaimState>,
     valid_until: Arc<AtomicU64>,
 }
@@ -103,7 +104,7 @@ impl Claimed {
         if !is_marked {
             node.mark_process();
         }
-        Ok(Claimed { node: node.clone(), claim, state, valid_until })
+        Ok(Claimed { node: node.clone(), claim, key, state, valid_until })
     }
 
     /// Returns the fencing token if the claim is not known to be lost and its lease is valid by this node's clock. The
@@ -142,7 +143,24 @@ impl Claimed {
     /// - `E_BUSY`: the key is held, and this claim does not queue.
     /// - `E_LOST`: the claim has ended.
     pub fn wait(&self, wait: Wait) -> Result<u64> {
-        self.state.notifier.block(wait, || self.grant())?.ok_or_else(|| timeout_error(&self.node))
+        self.state.notifier.block(wait, || self.grant())?.ok_or_else(|| self.timed_out())
+    }
+
+    fn timed_out(&self) -> Error {
+        let (code, blocker) = (timeout_error(&self.node).code, self.state.blocker.lock().clone());
+        let cause = match blocker {
+            _ if code == Code::NoQuorum => {
+                "was not granted: no majority of the voters (quorum) has answered".to_owned()
+            }
+            Some(holder) => format!("is held by {holder}; wait longer or try again"),
+            None => {
+                "was not granted in time: the voters are slow or less than a lease old, or others hold it".to_owned()
+            }
+        };
+        // The first byte is the length of the namespace.
+        let (name, key) = self.key[1..].split_at(self.key[0].into());
+        let path = if key.is_empty() { name.to_vec() } else { [name, b"/", key].concat() };
+        Error::new(code, format!("lock {:?} {cause}", String::from_utf8_lossy(&path)))
     }
 
     /// Async form of [`Claimed::wait`], for any executor. It has no timeout. Dropping the future leaves the claim pending;

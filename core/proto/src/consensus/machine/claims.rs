@@ -115,9 +115,21 @@ impl Machine {
         Answer::Ended
     }
 
+    /// The key that a claim holds or waits for.
+    pub fn key_of(&self, claim: Claim) -> Option<&Bytes> {
+        self.clients.get(&claim.0)?.claims.get(&claim.1)
+    }
+
+    /// A member that holds the key, unless this claim does.
+    pub fn blocker(&self, claim: Claim, key: &[u8]) -> Option<&NodeName> {
+        let holders = &self.keys.get(key)?.claims.as_ref()?.holders;
+        let ((run, _), _) = holders.first_key_value().filter(|_| !holders.contains_key(&claim))?;
+        Some(&self.clients[run].name)
+    }
+
     /// A claim's fencing token, 0 while it waits, or `None` if it does not exist.
     pub(super) fn fence(&self, claim: Claim) -> Option<u64> {
-        let key = self.clients.get(&claim.0)?.claims.get(&claim.1)?;
+        let key = self.key_of(claim)?;
         Some(self.keys.get(key)?.claims.as_ref()?.holders.get(&claim).copied().unwrap_or(0))
     }
 }
