@@ -79,6 +79,8 @@ pub struct Client {
     embargo: Instant,
     /// A grant's fencing token was too low, so the claim must be resubmitted in a new session.
     needs_new_session: bool,
+    /// The session has been idle and may expire at any moment, which would leave the outcome of a write unknown. Acts wait for a renewal.
+    is_reviving: bool,
     /// The leader that confirmed the last request.
     leader: Option<RunId>,
     watches: SortedMap<Bytes, Replica>,
@@ -162,6 +164,7 @@ impl Client {
             rivals: Grants::default(),
             embargo: Instant::ZERO,
             needs_new_session: false,
+            is_reviving: false,
             leader: None,
             watches: SortedMap::new(),
             has_ended: false,
@@ -338,7 +341,8 @@ impl Client {
                 self.lingering.insert(claim, until);
             }
         }
-        let keeps_writes = self.reaches_quorum(now);
+        // Without a quorum they would only delay the leave.
+        let keeps_writes = self.reaches_quorum(now) || self.tries == 0 && self.gateway.is_some();
         self.acts.retain(|act| keeps_writes && matches!(act, Act::Write { .. }));
         // A node that stops has no later turn.
         (self.in_flight, self.dirty_since, self.has_ended) = (0, None, true);
@@ -461,6 +465,9 @@ impl Client {
             (self.heard, self.leader) = (self.heard.max(Some(stamp)), Some(reply.leader));
             // Later requests may still be answered.
             (self.asked, self.tries) = ((stamp < self.sent).then_some(now), 0);
+            if core::mem::take(&mut self.is_reviving) && !self.acts.is_empty() {
+                self.news = Some(now);
+            }
             self.in_flight = self.asked.is_some().into();
             self.dirty_since = self.dirty_since.filter(|&since| stamp < since);
         }
@@ -678,8 +685,13 @@ impl Client {
             Session::None { ticket } => (ticket, false),
             Session::Open { ticket, .. } => (ticket, true),
         };
+        self.is_reviving |= self.sent + self.lease / 2 <= now;
         // An act sent before the session is confirmed could be applied twice.
-        let acts = if is_open { self.acts.batch(self.commands, self.rules) } else { Vec::new() };
+        let acts = if is_open && (!self.is_reviving || self.has_ended) {
+            self.acts.batch(self.commands, self.rules)
+        } else {
+            Vec::new()
+        };
         // A leaving member keeps its locks until its last writes are sent.
         let lists_claims = is_open && !(self.has_ended && self.acts.has_unsent());
         let is_renewal = self.has_ended || self.dirty_since.is_some() || self.renewed + self.pause(heartbeat) <= now;

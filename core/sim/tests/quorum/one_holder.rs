@@ -306,3 +306,13 @@ fn a_new_leader_honours_a_renewal_that_only_another_voter_knows() {
         })
     });
 }
+
+/// The session expired while the write was in flight, so its outcome was unknown although nothing had failed.
+#[test]
+fn a_write_at_the_end_of_an_idle_session_succeeds() -> Check {
+    let mut cluster = Cluster::formed(1, 4, "n0,n1,n2", None)?;
+    cluster.write(3, b"k", None)?;
+    let left = cluster.world.engine(3).claims_valid_until().unwrap().since(cluster.now());
+    cluster.world.run_for(left - Duration::from_micros(1));
+    cluster.write(3, b"k", None).map(drop)
+}
