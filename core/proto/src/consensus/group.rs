@@ -21,7 +21,7 @@ use super::machine::snapshot::{Decoder, Encoder};
 use super::machine::{Effects, Machine, SESSIONS_MAX};
 use super::mutants::{Mutant, Rules};
 use super::overdue::Overdue;
-use super::raft::bootstrap::MayFound;
+use super::raft::bootstrap::{CLOCK_MAX, MayFound};
 use super::raft::{Conclusion, Cx as RaftCx, LOG_MAX, Parts, Raft, Timing, Wanted};
 use super::requests::{CONTACTS_MAX, PENDING_MAX, Requests};
 use super::upgrade::{self, Upgrade};
@@ -186,13 +186,14 @@ impl Group {
         };
         match message.call {
             Call::Exited { run } if self.raft.leads() && self.raft.configuration().has(from) => self.note_exit(run),
-            Call::RolledBack { id } if id == self.raft.run() && id != self.peers.me => {
-                raft!(self, cx, |raft, inner| raft.renounce(inner, self.peers.me));
-                self.peers.update(cx.now, &mut self.raft);
+            Call::RolledBack { id } if id == self.raft.run() && self.has_resumed() => {
+                self.renounce(cx);
                 self.report(Incident::RolledBack);
             }
             Call::RequestVote { .. } | Call::Vote { .. }
                 if self.peers.is_on_probation(cx.now, cx.timing, &self.raft) => {}
+            // That leader would count this run as a new server, whatever id it claims.
+            Call::AppendEntries { .. } if self.has_resumed() && self.peers.speaks_protocol_2(run) => self.renounce(cx),
             _ => self.step(cx, from, message),
         }
         // The report may have been lost, or the leader may be new.
@@ -200,6 +201,16 @@ impl Group {
             self.report_exits();
         }
         self.finish(cx);
+    }
+
+    /// Whether this voter has the id of an earlier run.
+    fn has_resumed(&self) -> bool {
+        self.raft.run() != self.peers.me
+    }
+
+    fn renounce(&mut self, cx: &mut Cx<'_>) {
+        raft!(self, cx, |raft, inner| raft.renounce(inner, self.peers.me));
+        self.peers.update(cx.now, &mut self.raft);
     }
 
     /// Passes a message to Raft, and keeps its list of overdue sessions.
@@ -435,8 +446,12 @@ impl Group {
         if self.upgrade.negotiate(cx, &mut self.raft, &self.machine, settings).is_err() {
             self.report(Incident::Outgrown);
         }
-        let leader = &mut leading!(self);
+        let (has_resumed, leader) = (self.has_resumed(), &mut leading!(self));
         self.requests.take_if(|requests| requests.term() != leader.raft.term());
+        if self.requests.is_none() && has_resumed {
+            // If all stores were restored from backups, only the clock keeps fencing tokens from repeating. They stay below its second.
+            leader.propose(&Command::Raise { above: u64::from(cx.clock.min(CLOCK_MAX).saturating_sub(2)) << 32 });
+        }
         let requests = self.requests.get_or_insert_with(|| Requests::new(cx.now, leader));
         requests.on_effects(cx.now, leader, core::mem::take(effects));
         requests.act(cx, leader, &self.exited);

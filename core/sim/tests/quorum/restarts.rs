@@ -10,6 +10,9 @@ use super::{Check, ensure, needs_rule};
 const CLIENT: NodeIndex = 3;
 const KEY: &str = "k/acknowledged";
 
+/// Generations count seconds from 2025, and simulated clocks start earlier.
+const DECADE_MS: i64 = 10 * 365 * 86_400_000;
+
 fn durable(seed: u64, mutant: Option<Mutant>) -> Result<Cluster, String> {
     Cluster::with_disks(seed, 5, &config("n0,n1,n2"), 3, mutant)
 }
@@ -177,8 +180,7 @@ fn a_lone_voter_with_an_unreadable_store_does_not_start_empty_by_itself() -> Che
 fn tokens_grow_across_quick_restarts_without_a_disk() {
     needs_rule(Mutant::ReusesSeconds, |mutant| {
         let mut cluster = Cluster::with_disks(11, 1, &config_with("n0", "quorum_lease", "100ms"), 0, mutant)?;
-        // Generations count seconds from 2025.
-        cluster.world.step_wall(0, 10 * 365 * 86_400_000);
+        cluster.world.step_wall(0, DECADE_MS);
         let mut fences = Vec::new();
         for _ in 0..30 {
             cluster.restart(0);
@@ -186,4 +188,16 @@ fn tokens_grow_across_quick_restarts_without_a_disk() {
         }
         ensure(fences.is_sorted_by(|a, b| a < b), "a token repeats")
     });
+}
+
+#[test]
+fn tokens_grow_after_a_lone_voter_is_restored_from_a_backup() -> Check {
+    let mut cluster = Cluster::with_disks(12, 1, &config("n0"), 1, None)?;
+    cluster.world.step_wall(0, DECADE_MS);
+    let backup = cluster.disks[0].back_up(1);
+    (0..20).try_for_each(|_| cluster.write(0, b"k", None).map(drop))?;
+    let (_, fence) = cluster.lock(0, b"job")?;
+    cluster.disks[0] = backup;
+    cluster.restart(0);
+    ensure(cluster.lock(0, b"job")?.1 > fence, "a token repeats")
 }

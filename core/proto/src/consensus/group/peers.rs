@@ -9,6 +9,7 @@ use super::super::mutants::{Mutant, Rules};
 use super::super::raft::{Raft, Timing};
 use crate::id::RunId;
 use crate::time::Instant;
+use crate::wire::agreement::LARGE_STORE;
 use crate::wire::quorum::{Call, Message, Voter};
 use crate::wire::voter_trailer::StoreMark;
 
@@ -96,6 +97,10 @@ impl Peers {
 
     pub fn deadline(&self) -> Option<Instant> {
         (!self.rolled_back.is_empty()).then_some(self.tell_at)
+    }
+
+    pub fn speaks_protocol_2(&self, run: RunId) -> bool {
+        self.holders.iter().any(|holder| holder.run == run && holder.version < LARGE_STORE)
     }
 
     pub fn id_of(&self, raft: &Raft, run: RunId) -> RunId {

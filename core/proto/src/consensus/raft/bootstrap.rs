@@ -47,7 +47,7 @@ use crate::time::{Duration, Instant};
 use crate::wire::quorum::{Call, Configuration, Generation, Index, Memory, Position, Term, Voter};
 
 /// Caps the number taken from the clock (the year 2058), so that a next generation always exists.
-const CLOCK_MAX: u32 = (1 << 30) - (1 << 20);
+pub const CLOCK_MAX: u32 = (1 << 30) - (1 << 20);
 
 /// Keeps fencing tokens below 2^62.
 pub const NUMBER_MAX: u32 = (1 << 30) - 1;
