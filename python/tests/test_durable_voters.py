@@ -76,6 +76,17 @@ def test_a_voter_with_a_damaged_store_fetches_the_state_and_keeps_the_file(tmp_p
     assert (tmp_path / "a" / "raft.old").read_bytes() == damaged
 
 
+def test_the_loss_of_the_last_write_before_a_clean_stop_is_noticed(tmp_path):
+    with voters(tmp_path, "a") as (a,):
+        a.agreed("config").put("k", "earlier", timeout=30)
+        a.agreed("config").put("k", "the last value", timeout=30)
+    file = tmp_path / "a" / "raft"
+    file.write_bytes(file.read_bytes().partition(b"the last value")[0])
+    with voters(tmp_path, "a", quorum_recovery="auto") as (a,):
+        entry = a.agreed("config").refresh(30).entry("k")
+        assert (entry.value, entry.is_old, a.stats()["quorum_stores_rejected"]) == (b"earlier", True, 1)
+
+
 def test_one_backup_restores_the_keys(tmp_path):
     with voters(tmp_path, "abc") as nodes:
         nodes[0].agreed("config").put("k", "v", timeout=30)

@@ -114,6 +114,7 @@ impl Inner {
             if let Some(last) = last {
                 // It has nothing that was acknowledged, so an error loses nothing.
                 last.into_iter().for_each(|flush| _ = store.write(flush));
+                let _ = store.close();
                 return;
             }
             let Some(node) = node.upgrade() else { continue };

@@ -21,6 +21,9 @@ use crate::wire::quorum::{Configuration, Generation, Position};
 /// By how much a file may exceed one and a half times its state. Not derived.
 pub const SLACK: u64 = 4 << 20;
 
+/// A busy store updates its header only this often, because that is a second block to sync.
+const SEAL_EVERY: u64 = 16;
+
 /// One write to the store.
 #[derive(Debug)]
 pub struct Flush {
@@ -124,6 +127,15 @@ impl VoterStore {
         self.step().inspect_err(|_| self.abandon_successor())
     }
 
+    /// Marks the file as complete, so that any later loss of its tail counts as damage.
+    pub fn close(mut self) -> Stored<()> {
+        if self.successor.is_some() {
+            self.abandon_successor();
+        }
+        let written = self.current.filter(|current| current.allocated > 0);
+        written.map_or(Ok(()), |current| current.seal().and_then(|()| current.file.sync()))
+    }
+
     fn start_over(&mut self, flush: Flush) -> Stored<()> {
         self.begin_successor(flush.image.expect("a flush that starts over has an image"), &flush.batch)?;
         while self.step()? {}
@@ -138,7 +150,7 @@ impl VoterStore {
             current.file.cut()?;
             // A crash may have interrupted a compaction.
             self.files.remove(NEW_FILE)?;
-        } else if flush.is_idle {
+        } else if flush.is_idle || current.records % SEAL_EVERY == 0 {
             current.seal()?;
         }
         let record = Record::Batch(Cow::Borrowed(&flush.batch));
