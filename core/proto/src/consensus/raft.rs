@@ -93,6 +93,8 @@ pub struct Raft {
     may_found: MayFound,
     /// Only `quorum_recovery = manual` has prevented a founding since [`Raft::take_needs_order`].
     needs_order: bool,
+    /// The number of such timeouts since the last leader.
+    unordered: u32,
     /// The founder whose generation this run has agreed to, and its term.
     promised: Option<(RunId, Term)>,
     /// The number of the latest generation that this run has founded by order, or 0.
@@ -169,6 +171,7 @@ impl Raft {
             order: Order::default(),
             may_found: MayFound::Always,
             needs_order: false,
+            unordered: 0,
             promised: None,
             reset: 0,
             memory,
@@ -418,7 +421,7 @@ impl Raft {
             return false;
         }
         self.follow(cx, term, Some(from));
-        self.is_resuming = false;
+        (self.is_resuming, self.unordered) = (false, 0);
         self.order.seats.clear();
         true
     }

@@ -158,7 +158,7 @@ fn manual_recovery_waits_for_a_reset() {
         cluster.rejoin(&[0, 1]);
         cluster.world.run_for(secs(30));
         ensure(
-            !cluster.are_voters_ready() && cluster.has_warned(2, "reset_voters"),
+            !cluster.are_voters_ready() && (0..3).all(|i| cluster.has_warned(i, "reset_voters")),
             "they have recovered by themselves",
         )?;
         cluster.world.call(0, |engine, now, out| engine.reset_voters(now, &["n0", "n1", "n2"], out)).unwrap();

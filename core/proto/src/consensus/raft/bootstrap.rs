@@ -75,6 +75,9 @@ pub struct Founder {
 /// An order expires after this many election timeouts, a minute by default. Not derived.
 const ORDER_LASTS: u32 = 120;
 
+/// A server without a log cannot tell a lost majority from an election, so it waits this many timeouts before it warns. Not derived.
+const ELECTION_LASTS: u32 = 20;
+
 /// The application's order to start a generation with these seats, without the lost ones.
 #[derive(Debug, Default)]
 pub struct Order {
@@ -168,8 +171,9 @@ impl Raft {
         let has_me = voters.iter().any(|voter| voter.run == self.me.run);
         let is_due = has_me && (self.is_ordered(&voters) || !self.is_survived(&voters));
         let lacks_order = self.lacks_order(&voters, self.group);
-        // A server without a log cannot tell a lost majority from an election.
-        self.needs_order |= is_due && lacks_order && (self.group.exists() || voters.len() == 1);
+        self.unordered = self.unordered.saturating_add((is_due && lacks_order).into());
+        self.needs_order |=
+            is_due && lacks_order && (self.group.exists() || voters.len() == 1 || self.unordered > ELECTION_LASTS);
         (is_due && !lacks_order).then_some(voters)
     }
 
