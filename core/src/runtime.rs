@@ -1,11 +1,15 @@
 //! The public surface of the runtime: [`Node`], and the types that its calls take and return.
 
 pub use crate::admin::tools;
+#[doc(hidden)]
+pub use crate::api::agreed::candidacy::Candidacy;
 pub use crate::api::agreed::election::{AgreedChange, Leader};
 pub use crate::api::agreed::locks::Claimed;
 pub use crate::api::agreed::watch::AgreedWatch;
 pub use crate::api::agreed::{AgreedEntry, AgreedKeys, AgreedWrite};
 pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, SharedText, Watch};
+#[doc(hidden)]
+pub use crate::api::completion::{Completion, DoneFn};
 pub use crate::api::gossip::GossipWatch;
 pub use crate::api::keys::{KeyId, KeyReport, KeyScope, MemberKeys};
 pub use crate::api::log::{ActivityReader, EventLog, LogEvent, LogNews, LogReader, Place};
@@ -18,6 +22,8 @@ pub use crate::api::testing;
 pub use crate::applications;
 pub use crate::delivery::answer::{Progress, Reply};
 pub use crate::delivery::callbacks::LogSink;
+#[doc(hidden)]
+pub use crate::delivery::cancel::{CancelGuard, cancelable};
 pub use crate::delivery::hybrid_clock::HybridClock;
 pub use crate::delivery::log_activity::{Activity, ActivityFilter};
 pub use crate::delivery::message::Message;

@@ -34,7 +34,7 @@
 //! | replicate an event log | [`Node::log`], [`EventLog`], [`LogReader`] |
 //! | shard keys across members | [`Group`], [`Ring`] |
 //! | run several nodes on two threads | [`Runtime`] |
-//! | use async/await on any executor | [`Node::request_async`], [`MessageQueue::next`], [`EventQueue::next`], [`Watch::next_async`], [`LogReader::next_async`], [`AgreedKeys::lock_async`], and [`Stream`] with the `futures-io` feature |
+//! | use async/await on any executor | [`Node::request_async`], [`MessageQueue::next`], [`EventQueue::next`], [`Watch::next_async`], [`LogReader::next_async`], [`AgreedKeys::lock_async`], [`AgreedKeys::write_async`], and [`Stream`] with the `futures-io` feature |
 //! | integrate with your own event loop | [`MixedQueue`], and every `as_fd` and `on_ready` |
 //! | do all I/O and timing yourself | [`sans_io`] |
 //! | test without a network | `sim` (an optional feature); [`testing`] partitions real nodes |

@@ -1,4 +1,4 @@
-//! Futures of requests and queues, on an executor of a few lines: nothing else is needed.
+//! Futures of requests, queues, locks and agreed keys, on an executor of a few lines: nothing else is needed.
 
 mod support;
 
@@ -8,7 +8,7 @@ use std::sync::mpsc::channel;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use bruit::{Code, Config, EventKind, Node, Profile, Sending};
+use bruit::{AgreedWrite, Code, Config, EventKind, Node, Profile, Sending};
 use support::{SOON, node};
 
 struct Unpark(Thread);
@@ -96,4 +96,33 @@ fn a_task_reads_queues_until_they_end() {
     let (joined, texts) = reader.join().unwrap();
     assert_eq!("b", joined);
     assert_eq!(texts, ["one", "two", "three"]);
+}
+
+#[test]
+fn a_task_writes_agreed_keys_and_passes_a_lock_on() {
+    fn spawnable<F: Send + 'static>(future: F) -> F {
+        future
+    }
+    let mut config = Config::builder(Profile::Local).name("a").bind("127.0.0.1:0").build().unwrap();
+    config.set("quorum", "a").unwrap();
+    config.set("quorum_lease", "3s").unwrap();
+    let a = Node::new(&config, None).unwrap();
+    a.start().unwrap();
+    let keys = a.agreed("jobs").unwrap();
+    block_on(async {
+        let create = [AgreedWrite::new(b"size", Some(b"10")).if_version(Some(0))];
+        let (first, second) = (spawnable(keys.write_async(&create)), keys.write_async(&create));
+        assert_eq!(second.await.unwrap_err().code, Code::Changed, "the first write began without a poll");
+        let version = first.await.unwrap();
+        spawnable(keys.refresh_async()).await.unwrap();
+        assert_eq!(keys.get(b"size").unwrap().unwrap().version, version);
+
+        let lock = keys.lock_async(b"nightly").await.unwrap();
+        assert_eq!(lock.hand_over_async("a").await.unwrap_err().code, Code::NotFound);
+        let next = keys.lock_async(b"nightly");
+        lock.hand_over_async("a").await.unwrap();
+        assert_eq!(lock.check().unwrap_err().code, Code::Lost);
+        spawnable(next.await.unwrap().release_async()).await.unwrap();
+        keys.lock(b"nightly", bruit::Wait::Now).unwrap();
+    });
 }

@@ -1,7 +1,9 @@
 //! The public handle of Raft-backed keys: small values, and the base of locks, semaphores and elections.
 
+pub(crate) mod candidacy;
 pub(crate) mod delegation;
 pub(crate) mod election;
+mod futures;
 pub(crate) mod locks;
 mod operation;
 mod voters;

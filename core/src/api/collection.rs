@@ -6,6 +6,7 @@ mod watch;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::*};
 
+use super::completion::{Completion, DoneFn};
 use crate::node::replicas::{Caller, HandleId, OpenCollection, OpenHandle, check_running};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
@@ -225,6 +226,16 @@ impl Collection {
     /// - `E_INVALID`: there is no such write.
     pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
         self.0.caller().wait(write, copies, wait)
+    }
+
+    #[doc(hidden)]
+    pub async fn wait_task(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
+        self.0.caller().wait_task(write, copies, wait).await
+    }
+
+    #[doc(hidden)]
+    pub fn completion(&self, done: DoneFn) -> Result<Completion> {
+        Completion::new(&self.0.node, done)
     }
 
     /// Non-blocking form of [`Collection::wait`]: calls `f`, which must not block, once enough members have the write.

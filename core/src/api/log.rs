@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use self::reader::Cursor;
+use super::completion::{Completion, DoneFn};
 use super::handlers::WatchHandler;
 use crate::node::replicas::{Caller, HandleId, OpenHandle, OpenLog, check_running};
 use crate::node::{Node, Shared};
@@ -189,6 +190,16 @@ impl EventLog {
     /// [`Collection::wait`](crate::runtime::Collection::wait).
     pub fn wait(&self, event: u64, copies: Copies, wait: Wait) -> Result<()> {
         self.0.caller().wait(event, copies, wait)
+    }
+
+    #[doc(hidden)]
+    pub async fn wait_task(&self, event: u64, copies: Copies, wait: Wait) -> Result<()> {
+        self.0.caller().wait_task(event, copies, wait).await
+    }
+
+    #[doc(hidden)]
+    pub fn completion(&self, done: DoneFn) -> Result<Completion> {
+        Completion::new(&self.0.node, done)
     }
 
     /// Non-blocking form of [`EventLog::wait`]: calls `f`, which must not block, once enough members have the event. If

@@ -14,6 +14,8 @@
 //! | `subscription` | the reader behind every watch and log reader |
 //! | `notifier` | wakes the threads, tasks and callback that wait for a subscription or a claim |
 //! | `task` | calls that wait for the cluster, for threads and event loops alike |
+//! | `task_runner` | the thread that runs such calls in the background |
+//! | `cancel` | ends such a call from outside |
 //! | `oneshot` | the channel that carries a result to such a call |
 //! | `receive` | a blocking receive that survives a fork |
 //! | `watch` | the coalescing queue behind a subscription |
@@ -35,6 +37,7 @@ pub(crate) mod answer;
 pub(crate) mod backlog;
 pub(crate) mod callbacks;
 pub(crate) mod calls;
+pub(crate) mod cancel;
 pub(crate) mod carrier;
 pub(crate) mod finders;
 pub(crate) mod freed;
@@ -57,6 +60,7 @@ pub(super) mod stream_compression;
 pub(super) mod stream_messages;
 pub(crate) mod subscription;
 pub mod task;
+pub(crate) mod task_runner;
 pub(crate) mod topics;
 pub(crate) mod view_watches;
 pub(crate) mod watch;

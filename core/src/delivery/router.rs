@@ -4,7 +4,7 @@
 //! that would call the engine again.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::*};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::*};
 
 use super::admission::Joiners;
 use super::callbacks::{Callbacks, LogSink};
@@ -18,6 +18,7 @@ use super::message::Message;
 use super::queue::Subject;
 use super::registry::Queues;
 use super::stream::Stream;
+use super::task_runner::TaskRunner;
 use super::view_watches::ViewWatches;
 use crate::stats::Tally;
 use bruit_proto::config::{Config, Dispatch};
@@ -42,6 +43,9 @@ pub(crate) struct Router {
     pub gossip_watches: GossipWatches,
     pub log: LogRing,
     pub freed: Freed,
+    pub tasks: TaskRunner,
+    /// The number of completion callbacks that have not run yet.
+    pub completions: AtomicUsize,
 }
 
 impl Router {
@@ -63,6 +67,8 @@ impl Router {
             view_watches: ViewWatches::default(),
             gossip_watches: GossipWatches::default(),
             freed: Freed::new(config.inbox_bytes / 64),
+            tasks: TaskRunner::default(),
+            completions: AtomicUsize::new(0),
         }
     }
 
@@ -71,6 +77,7 @@ impl Router {
         self.inbox.close();
         self.gossip_watches.close();
         self.queues.close(tally);
+        self.tasks.close();
     }
 
     pub fn queue_event(&self, tally: &Tally, event: &Event) {

@@ -1,17 +1,18 @@
 //! Calls that wait for the cluster, written once for threads and for event loops.
 //!
 //! Such a call is an `async fn` that takes a [`Wait`](crate::runtime::Wait). A thread runs it with [`block_on`]. The Python package
-//! runs it with [`poll`] from an event loop, so a waiting coroutine occupies no thread.
+//! runs it with [`poll`] from an event loop, so a waiting coroutine occupies no thread. For a completion callback, the node's
+//! `TaskRunner` polls it.
 //!
 //! These futures have no timer of their own: [`poll`] returns the next deadline, and its caller polls again then. They would never
 //! time out on another executor, so the `*_task` methods are not part of the public API.
 
 use std::cell::Cell;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::notifier::Notifier;
 
@@ -46,6 +47,22 @@ pub async fn timeout<T>(deadline: Option<Instant>, future: impl Future<Output = 
         }
     })
     .await
+}
+
+pub(crate) async fn sleep(time: Duration) {
+    timeout(Some(Instant::now() + time), pending::<()>()).await;
+}
+
+/// Runs `task` until it first waits, and returns a future of the rest.
+pub(crate) fn eager<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
+    let mut task = Box::pin(task);
+    let first = poll(task.as_mut(), Waker::noop());
+    async move {
+        match first {
+            Polled::Ready(result) => result,
+            Polled::Pending(_) => task.await,
+        }
+    }
 }
 
 /// Runs a task on this thread.

@@ -258,6 +258,7 @@ impl Shared {
     fn finish_stop(&self, deadline: Option<Clock>) -> bool {
         if !self.services.admin.join_tools(deadline)
             || !self.delivery.callbacks.clear(deadline)
+            || !self.delivery.tasks.join(deadline)
             || !self.services.replicas.join(deadline)
             || !self.services.remembered.join(deadline)
             || !self.services.voter.join(deadline)

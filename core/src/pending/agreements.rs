@@ -43,6 +43,8 @@ pub(crate) struct ClaimState {
     pub is_moving: AtomicBool,
     /// Why the claim has ended.
     pub end: OnceLock<Error>,
+    /// The voters refused the claim because they grant nothing yet, not because the key is held.
+    pub is_premature: AtomicBool,
     /// The node has left or stopped, so no grant will come.
     pub is_withdrawn: AtomicBool,
     pub notifier: Arc<Notifier>,
@@ -197,7 +199,12 @@ impl Agreements {
                     claimant.wake(wakes);
                 }
             }
-            Agreed::Refused { claim, answer } => self.end(claim, refused(answer), wakes),
+            Agreed::Refused { claim, answer } => {
+                if let (Some(claimant), Answer::Refused(Refusal::Resting)) = (self.claims.get(&claim), &answer) {
+                    claimant.state.is_premature.store(true, Release);
+                }
+                self.end(claim, refused(answer), wakes);
+            }
             Agreed::Lost { claim } => {
                 let text = "the claim has ended: it was handed over, this node was cut off from the voters for longer than a \
                             lease, or another quorum group has taken over";

@@ -327,3 +327,30 @@ fn what_cannot_be_is_refused() {
     assert_eq!(code(keys.lock(b"x", Wait::Now)), Code::State, "nobody has a seat");
     assert_eq!(code(keys.get(b"x")), Code::State);
 }
+
+#[test]
+fn a_candidate_stands_again_after_its_claim_is_canceled() {
+    let [a, _b, _c, _d] = cluster();
+    let (tx, terms) = std::sync::mpsc::channel();
+    let on_leader = move |leader| {
+        if let Leader::Me(claim, fence) = leader {
+            _ = tx.send((claim, fence));
+        }
+    };
+    a.agreed("scheduler").unwrap().stand(b"", Box::new(on_leader)).unwrap();
+    let next = || terms.recv_timeout(Duration::from_secs(20)).expect("it leads");
+    let (claim, fence) = next();
+    claim.cancel().unwrap();
+    assert!(next().1 > fence);
+}
+
+#[test]
+fn a_polled_candidate_retries_a_refused_claim() {
+    let [a, b, _c, _d] = cluster();
+    let semaphore = b.agreed("scheduler").unwrap().claim(b"", Claim { permits: 2, ..Claim::default() }).unwrap();
+    semaphore.wait(SOON).unwrap();
+    let candidacy = a.agreed("scheduler").unwrap().candidacy(b"", 0).unwrap();
+    until("it is refused", || candidacy.check().is_err_and(|e| e.code == Code::Invalid));
+    drop(semaphore);
+    until("it leads", || candidacy.check().is_ok());
+}

@@ -10,6 +10,7 @@
 //! node still learns which member leads.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::locks::Claimed;
 use super::watch::KeyChanges;
@@ -17,13 +18,19 @@ use super::{AgreedEntry, AgreedKeys};
 use crate::api::handlers::WatchHandler;
 use crate::api::metadata::ViewWatch;
 use crate::delivery::callbacks::WatchFn;
+use crate::delivery::cancel::{CancelGuard, cancelable};
+use crate::delivery::task::sleep;
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
+use crate::types::NodeState;
 use bruit_proto::crdt::blob::Blob;
 use bruit_proto::engine::Claim;
 use bruit_proto::error::{Code, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::view::{Member, Meta};
+
+/// How long a candidate waits after its claim was refused, for example because the store is full. Not derived.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A notification for an [`AgreedKeys::on_change`] handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,7 +139,8 @@ impl AgreedKeys {
             // Another member may lead already, and then nothing changes.
             queue.push(0, Note::Key(Blob::new(key)));
             let (keys, queue) = (self.clone(), queue.clone());
-            let mut candidate = Candidate { keys, how, condition, watch, queue, claim, last: (None, 0), f };
+            let mut candidate =
+                Candidate { keys, how, condition, watch, queue, claim, retry: None, last: (None, 0), f };
             Ok(Box::new(move || candidate.next()))
         })
     }
@@ -156,8 +164,10 @@ struct Candidate {
     condition: Option<Condition>,
     watch: KeyChanges,
     queue: Arc<WatchQueue>,
-    /// `None` if this node is ineligible, or the voters have refused the claim. The next change claims again.
+    /// `None` if this node is ineligible, or the claim was refused. The next note claims again.
     claim: Option<Arc<Claimed>>,
+    /// The timer that queues such a note after a refusal.
+    retry: Option<CancelGuard>,
     /// The last leader that was reported.
     last: (Option<NodeName>, u64),
     f: Box<dyn FnMut(Leader) + Send>,
@@ -210,12 +220,32 @@ impl Candidate {
             }
             _ => {
                 let again = self.keys.claim_for(self.queue.prefix(), self.how, Some(self.queue.clone()));
-                // An error means that the node is stopping.
                 self.claim = again.ok().map(Arc::new);
                 self.other(&me)
             }
         };
+        self.retry = if self.claim.is_none() { self.schedule_retry() } else { None };
         self.report(leader);
+    }
+
+    /// The cause of a refusal can go away without any change to the key.
+    fn schedule_retry(&self) -> Option<CancelGuard> {
+        let (node, queue) = (self.keys.node(), self.queue.clone());
+        if node.state() != NodeState::Running {
+            return None;
+        }
+        node.delivery
+            .tasks
+            .start()
+            .inspect_err(|e| node.warn(format!("a candidate cannot retry its claim: {e}")))
+            .ok()?;
+        let (guard, timer) = cancelable(sleep(RETRY_INTERVAL));
+        node.delivery.tasks.spawn(Box::pin(async move {
+            if timer.await.is_some() && queue.note_news() {
+                queue.announce();
+            }
+        }));
+        Some(guard)
     }
 
     fn report(&mut self, leader: Leader) {

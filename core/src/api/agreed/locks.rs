@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::*};
 
 use super::AgreedKeys;
 use super::operation::{submit, timeout_error};
-use crate::delivery::task::block_on;
+use crate::delivery::task::{block_on, timeout};
 use crate::delivery::watch::WatchQueue;
 use crate::node::work::Work;
 use crate::node::{Live, Node, Shared};
@@ -14,7 +14,7 @@ use crate::types::Wait;
 use bruit_os::clock;
 use bruit_proto::engine::Claim;
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::outbox::Outbox;
+use bruit_proto::outbox::{Agreed, Completion, Outbox};
 use bruit_proto::wire::agreement::{Answer, Bytes};
 
 /// How long a try-lock waits for the voters to respond.
@@ -134,6 +134,40 @@ impl Claimed {
         }
     }
 
+    /// Like [`Claimed::check`], but `E_LOST` is final. A late renewal could otherwise revive an expired lease, and the key
+    /// would stay with a program that has stopped its work.
+    #[doc(hidden)]
+    pub fn check_or_forfeit(&self) -> Result<u64> {
+        self.node.check()?;
+        self.check().inspect_err(|error| {
+            if error.code == Code::Lost && self.state.end.set(error.clone()).is_ok() {
+                // An error means that the node has stopped.
+                let _ = self.node.call(|live, out, now| {
+                    live.engine.release(now, self.claim, out);
+                    out.completions.push(Completion::Agreed(Agreed::Lost { claim: self.claim }));
+                });
+            }
+        })
+    }
+
+    /// Returns whether a try-lock failed because the voters grant nothing yet. The key may well be free.
+    #[doc(hidden)]
+    pub fn is_premature(&self) -> bool {
+        self.state.is_premature.load(Acquire)
+    }
+
+    pub(super) fn was_granted(&self) -> bool {
+        self.state.fence.load(Acquire) > 0
+    }
+
+    /// Awaits the end of the claim, and returns its cause.
+    pub(super) async fn ended(&self) -> Error {
+        let withdrawn = || self.state.is_withdrawn.load(Acquire).then(|| self.node.interrupted());
+        let (Ok(end) | Err(end)) =
+            self.state.notifier.future(|| Ok(self.state.end.get().cloned().or_else(withdrawn))).await;
+        end
+    }
+
     /// Waits for the grant and returns its fencing token.
     ///
     /// # Errors
@@ -169,6 +203,11 @@ impl Claimed {
         self.state.notifier.future(|| self.grant())
     }
 
+    #[doc(hidden)]
+    pub async fn wait_task(&self, wait: Wait) -> Result<u64> {
+        timeout(wait.deadline(), self.wait_async()).await.unwrap_or_else(|| self.wait(Wait::Now))
+    }
+
     /// Returns the fencing token, or `None` while the voters may still grant the claim.
     fn grant(&self) -> Result<Option<u64>> {
         match self.check() {
@@ -198,7 +237,12 @@ impl Claimed {
 
     /// Releases the key, and waits until others can acquire it. Returns `E_LOST` if the claim had already ended.
     pub fn release(self, wait: Wait) -> Result<()> {
-        let answer = block_on(submit(&self.node, wait, |engine, now, out| Ok(engine.release(now, self.claim, out))))?;
+        block_on(self.release_task(wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn release_task(self, wait: Wait) -> Result<()> {
+        let answer = submit(&self.node, wait, |engine, now, out| Ok(engine.release(now, self.claim, out))).await?;
         match answer {
             None | Some(Answer::Ended) => Ok(()),
             Some(answer) => Err(refused(answer)),

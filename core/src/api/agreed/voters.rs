@@ -7,10 +7,12 @@ use crate::delivery::oneshot;
 use crate::delivery::task::block_on;
 use crate::node::{Live, Node};
 use crate::pending::agreements::refused;
-use crate::types::Wait;
+use crate::types::{NodeState, Wait};
+use bruit_os::clock;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
+use bruit_proto::view::MemberState;
 use bruit_proto::wire::agreement::Answer;
 use bruit_proto::wire::quorum::Roster;
 
@@ -29,6 +31,32 @@ impl Node {
         let shared = self.shared();
         shared.check()?;
         shared.peek(|live| live.engine.roster().seats.clone()).ok_or_else(|| shared.state_error())
+    }
+
+    /// Fails with `E_NO_QUORUM` if no majority has answered lately, and too many voters are listed as dead or departed.
+    ///
+    /// Neither is enough alone: a node that has just started has had no answer, and a verdict can be wrong.
+    #[doc(hidden)]
+    pub fn check_quorum(&self) -> Result<()> {
+        let (shared, now) = (self.shared(), clock::now());
+        shared.check()?;
+        let is_lost = |Live { engine, .. }: &mut Live| {
+            if engine.reaches_quorum(now.mono) {
+                return false;
+            }
+            let (view, voters) = (engine.view(now), &engine.roster().seats);
+            let down = voters
+                .iter()
+                .filter(|name| view.find(name).is_some_and(|voter| voter.state > MemberState::Suspect))
+                .count();
+            down > 0 && 2 * down >= voters.len() && engine.lacks_quorum(now.mono)
+        };
+        if shared.state() == NodeState::Running && shared.peek(is_lost) == Some(true) {
+            let text =
+                "no majority of the voters (quorum) is reachable: too many are dead or have left; nothing changed";
+            return Err(Error::new(Code::NoQuorum, text));
+        }
+        Ok(())
     }
 
     /// Replaces the Raft voters, preserving locks and keys. Returns once the new voters have caught up and commit

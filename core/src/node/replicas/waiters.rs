@@ -10,6 +10,7 @@ use crossbeam_channel::{RecvTimeoutError, bounded};
 use super::open_collection::OpenCollection;
 use super::open_log::OpenLog;
 use super::{Member, Replicated};
+use crate::delivery::oneshot;
 use crate::delivery::receive::receive;
 use crate::node::Shared;
 use crate::types::Wait;
@@ -62,7 +63,7 @@ pub(crate) struct Caller<'a> {
     handle: &'a dyn Handle,
 }
 
-pub(crate) trait Handle {
+pub(crate) trait Handle: Sync {
     fn id(&self) -> HandleId;
     /// Fails if the handle or the node is closed.
     fn check(&self) -> Result<()>;
@@ -101,6 +102,19 @@ impl<'a> Caller<'a> {
                 self.stop_waiting(id);
                 // The confirmation may have arrived just now.
                 rx.try_recv().map_err(|_| self.open.session(|session| session.unconfirmed(write, copies)))
+            }
+        }
+    }
+
+    pub async fn wait_task(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
+        let (tx, rx) = oneshot::channel();
+        let Some(id) = self.wait_start(write, copies, Box::new(move || tx.send(())))? else { return Ok(()) };
+        match rx.receive(wait.deadline()).await {
+            Ok(()) => Ok(()),
+            Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
+            Err(RecvTimeoutError::Timeout) => {
+                self.stop_waiting(id);
+                rx.try_receive().ok_or_else(|| self.open.session(|session| session.unconfirmed(write, copies)))
             }
         }
     }
