@@ -7,8 +7,10 @@ use bruit_core::config::Config;
 use bruit_core::engine::Claim;
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::id::NodeName;
+use bruit_core::runtime::task::block_on;
 use bruit_core::runtime::{
-    AgreedChange, AgreedEntry, AgreedKeys, AgreedWrite, Blob, Born, Claimed, Leader, Node, Wait,
+    AgreedChange, AgreedEntry, AgreedKeys, AgreedWrite, Blob, Born, CancelGuard, Claimed, Leader, Node, Wait,
+    cancelable,
 };
 use bruit_core::sorted::SortedMap;
 use bruit_core::view::Member;
@@ -24,8 +26,8 @@ const ASKING: Wait = Wait::For(Duration::from_secs(5));
 pub type MayLead = Box<dyn FnMut(&Member) -> bool + Send>;
 
 pub struct Agreed {
-    node: Node,
-    keys: AgreedKeys,
+    pub node: Node,
+    pub keys: AgreedKeys,
     /// The timeout of calls that take none: the option `quorum_lease`.
     patience: Wait,
     claims: Arc<Claims>,
@@ -45,8 +47,10 @@ struct Claims {
 struct Open {
     /// Keyed by fencing token.
     held: SortedMap<u64, Held>,
-    /// Claims of threads that wait.
+    /// Claims of calls that wait.
     waiting: Vec<Arc<Claimed>>,
+    /// Read barriers in progress.
+    refreshes: Vec<CancelGuard>,
     /// Watch and election subscriptions, each with a marker that is dropped when the program unsubscribes.
     handlers: Vec<(u64, Weak<()>)>,
 }
@@ -98,7 +102,21 @@ impl Agreed {
     }
 
     pub fn refresh(&self, wait: Wait) -> Result<()> {
-        self.keys.refresh(wait)
+        block_on(self.refresh_task(wait))
+    }
+
+    pub async fn refresh_task(&self, wait: Wait) -> Result<()> {
+        let (guard, refresh) = cancelable(self.keys.refresh_task(wait));
+        if let Some(open) = &mut *self.claims.lock()? {
+            open.refreshes.retain(|guard| !guard.is_finished());
+            open.refreshes.push(guard);
+        } else {
+            return Err(closed());
+        }
+        let refreshed = refresh.await;
+        // A signal handler may have forked.
+        drop(self.claims.lock()?);
+        refreshed.ok_or_else(closed)?
     }
 
     pub fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
@@ -141,32 +159,45 @@ impl Agreed {
 
     /// Returns the fencing token.
     pub fn claim(&self, key: &[u8], permits: u32, priority: u32, wait: Wait) -> Result<u64> {
+        block_on(self.claim_task(key, permits, priority, wait))
+    }
+
+    pub async fn claim_task(&self, key: &[u8], permits: u32, priority: u32, wait: Wait) -> Result<u64> {
         let waits = wait != Wait::Now;
+        if !waits {
+            self.node.check_quorum()?;
+        }
         let claimed = Arc::new(self.keys.claim(key, Claim { permits, priority, waits })?);
         self.claims.lock()?.as_mut().ok_or_else(closed)?.waiting.push(claimed.clone());
-        let granted = claimed.wait(if waits { wait } else { ASKING });
+        let granted = claimed.wait_task(if waits { wait } else { ASKING }).await;
         let mut claims = self.claims.lock()?;
         let open = claims.as_mut().ok_or_else(closed)?;
         open.waiting.retain(|waiting| !Arc::ptr_eq(waiting, &claimed));
         let fence = granted?;
         // Prune lost locks that the program never checked.
-        open.held.retain(|_, held| !is_over(&held.claimed.check()));
+        open.held.retain(|_, held| !is_over(&held.claimed.check_or_forfeit()));
         open.held.insert(fence, Held { key: key.into(), claimed });
         Ok(fence)
+    }
+
+    /// Fails if a grant has ended while it waited for its completion callback.
+    pub fn confirm(&self, key: &[u8], fence: u64) -> Result<u64> {
+        self.claims.lock()?.as_ref().ok_or_else(closed)?;
+        self.check(key, fence).map(|()| fence)
     }
 
     /// `E_LOST` is final, because the program may already have stopped its work. `E_BUSY` means a handover is
     /// pending.
     pub fn check(&self, key: &[u8], fence: u64) -> Result<()> {
         let mut claims = self.claims.lock()?;
-        let checked = find(&claims, key, fence)?.check();
+        let checked = find(&claims, key, fence)?.check_or_forfeit();
         if is_over(&checked) {
             claims.as_mut().and_then(|open| open.held.remove(&fence));
         }
         checked.map(|_| ())
     }
 
-    pub fn release(&self, key: &[u8], fence: u64, wait: Wait) -> Result<()> {
+    pub async fn release_task(&self, key: &[u8], fence: u64, wait: Wait) -> Result<()> {
         let held = {
             let mut claims = self.claims.lock()?;
             if Arc::strong_count(find(&claims, key, fence)?) > 1 {
@@ -177,14 +208,14 @@ impl Agreed {
             claims.as_mut().and_then(|open| open.held.remove(&fence))
         };
         match held.and_then(|held| Arc::into_inner(held.claimed)) {
-            Some(claimed) => claimed.release(wait),
+            Some(claimed) => claimed.release_task(wait).await,
             None => Err(lost()),
         }
     }
 
-    pub fn hand_over(&self, key: &[u8], fence: u64, to: &str, wait: Wait) -> Result<()> {
+    pub async fn hand_over_task(&self, key: &[u8], fence: u64, to: &str, wait: Wait) -> Result<()> {
         let claimed = find(&*self.claims.lock()?, key, fence)?.clone();
-        claimed.hand_over(to, wait)?;
+        claimed.hand_over_task(to, wait).await?;
         self.claims.lock()?.as_mut().and_then(|open| open.held.remove(&fence));
         Ok(())
     }

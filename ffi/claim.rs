@@ -3,6 +3,7 @@
 use std::ffi::{c_char, c_int, c_void};
 use std::sync::Arc;
 
+use bruit_core::runtime::task::block_on;
 use bruit_core::view::{Filter, Member};
 
 use crate::callback::{User, bruit_free_fn};
@@ -29,6 +30,7 @@ use crate::node::{bruit_node, node_of};
 /// \param data a BRUIT_DATA_AGREED collection.
 /// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
 /// \param timeout_ms 0 is a try-lock: it does not wait for other holders, but blocks up to 5 seconds for the voters.
+///         It fails immediately if too many of them are known to be down. bruit_data_claim_async() never blocks.
 /// \param fence receives the fencing token, which is higher than that of every earlier holder.
 /// \return BRUIT_OK, or an error, after which this call neither holds nor waits for the lock:
 ///         - BRUIT_E_TIMEOUT: the lock is held.
@@ -121,7 +123,7 @@ pub unsafe extern "C" fn bruit_data_release(
     guard(|| {
         // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
         let key = unsafe { bytes_or_text("key", key, key_len) }?;
-        with_agreed(data, |keys| keys.release(key, fence, wait(timeout_ms)?)).map(|()| 0)
+        with_agreed(data, |keys| block_on(keys.release_task(key, fence, wait(timeout_ms)?))).map(|()| 0)
     })
 }
 
@@ -149,7 +151,7 @@ pub unsafe extern "C" fn bruit_data_hand_over(
     guard(|| {
         // SAFETY: NULL, or that many bytes, or a string, and NULL or a string, as the caller promises.
         let (key, member) = unsafe { (bytes_or_text("key", key, key_len)?, text("member", member)?) };
-        with_agreed(data, |keys| keys.hand_over(key, fence, member, wait(timeout_ms)?)).map(|()| 0)
+        with_agreed(data, |keys| block_on(keys.hand_over_task(key, fence, member, wait(timeout_ms)?))).map(|()| 0)
     })
 }
 
@@ -384,6 +386,6 @@ pub unsafe extern "C" fn bruit_node_reset_voters(
 }
 
 /// Splits a list in the format of the option "quorum".
-fn list(names: &str) -> Vec<&str> {
+pub(crate) fn list(names: &str) -> Vec<&str> {
     names.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()
 }

@@ -171,7 +171,7 @@ pub unsafe extern "C" fn bruit_data_open(
 ///
 /// Closing releases the handle's locks and cancels its subscriptions. Like bruit_node_unsubscribe(), it blocks while
 /// one of their callbacks is running on another thread. Threads blocked on this handle in bruit_data_wait() or
-/// bruit_data_claim() get BRUIT_E_CANCELED.
+/// bruit_data_claim() get BRUIT_E_CANCELED. For pending completion callbacks, see bruit_done_fn.
 ///
 /// \return BRUIT_OK, BRUIT_E_HANDLE, or BRUIT_E_IO if the handle was closed but the final flush of its file in
 ///         "data_dir" failed. bruit_last_error() names the file.
@@ -193,7 +193,7 @@ pub extern "C" fn bruit_data_close(data: *mut bruit_data) -> c_int {
 ///
 /// With BRUIT_DATA_LOG, the event is in this node's store when the call returns. With BRUIT_DATA_AGREED, this
 /// function, bruit_data_write() and bruit_data_delete() block until the voters commit, at most for the option
-/// "quorum_lease".
+/// "quorum_lease". In an event loop, use bruit_data_write_async().
 ///
 /// \param key at most 4 KiB. BRUIT_DATA_AGREED: at most 1 KiB including the collection's name, and 16 KiB for all
 ///         the keys and values of one call. BRUIT_DATA_LOG: a topic, at most 64 bytes of UTF-8 without control
@@ -352,11 +352,12 @@ pub unsafe extern "C" fn bruit_data_write(
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_data_wait(data: *mut bruit_data, ticket: u64, copies: c_int, timeout_ms: c_int) -> c_int {
     guard(|| {
-        match (&*shared_of(data)?, copies_of(copies)?) {
-            (Shared::Gossiped(collection), copies) => collection.wait(ticket, copies, wait(timeout_ms)?),
-            (Shared::Log(log), copies) => log.wait(ticket, copies, wait(timeout_ms)?),
-            (Shared::Agreed(keys), Copies::Majority) => keys.refresh(wait(timeout_ms)?),
-            _ => Err(invalid(format!("copies is {copies}: expected BRUIT_MAJORITY for BRUIT_DATA_AGREED"))),
+        let shared = shared_of(data)?;
+        let (copies, wait) = (shared.copies(copies)?, wait(timeout_ms)?);
+        match &*shared {
+            Shared::Gossiped(collection) => collection.wait(ticket, copies, wait),
+            Shared::Log(log) => log.wait(ticket, copies, wait),
+            Shared::Agreed(keys) => keys.refresh(wait),
         }
         .map(|()| 0)
     })
@@ -532,6 +533,24 @@ pub enum Shared {
 }
 
 impl Shared {
+    pub(crate) fn agreed(&self) -> Result<&Agreed> {
+        match self {
+            Shared::Agreed(keys) => Ok(keys),
+            _ => {
+                let text = "locks and elections need consensus: expected a BRUIT_DATA_AGREED collection";
+                Err(Error::new(Code::Unsupported, text))
+            }
+        }
+    }
+
+    /// Converts the `copies` of a wait.
+    pub(crate) fn copies(&self, copies: c_int) -> Result<Copies> {
+        if matches!(self, Shared::Agreed(_)) && copies != BRUIT_MAJORITY {
+            return Err(invalid(format!("copies is {copies}: expected BRUIT_MAJORITY for BRUIT_DATA_AGREED")));
+        }
+        copies_of(copies)
+    }
+
     /// For calls that logs and agreed keys do not have.
     fn gossiped(&self, what: &str) -> Result<&Collection> {
         match self {
@@ -547,7 +566,7 @@ impl Shared {
 }
 
 /// Core refuses a forked child before it touches any lock.
-fn shared_of(data: *const bruit_data) -> Result<Arc<Shared>> {
+pub(crate) fn shared_of(data: *const bruit_data) -> Result<Arc<Shared>> {
     SHARED.get(data.addr())
 }
 
@@ -558,13 +577,7 @@ pub fn with_gossiped<T>(data: *const bruit_data, what: &str, f: impl FnOnce(&Col
 
 /// Calls `f` with the agreed keys of a handle.
 pub fn with_agreed<T>(data: *const bruit_data, f: impl FnOnce(&Agreed) -> Result<T>) -> Result<T> {
-    match &*shared_of(data)? {
-        Shared::Agreed(keys) => f(keys),
-        _ => {
-            let text = "locks and elections need consensus: expected a BRUIT_DATA_AGREED collection";
-            Err(Error::new(Code::Unsupported, text))
-        }
-    }
+    f(shared_of(data)?.agreed()?)
 }
 
 /// Calls `f` with the collection behind a handle.
@@ -612,7 +625,10 @@ fn copies_of(copies: c_int) -> Result<Copies> {
 
 /// Converts a batch, naming the first invalid write. The results borrow from the caller's memory, not from the copy
 /// that `f` receives.
-fn convert<T>(writes: &FilledArray<'_, bruit_write>, f: impl Fn(&bruit_write) -> Result<T>) -> Result<Vec<T>> {
+pub(crate) fn convert<T>(
+    writes: &FilledArray<'_, bruit_write>,
+    f: impl Fn(&bruit_write) -> Result<T>,
+) -> Result<Vec<T>> {
     let name = |n: usize, e: Error| Error { text: format!("writes[{n}]: {}", e.text), ..e };
     let of = |n: usize| f(&writes.get(n)?).map_err(|e| if writes.len() == 1 { e } else { name(n, e) });
     (0..writes.len()).map(of).collect()
@@ -620,7 +636,7 @@ fn convert<T>(writes: &FilledArray<'_, bruit_write>, f: impl Fn(&bruit_write) ->
 
 /// # Safety
 /// The pointers in `write` are NULL or point to strings or bytes that are not modified during `'a`.
-unsafe fn agreed_write_of<'a>(write: &bruit_write) -> Result<AgreedWrite<'a>> {
+pub(crate) unsafe fn agreed_write_of<'a>(write: &bruit_write) -> Result<AgreedWrite<'a>> {
     let &bruit_write { flags, number, version, ttl_ms, .. } = write;
     check_flags!(flags, BRUIT_WRITE_DELETE | BRUIT_WRITE_IF)?;
     // SAFETY: as promised.
@@ -644,7 +660,7 @@ unsafe fn agreed_write_of<'a>(write: &bruit_write) -> Result<AgreedWrite<'a>> {
 
 /// # Safety
 /// As for `agreed_write_of`.
-unsafe fn write_of<'a>(kind: CollectionKind, write: &bruit_write) -> Result<Write<'a>> {
+pub(crate) unsafe fn write_of<'a>(kind: CollectionKind, write: &bruit_write) -> Result<Write<'a>> {
     let &bruit_write { flags, number, version, ttl_ms, .. } = write;
     if flags & BRUIT_WRITE_IF != 0 {
         let text = "BRUIT_WRITE_IF needs consensus: expected a BRUIT_DATA_AGREED collection, or BRUIT_WRITE_IF_LOCAL";
@@ -687,7 +703,7 @@ unsafe fn write_of<'a>(kind: CollectionKind, write: &bruit_write) -> Result<Writ
 ///
 /// # Safety
 /// As for `agreed_write_of`.
-unsafe fn event_of<'a>(write: &bruit_write) -> Result<(&'a str, &'a [u8])> {
+pub(crate) unsafe fn event_of<'a>(write: &bruit_write) -> Result<(&'a str, &'a [u8])> {
     let &bruit_write { flags, number, version, ttl_ms, .. } = write;
     check_flags!(flags, BRUIT_WRITE_DELETE | BRUIT_WRITE_IF | BRUIT_WRITE_IF_LOCAL)?;
     if flags != 0 {

@@ -122,6 +122,12 @@ mod exchange;
 // "quorum" names, grant them. See docs/guides/locks.md.
 mod claim;
 
+// # Completion callbacks
+//
+// Non-blocking forms of the calls that wait for the voters, for acknowledgements or for a join. Use them in an event
+// loop. bruit_done_fn states the rules that they share.
+mod completion;
+
 // # Logical clocks
 //
 // Vector clocks and hybrid logical clocks for your own data. These functions need no node.
@@ -148,8 +154,8 @@ mod insight;
 mod testing;
 
 pub use {
-    callback::*, claim::*, config::*, data::*, entry::*, error::*, event::*, event_log::*, exchange::*, finding::*,
-    group::*, insight::*, keys::*, members::*, membership::*, message::*, metadata::*, node::*, ping_and_sync::*,
-    query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*, transport::*, vector_clock::*,
-    version::*,
+    callback::*, claim::*, completion::*, config::*, data::*, entry::*, error::*, event::*, event_log::*, exchange::*,
+    finding::*, group::*, insight::*, keys::*, members::*, membership::*, message::*, metadata::*, node::*,
+    ping_and_sync::*, query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*, transport::*,
+    vector_clock::*, version::*,
 };

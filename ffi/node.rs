@@ -174,6 +174,7 @@ pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> 
 
 /// Stops the node abruptly, which other members detect as a failure; to avoid that, call bruit_node_leave() first.
 /// The call is idempotent. A stopped node cannot be restarted, but you can still read its last member list.
+/// Pending completion callbacks are the only ones that still run; see bruit_done_fn.
 ///
 /// \param timeout_ms 0 starts the shutdown and returns, which is safe anywhere, including in callbacks. -1 blocks
 ///         until the node has stopped.
@@ -203,8 +204,8 @@ pub extern "C" fn bruit_node_free(node: *mut bruit_node) -> c_int {
     })
 }
 
-/// Invalidates the handle and lets the node stop and free itself in the background. No more callbacks start. This
-/// never blocks and is safe in callbacks.
+/// Invalidates the handle and lets the node stop and free itself in the background. No more callbacks start, except
+/// pending completion callbacks (bruit_done_fn). This never blocks and is safe in callbacks.
 ///
 /// A callback that is already running on another thread may outlast this call. Its user data is freed after it
 /// returns.

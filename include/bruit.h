@@ -28,6 +28,7 @@
  * `timeout_ms` is the longest a call blocks; -1 (BRUIT_FOREVER) means no limit. With 0 it does not block: a call that
  * starts an operation returns immediately and an event reports completion, and a call that waits for something polls
  * once. Queries, requests and bruit_data_claim() treat 0 differently. An operation may continue after BRUIT_E_TIMEOUT.
+ * Functions whose names end in _async report to a completion callback instead of blocking; see bruit_done_fn.
  *
  * ## Memory and ownership
  *
@@ -81,9 +82,10 @@
  * 14. Event logs and custom stores
  * 15. Anti-entropy and log activity
  * 16. Locks and leader election
- * 17. Logical clocks
- * 18. Metrics and diagnostics
- * 19. Fault injection
+ * 17. Completion callbacks
+ * 18. Logical clocks
+ * 19. Metrics and diagnostics
+ * 20. Fault injection
  */
 
 #ifndef BRUIT_H
@@ -675,6 +677,7 @@ int bruit_node_leave(bruit_node *node, int timeout_ms);
 /**
  * Stops the node abruptly, which other members detect as a failure; to avoid that, call bruit_node_leave() first.
  * The call is idempotent. A stopped node cannot be restarted, but you can still read its last member list.
+ * Pending completion callbacks are the only ones that still run; see bruit_done_fn.
  *
  * \param timeout_ms 0 starts the shutdown and returns, which is safe anywhere, including in callbacks. -1 blocks
  *         until the node has stopped.
@@ -698,8 +701,8 @@ int bruit_node_stop(bruit_node *node, int timeout_ms);
 int bruit_node_free(bruit_node *node);
 
 /**
- * Invalidates the handle and lets the node stop and free itself in the background. No more callbacks start. This
- * never blocks and is safe in callbacks.
+ * Invalidates the handle and lets the node stop and free itself in the background. No more callbacks start, except
+ * pending completion callbacks (bruit_done_fn). This never blocks and is safe in callbacks.
  *
  * A callback that is already running on another thread may outlast this call. Its user data is freed after it
  * returns.
@@ -2760,7 +2763,7 @@ int bruit_data_open(bruit_node *node,
  *
  * Closing releases the handle's locks and cancels its subscriptions. Like bruit_node_unsubscribe(), it blocks while
  * one of their callbacks is running on another thread. Threads blocked on this handle in bruit_data_wait() or
- * bruit_data_claim() get BRUIT_E_CANCELED.
+ * bruit_data_claim() get BRUIT_E_CANCELED. For pending completion callbacks, see bruit_done_fn.
  *
  * \return BRUIT_OK, BRUIT_E_HANDLE, or BRUIT_E_IO if the handle was closed but the final flush of its file in
  *         "data_dir" failed. bruit_last_error() names the file.
@@ -2772,7 +2775,7 @@ int bruit_data_close(bruit_data *data);
  *
  * With BRUIT_DATA_LOG, the event is in this node's store when the call returns. With BRUIT_DATA_AGREED, this
  * function, bruit_data_write() and bruit_data_delete() block until the voters commit, at most for the option
- * "quorum_lease".
+ * "quorum_lease". In an event loop, use bruit_data_write_async().
  *
  * \param key at most 4 KiB. BRUIT_DATA_AGREED: at most 1 KiB including the collection's name, and 16 KiB for all
  *         the keys and values of one call. BRUIT_DATA_LOG: a topic, at most 64 bytes of UTF-8 without control
@@ -3451,6 +3454,7 @@ typedef struct bruit_candidacy {
  * \param data a BRUIT_DATA_AGREED collection.
  * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
  * \param timeout_ms 0 is a try-lock: it does not wait for other holders, but blocks up to 5 seconds for the voters.
+ *         It fails immediately if too many of them are known to be down. bruit_data_claim_async() never blocks.
  * \param fence receives the fencing token, which is higher than that of every earlier holder.
  * \return BRUIT_OK, or an error, after which this call neither holds nor waits for the lock:
  *         - BRUIT_E_TIMEOUT: the lock is held.
@@ -3654,7 +3658,187 @@ int bruit_node_set_voters(bruit_node *node, const char *names, int timeout_ms);
 int bruit_node_reset_voters(bruit_node *node, const char *names, int timeout_ms);
 
 /* ==================================================================================================================
- * 17. Logical clocks
+ * 17. Completion callbacks
+ *
+ * Non-blocking forms of the calls that wait for the voters, for acknowledgements or for a join. Use them in an event
+ * loop. bruit_done_fn states the rules that they share.
+ * ================================================================================================================== */
+
+/**
+ * Receives the outcome of a call whose name ends in _async. `status` is BRUIT_OK or an error of the blocking form,
+ * which bruit_last_error() describes during the callback. `result` is 0 after an error, and unless the call says
+ * otherwise.
+ *
+ * If the call returns BRUIT_OK, the callback runs exactly once, and then `free_fn`. It is dispatched like any other
+ * callback, never from inside the call, and the rules of bruit_event_fn apply. The dispatcher thread may run it
+ * before the call has returned.
+ *
+ * - bruit_data_close() ends the handle's claims and waits with BRUIT_E_CANCELED. Agreed writes, releases and
+ *   handovers run to their end. It does not wait for any of these callbacks, so keep `user` valid until `free_fn`.
+ * - Stopping or freeing the node runs the remaining callbacks, with BRUIT_E_CANCELED if the operation had not
+ *   finished. They run inside that call, also with "dispatch" = "manual", or else after the callback that is running
+ *   at the time, on its thread. After BRUIT_EVENT_FATAL, they run when you stop the node.
+ *
+ * If the call returns an error, nothing was started, and neither function runs:
+ *
+ * - BRUIT_E_INVALID: an argument is malformed. `timeout_ms` must be positive or -1; only a claim accepts 0.
+ * - BRUIT_E_UNSUPPORTED: the collection is of another kind.
+ * - BRUIT_E_STATE: the node has not started, or has stopped.
+ * - BRUIT_E_LIMIT: 16,384 calls on this node already await their callbacks.
+ * - BRUIT_E_IO: the thread that serves all such calls of a node cannot be started.
+ */
+typedef void (*bruit_done_fn)(int status, uint64_t result, void *user);
+
+/**
+ * Like bruit_data_claim(), without blocking. The callback's `result` is the fencing token. If the lock is granted but
+ * lost before the callback is dispatched, `status` is BRUIT_E_LOST.
+ *
+ *     void on_lock(int status, uint64_t fence, void *user) {
+ *         if (status == BRUIT_OK)
+ *             start_working(fence);
+ *     }
+ *
+ *     bruit_data_claim_async(jobs, "nightly", BRUIT_TEXT, 5000, on_lock, NULL, NULL);
+ *
+ * \param timeout_ms 0 is a try-lock: it does not wait for other holders, and gives the voters 5 seconds to respond.
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_claim_async(bruit_data *data,
+                           const void *key,
+                           size_t key_len,
+                           int timeout_ms,
+                           bruit_done_fn callback,
+                           void *user,
+                           bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_claim_async(), with the `permits` and `priority` of bruit_data_claim_with().
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_claim_with_async(bruit_data *data,
+                                const void *key,
+                                size_t key_len,
+                                uint32_t permits,
+                                uint32_t priority,
+                                int timeout_ms,
+                                bruit_done_fn callback,
+                                void *user,
+                                bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_release(), without blocking. This handle gives up the lock before the call returns, and the
+ * callback runs once others can acquire it.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_release_async(bruit_data *data,
+                             const void *key,
+                             size_t key_len,
+                             uint64_t fence,
+                             int timeout_ms,
+                             bruit_done_fn callback,
+                             void *user,
+                             bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_hand_over(), without blocking. Until the transfer ends, bruit_data_release() returns BRUIT_E_BUSY.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_hand_over_async(bruit_data *data,
+                               const void *key,
+                               size_t key_len,
+                               uint64_t fence,
+                               const char *member,
+                               int timeout_ms,
+                               bruit_done_fn callback,
+                               void *user,
+                               bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_write(), and reports when the batch is committed or acknowledged. The callback's `result` is the
+ * ticket, which for agreed keys is the new version of the last key. This is also the non-blocking way to put or
+ * delete an agreed key.
+ *
+ * With the other kinds, the batch is applied locally before the call returns, which for a log includes writing to its
+ * store. It stays applied if the wait for acknowledgements fails.
+ *
+ * \param copies as for bruit_data_wait(). BRUIT_DATA_AGREED requires BRUIT_MAJORITY.
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_write_async(bruit_data *data,
+                           const bruit_write *writes,
+                           size_t count,
+                           int copies,
+                           int timeout_ms,
+                           bruit_done_fn callback,
+                           void *user,
+                           bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_wait(), without blocking: awaits acknowledgements or, with BRUIT_DATA_AGREED, a read barrier.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_wait_async(bruit_data *data,
+                          uint64_t ticket,
+                          int copies,
+                          int timeout_ms,
+                          bruit_done_fn callback,
+                          void *user,
+                          bruit_free_fn free_fn);
+
+/**
+ * Like bruit_node_set_voters(), without blocking.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_node_set_voters_async(bruit_node *node,
+                                const char *names,
+                                int timeout_ms,
+                                bruit_done_fn callback,
+                                void *user,
+                                bruit_free_fn free_fn);
+
+/**
+ * Like bruit_node_reset_voters(), without blocking.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_node_reset_voters_async(bruit_node *node,
+                                  const char *names,
+                                  int timeout_ms,
+                                  bruit_done_fn callback,
+                                  void *user,
+                                  bruit_free_fn free_fn);
+
+/**
+ * Like bruit_node_join(), without blocking. The callback's `result` is the number of addresses that responded.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_node_join_async(bruit_node *node,
+                          const char *const *addresses,
+                          size_t count,
+                          int timeout_ms,
+                          bruit_done_fn callback,
+                          void *user,
+                          bruit_free_fn free_fn);
+
+/**
+ * Like bruit_node_settled(), without blocking.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_node_settled_async(bruit_node *node,
+                             int timeout_ms,
+                             bruit_done_fn callback,
+                             void *user,
+                             bruit_free_fn free_fn);
+
+/* ==================================================================================================================
+ * 18. Logical clocks
  *
  * Vector clocks and hybrid logical clocks for your own data. These functions need no node.
  *
@@ -3729,7 +3913,7 @@ int bruit_clock_get(const char *clock, const char *name, uint64_t *count);
 int bruit_clock_stamp(uint64_t *clock, uint64_t seen, uint64_t *stamp);
 
 /* ==================================================================================================================
- * 18. Metrics and diagnostics
+ * 19. Metrics and diagnostics
  *
  * Counters, Prometheus metrics, per-member statistics and gossip tracing. See docs/operations/monitoring.md.
  * ================================================================================================================== */
@@ -4136,7 +4320,7 @@ int bruit_node_on_gossip(bruit_node *node,
                          uint64_t *subscription);
 
 /* ==================================================================================================================
- * 19. Fault injection
+ * 20. Fault injection
  *
  * Simulate network partitions between the nodes of one process, to test your application.
  * ================================================================================================================== */

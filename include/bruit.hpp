@@ -18,7 +18,7 @@
 //
 // Contents:
 //
-// 1. Timeouts and errors: error
+// 1. Timeouts and errors: error, outcome
 // 2. Identities and descriptor tables: identity, certify, options, counters, errors
 // 3. Membership and metadata: to_meta, from_meta, member, members, ring, group
 // 4. Events: event, joiner
@@ -112,6 +112,34 @@ private:
     int os_ = 0;
 };
 
+/// The outcome of a call with a completion callback.
+class outcome {
+public:
+    /// Takes the text of a failure from this thread's last error.
+    outcome(int status, std::uint64_t result) : result_(result) {
+        if (status < 0)
+            error_ = error::last(status);
+    }
+    /// Whether the call succeeded.
+    explicit operator bool() const noexcept { return !error_; }
+    /// BRUIT_OK or a BRUIT_E_* code.
+    int status() const noexcept { return error_ ? error_->code().value() : BRUIT_OK; }
+    /// Returns the result, such as a ticket or a fencing token, or throws what the blocking call would have thrown.
+    std::uint64_t get() const {
+        if (error_)
+            throw *error_;
+        return result_;
+    }
+
+private:
+    std::optional<error> error_;
+    std::uint64_t result_;
+};
+
+/// A completion callback. It runs exactly once, unless the call that takes it throws. That can be after the collection
+/// is closed, and as late as in the node's destructor, so what it captures must live that long. See bruit_done_fn.
+using done_function = std::function<void(const outcome &)>;
+
 namespace detail {
 
 inline int check(int code) {
@@ -183,6 +211,28 @@ struct sink {
             return "a callback threw an object that is not a std::exception";
         }
     }
+};
+
+struct completion {
+    done_function done;
+    std::shared_ptr<sink> errors;
+
+    /// Calls `begin` with the last four arguments of a C function that takes a bruit_done_fn.
+    template <class Begin>
+    static void start(std::shared_ptr<sink> to, std::chrono::milliseconds timeout, done_function callback, Begin begin) {
+        auto user = std::make_unique<completion>(completion{std::move(callback), std::move(to)});
+        check(begin(milliseconds(timeout), &finished, user.get(), &freed));
+        user.release(); // ownership passed to bruit
+    }
+    static void finished(int status, std::uint64_t result, void *user) noexcept {
+        completion *to = static_cast<completion *>(user);
+        try {
+            to->done(outcome(status, result));
+        } catch (...) {
+            to->errors->take(std::current_exception());
+        }
+    }
+    static void freed(void *user) noexcept { delete static_cast<completion *>(user); }
 };
 
 } // namespace detail
@@ -1012,6 +1062,13 @@ public:
         std::vector<const char *> texts = detail::pointers(addresses);
         return detail::check(bruit_node_join(raw_, texts.data(), texts.size(), detail::milliseconds(timeout)));
     }
+    /// Like join(), without blocking.
+    void join_async(const std::vector<std::string> &addresses, std::chrono::milliseconds timeout, done_function done) {
+        std::vector<const char *> texts = detail::pointers(addresses);
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_node_join_async(raw_, texts.data(), texts.size(), rest...);
+        });
+    }
     /// Pings a member and returns the round-trip time.
     std::chrono::microseconds ping(const std::string &member, std::chrono::milliseconds timeout) {
         std::uint64_t took = 0;
@@ -1043,6 +1100,12 @@ public:
     /// Waits until the initial view is complete, so that members() lists every member. Throws BRUIT_E_TIMEOUT, or
     /// BRUIT_E_REFUSED with the cluster's reason.
     void settled(std::chrono::milliseconds timeout) { detail::check(bruit_node_settled(raw_, detail::milliseconds(timeout))); }
+    /// Like settled(), without blocking.
+    void settled_async(std::chrono::milliseconds timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_node_settled_async(raw_, rest...);
+        });
+    }
     /// Removes a dead or departed member from every member list immediately.
     void forget(const std::string &member) { detail::check(bruit_node_forget(raw_, member.c_str())); }
     /// Suspends probing and membership gossip until resume(). The node still responds. See bruit_node_pause().
@@ -1125,9 +1188,21 @@ public:
     void set_voters(const std::string &names, std::chrono::milliseconds timeout) {
         detail::check(bruit_node_set_voters(raw_, names.c_str(), detail::milliseconds(timeout)));
     }
+    /// Like set_voters(), without blocking.
+    void set_voters_async(const std::string &names, std::chrono::milliseconds timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_node_set_voters_async(raw_, names.c_str(), rest...);
+        });
+    }
     /// Starts a new voter group after a permanent loss of quorum. All locks are lost. See bruit_node_reset_voters().
     void reset_voters(const std::string &names, std::chrono::milliseconds timeout) {
         detail::check(bruit_node_reset_voters(raw_, names.c_str(), detail::milliseconds(timeout)));
+    }
+    /// Like reset_voters(), without blocking.
+    void reset_voters_async(const std::string &names, std::chrono::milliseconds timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_node_reset_voters_async(raw_, names.c_str(), rest...);
+        });
     }
 
     // --- Metadata ---
@@ -2058,6 +2133,22 @@ public:
     void wait(int copies, std::chrono::milliseconds timeout, std::uint64_t ticket = 0) {
         detail::check(bruit_data_wait(raw_, ticket, copies, detail::milliseconds(timeout)));
     }
+    /// Like wait(), without blocking.
+    void wait_async(int copies, std::chrono::milliseconds timeout, done_function done, std::uint64_t ticket = 0) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_data_wait_async(raw_, ticket, copies, rest...);
+        });
+    }
+    /// Like write(), without blocking. `done` gets the ticket once `copies` members have the changes, as in wait().
+    /// Agreed keys require BRUIT_MAJORITY.
+    void write_async(const std::vector<change> &changes, int copies, std::chrono::milliseconds timeout, done_function done) {
+        std::vector<bruit_write> all;
+        for (const change &one : changes)
+            all.push_back(one.raw());
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_data_write_async(raw_, all.data(), all.size(), copies, rest...);
+        });
+    }
     /// Reports the current entries under `prefix`, then BRUIT_ENTRY_READY, then every change. To resume an earlier
     /// watch, pass its last entry::position() as `from`. The watch ends with this object, or when you pass the returned
     /// ID to node::unsubscribe().
@@ -2243,7 +2334,9 @@ public:
     /// Appends a batch of change::put(topic, data), which is much faster than single appends. Returns a ticket for
     /// wait().
     using collection::write;
+    using collection::write_async;
     using collection::wait;
+    using collection::wait_async;
     /// Reports the retained events whose topics start with `prefix`, then BRUIT_ENTRY_READY, then each new event.
     /// BRUIT_ENTRY_GAP marks missing events, and number() counts them.
     using collection::watch;
@@ -2631,6 +2724,7 @@ public:
     using collection::close;
     using collection::raw;
     using collection::wait;
+    using collection::wait_async;
 
     void insert(std::size_t at, std::string_view characters) {
         detail::check(bruit_text_insert(raw_, at, characters.data(), characters.size()));
@@ -2758,11 +2852,15 @@ public:
     }
     /// A read barrier: waits until the local replica has every write committed before the call.
     void refresh(std::chrono::milliseconds timeout) { wait(BRUIT_MAJORITY, timeout); }
+    /// Like refresh(), without blocking.
+    void refresh_async(std::chrono::milliseconds timeout, done_function done) { wait_async(BRUIT_MAJORITY, timeout, std::move(done)); }
     /// Iterates over a snapshot.
     iterator begin() const { return iterator(list().shared()); }
     iterator end() const noexcept { return iterator(); }
 
 private:
+    friend class lock;
+
     struct candidate : watcher {
         candidate(watcher base, std::function<bool(const member &)> ask) : watcher(std::move(base)), may_lead(std::move(ask)) {}
         std::function<bool(const member &)> may_lead;
@@ -2787,20 +2885,25 @@ private:
 ///         store.write(next_part(), nightly.fence());
 class lock {
 public:
+    /// A done_function that also receives the lock, if this member may hold it. Move it elsewhere to keep it.
+    using lock_function = std::function<void(const outcome &, std::optional<lock>)>;
+
     /// Acquires the lock. Throws BRUIT_E_TIMEOUT (BRUIT_E_BUSY with a zero timeout) or BRUIT_E_NO_QUORUM.
-    lock(agreed &keys, std::string key, std::chrono::milliseconds timeout) : keys_(keys.raw()), key_(std::move(key)) {
+    lock(agreed &keys, std::string key, std::chrono::milliseconds timeout) : keys_(keys.raw()), sink_(keys.sink_), key_(std::move(key)) {
         detail::check(bruit_data_claim(keys_, key_.data(), key_.size(), detail::milliseconds(timeout), &fence_));
     }
     /// Acquires a semaphore with up to `permits` holders. Waiters with a higher priority go first.
     lock(agreed &keys, std::string key, std::chrono::milliseconds timeout, std::uint32_t permits, std::uint32_t priority = 0)
-        : keys_(keys.raw()), key_(std::move(key)) {
+        : keys_(keys.raw()), sink_(keys.sink_), key_(std::move(key)) {
         detail::check(bruit_data_claim_with(
             keys_, key_.data(), key_.size(), permits, priority, detail::milliseconds(timeout), &fence_));
     }
     lock(lock &&other) noexcept
-        : keys_(std::exchange(other.keys_, nullptr)), key_(std::move(other.key_)), fence_(std::exchange(other.fence_, 0)) {}
+        : keys_(std::exchange(other.keys_, nullptr)), sink_(std::move(other.sink_)), key_(std::move(other.key_)),
+          fence_(std::exchange(other.fence_, 0)) {}
     lock &operator=(lock &&other) noexcept {
         std::swap(keys_, other.keys_);
+        std::swap(sink_, other.sink_);
         std::swap(key_, other.key_);
         std::swap(fence_, other.fence_);
         return *this;
@@ -2808,6 +2911,24 @@ public:
     ~lock() {
         if (keys_ != nullptr)
             bruit_data_release(keys_, key_.data(), key_.size(), fence_, 0);
+    }
+
+    /// Acquires the lock without blocking.
+    ///
+    ///     bruit::lock::acquire_async(jobs, "nightly", 5s, [&](const bruit::outcome &, std::optional<bruit::lock> lock) {
+    ///         nightly = std::move(lock); // empty after a failure
+    ///     });
+    static void acquire_async(agreed &keys, const std::string &key, std::chrono::milliseconds timeout, lock_function done) {
+        detail::completion::start(keys.sink_, timeout, adopting(keys, key, std::move(done)), [&](auto... rest) {
+            return bruit_data_claim_async(keys.raw(), key.data(), key.size(), rest...);
+        });
+    }
+    /// Acquires a semaphore without blocking.
+    static void acquire_async(agreed &keys, const std::string &key, std::chrono::milliseconds timeout, std::uint32_t permits,
+                              std::uint32_t priority, lock_function done) {
+        detail::completion::start(keys.sink_, timeout, adopting(keys, key, std::move(done)), [&](auto... rest) {
+            return bruit_data_claim_with_async(keys.raw(), key.data(), key.size(), permits, priority, rest...);
+        });
     }
 
     /// The fencing token, which exceeds that of every earlier holder. Send it with each write, and have the protected
@@ -2827,9 +2948,50 @@ public:
             bruit_data_hand_over(keys_, key_.data(), key_.size(), fence_, member.c_str(), detail::milliseconds(timeout)));
         keys_ = nullptr;
     }
+    /// Like release(), without blocking. You can destroy this object before `done` runs.
+    void release_async(std::chrono::milliseconds timeout, done_function done) {
+        give_up([&](const lock &held) {
+            detail::completion::start(held.sink_, timeout, std::move(done), [&](auto... rest) {
+                return bruit_data_release_async(held.keys_, held.key_.data(), held.key_.size(), held.fence_, rest...);
+            });
+        });
+    }
+    /// Like hand_over(), without blocking. The lock moves out of this object. If the transfer fails, `done` gets it
+    /// back, and check() tells whether it is still held.
+    void hand_over_async(const std::string &member, std::chrono::milliseconds timeout, lock_function done) {
+        auto returning = [keys = keys_, sink = sink_, key = key_, token = fence_, hear = std::move(done)](const outcome &result) {
+            hear(result, result ? std::nullopt : std::optional<lock>(lock(keys, sink, key, token)));
+        };
+        give_up([&](const lock &held) {
+            detail::completion::start(held.sink_, timeout, std::move(returning), [&](auto... rest) {
+                return bruit_data_hand_over_async(held.keys_, held.key_.data(), held.key_.size(), held.fence_, member.c_str(), rest...);
+            });
+        });
+    }
 
 private:
+    lock(bruit_data *keys, std::shared_ptr<detail::sink> sink, std::string key, std::uint64_t token)
+        : keys_(keys), sink_(std::move(sink)), key_(std::move(key)), fence_(token) {}
+
+    static done_function adopting(agreed &keys, const std::string &key, lock_function done) {
+        return [raw = keys.raw(), sink = keys.sink_, key, hear = std::move(done)](const outcome &result) {
+            hear(result, result ? std::optional<lock>(lock(raw, sink, key, result.get())) : std::nullopt);
+        };
+    }
+    /// Empties this object before `begin` starts a call, whose callback may assign or destroy it on another thread.
+    template <class Begin> void give_up(Begin begin) {
+        lock held(std::move(*this));
+        try {
+            begin(held);
+        } catch (...) {
+            *this = std::move(held);
+            throw;
+        }
+        held.keys_ = nullptr;
+    }
+
     bruit_data *keys_;
+    std::shared_ptr<detail::sink> sink_;
     std::string key_;
     std::uint64_t fence_ = 0;
 };

@@ -32,6 +32,7 @@ suite! {
     logs log_handlers log_readers log_stores store_promises log_exchanges log_rules vector_clocks hybrid_clocks
     any_calls
     agreed_keys locks handed_over closed_claims elections candidates agreed_watches no_quorum stopped_holder forked_holder
+    async_locks async_writes async_voters async_endings async_limit hopeless_try_lock
     forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors
 }
 
@@ -155,6 +156,7 @@ fn every_pointer_of_every_function_is_tested_with_null() {
                 "bruit_open_store_fn",
                 "bruit_edit_fn",
                 "bruit_search_fn",
+                "bruit_done_fn",
             ]
             .iter()
             .any(|callback| parameter.contains(callback));

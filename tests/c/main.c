@@ -88,6 +88,12 @@
     X(elections) \
     X(candidates) \
     X(agreed_watches) \
+    X(async_locks) \
+    X(async_writes) \
+    X(async_voters) \
+    X(async_endings) \
+    X(async_limit) \
+    X(hopeless_try_lock) \
     X(no_quorum) \
     X(stopped_holder) \
     X(forked_holder) \

@@ -70,6 +70,12 @@ static void null_activity(const bruit_activity *activity, void *user) {
     (void)user;
 }
 
+static void null_done(int status, uint64_t result, void *user) {
+    (void)result;
+    (void)user;
+    FAIL("a rejected call has completed with %d", status);
+}
+
 static void null_entry(const bruit_entry *entry, void *user) {
     (void)entry;
     (void)user;
@@ -398,6 +404,35 @@ void test_null_pointers(void) {
     ROW(bruit_node_set_voters(node, NULL, 0), BRUIT_E_INVALID);
     ROW(bruit_node_reset_voters(NULL, "a", 0), BRUIT_E_HANDLE);
     ROW(bruit_node_reset_voters(node, NULL, 0), BRUIT_E_INVALID);
+    ROW(bruit_data_claim_async(NULL, "k", 1, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_claim_async(data, NULL, 1, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_claim_async(data, "k", 1, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_claim_with_async(NULL, "k", 1, 1, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_claim_with_async(data, NULL, 1, 1, 0, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_claim_with_async(data, "k", 1, 1, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_release_async(NULL, "k", 1, 1, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_release_async(data, NULL, 1, 1, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_release_async(data, "k", 1, 1, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_hand_over_async(NULL, "k", 1, 1, "a", -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_hand_over_async(data, NULL, 1, 1, "a", -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_hand_over_async(data, "k", 1, 1, NULL, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_hand_over_async(data, "k", 1, 1, "a", -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_write_async(NULL, NULL, 0, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_write_async(data, NULL, 0, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_write_async(data, NULL, 1, 0, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_wait_async(NULL, 0, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_wait_async(data, 0, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_set_voters_async(NULL, "a", -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_set_voters_async(node, NULL, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_set_voters_async(node, "a", -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_reset_voters_async(NULL, "a", -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_reset_voters_async(node, NULL, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_reset_voters_async(node, "a", -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_join_async(NULL, NULL, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_join_async(node, NULL, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_join_async(node, NULL, 1, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_settled_async(NULL, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_settled_async(node, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_stand(NULL, "k", 1, null_entry, NULL, NULL, &number), BRUIT_E_HANDLE);
     ROW(bruit_data_stand(data, NULL, 1, null_entry, NULL, NULL, &number), BRUIT_E_INVALID);
     ROW(bruit_data_stand(data, "k", 1, NULL, NULL, NULL, &number), BRUIT_E_INVALID);

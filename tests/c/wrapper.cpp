@@ -955,6 +955,60 @@ static void stamps_rise_from_member_to_member() {
     CHECK(code_of([&] { a.stamp(answer + (std::uint64_t{120'000} << 16)); }) == BRUIT_E_INVALID);
 }
 
+static void one_thread_locks_and_writes_without_blocking() {
+    std::optional<bruit::outcome> last;
+    std::optional<bruit::lock> held;
+    int thrown = 0;
+    bruit::node a(local("a", "manual").set("quorum", "a").set("quorum_lease", "3s")), b(local("b"));
+    auto note = [&](const bruit::outcome &result) { last = result; };
+    auto keep = [&](const bruit::outcome &result, std::optional<bruit::lock> lock) {
+        last = result;
+        held = std::move(lock);
+    };
+    auto next = [&] {
+        eventually([&] { return a.dispatch(), last.has_value(); });
+        return *std::exchange(last, std::nullopt);
+    };
+    a.on_exception([&](std::exception_ptr) { thrown++; });
+    CHECK(code_of([&] { a.settled_async(60s, note); }) == BRUIT_E_STATE);
+    a.start();
+    b.start();
+    a.join_async({b.address()}, 60s, note);
+    CHECK(next().get() == 1);
+
+    bruit::agreed jobs(a, "jobs");
+    bruit::lock::acquire_async(jobs, "nightly", 60s, keep);
+    const std::uint64_t fence = next().get();
+    CHECK(held && held->check() && held->fence() == fence);
+    // A call that throws leaves the lock where it is, and a refused transfer returns it.
+    CHECK(code_of([&] { held->release_async(0ms, note); }) == BRUIT_E_INVALID && held->check());
+    held->hand_over_async("b", 60s, keep);
+    held.reset();
+    CHECK(next().status() == BRUIT_E_NOT_FOUND && held && held->check());
+    bruit::lock::acquire_async(jobs, "nightly", 0ms, 1, 7, [&](const bruit::outcome &result, std::optional<bruit::lock> lock) {
+        CHECK(!result && !lock);
+        last = result;
+        result.get();
+    });
+    CHECK(next().status() == BRUIT_E_BUSY && thrown == 1);
+    held->release_async(60s, note);
+    CHECK(!held->check() && next());
+
+    jobs.write_async({bruit::change::put("size", "10")}, BRUIT_MAJORITY, 60s, note);
+    const std::uint64_t version = next().get();
+    jobs.refresh_async(60s, note);
+    CHECK(next() && jobs.get("size")->version() == version);
+    a.set_voters_async("a", 60s, note);
+    CHECK(next());
+    a.reset_voters_async("a", 60s, note);
+    CHECK(next().status() == BRUIT_E_STATE);
+
+    bruit::log orders(a, "orders");
+    orders.write_async({bruit::change::put("paid", "1")}, 1, bruit::forever, note);
+    a.free();
+    CHECK(last && last->status() == BRUIT_E_CANCELED);
+}
+
 static void locks_are_given_back_by_their_destructor() {
     static_assert(!std::is_copy_constructible_v<bruit::lock> && std::is_nothrow_move_constructible_v<bruit::lock>);
     bruit::node a(local("a").set("quorum", "a").set("quorum_lease", "3s")), b(local("b").set("quorum", "a").set("quorum_lease", "3s"));
@@ -1208,6 +1262,7 @@ int main() {
     rings_say_who_owns_a_key();
     groups_tell_who_has_joined_and_left();
     locks_are_given_back_by_their_destructor();
+    one_thread_locks_and_writes_without_blocking();
     texts_are_edited_and_watched();
     collections_are_like_containers();
     a_failed_last_flush_is_an_exception();

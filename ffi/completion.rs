@@ -1,0 +1,347 @@
+//! The calls that report to a completion callback instead of blocking. Each runs the same task as its blocking form.
+
+use std::ffi::{c_char, c_int, c_void};
+
+use bruit_core::error::Result;
+use bruit_core::runtime::{Completion, Copies, DoneFn, Wait};
+
+use crate::callback::{User, bruit_free_fn};
+use crate::claim::list;
+use crate::convert::{bytes_or_text, function, invalid, text, texts, wait};
+use crate::data::{Shared, agreed_write_of, bruit_data, bruit_write, convert, event_of, shared_of, write_of};
+use crate::error::{BRUIT_OK, Running, guard, remember};
+use crate::filled::FilledArray;
+use crate::node::{bruit_node, node_of};
+
+/// Receives the outcome of a call whose name ends in _async. `status` is BRUIT_OK or an error of the blocking form,
+/// which bruit_last_error() describes during the callback. `result` is 0 after an error, and unless the call says
+/// otherwise.
+///
+/// If the call returns BRUIT_OK, the callback runs exactly once, and then `free_fn`. It is dispatched like any other
+/// callback, never from inside the call, and the rules of bruit_event_fn apply. The dispatcher thread may run it
+/// before the call has returned.
+///
+/// - bruit_data_close() ends the handle's claims and waits with BRUIT_E_CANCELED. Agreed writes, releases and
+///   handovers run to their end. It does not wait for any of these callbacks, so keep `user` valid until `free_fn`.
+/// - Stopping or freeing the node runs the remaining callbacks, with BRUIT_E_CANCELED if the operation had not
+///   finished. They run inside that call, also with "dispatch" = "manual", or else after the callback that is running
+///   at the time, on its thread. After BRUIT_EVENT_FATAL, they run when you stop the node.
+///
+/// If the call returns an error, nothing was started, and neither function runs:
+///
+/// - BRUIT_E_INVALID: an argument is malformed. `timeout_ms` must be positive or -1; only a claim accepts 0.
+/// - BRUIT_E_UNSUPPORTED: the collection is of another kind.
+/// - BRUIT_E_STATE: the node has not started, or has stopped.
+/// - BRUIT_E_LIMIT: 16,384 calls on this node already await their callbacks.
+/// - BRUIT_E_IO: the thread that serves all such calls of a node cannot be started.
+pub type bruit_done_fn = Option<unsafe extern "C" fn(status: c_int, result: u64, user: *mut c_void)>;
+
+/// Like bruit_data_claim(), without blocking. The callback's `result` is the fencing token. If the lock is granted but
+/// lost before the callback is dispatched, `status` is BRUIT_E_LOST.
+///
+///     void on_lock(int status, uint64_t fence, void *user) {
+///         if (status == BRUIT_OK)
+///             start_working(fence);
+///     }
+///
+///     bruit_data_claim_async(jobs, "nightly", BRUIT_TEXT, 5000, on_lock, NULL, NULL);
+///
+/// \param timeout_ms 0 is a try-lock: it does not wait for other holders, and gives the voters 5 seconds to respond.
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_claim_async(
+    data: *mut bruit_data,
+    key: *const c_void,
+    key_len: usize,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    // SAFETY: both functions have the same contract.
+    unsafe { bruit_data_claim_with_async(data, key, key_len, 1, 0, timeout_ms, callback, user, free_fn) }
+}
+
+/// Like bruit_data_claim_async(), with the `permits` and `priority` of bruit_data_claim_with().
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_claim_with_async(
+    data: *mut bruit_data,
+    key: *const c_void,
+    key_len: usize,
+    permits: u32,
+    priority: u32,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, wait(timeout_ms)?);
+        // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
+        let key = unsafe { bytes_or_text("key", key, key_len) }?.to_vec();
+        let completion = register(callback, user, free_fn, |done| {
+            let (handle, key) = (shared.clone(), key.clone());
+            let confirm = move |fence| handle.agreed()?.confirm(&key, fence);
+            shared.agreed()?.node.completion(Box::new(move |granted| done(granted.and_then(confirm))))
+        })?;
+        run(completion, async move { shared.agreed()?.claim_task(&key, permits, priority, wait).await })
+    })
+}
+
+/// Like bruit_data_release(), without blocking. This handle gives up the lock before the call returns, and the
+/// callback runs once others can acquire it.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_release_async(
+    data: *mut bruit_data,
+    key: *const c_void,
+    key_len: usize,
+    fence: u64,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, timeout(timeout_ms)?);
+        // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
+        let key = unsafe { bytes_or_text("key", key, key_len) }?.to_vec();
+        let completion = register(callback, user, free_fn, |done| shared.agreed()?.node.completion(done))?;
+        run(completion, async move { shared.agreed()?.release_task(&key, fence, wait).await.map(|()| 0) })
+    })
+}
+
+/// Like bruit_data_hand_over(), without blocking. Until the transfer ends, bruit_data_release() returns BRUIT_E_BUSY.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_hand_over_async(
+    data: *mut bruit_data,
+    key: *const c_void,
+    key_len: usize,
+    fence: u64,
+    member: *const c_char,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, timeout(timeout_ms)?);
+        // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
+        let key = unsafe { bytes_or_text("key", key, key_len) }?.to_vec();
+        // SAFETY: NULL or a string, as the caller promises.
+        let member = unsafe { text("member", member) }?.to_owned();
+        let completion = register(callback, user, free_fn, |done| shared.agreed()?.node.completion(done))?;
+        run(completion, async move { shared.agreed()?.hand_over_task(&key, fence, &member, wait).await.map(|()| 0) })
+    })
+}
+
+/// Like bruit_data_write(), and reports when the batch is committed or acknowledged. The callback's `result` is the
+/// ticket, which for agreed keys is the new version of the last key. This is also the non-blocking way to put or
+/// delete an agreed key.
+///
+/// With the other kinds, the batch is applied locally before the call returns, which for a log includes writing to its
+/// store. It stays applied if the wait for acknowledgements fails.
+///
+/// \param copies as for bruit_data_wait(). BRUIT_DATA_AGREED requires BRUIT_MAJORITY.
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_write_async(
+    data: *mut bruit_data,
+    writes: *const bruit_write,
+    count: usize,
+    copies: c_int,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, timeout(timeout_ms)?);
+        // SAFETY: NULL or `count` elements, as the caller promises.
+        let (writes, copies) = (unsafe { FilledArray::new("writes", writes, count) }?, shared.copies(copies)?);
+        let begin = || register(callback, user, free_fn, |done| completion_of(&shared, done));
+        let (completion, written) = match &*shared {
+            Shared::Gossiped(to) => {
+                // SAFETY: their pointers are NULL, or that many bytes, or strings, as the caller promises.
+                let writes = convert(&writes, |write| unsafe { write_of(to.kind(), write) })?;
+                (begin()?, to.write_all(&writes))
+            }
+            Shared::Log(log) => {
+                // SAFETY: as above.
+                let events = convert(&writes, |write| unsafe { event_of(write) })?;
+                (begin()?, log.append_all(&events))
+            }
+            Shared::Agreed(agreed) => {
+                // SAFETY: as above.
+                let writes = convert(&writes, |write| unsafe { agreed_write_of(write) })?;
+                return run(begin()?, agreed.keys.owned_write_task(&writes, wait));
+            }
+        };
+        run(completion, async move {
+            let ticket = written?;
+            wait_task(&shared, ticket, copies, wait).await.map(|()| ticket)
+        })
+    })
+}
+
+/// Like bruit_data_wait(), without blocking: awaits acknowledgements or, with BRUIT_DATA_AGREED, a read barrier.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_wait_async(
+    data: *mut bruit_data,
+    ticket: u64,
+    copies: c_int,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, timeout(timeout_ms)?);
+        let copies = shared.copies(copies)?;
+        let completion = register(callback, user, free_fn, |done| completion_of(&shared, done))?;
+        run(completion, async move { wait_task(&shared, ticket, copies, wait).await.map(|()| 0) })
+    })
+}
+
+/// Like bruit_node_set_voters(), without blocking.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_set_voters_async(
+    node: *mut bruit_node,
+    names: *const c_char,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, wait) = (node_of(node)?, timeout(timeout_ms)?);
+        // SAFETY: NULL or a string, as the caller promises.
+        let names = unsafe { text("names", names) }?.to_owned();
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move { node.set_voters_task(&list(&names), wait).await.map(|()| 0) })
+    })
+}
+
+/// Like bruit_node_reset_voters(), without blocking.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_reset_voters_async(
+    node: *mut bruit_node,
+    names: *const c_char,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, wait) = (node_of(node)?, timeout(timeout_ms)?);
+        // SAFETY: NULL or a string, as the caller promises.
+        let names = unsafe { text("names", names) }?.to_owned();
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move { node.reset_voters_task(&list(&names), wait).await.map(|()| 0) })
+    })
+}
+
+/// Like bruit_node_join(), without blocking. The callback's `result` is the number of addresses that responded.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_join_async(
+    node: *mut bruit_node,
+    addresses: *const *const c_char,
+    count: usize,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, wait) = (node_of(node)?, timeout(timeout_ms)?);
+        // SAFETY: NULL or `count` strings, as the caller promises.
+        let contacts = unsafe { texts("addresses", addresses, count) }?;
+        let contacts: Vec<String> = contacts.into_iter().map(String::from).collect();
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move {
+            let contacts: Vec<&str> = contacts.iter().map(String::as_str).collect();
+            node.join_task(&contacts, wait).await.map(|responded| responded as u64)
+        })
+    })
+}
+
+/// Like bruit_node_settled(), without blocking.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_settled_async(
+    node: *mut bruit_node,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, wait) = (node_of(node)?, timeout(timeout_ms)?);
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move { node.settled_task(wait).await.map(|()| 0) })
+    })
+}
+
+/// Rejects 0, with which a task would report success for an operation that it has only started.
+fn timeout(timeout_ms: c_int) -> Result<Wait> {
+    if timeout_ms == 0 || timeout_ms < -1 {
+        return Err(invalid(format!("timeout_ms is {timeout_ms}: expected a positive number, or -1 for no timeout")));
+    }
+    wait(timeout_ms)
+}
+
+/// Once this has succeeded the callback will run, so the call must not fail any more.
+fn register(
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+    with: impl FnOnce(DoneFn) -> Result<Completion>,
+) -> Result<Completion> {
+    let callback = function(callback)?;
+    User::offer(user, free_fn, |user| {
+        with(Box::new(move |outcome| {
+            let (status, result) = match outcome.inspect_err(remember) {
+                Ok(result) => (BRUIT_OK, result),
+                Err(error) => (error.code as c_int, 0),
+            };
+            let _theirs = Running::a_callback();
+            // SAFETY: the caller vouches for the callback and its data, which lives as long as `user`.
+            unsafe { callback(status, result, user.data()) };
+        }))
+    })
+}
+
+fn run(completion: Completion, task: impl Future<Output = Result<u64>> + Send + 'static) -> Result<c_int> {
+    completion.run(Box::pin(task));
+    Ok(BRUIT_OK)
+}
+
+fn completion_of(shared: &Shared, done: DoneFn) -> Result<Completion> {
+    match shared {
+        Shared::Gossiped(collection) => collection.completion(done),
+        Shared::Log(log) => log.completion(done),
+        Shared::Agreed(keys) => keys.node.completion(done),
+    }
+}
+
+async fn wait_task(shared: &Shared, ticket: u64, copies: Copies, wait: Wait) -> Result<()> {
+    match shared {
+        Shared::Gossiped(collection) => collection.wait_task(ticket, copies, wait).await,
+        Shared::Log(log) => log.wait_task(ticket, copies, wait).await,
+        Shared::Agreed(keys) => keys.refresh_task(wait).await,
+    }
+}

@@ -1,0 +1,264 @@
+/* Calls with a completion callback. */
+#include "test.h"
+
+#define T BRUIT_TEXT
+#define TO(call) on_done, fresh(call), on_free
+
+/* One call and its outcome. */
+struct call {
+    int done, freed, status, thread, has_text;
+    uint64_t result;
+};
+
+static pthread_mutex_t calls_lock = PTHREAD_MUTEX_INITIALIZER;
+
+static struct call *fresh(struct call *call) {
+    return memset(call, 0, sizeof *call);
+}
+
+static void on_done(int status, uint64_t result, void *user) {
+    struct call *call = user;
+    CHECK(call->done++ == 0 && call->freed == 0);
+    call->status = status, call->result = result, call->thread = test_thread();
+    call->has_text = bruit_last_error()[0] != '\0';
+}
+
+static void on_free(void *user) {
+    struct call *call = user;
+    pthread_mutex_lock(&calls_lock);
+    CHECK(call->done == 1 && call->freed++ == 0);
+    pthread_mutex_unlock(&calls_lock);
+}
+
+static int is_over(struct call *call) {
+    pthread_mutex_lock(&calls_lock);
+    int freed = call->freed;
+    pthread_mutex_unlock(&calls_lock);
+    return freed;
+}
+
+/* Waits for a call and returns its status. `manual` is the node to dispatch meanwhile, or NULL. */
+static int status_of(bruit_node *manual, struct call *call) {
+    while (manual != NULL && !is_over(call)) {
+        EQ(bruit_node_wait(manual, PATIENCE_MS), 1);
+        CHECK(bruit_node_dispatch(manual, 0) >= 0);
+    }
+    EVENTUALLY(is_over(call));
+    EQ(call->thread == test_thread(), manual != NULL);
+    CHECK(call->status == BRUIT_OK || (call->has_text && call->result == 0));
+    return call->status;
+}
+
+static bruit_node *member(const char *name, const char *dispatch) {
+    bruit_node *node = NULL;
+    bruit_config *config = test_config(name, dispatch);
+    OK(bruit_config_set(config, "quorum", "voter"));
+    OK(bruit_config_set(config, "quorum_lease", test_few ? "10s" : "3s"));
+    OK(bruit_node_new(config, &node));
+    OK(bruit_config_free(config));
+    OK(bruit_node_start(node));
+    return node;
+}
+
+static bruit_data *opened(bruit_node *node, uint32_t kind) {
+    bruit_data *data = NULL;
+    OK(bruit_data_open(node, kind, kind == BRUIT_DATA_LOG ? "orders" : "jobs", NULL, &data));
+    return data;
+}
+
+static bruit_write put(const char *key) {
+    bruit_write write;
+    memset(&write, 0, sizeof write);
+    write.size = sizeof write;
+    write.key = key, write.key_len = T;
+    write.value = "1", write.len = T;
+    return write;
+}
+
+void test_async_locks(void) {
+    bruit_node *voter = member("voter", "thread"), *loop = member("loop", "manual");
+    test_join(loop, voter);
+    bruit_data *theirs = opened(voter, BRUIT_DATA_AGREED), *ours = opened(loop, BRUIT_DATA_AGREED);
+    struct call held, next, call;
+    OK(bruit_data_claim_async(ours, "k", T, -1, TO(&held)));
+    OK(status_of(loop, &held));
+    OK(bruit_data_check(ours, "k", T, held.result));
+
+    OK(bruit_data_claim_async(theirs, "k", T, 0, TO(&call)));
+    EQ(status_of(NULL, &call), BRUIT_E_BUSY);
+    OK(bruit_data_claim_with_async(theirs, "k", T, 2, 0, -1, TO(&call)));
+    EQ(status_of(NULL, &call), BRUIT_E_INVALID);
+    OK(bruit_data_claim_async(ours, "k", T, 50, TO(&call)));
+    EQ(status_of(loop, &call), BRUIT_E_TIMEOUT);
+
+    OK(bruit_data_hand_over_async(ours, "k", T, held.result, "voter", -1, TO(&call)));
+    EQ(status_of(loop, &call), BRUIT_E_NOT_FOUND);
+    OK(bruit_data_claim_async(theirs, "k", T, -1, TO(&next)));
+    OK(bruit_data_put(theirs, "barrier", T, "", T));
+    OK(bruit_data_hand_over_async(ours, "k", T, held.result, "voter", -1, TO(&call)));
+    OK(status_of(loop, &call));
+    OK(status_of(NULL, &next));
+    CHECK(next.result > held.result);
+
+    OK(bruit_data_release_async(theirs, "k", T, next.result, -1, TO(&call)));
+    EQ(bruit_data_check(theirs, "k", T, next.result), BRUIT_E_LOST);
+    OK(status_of(NULL, &call));
+    /* Even an outcome that is known at once waits for the dispatch. */
+    OK(bruit_data_release_async(ours, "k", T, held.result, -1, TO(&call)));
+    EQ(call.done, 0);
+    EQ(status_of(loop, &call), BRUIT_E_LOST);
+
+    /* A grant is not reported if the close has released it again. */
+    OK(bruit_data_claim_async(ours, "k", T, 0, TO(&call)));
+    OK(bruit_data_put(ours, "barrier", T, "", T));
+    OK(bruit_data_close(ours));
+    EQ(status_of(loop, &call), BRUIT_E_CANCELED);
+    OK(bruit_data_claim(theirs, "k", T, PATIENCE_MS, &next.result));
+    OK(bruit_data_close(theirs));
+    OK(bruit_node_free(loop));
+    OK(bruit_node_free(voter));
+}
+
+void test_async_writes(void) {
+    static const uint32_t kinds[] = {BRUIT_DATA_MAP, BRUIT_DATA_LOG};
+    bruit_node *voter = member("voter", "thread"), *loop = member("loop", "manual");
+    test_join(loop, voter);
+    bruit_data *keys = opened(loop, BRUIT_DATA_AGREED);
+    struct call written, call;
+    bruit_write write = put("size");
+    write.flags = BRUIT_WRITE_IF;
+    EQ(bruit_data_write_async(keys, &write, 1, 1, -1, TO(&call)), BRUIT_E_INVALID);
+    EQ(bruit_data_write_async(keys, &write, 1, BRUIT_MAJORITY, 0, TO(&call)), BRUIT_E_INVALID);
+    OK(bruit_data_write_async(keys, &write, 1, BRUIT_MAJORITY, -1, TO(&written)));
+    /* The write outlives its handle. */
+    OK(bruit_data_close(keys));
+    OK(status_of(loop, &written));
+    CHECK(!call.done && !call.freed);
+    keys = opened(loop, BRUIT_DATA_AGREED);
+    OK(bruit_data_write_async(keys, &write, 1, BRUIT_MAJORITY, -1, TO(&call)));
+    EQ(status_of(loop, &call), BRUIT_E_CHANGED);
+    OK(bruit_data_wait_async(keys, 0, BRUIT_MAJORITY, -1, TO(&call)));
+    OK(status_of(loop, &call));
+    const bruit_entry *entry = NULL;
+    EQ(bruit_data_get(keys, "size", T, &entry), 1);
+    EQ(entry->version, written.result);
+    bruit_entry_unref(entry);
+    OK(bruit_data_close(keys));
+
+    write.flags = 0;
+    for (int n = 0; n < 2; n++) {
+        bruit_data *ours = opened(loop, kinds[n]);
+        EQ(bruit_data_claim_async(ours, "k", T, -1, TO(&call)), BRUIT_E_UNSUPPORTED);
+        OK(bruit_data_write_async(ours, &write, 1, 1, -1, TO(&written)));
+        OK(bruit_data_wait_async(ours, 0, 1, 20, TO(&call)));
+        EQ(status_of(loop, &call), BRUIT_E_TIMEOUT);
+        EQ(written.done, 0);
+        bruit_data *theirs = opened(voter, kinds[n]);
+        OK(status_of(loop, &written));
+        OK(bruit_data_wait_async(ours, written.result, 2, -1, TO(&call)));
+        OK(bruit_data_close(ours));
+        EQ(status_of(loop, &call), BRUIT_E_CANCELED);
+        OK(bruit_data_close(theirs));
+    }
+    OK(bruit_node_free(loop));
+    OK(bruit_node_free(voter));
+}
+
+void test_async_voters(void) {
+    bruit_node *voter = member("voter", "thread"), *loop = member("loop", "manual");
+    const char *address = test_address(voter);
+    struct call call;
+    char names[32];
+    OK(bruit_node_join_async(loop, &address, 1, -1, TO(&call)));
+    OK(status_of(loop, &call));
+    EQ(call.result, 1);
+    OK(bruit_node_settled_async(loop, -1, TO(&call)));
+    OK(status_of(loop, &call));
+    OK(bruit_node_set_voters_async(loop, "loop,voter", -1, TO(&call)));
+    OK(status_of(loop, &call));
+    OK(bruit_node_voters(loop, names, sizeof names, NULL));
+    STREQ(names, "loop,voter");
+    OK(bruit_node_reset_voters_async(loop, "loop", -1, TO(&call)));
+    EQ(status_of(loop, &call), BRUIT_E_STATE);
+    OK(bruit_node_free(loop));
+    OK(bruit_node_free(voter));
+}
+
+static void stop_node(int status, uint64_t result, void *node) {
+    (void)result;
+    EQ(status, BRUIT_E_NO_QUORUM);
+    EQ(bruit_node_stop(node, 0), BRUIT_E_TIMEOUT);
+}
+
+/* The voter never starts, so only a timeout, a close or a stop ends a call. */
+void test_async_endings(void) {
+    for (int round = 0; round < 4; round++) {
+        int is_manual = round & 1, stops_in_callback = round & 2;
+        bruit_node *node = member("alone", is_manual ? "manual" : "thread"), *manual = is_manual ? node : NULL;
+        bruit_data *closed = opened(node, BRUIT_DATA_AGREED), *keys = opened(node, BRUIT_DATA_AGREED);
+        bruit_write write = put("size");
+        struct call claim, refresh, call, many[90];
+        OK(bruit_data_claim_async(closed, "k", T, -1, TO(&claim)));
+        OK(bruit_data_wait_async(closed, 0, BRUIT_MAJORITY, -1, TO(&refresh)));
+        int threads = test_threads();
+        for (int n = 0; n < 90; n += 3) {
+            OK(bruit_data_claim_async(keys, "k", T, -1, TO(&many[n])));
+            OK(bruit_data_write_async(keys, &write, 1, BRUIT_MAJORITY, -1, TO(&many[n + 1])));
+            OK(bruit_data_wait_async(keys, 0, BRUIT_MAJORITY, -1, TO(&many[n + 2])));
+        }
+        CHECK(test_threads() <= threads);
+        OK(bruit_data_wait_async(keys, 0, BRUIT_MAJORITY, 20, TO(&call)));
+        EQ(status_of(manual, &call), BRUIT_E_NO_QUORUM);
+        OK(bruit_data_close(closed));
+        EQ(status_of(manual, &claim), BRUIT_E_CANCELED);
+        EQ(status_of(manual, &refresh), BRUIT_E_CANCELED);
+
+        if (stops_in_callback) {
+            OK(bruit_data_claim_async(keys, "k", T, 1, stop_node, node, NULL));
+            EQ(status_of(manual, &many[0]), BRUIT_E_CANCELED);
+        }
+        OK(bruit_node_stop(node, -1));
+        for (int n = 0; n < 90; n++) {
+            CHECK(is_over(&many[n]));
+            EQ(many[n].status, BRUIT_E_CANCELED);
+        }
+        EQ(bruit_data_claim_async(keys, "k", T, -1, TO(&call)), BRUIT_E_STATE);
+        OK(bruit_data_close(keys));
+        OK(bruit_node_free(node));
+        CHECK(!call.done && !call.freed);
+    }
+}
+
+static void count_call(int status, uint64_t result, void *count) {
+    (void)status;
+    (void)result;
+    ++*(int *)count;
+}
+
+void test_async_limit(void) {
+    bruit_node *node = test_started("alone", "manual");
+    int count = 0;
+    OK(bruit_node_settled(node, PATIENCE_MS));
+    for (int n = 0; n < 16384; n++)
+        OK(bruit_node_settled_async(node, -1, count_call, &count, NULL));
+    EQ(bruit_node_settled_async(node, -1, count_call, &count, NULL), BRUIT_E_LIMIT);
+    EVENTUALLY(bruit_node_dispatch(node, 100) >= 0 && count > 0);
+    OK(bruit_node_settled_async(node, -1, count_call, &count, NULL));
+    OK(bruit_node_free(node));
+    EQ(count, 16385);
+}
+
+/* A try-lock does not wait for voters that are known to be down. */
+void test_hopeless_try_lock(void) {
+    bruit_node *voter = member("voter", "thread"), *node = member("client", "thread");
+    uint64_t fence;
+    test_join(node, voter);
+    bruit_data *keys = opened(node, BRUIT_DATA_AGREED);
+    /* The voter is asked although it has never answered. */
+    int status = bruit_data_claim(keys, "k", T, 0, &fence);
+    CHECK(status == BRUIT_OK || status == BRUIT_E_BUSY);
+    OK(bruit_node_free(voter));
+    EVENTUALLY(bruit_data_claim(keys, "k", T, 0, &fence) == BRUIT_E_NO_QUORUM && strstr(bruit_last_error(), "dead or have left"));
+    OK(bruit_data_close(keys));
+    OK(bruit_node_free(node));
+}
