@@ -1,5 +1,5 @@
-//! Consensus-backed keys and claims on them. `bruit._agreement` wraps them in the public classes, and converts keys and values to
-//! bytes.
+//! Consensus-backed keys and claims on them. `bruit._agreement`, `bruit._locks` and `bruit._elections` wrap them in the public
+//! classes, and convert keys and values to bytes.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -75,6 +75,12 @@ impl Agreed {
         Ok(Claim { claimed, lost: OnceLock::new(), owner: self.owner.clone() })
     }
 
+    /// Joins the election for a key.
+    fn stand(&self, py: Python<'_>, key: &[u8], priority: u32) -> PyResult<Candidacy> {
+        let keys = self.keys()?;
+        py.detach(|| keys.candidacy(key, priority)).map(Candidacy).or_raise()
+    }
+
     /// Writes the keys atomically. The result is the version of the last one.
     fn write(&self, py: Python<'_>, writes: Vec<RawWrite>, timeout: Option<f64>) -> PyResult<Pending> {
         let (keys, wait) = (self.keys()?.clone(), wait(timeout)?);
@@ -115,7 +121,7 @@ impl Agreed {
     }
 }
 
-/// A claim on a key. Dropping it releases it, so `bruit._agreement` holds a reference until the explicit release.
+/// A claim on a key. Dropping it releases it, so `bruit._claims` holds a reference until the explicit release.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Claim {
     /// None after release. A thread that waits for the claim holds its own reference.
@@ -166,13 +172,21 @@ impl Claim {
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<u64> {
         self.owner.check()?;
         let until = seconds(timeout)?.map(|time| Instant::now() + time);
-        let claimed = of(&self.claimed).or_raise()?;
         loop {
-            if let Some(done) = py.detach(|| slice(&claimed, until)) {
+            // Another thread may release the claim meanwhile.
+            let claimed = of(&self.claimed).or_raise()?;
+            if let Some(done) = py.detach(move || slice(&claimed, until)) {
                 return done.or_raise();
             }
             py.check_signals()?;
+            self.owner.check()?;
         }
+    }
+
+    /// Returns whether a try-lock was refused because the voters grant nothing yet, and not because the key is held.
+    fn is_premature(&self) -> PyResult<bool> {
+        self.owner.check()?;
+        Ok(of(&self.claimed).or_raise()?.is_premature())
     }
 
     /// The event loop version of `wait`. Returns None while the claim is pending, and signals `token` on `waker` once when
@@ -202,6 +216,30 @@ impl Claim {
             drop(claimed);
         });
         Ok(())
+    }
+}
+
+/// A candidate in an election, which the node keeps standing until it withdraws or is dropped.
+#[pyclass(frozen, module = "bruit._native")]
+pub struct Candidacy(runtime::Candidacy);
+
+#[pymethods]
+impl Candidacy {
+    /// Returns the fencing token. Raises `BusyError` before the first grant, and `LostError` between a loss and the next grant.
+    fn check(&self, py: Python<'_>) -> PyResult<u64> {
+        // Only a failing check can need the engine's lock.
+        self.0.claim().and_then(|claim| claim.check()).or_else(|_| py.detach(|| self.0.check())).or_raise()
+    }
+
+    /// Transfers the leadership to another candidate.
+    fn hand_over(&self, py: Python<'_>, to: String, timeout: Option<f64>) -> PyResult<Pending> {
+        let (claimed, wait) = (self.0.claim().or_raise()?, wait(timeout)?);
+        Ok(Pending::begin(py, async move { claimed.hand_over_task(&to, wait).await }))
+    }
+
+    /// Leaves the election, without blocking. Does nothing in a forked child.
+    fn withdraw(&self, py: Python<'_>) {
+        py.detach(|| self.0.withdraw());
     }
 }
 

@@ -56,6 +56,7 @@ use pyo3::prelude::*;
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     main_interpreter_only()?;
     module.add_class::<agreed::Agreed>()?;
+    module.add_class::<agreed::Candidacy>()?;
     module.add_class::<agreed::Claim>()?;
     module.add_class::<agreed::Work>()?;
     module.add_class::<loop_waker::LoopWaker>()?;

@@ -54,13 +54,17 @@ class Doing(threading.Thread):
 # Locks.
 
 
+def has_claimed(lock) -> bool:
+    return any(one.claim is not None for one in lock._slots)
+
+
 def test_one_member_at_a_time_holds_a_lock_and_fences_grow(nodes):
     a, b = nodes[0], nodes[2]
     with a.lock("nightly", timeout=20) as lock:
         assert lock.check() == lock.fence > 0 and lock.is_held
         other = b.lock("nightly")
         waiting = Doing(lambda: other.acquire(timeout=20))
-        until(lambda: other._claim is not None)
+        until(lambda: has_claimed(other))
         assert not other.is_held and waiting.is_alive()
         first = lock.fence
     assert waiting.end() == other.fence > first
@@ -120,7 +124,7 @@ def test_a_lock_is_handed_to_a_member_that_waits(nodes):
     assert a.is_held
     waiting = [Doing(lambda: b.acquire(timeout=20))]
     # The later one gets it.
-    until(lambda: b._claim is not None)
+    until(lambda: has_claimed(b))
     waiting.append(Doing(lambda: c.acquire(timeout=20)))
 
     def is_given() -> bool:
@@ -152,7 +156,7 @@ def test_the_highest_priority_goes_first(nodes):
             locks[at].release()
 
         waiting = [Doing(lambda at=at: take(at)) for at in range(3)]
-        until(lambda: all(lock._claim is not None for lock in locks))
+        until(lambda: all(has_claimed(lock) for lock in locks))
         # What a node asks for later is decided later, so its claim waits now.
         for key in keys:
             key.put("y", "")
@@ -195,7 +199,7 @@ def test_a_node_that_stops_while_it_waits_wakes_its_threads(voters):
         waiting = Doing(lock.acquire)
         watch = waiter.agreed("config").watch()
         changes = Doing(lambda: list(watch))
-        until(lambda: lock._claim is not None)
+        until(lambda: has_claimed(lock))
         waiter.stop()
         assert isinstance(waiting.end(), (bruit.CanceledError, bruit.StateError))
         assert changes.end() == []

@@ -30,11 +30,12 @@ except ImportError as _error:  # pragma: no cover - only in an interpreter that 
     raise
 
 from bruit import _logging, errors, events
-from bruit._agreement import AgreedEntry, AgreedKeys, AgreedWatch, Election, Leadership, Lock
+from bruit._agreement import AgreedEntry, AgreedKeys, AgreedWatch
 from bruit._bytestream import ByteStream
 from bruit._callbacks import Subscription
 from bruit._collections import Counter, Entry, Flag, Map, Register, Set, Watch, Write
 from bruit._convert import Duration, Key, Option, OptionValue, from_meta, generate_key, options, to_meta
+from bruit._elections import Election, Leadership
 from bruit._eventlog import Appended, EventLog, LogEvent, LogReader
 from bruit._exchange import ActivityLost, EventCreated, EventReceived, Exchange, LogActivity
 from bruit._groups import Group
@@ -42,6 +43,7 @@ from bruit._identity import certify, identity
 from bruit._insight import About, GossipExchange, GossipRound, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query
 from bruit._keys import MemberKeys
+from bruit._locks import Lock
 from bruit._logstore import LogStore
 from bruit._mapof import MapOf
 from bruit._message import Gathered, Reach, Reply, Sent, Synced

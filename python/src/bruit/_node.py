@@ -8,16 +8,18 @@ from collections.abc import Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, overload
 
-from bruit import _agreement, _collections, _convert, _keys, _logging, _mapof, _message, _text
-from bruit._agreement import AgreedKeys, Election, Lock
+from bruit import _collections, _convert, _keys, _locks, _logging, _mapof, _message, _text
+from bruit._agreement import AgreedKeys
 from bruit._bytestream import ByteStream
 from bruit._callbacks import Handler, Subscription, check_is_function
 from bruit._collections import Counter, Flag, Map, Register, Set
 from bruit._convert import Duration, Key, OptionValue, Tags, seconds
+from bruit._elections import Election
 from bruit._eventlog import EventLog
 from bruit._groups import EVENTS, Group, States
 from bruit._iterators import KIND_BITS
 from bruit._keys import MemberKeys
+from bruit._locks import Lock
 from bruit._logstore import LogRules, LogStore
 from bruit._mapof import MapOf
 from bruit._message import Data, Message, Reach, Reply, Synced
@@ -748,8 +750,8 @@ class Node(NodeBase):
             with node.lock("nightly", timeout=5) as lock:
                 store.write(data, fence=lock.fence)
 
-        timeout: how long ``with`` waits for the lock before raising `TimeoutError`. None waits forever. 0 does not wait for other
-            holders.
+        timeout: how long ``with`` and ``acquire()`` wait for the lock before raising `TimeoutError`. None waits forever. 0 does
+            not wait for other holders.
         permits: the number of concurrent holders, which makes the lock a semaphore. All members must pass the same number.
         priority: the waiter with the highest priority gets the lock next. Ties go to the earliest.
 
@@ -771,14 +773,17 @@ class Node(NodeBase):
 
             report()
 
-        The function receives the fencing token as its first argument. The call returns the function's result, or None if the lock
-        was not granted within `timeout`: either another member holds it, or the voters started less than `quorum_lease` ago. In
-        the second case, possibly no member has run the function. Errors are as for `Lock`.
+        The function receives the fencing token as its first argument. The call returns the function's result, or None if another
+        caller holds the lock and keeps it beyond `timeout`. A holder that has crashed counts until its lease ends.
+
+        New voters may grant nothing for one `quorum_lease`, and the call waits for them regardless of `timeout`. If they do not
+        answer within `timeout` or 5 s, whichever is longer, it raises `NoQuorumError` or `TimeoutError`. Other errors are as for
+        `Lock`.
 
         This gives mutual exclusion, not run-once semantics: a member that calls later runs the function again.
         ``examples/python/run_once.py`` shows how to record completion.
         """
-        return lambda fn: _agreement.only_one(lambda: self.lock(name, timeout=timeout), fn)
+        return lambda fn: _locks.only_one(lambda: self.lock(name, timeout=timeout), fn)
 
     def election(
         self, name: str, *, priority: int = 0, tags: Tags = (), may_lead: Optional[Callable[[Member], bool]] = None

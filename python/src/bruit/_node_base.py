@@ -14,9 +14,9 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Union, cast, overload
 
 from bruit import _collections, _convert, _insight, _logging, _message, _native, _threads
-from bruit._agreement import forget_claimants
 from bruit._callbacks import Callbacks, check_is_function
 from bruit._carrying import Carrier, Carrying
+from bruit._claims import forget_claimants
 from bruit._convert import Duration, Key, MetaValue, OptionValue, Tags, seconds
 from bruit._dialing import Dialer, Dialing
 from bruit._finding import Addresses, Finding, Resolver, SeedsFunction

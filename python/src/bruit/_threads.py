@@ -39,6 +39,19 @@ Lock: Callable[[], threading.Lock] = _own.allocate_lock
 RLock: Callable[[], Any] = _own.RLock
 current_id: Callable[[], int] = _own.get_ident
 
+_local = _own._local()
+
+
+class _Identity:
+    pass
+
+
+def identity() -> object:
+    """Return an object that stands for this thread. Unlike `current_id`, it is never reused for a later thread."""
+    if not hasattr(_local, "identity"):
+        _local.identity = _Identity()
+    return _local.identity
+
 
 class Thread:
     """A daemon thread that runs `target`. Raises `IoError` if no thread can be started.

@@ -85,6 +85,8 @@ class _Job:
     ) -> None:
         self._node, self._fn, self._name, self._tags = node, fn, name, tags
         self._interval, self._offset = interval, offset
+        # The last interval in which this member called the function under the lock.
+        self._called: Optional[int] = None
 
     def run(self) -> None:
         """The job's thread: wait for each interval, and run the job if it is this member's turn."""
@@ -103,7 +105,7 @@ class _Job:
         return int((time.time() - self._offset) // self._interval)
 
     def _run_once(self, number: int) -> bool:
-        """Run the job unless another member does. Returns False to retry, when too few voters are reachable."""
+        """Run the job unless another member does. Returns False to retry, when it is unknown whether anybody has run it."""
         try:
             if self._node.voters:
                 self._run_under_lock(number)
@@ -113,7 +115,7 @@ class _Job:
             pass  # The node is shutting down.
         except BruitError as error:
             _logging.say(logging.WARNING, "job %s: %s", self._name, error)
-            return isinstance(error, LostError)
+            return isinstance(error, LostError) and self._called == number
         return True
 
     def _run_under_lock(self, number: int) -> None:
@@ -125,6 +127,7 @@ class _Job:
             work.callback(lambda: jobs.pop(thread).release())
             if int(keys.refresh().get(self._name, b"0")) < number:
                 lock.check()
+                self._called = number
                 self._call()
                 lock.check()
                 keys.put(self._name, str(number))

@@ -3,29 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import time
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Mapping
-from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union, cast
 
 from bruit import _loop_waker, _native
-from bruit._agreement import (
-    LOOK,
-    Agreed,
-    AgreedWatch,
-    ElectionBase,
-    Following,
-    Leadership,
-    LockBase,
-    MayLead,
-    as_bytes,
-    lock_patience,
-    native_writes,
-)
+from bruit._agreement import Agreed, as_bytes, native_writes
+from bruit._claims import KeyChanges
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
+from bruit._elections import LOOK, ElectionBase, Following, Leadership, MayLead
 from bruit._iterators import resolve
+from bruit._locks import ASKING, RETRY, Acquisition, Deadline, Default, LockBase, Refusal, lock_patience
 from bruit._loop_waker import TIMER_MAX, finished
 from bruit._metadata import OwnMeta
 from bruit.aio._handlers import Subscription
@@ -70,6 +62,12 @@ async def granted(claim: _native.Claim, patience: Optional[float]) -> int:
 def _resolve_weakly(waiter: weakref.ref[asyncio.Future[None]], value: None) -> None:
     if (future := waiter()) is not None:
         resolve(future, value)
+
+
+def _resolve_from_any_thread(waiter: weakref.ref[asyncio.Future[None]]) -> None:
+    if (future := waiter()) is not None:
+        with contextlib.suppress(RuntimeError):  # The event loop is closed.
+            future.get_loop().call_soon_threadsafe(resolve, future, None)
 
 
 class AgreedKeys(Agreed):
@@ -120,37 +118,72 @@ class Lock(LockBase):
         async with node.lock("nightly", timeout=5) as lock:
             await store.write(data, fence=lock.fence)
 
-    `acquire` is a coroutine. `release` is not, because it never blocks.
+    Tasks can share one object like an `asyncio.Lock`. `release` never blocks, so it is not a coroutine. `locked` is one, unlike
+    in `asyncio.Lock`, because it asks the voters.
     """
 
-    async def acquire(self, timeout: Optional[Duration] = None) -> int:
+    async def acquire(self, timeout: Union[Duration, Default, None] = Default.TIMEOUT) -> int:
         """See `bruit.Lock.acquire`. Cancelling the call withdraws the claim."""
-        waits, patience = lock_patience(timeout)
-        claim = self._claimed(waits)
-        try:
-            return self._granted(await granted(claim, patience))
-        except BusyError as error:
-            self._give_back()
-            raise self._held_by_others(error) from None
-        except BaseException:
-            self._give_back()
-            raise
+        return self._unless_refused(await self._attempt(*self._patience(timeout))).fence
+
+    async def locked(self, timeout: Optional[Duration] = 10.0) -> bool:
+        """See `bruit.Lock.locked`."""
+        return len(await self._holders(timeout)) >= self._permits
+
+    async def holder(self, timeout: Optional[Duration] = 10.0) -> Optional[str]:
+        """See `bruit.Lock.holder`."""
+        return next(iter(await self._holders(timeout)), None)
 
     async def hand_over(self, to: str, timeout: Optional[Duration] = 10.0) -> None:
         """See `bruit.Lock.hand_over`. After cancellation this object no longer holds the lock, and `to` may hold it."""
+        acquisition = self._current()
         try:
-            await finished(self._current().hand_over(to, seconds(timeout, "timeout")))
+            await finished(self._claim_of(acquisition).hand_over(to, seconds(timeout, "timeout")))
         except asyncio.CancelledError:
-            self._handed_over()
+            self._withdraw(acquisition)
             raise
-        self._handed_over()
+        self._withdraw(acquisition)
 
     async def __aenter__(self: L) -> L:
-        await self.acquire(self._timeout)
+        self._begin(self._unless_refused(await self._attempt(*lock_patience(self._timeout))))
         return self
 
     async def __aexit__(self, kind: object, error: Optional[BaseException], trace: object) -> None:
         self._end(error)
+
+    def _caller(self) -> object:
+        try:
+            return asyncio.current_task() or super()._caller()
+        except RuntimeError:  # This thread runs no event loop.
+            return super()._caller()
+
+    async def _attempt(self, waits: bool, patience: Optional[float]) -> Union[Acquisition, Refusal]:
+        deadline, woken = Deadline(patience), asyncio.get_running_loop().create_future()
+        with self._acquiring() as acquisition:
+            # As in `granted`, only a timer keeps the task alive.
+            acquisition.wake = functools.partial(_resolve_from_any_thread, weakref.ref(woken))
+            while (pause := self._slot_wait(acquisition, waits, deadline)) is not None:
+                await asyncio.wait([woken], timeout=pause)
+            claim = self._submit(acquisition, waits)
+            try:
+                return self._granted(acquisition, await granted(claim, deadline.left()))
+            except BusyError as error:
+                return Refusal(str(error), claim.is_premature())
+
+    async def _acquire_unless_taken(self) -> Optional[int]:
+        """See the blocking version."""
+        deadline = Deadline(seconds(self._timeout, "timeout"))
+        while isinstance(outcome := await self._attempt(False, deadline.left(ASKING)), Refusal) and outcome.is_premature:
+            await asyncio.sleep(RETRY)
+        if isinstance(outcome, Refusal) and deadline.left() != 0:
+            with contextlib.suppress(TimeoutError):
+                outcome = await self._attempt(True, deadline.left())
+        return None if isinstance(outcome, Refusal) else outcome.fence
+
+    async def _holders(self, timeout: Optional[Duration]) -> list[str]:
+        keys = self._replica()
+        await finished(keys.refresh(seconds(timeout, "timeout")))
+        return self._holders_in(keys)
 
 
 def only_one(make: Callable[[], Lock], fn: Callable[Concatenate[int, _P], Awaitable[T]]) -> Callable[_P, Awaitable[Optional[T]]]:
@@ -159,9 +192,8 @@ def only_one(make: Callable[[], Lock], fn: Callable[Concatenate[int, _P], Awaita
     @functools.wraps(fn)
     async def call(*args: _P.args, **kwargs: _P.kwargs) -> Optional[T]:
         lock = make()
-        try:
-            fence = await lock.acquire(lock._timeout)
-        except TimeoutError:
+        fence = await lock._acquire_unless_taken()
+        if fence is None:
             return None
         try:
             result = await fn(fence, *args, **kwargs)
@@ -198,7 +230,7 @@ class Election(ElectionBase):
     async def watch(self, *, timeout: Optional[Duration] = None) -> AsyncIterator[Leadership]:
         """See `bruit.Election.watch`."""
         patience = seconds(timeout, "timeout")
-        with AgreedWatch(self._node, self._native, None) as news:
+        with KeyChanges[object](self._node, self._native, None) as news:
             last, since = None, time.monotonic()
             while not news.ended and (state := self._looked()) is not None:
                 if state != last:
