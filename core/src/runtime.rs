@@ -4,7 +4,10 @@ pub use crate::admin::tools;
 #[doc(hidden)]
 pub use crate::api::agreed::candidacy::Candidacy;
 pub use crate::api::agreed::election::{AgreedChange, Leader};
+pub use crate::api::agreed::history::{AgreedHistory, HistoryEvent};
 pub use crate::api::agreed::locks::Claimed;
+pub use crate::api::agreed::lookups::ClaimedKey;
+pub use crate::api::agreed::transaction::{Lifetime, Transaction};
 pub use crate::api::agreed::watch::AgreedWatch;
 pub use crate::api::agreed::{AgreedEntry, AgreedKeys, AgreedWrite};
 pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, SharedText, Watch};
@@ -55,4 +58,5 @@ pub use bruit_proto::log::access::Access as LogAccess;
 pub use bruit_proto::replication::partners::Choice;
 pub use bruit_proto::replication::peers::Copies;
 pub use bruit_proto::view::about::GossipEvent;
+pub use bruit_proto::wire::agreement::Compare;
 pub use bruit_store as store;

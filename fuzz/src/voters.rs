@@ -59,7 +59,7 @@ impl World {
         let (now, mut rng, mut out) = (Instant::from_nanos(1 << 42), Rng::new(1), Vec::new());
         let mut cx = Cx { now, clock: 1_000_000, rng: &mut rng, timing: TIMING, out: &mut out };
         let seats: Vec<NodeName> = (0..SEATS).map(|i| voter(i).seat).collect();
-        let settings = Settings { lease_ms: 2_000, max_keys: 1 << 20, max_bytes: 1 << 30 };
+        let settings = Settings { lease_ms: 2_000, max_keys: 1 << 20, max_bytes: 1 << 30, max_history: 4096 };
         let mut group = |i| Group::new(&mut cx, voter(i), seats.clone(), settings, Rules::without(None));
         let mut groups: Vec<Group> = (0..SEATS).map(&mut group).collect();
         groups.iter_mut().for_each(|group| group.on_holders(now, (0..SEATS).map(voter)));
@@ -161,7 +161,12 @@ impl World {
             4 => drop(client.hand_over(cx.now, claim, voter(0).seat)),
             5 => client.watch(cx.now, &key),
             _ => {
-                let write = Write { key, expected: (a > 9).then_some(a), value: (!b.is_empty()).then(|| b.into()) };
+                let write = Write {
+                    key,
+                    expected: (a > 9).then_some(a),
+                    value: (!b.is_empty()).then(|| b.into()),
+                    expiry: None,
+                };
                 client.write(cx.now, vec![write]);
             }
         });

@@ -125,7 +125,8 @@ pub use bruit_core::runtime::{
 
 // Raft-backed locks, elections and keys.
 pub use bruit_core::runtime::{
-    AgreedChange, AgreedEntry, AgreedKeys, AgreedWatch, AgreedWrite, Claim, Claimed, Leader, Work,
+    AgreedChange, AgreedEntry, AgreedHistory, AgreedKeys, AgreedWatch, AgreedWrite, Claim, Claimed, ClaimedKey,
+    Compare, HistoryEvent, Leader, Lifetime, Transaction, Work,
 };
 
 // Event logs, and logical clocks.

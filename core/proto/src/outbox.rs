@@ -111,6 +111,10 @@ pub enum Agreed {
     Kept { claim: u64 },
     /// An act other than a claim has completed. `None` means that the session ended first, so the outcome is unknown.
     Done { number: u64, answer: Option<agreement::Answer> },
+    /// A read has completed. `None` means that a voter's protocol lacks it.
+    Found { number: u64, found: Option<agreement::Found> },
+    /// This node's session has expired, and its ephemeral values with it.
+    EphemeralsLost,
     /// Other members vote now, this node has learned which ones do, or a reset was refused.
     Voters,
     /// If that run's process is on this machine, the driver reports its exit: [`Engine::on_exit`](crate::engine::Engine::on_exit).

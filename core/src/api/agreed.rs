@@ -4,32 +4,41 @@ pub(crate) mod candidacy;
 pub(crate) mod delegation;
 pub(crate) mod election;
 mod futures;
+pub(crate) mod history;
 pub(crate) mod locks;
+pub(crate) mod lookups;
 mod operation;
+pub(crate) mod transaction;
 mod voters;
 pub(crate) mod watch;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use self::operation::{await_decision, submit};
+use self::operation::await_decision;
+pub use self::transaction::AgreedWrite;
 use crate::delivery::oneshot;
 use crate::delivery::task::block_on;
 use crate::node::{Live, Node, Shared};
-use crate::pending::agreements::refused;
 use crate::types::Wait;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
-use bruit_proto::wire::agreement::{Answer, Bytes, Entry, Write};
+use bruit_proto::wire::agreement::{Bytes, Entry};
 
 /// A namespace in the Raft-backed key-value store, with locks and elections. Members share it by name.
 ///
 /// A majority of the voters (option `quorum`) commits every change. Without a quorum nothing changes, and calls return
 /// `E_NO_QUORUM`. For their first start the voters must all be up. They are durable if they have a `data_dir`.
 ///
-/// Reads are local and may be stale. The first read starts the replication, so it may find nothing. Call
-/// [`AgreedKeys::refresh`] first for a linearizable read.
+/// Reads are local and may be stale. The first read starts the replication, so it may find nothing. For a linearizable
+/// read, use [`AgreedKeys::get_consistent`], or call [`AgreedKeys::refresh`] first.
 #[derive(Clone)]
-pub struct AgreedKeys(Arc<Keys>);
+pub struct AgreedKeys(Arc<Keys>, LockDelay);
+
+#[derive(Clone, Copy, Default)]
+struct LockDelay {
+    ms: u64,
+}
 
 struct Keys {
     node: Arc<Shared>,
@@ -63,30 +72,6 @@ pub struct AgreedEntry {
     pub is_old: bool,
 }
 
-/// One operation in an [`AgreedKeys::write`] transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct AgreedWrite<'a> {
-    pub key: &'a [u8],
-    /// `None` deletes the key.
-    pub value: Option<&'a [u8]>,
-    /// The expected version, for compare-and-set. 0 requires a key that has neither a value nor a holder.
-    pub if_version: Option<u64>,
-}
-
-impl<'a> AgreedWrite<'a> {
-    /// Creates an unconditional write, or a deletion if `value` is `None`.
-    pub fn new(key: &'a [u8], value: Option<&'a [u8]>) -> AgreedWrite<'a> {
-        AgreedWrite { key, value, if_version: None }
-    }
-
-    /// Makes the write conditional on the key's version (compare-and-set).
-    pub fn if_version(mut self, version: Option<u64>) -> AgreedWrite<'a> {
-        self.if_version = version;
-        self
-    }
-}
-
 impl Node {
     /// Opens a namespace of agreed keys. The name has 1 to 255 bytes and no control characters (`E_INVALID` otherwise).
     ///
@@ -98,7 +83,7 @@ impl Node {
             |_| Error::new(Code::Invalid, format!("name {name:?}: expected 1 to 255 bytes without control characters"));
         let (node, name) = (shared.clone(), NodeName::new(name).map_err(invalid)?);
         let prefix: Vec<u8> = [&[name.len() as u8], name.as_bytes()].concat();
-        Ok(AgreedKeys(Arc::new(Keys { node, prefix: prefix.into(), is_copied: OnceLock::new() })))
+        Ok(AgreedKeys(Arc::new(Keys { node, prefix: prefix.into(), is_copied: OnceLock::new() }), LockDelay::default()))
     }
 }
 
@@ -118,19 +103,7 @@ impl AgreedKeys {
 
     #[doc(hidden)]
     pub async fn write_task(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {
-        let write = |w: &AgreedWrite<'_>| Write {
-            key: self.key(w.key),
-            expected: w.if_version,
-            value: w.value.map(Bytes::from),
-        };
-        let writes: Vec<Write> = writes.iter().map(write).collect();
-        let answer =
-            submit(&self.0.node, wait, |engine, now, out| engine.write_agreed(now, writes, out).map(Some)).await?;
-        match answer {
-            Some(Answer::Written(version)) => Ok(version),
-            Some(answer) => Err(refused(answer)),
-            None => Ok(0),
-        }
+        self.owned_write_task(writes, wait).await
     }
 
     pub fn put(&self, key: &[u8], value: &[u8], wait: Wait) -> Result<u64> {
@@ -209,4 +182,14 @@ fn entry(entry: &Entry, skip: usize) -> AgreedEntry {
         holders: entry.holders.clone(),
         is_old: entry.is_old,
     }
+}
+
+/// Rounds up, so that nothing expires early.
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+/// Splits a key into its namespace and the rest.
+fn split_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
+    key.split_first().and_then(|(&len, rest)| rest.split_at_checked(len.into()))
 }

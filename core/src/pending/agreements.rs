@@ -15,13 +15,14 @@ use bruit_proto::id::NodeName;
 use bruit_proto::outbox::{Agreed, Outbox};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Instant, Now};
-use bruit_proto::wire::agreement::{Answer, Bytes, Refusal};
+use bruit_proto::wire::agreement::{Answer, Bytes, Found, Refusal};
 
 #[derive(Default)]
 pub(crate) struct Agreements {
     claims: SortedMap<u64, Claimant>,
     /// Writes, releases and hand-overs that await their result.
     acts: SortedMap<u64, Sender<Option<Answer>>>,
+    lookups: SortedMap<u64, Reader>,
     /// The local copies, by namespace prefix.
     copies: SortedMap<Bytes, LocalCopy>,
     /// Callers that wait for a change of the voters.
@@ -30,6 +31,14 @@ pub(crate) struct Agreements {
     stoppers: Vec<crossbeam_channel::Sender<()>>,
     /// The lease's expiry, in nanoseconds of the monotonic clock. Handles read it without a lock.
     valid_until: Arc<AtomicU64>,
+}
+
+/// The recipient of a linearizable read.
+pub(crate) struct Reader {
+    /// Gets `None` if a voter's protocol lacks the read.
+    pub result: Sender<Option<Found>>,
+    /// The queue of a watch from a revision.
+    pub queue: Option<Arc<WatchQueue>>,
 }
 
 /// The state of one claim, which its handle reads without a lock.
@@ -95,6 +104,15 @@ impl Agreements {
         if self.acts.remove(&number).is_some() {
             engine.forget_act(number);
         }
+    }
+
+    pub fn add_lookup(&mut self, number: u64, reader: Reader) {
+        self.lookups.insert(number, reader);
+    }
+
+    pub fn forget_lookup(&mut self, engine: &mut Engine, number: u64) {
+        self.lookups.remove(&number);
+        engine.forget_lookup(number);
     }
 
     /// Starts replicating a namespace, and counts one more handle of it unless `is_counted` is set already.
@@ -224,6 +242,13 @@ impl Agreements {
                     wakes.push(Wake::Claim(state.notifier.clone()));
                 }
             }
+            Agreed::Found { number, found } => {
+                let Some(Reader { result, queue }) = self.lookups.remove(&number) else { return };
+                result.send(found);
+                wakes.extend(queue.filter(|queue| queue.note_news()).map(Wake::Watch));
+            }
+            // The engine has warned.
+            Agreed::EphemeralsLost => {}
             Agreed::Flush => wakes.push(Wake::VoterStore),
             Agreed::Witness { run, process } => wakes.push(Wake::Witness(run, process)),
             Agreed::SetAside { generation, entries } => wakes.push(Wake::SetAside(generation, entries)),
@@ -272,6 +297,7 @@ impl Drop for Agreements {
             state.notifier.notify();
         }
         self.copies.values().flat_map(|copy| &copy.watches).for_each(|queue| queue.close());
+        self.lookups.values().flat_map(|reader| &reader.queue).for_each(|queue| queue.close());
     }
 }
 

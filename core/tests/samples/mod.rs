@@ -362,8 +362,8 @@ fn raft() -> Vec<u8> {
 
 fn request() -> Vec<u8> {
     let key = |text: &str| text.as_bytes().into();
-    let write = Write { key: key("k"), expected: Some(300), value: Some(key("v")) };
-    let claim = Act::Claim { key: key("l"), permits: 1, priority: 5, waits: true };
+    let write = Write { key: key("k"), expected: Some(300), value: Some(key("v")), expiry: None };
+    let claim = Act::Claim { key: key("l"), permits: 1, priority: 5, waits: true, delay_ms: 0 };
     let request = Request {
         client: run(9),
         stamp: 1_000_000_000,
@@ -374,8 +374,9 @@ fn request() -> Vec<u8> {
         upto: 6,
         claims: Some(vec![1, 4]),
         waiting: vec![4],
-        acts: vec![(5, Act::Write { writes: vec![write] }), (6, claim)],
+        acts: vec![(5, Act::Write { conditions: vec![], writes: vec![write] }), (6, claim)],
         watches: vec![Watch { prefix: key("k"), version: 300, gone: 300 }],
+        lookups: Vec::new(),
     };
     let mut bytes = Vec::new();
     request.write(&mut Writer(&mut bytes));
@@ -405,6 +406,8 @@ fn reply() -> Vec<u8> {
         claims: vec![(4, Standing::Holds(300))],
         news: vec![News { prefix: key("k"), from: 300, upto: 301, gone: 300, entries: vec![entry] }],
         blockers: Vec::new(),
+        found: Vec::new(),
+        has_ephemerals: false,
     };
     let mut bytes = Vec::new();
     reply.write(&mut Writer(&mut bytes));

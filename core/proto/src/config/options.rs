@@ -392,6 +392,8 @@ group "Consensus" {
     quorum_max_keys: usize as Count = 1048576, in 1 to 4194304, unit "keys", from "heuristic: a few hundred MB per voter with small values";
     /// The maximum total size of these keys and their values. Every voter keeps them in memory. The Raft leader's value applies.
     quorum_max_bytes: usize as Size = "1GiB", in "1KiB" to "2GiB", from "half of etcd's quota, which includes history";
+    /// The size of the latest changes to agreed keys that the voters retain for watches from a revision. A write counts its keys and values, and about 128 bytes. The Raft leader's value applies.
+    quorum_history: usize as Size = "16MiB", in "1KiB" to "1GiB", from "heuristic: about 65,000 small writes";
     /// The maximum size of the keys and values in one write of agreed keys by this member. Above 16 KiB, the first key does not count, and all members must speak protocol 3.
     quorum_max_write: usize as Size = "16KiB", in "16KiB" to "256KiB", from "the limit of protocol 2";
 }

@@ -24,12 +24,14 @@
 //!
 //! A client with nothing to hold, request or watch sends nothing, and its session expires.
 
+mod lookups;
 mod pipeline;
 mod replica;
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use self::lookups::Lookups;
 use self::pipeline::Pipeline;
 pub use self::pipeline::QUEUED_MAX;
 use self::replica::{Progress, Replica};
@@ -41,7 +43,8 @@ use crate::outbox::Agreed;
 use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
 use crate::wire::agreement::{
-    ANY_FENCE, Act, Answer, Bytes, Entry, LARGE_STORE, LIST_MAX, Refusal, Reply, Request, Standing, Write,
+    ANY_FENCE, Act, Answer, Bytes, Condition, Entry, Expiry, LARGE_STORE, LIST_MAX, Lookup, Refusal, Reply, Request,
+    Standing, Write,
 };
 use crate::wire::announcement::Grants;
 
@@ -69,6 +72,9 @@ pub struct Client {
     /// The newest command version that the group accepts.
     commands: u32,
     acts: Pipeline,
+    lookups: Lookups,
+    /// The latest revision in a reply, and whether the session owned ephemeral values then.
+    ephemerals: (u64, bool),
     claims: SortedMap<u64, Holding>,
     /// The claims that wait, and some that no longer do.
     waiting: VecDeque<u64>,
@@ -158,6 +164,8 @@ impl Client {
             remembers: 0,
             commands: 0,
             acts: Pipeline::default(),
+            lookups: Lookups::default(),
+            ephemerals: (0, false),
             claims: SortedMap::new(),
             waiting: VecDeque::new(),
             lingering: SortedMap::new(),
@@ -239,7 +247,11 @@ impl Client {
     // --- operations; each returns the number of its act ---
 
     pub fn claim(&mut self, now: Instant, key: &Bytes, permits: u32, priority: u32, waits: bool) -> u64 {
-        let claim = Act::Claim { key: key.clone(), permits, priority, waits };
+        self.submit_claim(now, Act::Claim { key: key.clone(), permits, priority, waits, delay_ms: 0 })
+    }
+
+    /// Takes any [`Act::Claim`].
+    pub fn submit_claim(&mut self, now: Instant, claim: Act) -> u64 {
         let number = self.act(now, claim.clone());
         self.claims.insert(
             number,
@@ -344,6 +356,14 @@ impl Client {
         // Without a quorum they would only delay the leave.
         let keeps_writes = self.reaches_quorum(now) || self.tries == 0 && self.gateway.is_some();
         self.acts.retain(|act| keeps_writes && matches!(act, Act::Write { .. }));
+        let is_ephemeral = |write: &Write| write.expiry == Some(Expiry::Session);
+        let adds_any = self
+            .acts
+            .iter()
+            .any(|(_, act)| matches!(act, Act::Write { writes, .. } if writes.iter().any(is_ephemeral)));
+        if keeps_writes && (self.ephemerals.1 || adds_any) {
+            self.act(now, Act::DropEphemerals);
+        }
         // A node that stops has no later turn.
         (self.in_flight, self.dirty_since, self.has_ended) = (0, None, true);
         self.renew_soon(now);
@@ -358,7 +378,27 @@ impl Client {
     }
 
     pub fn write(&mut self, now: Instant, writes: Vec<Write>) -> u64 {
-        self.act(now, Act::Write { writes })
+        self.transact(now, Vec::new(), writes)
+    }
+
+    pub fn transact(&mut self, now: Instant, mut conditions: Vec<Condition>, writes: Vec<Write>) -> u64 {
+        conditions.retain(|_| !self.rules.lack(Mutant::DropsConditions));
+        self.act(now, Act::Write { conditions, writes })
+    }
+
+    /// Starts a linearizable read. An [`Agreed::Found`] with the returned number follows.
+    pub fn look_up(&mut self, now: Instant, lookup: Lookup) -> u64 {
+        self.news = Some(now);
+        self.lookups.push(lookup)
+    }
+
+    pub fn forget_lookup(&mut self, number: u64) {
+        self.lookups.remove(number);
+    }
+
+    /// The number of pending long polls.
+    pub fn feeds(&self) -> usize {
+        self.lookups.feeds()
     }
 
     fn act(&mut self, now: Instant, act: Act) -> u64 {
@@ -439,8 +479,9 @@ impl Client {
 
     /// Whether there is nothing to hold, request or watch.
     pub fn is_idle(&self) -> bool {
-        let watches = !self.watches.is_empty() && !self.has_ended;
-        self.acts.is_empty() && self.claims.is_empty() && !watches && self.dirty_since.is_none()
+        let owns_values = self.ephemerals.1 && !self.rules.lack(Mutant::AbandonsEphemerals);
+        let is_attached = (owns_values || !self.watches.is_empty() || !self.lookups.is_empty()) && !self.has_ended;
+        self.acts.is_empty() && self.claims.is_empty() && !is_attached && self.dirty_since.is_none()
     }
 
     // --- replies ---
@@ -492,7 +533,16 @@ impl Client {
             }
             _ => {}
         }
+        reply.found.into_iter().for_each(|(number, found)| self.lookups.on_found(number, found, events));
+        if reply.stamp > 0 && self.lookups.retry(stamp) {
+            self.news = Some(now);
+        }
         if matches!(self.session, Session::Open { ticket, .. } if ticket == reply.session) {
+            self.ephemerals = self.ephemerals.max((reply.ticket, reply.has_ephemerals));
+            // A new group has its settings before its first session.
+            if reply.commands < LARGE_STORE {
+                self.lookups.refuse(events);
+            }
             for (claim, holder) in reply.blockers {
                 if self
                     .claims
@@ -607,6 +657,9 @@ impl Client {
     /// Handles the end of the session.
     fn lose(&mut self, now: Instant, events: &mut Vec<Agreed>) {
         (self.session, self.needs_new_session) = (Session::None { ticket: 0 }, false);
+        if core::mem::take(&mut self.ephemerals).1 && !self.has_ended {
+            events.push(Agreed::EphemeralsLost);
+        }
         self.lingering.clear();
         self.waiting.clear();
         // The next session may be with another group, whose versions are unrelated.
@@ -651,13 +704,15 @@ impl Client {
             self.gateway = next.clone().find(answers).or(next.next()).copied();
             self.tries = (self.tries + 1).min(DOUBLINGS);
             (self.asked, self.in_flight) = (None, 0);
+            self.lookups.retry(cx.now);
             self.news = Some(cx.now);
         }
         if self.valid_until().is_some() {
             while let Some((number, was_sent)) = self.acts.take_unsupported(self.commands) {
-                events.push(Agreed::Done {
-                    number,
-                    answer: (!was_sent).then_some(Answer::Refused(Refusal::Unsupported)),
+                let answer = Answer::Refused(Refusal::Unsupported);
+                events.push(match self.claims.remove(&number) {
+                    Some(_) => Agreed::Refused { claim: number, answer },
+                    None => Agreed::Done { number, answer: (!was_sent).then_some(answer) },
                 });
                 self.news = Some(cx.now);
             }
@@ -713,6 +768,7 @@ impl Client {
             waiting,
             acts,
             watches: self.watches.iter().map(|(prefix, replica)| replica.watch(prefix)).collect(),
+            lookups: self.lookups.batch(now),
         }
     }
 
@@ -739,7 +795,7 @@ impl Client {
     /// The renewal interval. A waiting client renews more often, because a new leader does not know whom to notify.
     fn pause(&self, heartbeat: Duration) -> Duration {
         let pause = self.lease / 4;
-        if self.waiting.is_empty() { pause } else { pause.min(heartbeat * 5) }
+        if self.waiting.is_empty() && self.feeds() == 0 { pause } else { pause.min(heartbeat * 5) }
     }
 
     /// When to call [`Client::flush`].

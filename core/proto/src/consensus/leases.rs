@@ -137,7 +137,7 @@ impl Leases {
         if cx.now < overdue {
             return Some(overdue);
         }
-        if leader.machine.has_claims(run) {
+        if leader.machine.owns_any(run) {
             leader.overdue.insert(leader.machine.session(run)?, renewed);
         }
         if cx.now < expiry {

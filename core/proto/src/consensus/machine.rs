@@ -1,7 +1,7 @@
 //! The replicated state machine: sessions, claims on keys, and small values.
 //!
 //! Every voter applies the same commands in the same order, and so reaches the same state, including the answers. The
-//! machine has no clock: a lease expires through a command from the leader.
+//! machine reads no clock: a lease or a timer expires through a command from the leader.
 //!
 //! **One counter**, `last`, numbers everything. A grant's number is its fencing token (*fence*), a change's number is
 //! the key's *version*, and earlier requests have lower numbers. It starts at generation × 2³², so it keeps growing
@@ -15,22 +15,27 @@
 //! it, so a retried act changes nothing and gets the same answer.
 
 mod claims;
+mod history;
 mod keyspace;
+mod lifetimes;
 mod quota;
+mod reads;
 pub mod snapshot;
 mod snapshot_v1;
+mod values;
 
 use alloc::vec::Vec;
 
+use self::history::History;
 pub use self::keyspace::{Claim, Usage};
 use self::keyspace::{Item, Keyspace};
+use self::lifetimes::Lifetimes;
 use super::raft::bootstrap::NUMBER_MAX;
 use crate::id::{NodeName, RunId};
 use crate::sorted::{CowMap, SortedMap};
 use crate::time::Duration;
 use crate::wire::agreement::{
-    ANY_FENCE, Act, Answer, Bytes, Command, DELEGATION_KEY, Entry, FIRST_COMMANDS, LIST_MAX, News, Refusal, Session,
-    Settings, Standing, Watch, Write,
+    ANY_FENCE, Act, Answer, Bytes, Command, DELEGATION_KEY, FIRST_COMMANDS, Refusal, Session, Settings, Standing, Write,
 };
 use crate::wire::cursor::{Reader, Writer};
 use crate::wire::quorum::{read_seats, write_seats};
@@ -56,6 +61,9 @@ pub struct Machine {
     ended: u64,
     clients: SortedMap<RunId, Client>,
     keys: Keyspace,
+    /// These two are empty without settings.
+    lifetimes: Lifetimes,
+    history: History,
     settings: Option<Settings>,
 }
 
@@ -85,22 +93,27 @@ pub struct Effects {
 pub fn write_voters(seats: &[NodeName]) -> Write {
     let mut names = Vec::new();
     write_seats(&mut Writer(&mut names), seats);
-    Write { key: VOTERS_KEY.into(), expected: None, value: Some(names.into()) }
+    Write { key: VOTERS_KEY.into(), expected: None, value: Some(names.into()), expiry: None }
 }
 
 impl Machine {
-    /// Starts a generation with the values that this voter still has. Sessions, claims and the requested voters are
-    /// dropped.
+    /// Starts a generation with the values that this voter still has. Sessions, claims, ephemeral values and the requested
+    /// voters are dropped.
     pub fn begin(&mut self, generation: u32, lease: Duration) {
-        self.last = self.last.max(u64::from(generation) << 32);
         (self.lease, self.is_resting) = (lease, true);
-        self.clients.clear();
+        while let Some((&run, _)) = self.clients.first_key_value() {
+            self.end(run, &mut Effects::default());
+        }
+        self.last = self.last.max(u64::from(generation) << 32);
         for (key, old) in core::mem::take(&mut self.keys).iter_from(&[]) {
             if old.value.is_some() && **key != *VOTERS_KEY {
                 self.change(key, |item, _| (item.value, item.is_old) = (old.value.clone(), true));
             }
         }
         (self.ended, self.keys.horizon) = (self.last, self.last);
+        if self.settings.is_some() {
+            self.history = History::new(self.last, false);
+        }
         self.settings = self.settings.map(|settings| Settings { lease_ms: lease.as_millis() as u32, ..settings });
         // The new voters may speak protocol 2.
         self.configure(None);
@@ -139,9 +152,14 @@ impl Machine {
                 keys.iter().for_each(|key| self.grant(key, effects));
             }
             Command::Raise { above } if *above > self.last => {
-                self.last = ((above >> 32).min(u64::from(NUMBER_MAX) - 1) + 1) << 32
+                let raised = ((above >> 32).min(u64::from(NUMBER_MAX) - 1) + 1) << 32;
+                if self.settings.is_some() {
+                    self.history.on_jump(self.last, raised);
+                }
+                self.last = raised;
             }
-            Command::Raise { .. } => {}
+            Command::Tick { clock } if self.settings.is_some() => self.tick(*clock, effects),
+            Command::Raise { .. } | Command::Tick { .. } => {}
             Command::Configure(settings) => self.configure(*settings),
         }
     }
@@ -169,6 +187,8 @@ impl Machine {
     }
 
     fn end(&mut self, run: RunId, effects: &mut Effects) {
+        self.drop_ephemerals(run, effects);
+        self.start_lock_delays(run);
         let numbers = self.clients[&run].claims.keys().copied().collect();
         self.release_all(run, numbers, effects);
         self.clients.remove(&run);
@@ -181,8 +201,12 @@ impl Machine {
         match act {
             // The group went back to protocol 2 after this was proposed.
             _ if self.settings.is_none() && act.version() > FIRST_COMMANDS => Answer::Refused(Refusal::Full),
-            Act::Claim { key, permits, priority, waits } => {
-                self.claim((run, number), key, (*permits, *priority, *waits), effects)
+            Act::Claim { key, permits, priority, waits, delay_ms } => {
+                let answer = self.claim((run, number), key, (*permits, *priority, *waits), effects);
+                if *delay_ms > 0 && matches!(answer, Answer::Granted(_) | Answer::Waits) {
+                    self.lifetimes.delays.insert((run, number), *delay_ms);
+                }
+                answer
             }
             Act::Release { claim, fence } => match self.fence((run, *claim)) {
                 Some(held) if held == *fence || *fence == ANY_FENCE && self.settings.is_some() => {
@@ -191,27 +215,12 @@ impl Machine {
                 _ => Answer::Lost,
             },
             Act::HandOver { claim, fence, to } => self.hand_over((run, *claim), *fence, to, effects),
-            Act::Write { writes } => self.put(run, writes),
+            Act::Write { conditions, writes } => self.transact(run, conditions, writes),
+            Act::DropEphemerals => {
+                self.drop_ephemerals(run, effects);
+                Answer::Ended
+            }
         }
-    }
-
-    fn put(&mut self, run: RunId, writes: &[Write]) -> Answer {
-        let current = |key: &[u8]| self.keys.get(key).filter(|item| !item.is_gone()).map_or(0, |item| item.version);
-        let changed = writes.iter().position(|w| w.expected.is_some_and(|version| version != current(&w.key)));
-        if let Some(at) = changed {
-            return Answer::Changed { at: at as u32, version: current(&writes[at].key) };
-        }
-        if !self.has_room_for_writes(writes) {
-            return Answer::Refused(Refusal::Full);
-        }
-        let name = self.clients[&run].name.clone();
-        for write in writes {
-            self.change(&write.key, |item, _| {
-                item.value = write.value.as_ref().map(|value| (name.clone(), value.clone()));
-                item.is_old = false;
-            });
-        }
-        Answer::Written(self.last)
     }
 
     /// Changes a key, and gives it the next version.
@@ -264,8 +273,23 @@ impl Machine {
         self.clients.get(&run).map(|client| Session { run, ticket: client.ticket })
     }
 
-    pub fn has_claims(&self, run: RunId) -> bool {
-        self.clients.get(&run).is_some_and(|client| !client.claims.is_empty())
+    /// Whether claims or values end with the run's session.
+    pub fn owns_any(&self, run: RunId) -> bool {
+        self.clients.get(&run).is_some_and(|client| !client.claims.is_empty()) || self.has_ephemerals(run)
+    }
+
+    pub fn has_ephemerals(&self, run: RunId) -> bool {
+        self.lifetimes.first_ephemeral(run).is_some()
+    }
+
+    /// The replicated clock, in milliseconds.
+    pub fn clock(&self) -> u64 {
+        self.lifetimes.clock
+    }
+
+    /// The clock at which a [`Command::Tick`] is needed, if any timer runs.
+    pub fn next_tick(&self) -> Option<u64> {
+        self.lifetimes.next_tick()
     }
 
     /// Whether the run's session claims [`DELEGATION_KEY`].
@@ -303,50 +327,9 @@ impl Machine {
         claims.take_while(move |&number| number <= upto).filter(|number| !wanted.contains(number))
     }
 
-    /// Whether the watch can be served incrementally. A client must start over if it was offline too long, or has seen
-    /// state that was lost with a quorum.
-    pub fn knows(&self, watch: &Watch) -> bool {
-        let Watch { version, gone, .. } = watch;
-        *version > 0 && *version.max(gone) >= self.keys.horizon && *version <= self.last
-    }
-
-    /// The next page of changes under a prefix. It ends once it has used up `budget`, in bytes.
-    pub fn news(&self, watch: &Watch, budget: &mut usize) -> News {
-        let Watch { prefix, version, gone } = watch;
-        let (from, gone) = if self.knows(watch) { (*version, *gone) } else { (0, self.last) };
-        let (mut entries, mut upto) = (Vec::new(), self.last);
-        for key in self.keys.changed(prefix, from, self.last) {
-            let item = self.keys.get(key).expect("every indexed key has an item");
-            // The client has never seen a key that was deleted before its resync.
-            if item.is_gone() && item.version <= gone {
-                continue;
-            }
-            if *budget == 0 || entries.len() == LIST_MAX {
-                upto = item.version - 1;
-                break;
-            }
-            let entry = self.entry(key, item);
-            *budget = budget.saturating_sub(entry.weight());
-            entries.push(entry);
-        }
-        News { prefix: prefix.clone(), from, upto, gone, entries }
-    }
-
-    /// The key as clients see it, or `None` if it has neither a value nor claims.
-    pub fn get(&self, key: &[u8]) -> Option<Entry> {
-        self.keys.get(key).filter(|item| !item.is_gone()).map(|item| self.entry(&key.into(), item))
-    }
-
-    /// The keys that members hold.
-    pub fn held(&self) -> impl Iterator<Item = Entry> + '_ {
-        let claimed = self.keys.claimed().filter(|key| ***key != *DELEGATION_KEY);
-        claimed.filter_map(|key| self.get(key)).filter(|entry| !entry.holders.is_empty())
-    }
-
-    /// The keys that applications have written.
-    pub fn written(&self) -> impl Iterator<Item = Entry> + '_ {
-        let written = self.keys.iter_from(&[]).filter(|(key, item)| item.value.is_some() && **key != *VOTERS_KEY);
-        written.map(|(key, item)| self.entry(key, item))
+    /// Roughly the size of a snapshot.
+    pub fn weight(&self) -> usize {
+        self.usage().weight + self.history.weight()
     }
 
     pub fn usage(&self) -> Usage {
@@ -364,11 +347,5 @@ impl Machine {
         let (_, names) = item.value.as_ref()?;
         // A malformed value has no effect.
         Some((item.version, read_seats(&mut Reader::new(names)).ok()?))
-    }
-
-    fn entry(&self, key: &Bytes, item: &Item) -> Entry {
-        let name = |run: &RunId| self.clients[run].name.clone();
-        let holders = item.holders().take(LIST_MAX).map(|((run, _), fence)| (name(&run), fence)).collect();
-        Entry { key: key.clone(), version: item.version, value: item.value.clone(), is_old: item.is_old, holders }
     }
 }

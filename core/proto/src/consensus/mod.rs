@@ -10,6 +10,7 @@
 //! group ── forwards requests, applies commands     every voter
 //!    ├── requests ── proposals, replies, watches   the leader only
 //!    ├── leases ── session expiry                  the leader only
+//!    ├── ticker ── the clock of TTLs               the leader only
 //!    ├── upgrade ── the version and the limits     the leader only
 //!    ├── overdue ── leases across elections        every voter
 //!    ├── durability ── group commit, the store     durable voters
@@ -41,4 +42,5 @@ mod overdue;
 pub mod raft;
 mod requests;
 pub mod split_brain;
+mod ticker;
 mod upgrade;

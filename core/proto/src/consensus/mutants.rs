@@ -76,6 +76,17 @@ mutants! {
     ShowsPages,
     /// A generation grants claims within the second whose number it has.
     ReusesSeconds,
+    // Transactions and reads.
+    /// The leader answers a read without asking a majority whether it still leads.
+    ReadsUnconfirmed,
+    /// A write is sent without its conditions.
+    DropsConditions,
+    /// A watch skips compacted changes without a gap.
+    HidesGaps,
+    /// A client lets its session expire although it owns ephemeral values.
+    AbandonsEphemerals,
+    /// The replicated clock gains each new leader's uptime.
+    TicksFromBoot,
     // The engine.
     /// A refused connection counts as proof that a process has exited.
     TrustsRefusals,

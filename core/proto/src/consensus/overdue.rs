@@ -72,7 +72,7 @@ impl Overdue {
         if !raft.configuration().is_quorum(has_list) || rules.lack(Mutant::RestartsLeases) {
             self.since.clear();
         }
-        let holders = machine.sessions().filter(|session| machine.has_claims(session.run));
+        let holders = machine.sessions().filter(|session| machine.owns_any(session.run));
         self.since = holders.map(|session| (session, self.since(session).unwrap_or(now))).collect();
         self.is_informed = true;
     }

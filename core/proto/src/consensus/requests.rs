@@ -13,11 +13,12 @@ use super::cx::{Cx, Say};
 use super::leases::{Leading, Leases};
 use super::machine::{Effects, Machine};
 use super::mutants::Mutant;
+use super::ticker::Ticker;
 use super::upgrade::commands;
 use crate::id::{NodeName, RunId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
-use crate::wire::agreement::{Act, Command, LIST_MAX, News, Reply, Request, Session, Standing, Watch};
+use crate::wire::agreement::{Act, Command, Found, LIST_MAX, Lookup, News, Reply, Request, Session, Standing, Watch};
 use crate::wire::quorum::{Index, Term};
 
 /// The maximum number of clients that a leader tracks. Requests from further clients get no reply. Not derived.
@@ -30,6 +31,9 @@ pub const PENDING_MAX: usize = 2048;
 /// A reply takes no further watch update beyond this size. With the largest entry it still fits in an envelope.
 const PAGES_MAX: usize = 96 << 10;
 
+/// The same for the results of reads.
+const FOUND_MAX: usize = 64 << 10;
+
 /// The number of waiting claims whose blocker each reply updates. A few dozen names fit in a datagram.
 const BLOCKERS_MAX: usize = 32;
 
@@ -37,6 +41,7 @@ const BLOCKERS_MAX: usize = 32;
 pub struct Requests {
     term: Term,
     leases: Leases,
+    ticker: Ticker,
     confirming: VecDeque<PendingRequest>,
     committing: VecDeque<PendingRequest>,
     /// The applied index, and since when later entries have been waiting for a majority.
@@ -69,6 +74,8 @@ struct Contact {
     proposed: SortedSet<u64>,
     /// Grants that the client has not acknowledged.
     granted: SortedSet<u64>,
+    /// The long polls that have had no changes yet.
+    feeds: Vec<(u64, Lookup)>,
     watches: Vec<Watch>,
     /// No watched key has changed up to this version.
     unchanged: u64,
@@ -83,6 +90,7 @@ impl Requests {
         Requests {
             term: leader.raft.term(),
             leases: Leases::new(now, leader),
+            ticker: Ticker::new(now, leader.machine),
             confirming: VecDeque::new(),
             committing: VecDeque::new(),
             progress: None,
@@ -128,6 +136,8 @@ impl Requests {
             if self.load().1 == PENDING_MAX {
                 self.committing.pop_front().or_else(|| self.confirming.pop_front());
             }
+            let round =
+                if leader.rules.lack(Mutant::ReadsUnconfirmed) && !request.lookups.is_empty() { 0 } else { round };
             self.confirming.push_back(PendingRequest { via, request, round, index });
         }
     }
@@ -176,6 +186,7 @@ impl Requests {
             session,
             proposed: SortedSet::new(),
             granted: SortedSet::new(),
+            feeds: Vec::new(),
             watches: Vec::new(),
             unchanged: 0,
             is_told: false,
@@ -219,6 +230,7 @@ impl Requests {
     /// Expires sessions, and sends the replies and notifications that are due.
     pub fn act(&mut self, cx: &mut Cx<'_>, leader: &mut Leading<'_>, exited: &SortedSet<RunId>) {
         self.leases.tick(cx, leader, exited);
+        self.ticker.tick(cx, leader);
         self.answer(cx, leader);
         self.notify(cx, leader);
     }
@@ -261,8 +273,11 @@ impl Requests {
         let mut budget = PAGES_MAX;
         reply.news = request.watches.iter().map(|watch| machine.news(watch, &mut budget)).collect();
         let brings_news = reply.news.iter().any(|news| !news.entries.is_empty());
+        let mut unanswered = request.lookups.clone();
+        reply.found = look_up(leader, &mut unanswered);
         if let Some(contact) = self.contacts.get_mut(&run) {
-            contact.is_told = brings_news;
+            unanswered.retain(|(_, lookup)| lookup.is_feed());
+            (contact.is_told, contact.feeds) = (brings_news, unanswered);
         }
         if brings_news {
             self.schedule_notification(run, cx.now + cx.timing.heartbeat);
@@ -275,6 +290,7 @@ impl Requests {
         let machine = leader.machine;
         if self.told < machine.last() {
             self.told = machine.last();
+            self.contacts.values_mut().for_each(|contact| contact.push_changes(cx, leader));
             let watching = self.contacts.iter().filter(|(_, contact)| !contact.watches.is_empty() && !contact.is_told);
             let watching: Vec<RunId> = watching.map(|(&run, _)| run).collect();
             watching.into_iter().for_each(|run| self.schedule_notification(run, cx.now));
@@ -315,8 +331,44 @@ impl Requests {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.again.first().map(|&(at, _)| at).into_iter().chain(self.leases.deadline()).min()
+        self.again
+            .first()
+            .map(|&(at, _)| at)
+            .into_iter()
+            .chain(self.leases.deadline())
+            .chain(self.ticker.deadline())
+            .min()
     }
+}
+
+impl Contact {
+    /// Completes the long polls that have changes now. If the reply is lost, the client's next request polls again.
+    fn push_changes(&mut self, cx: &mut Cx<'_>, leader: &Leading<'_>) {
+        let polls = self.feeds.len();
+        let found = look_up(leader, &mut self.feeds);
+        if self.feeds.len() < polls {
+            cx.out.push((self.via, Say::Reply(Reply { found, ..blank(leader, self.session) })));
+        }
+    }
+}
+
+/// Answers as many reads as fit in a reply, and removes those that are complete.
+fn look_up(leader: &Leading<'_>, lookups: &mut Vec<(u64, Lookup)>) -> Vec<(u64, Found)> {
+    // Without settings there is no history.
+    let (mut results, mut budget) = (Vec::new(), leader.machine.settings().map_or(0, |_| FOUND_MAX));
+    lookups.retain_mut(|(number, lookup)| {
+        let found = match leader.machine.look_up(lookup, &mut budget) {
+            Some(Found::Gap(upto)) if leader.rules.lack(Mutant::HidesGaps) => {
+                Found::Changes { commits: Vec::new(), upto }
+            }
+            Some(found) => found,
+            None => return true,
+        };
+        let waits = lookup.skip(&found);
+        results.push((*number, found));
+        waits
+    });
+    results
 }
 
 /// Who holds the keys of the request's new claims, and of its latest waiting ones.
@@ -351,5 +403,7 @@ fn blank(Leading { run, raft, machine, .. }: &Leading<'_>, session: Session) -> 
         claims: Vec::new(),
         news: Vec::new(),
         blockers: Vec::new(),
+        found: Vec::new(),
+        has_ephemerals: machine.has_ephemerals(session.run),
     }
 }

@@ -92,9 +92,16 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let (page, at) = self.search(key);
-        let at = at.ok()?;
+        Some(self.remove_at(page, at.ok()?).1)
+    }
+
+    pub fn pop_first(&mut self) -> Option<(K, V)> {
+        (!self.is_empty()).then(|| self.remove_at(0, 0))
+    }
+
+    fn remove_at(&mut self, page: usize, at: usize) -> (K, V) {
         let entries = Arc::make_mut(&mut self.pages[page]);
-        let (_, value) = entries.remove(at);
+        let entry = entries.remove(at);
         self.len -= 1;
         if entries.is_empty() {
             self.remove_page(page);
@@ -102,7 +109,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
             let entries = Arc::unwrap_or_clone(self.remove_page(next));
             Arc::make_mut(&mut self.pages[next - 1]).extend(entries);
         }
-        Some(value)
+        entry
     }
 
     /// Returns where the entry is after a split.

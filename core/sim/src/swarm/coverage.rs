@@ -77,6 +77,7 @@ pub const EXEMPT: &[(&str, &str)] = &[
         "only calls that wait for voters end so, and the swarm's members make none; core/tests/sockets/agreed.rs has them",
     ),
     ("counter claims_abandoned", "core/sim/tests/quorum/one_holder.rs has a swarm of its own for the faults of locks"),
+    ("counter ephemerals_lost", "as claims_abandoned"),
     ("counter exits_witnessed", "as claims_abandoned"),
     ("counter quorum_conflicts", "as claims_abandoned"),
     ("counter quorum_mismatches", "as claims_abandoned"),

@@ -72,7 +72,7 @@ fn release(world: &mut World, i: NodeIndex, claim: u64) {
 
 /// What became of a write.
 fn write(world: &mut World, i: NodeIndex, text: &str, value: &str, expected: Option<u64>) -> Answer {
-    let writes = vec![Write { key: key(text), value: Some(key(value)), expected }];
+    let writes = vec![Write { key: key(text), value: Some(key(value)), expected, expiry: None }];
     let number = world.call(i, |engine, now, out| engine.write_agreed(now, writes, out)).unwrap();
     answered(world, i, number)
 }

@@ -52,6 +52,8 @@ impl Talk {
             claims,
             news: Vec::new(),
             blockers: Vec::new(),
+            found: Vec::new(),
+            has_ephemerals: false,
         };
         self.client.on_reply(self.now, reply, &mut self.events);
     }

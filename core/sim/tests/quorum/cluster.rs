@@ -132,6 +132,7 @@ impl Cluster {
             key: key.as_bytes().into(),
             value: Some(value.into()),
             expected: None,
+            expiry: None,
         };
         self.world.call(i, |engine, now, out| engine.write_agreed(now, pairs.iter().map(write).collect(), out)).ok()
     }
@@ -173,7 +174,7 @@ impl Cluster {
     }
 
     pub fn write(&mut self, i: NodeIndex, key: &[u8], expected: Option<u64>) -> Result<Answer, String> {
-        let writes = vec![Write { key: key.into(), value: Some(key.into()), expected }];
+        let writes = vec![Write { key: key.into(), value: Some(key.into()), expected, expiry: None }];
         let number = self.world.call(i, |engine, now, out| engine.write_agreed(now, writes, out));
         self.answer(i, number.map_err(|e| e.text)?)
     }

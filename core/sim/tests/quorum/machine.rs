@@ -68,7 +68,7 @@ impl Group {
     }
 
     fn lock(&mut self, run: u64, key: &str) -> (u64, Answer) {
-        self.act(run, Act::Claim { key: bytes(key), permits: 1, priority: 0, waits: true })
+        self.act(run, Act::Claim { key: bytes(key), permits: 1, priority: 0, waits: true, delay_ms: 0 })
     }
 
     fn standing(&self, run: u64, claim: u64) -> Standing {
@@ -84,7 +84,7 @@ impl Group {
 }
 
 fn put(key: &str, value: &str, expected: Option<u64>) -> Write {
-    Write { key: bytes(key), value: Some(bytes(value)), expected }
+    Write { key: bytes(key), value: Some(bytes(value)), expected, expiry: None }
 }
 
 #[test]
@@ -121,14 +121,21 @@ fn a_release_names_its_grant() {
 #[test]
 fn a_repeated_act_changes_nothing_and_gets_the_same_answer() {
     let mut group = Group::new(2);
-    let (number, answer) = group.act(1, Act::Write { writes: vec![put("a", "1", Some(0))] });
+    let (number, answer) = group.act(1, Act::Write { conditions: vec![], writes: vec![put("a", "1", Some(0))] });
     let before = group.machine.clone();
-    assert_eq!(group.repeat(1, number, Act::Write { writes: vec![put("a", "1", Some(0))] }), answer);
+    assert_eq!(
+        group.repeat(1, number, Act::Write { conditions: vec![], writes: vec![put("a", "1", Some(0))] }),
+        answer
+    );
     assert_eq!(group.machine, before);
     // Not even after its answer was forgotten, or its session has ended.
     let session = group.sessions[&1];
-    let late =
-        |settled| Command::Act { session, number, settled, act: Act::Write { writes: vec![put("a", "2", None)] } };
+    let late = |settled| Command::Act {
+        session,
+        number,
+        settled,
+        act: Act::Write { conditions: vec![], writes: vec![put("a", "2", None)] },
+    };
     group.apply(&late(number + 1));
     group.apply(&late(0));
     group.apply(&Command::End { session });
@@ -167,7 +174,7 @@ fn claims_that_a_renewal_does_not_list_end() {
 #[test]
 fn a_semaphore_has_as_many_holders_as_permits() {
     let mut group = Group::new(4);
-    let claim = |waits, permits| Act::Claim { key: bytes("s"), permits, priority: 0, waits };
+    let claim = |waits, permits| Act::Claim { key: bytes("s"), permits, priority: 0, waits, delay_ms: 0 };
     let answers: Vec<_> = (1..=3).map(|run| group.act(run, claim(true, 2))).collect();
     assert!(matches!(answers[..], [(_, Answer::Granted(a)), (_, Answer::Granted(b)), (_, Answer::Waits)] if a < b));
     assert_eq!(group.act(4, claim(false, 2)).1, Answer::Taken);
@@ -180,7 +187,7 @@ fn a_semaphore_has_as_many_holders_as_permits() {
 #[test]
 fn an_election_goes_by_priority_and_can_be_handed_over() {
     let mut group = Group::new(4);
-    let stand = |priority| Act::Claim { key: bytes("e"), permits: 1, priority, waits: true };
+    let stand = |priority| Act::Claim { key: bytes("e"), permits: 1, priority, waits: true, delay_ms: 0 };
     let claims = [(1, 0), (2, 1), (3, 5), (4, 5)].map(|(run, priority)| group.act(run, stand(priority)).0);
     let fence = group.fence(1, claims[0]);
     let to = |name| Act::HandOver { claim: claims[0], fence, to: name };
@@ -196,12 +203,12 @@ fn an_election_goes_by_priority_and_can_be_handed_over() {
 #[test]
 fn writes_are_all_done_or_none() {
     let mut group = Group::new(1);
-    let write = |writes| Act::Write { writes };
+    let write = |writes| Act::Write { conditions: vec![], writes };
     let Answer::Written(a) = group.act(1, write(vec![put("a", "1", Some(0))])).1 else { panic!() };
     let (_, answer) = group.act(1, write(vec![put("b", "1", None), put("a", "2", Some(a - 1))]));
     assert_eq!(answer, Answer::Changed { at: 1, version: a });
     assert_eq!(group.machine.get(b"b"), None);
-    let delete = Write { key: bytes("a"), value: None, expected: Some(a) };
+    let delete = Write { key: bytes("a"), value: None, expected: Some(a), expiry: None };
     let Answer::Written(_) = group.act(1, write(vec![delete, put("b", "1", Some(0))])).1 else { panic!() };
     assert_eq!(group.machine.get(b"a"), None);
     assert_eq!(group.act(1, write(vec![put("a", "3", Some(a))])).1, Answer::Changed { at: 0, version: 0 });
@@ -217,7 +224,7 @@ fn a_grant_changes_the_version_of_its_key() {
     group.apply(&Command::End { session: group.sessions[&1] });
     let fence = group.fence(2, next);
     group.open(1);
-    let write = |version| Act::Write { writes: vec![put("a", "mine", Some(version))] };
+    let write = |version| Act::Write { conditions: vec![], writes: vec![put("a", "mine", Some(version))] };
     assert!(matches!(group.act(1, write(old)).1, Answer::Changed { .. }));
     assert!(matches!(group.act(2, write(fence)).1, Answer::Written(_)));
 }
@@ -225,7 +232,7 @@ fn a_grant_changes_the_version_of_its_key() {
 #[test]
 fn a_new_generation_keeps_keys_and_ends_claims() {
     let mut group = Group::new(2);
-    group.act(1, Act::Write { writes: vec![put("a", "1", None)] });
+    group.act(1, Act::Write { conditions: vec![], writes: vec![put("a", "1", None)] });
     let claim = group.lock(1, "l").0;
     let fence = group.fence(1, claim);
     group.machine.begin(9, Duration::from_secs(10));
@@ -249,9 +256,12 @@ fn news_and_snapshots_say_everything() {
         for _ in 0..rng.below(400) {
             let (run, key) = (1 + rng.below(4), format!("{}{}", ["k", "x"][rng.index(2)], rng.below(40)));
             let act = match rng.below(6) {
-                0 | 1 => Act::Claim { key: bytes(&key), permits: 1, priority: 0, waits: rng.chance(1, 2) },
-                2 => Act::Write { writes: vec![Write { key: bytes(&key), value: None, expected: None }] },
-                _ => Act::Write { writes: vec![put(&key, &"v".repeat(rng.index(3000)), None)] },
+                0 | 1 => Act::Claim { key: bytes(&key), permits: 1, priority: 0, waits: rng.chance(1, 2), delay_ms: 0 },
+                2 => Act::Write {
+                    conditions: vec![],
+                    writes: vec![Write { key: bytes(&key), value: None, expected: None, expiry: None }],
+                },
+                _ => Act::Write { conditions: vec![], writes: vec![put(&key, &"v".repeat(rng.index(3000)), None)] },
             };
             group.act(run, act);
             if rng.chance(1, 30) {
@@ -305,7 +315,7 @@ fn learn(group: &Group, watch: &mut Watch, known: &mut BTreeMap<Bytes, bruit_pro
 fn a_damaged_snapshot_is_read_or_refused() {
     let mut group = Group::new(3);
     (1..=3).for_each(|run| _ = group.lock(run, "a"));
-    group.act(1, Act::Write { writes: vec![put("a", "1", None), put("b", "2", None)] });
+    group.act(1, Act::Write { conditions: vec![], writes: vec![put("a", "1", None), put("b", "2", None)] });
     for (bytes, at) in snapshots(&group.machine).iter().flat_map(|bytes| (0..bytes.len()).map(move |at| (bytes, at))) {
         assert!(decode(&bytes[..at]).is_err());
         for change in [1, 0x80, 0xff] {
@@ -319,9 +329,13 @@ fn a_damaged_snapshot_is_read_or_refused() {
 #[test]
 fn a_full_store_refuses_only_growth() {
     let mut group = Group::new(1);
-    let limits = |max_keys, max_bytes| Command::Configure(Some(Settings { lease_ms: 10_000, max_keys, max_bytes }));
-    let fits = |group: &mut Group, writes| group.act(1, Act::Write { writes }).1 != Answer::Refused(Refusal::Full);
-    let delete = |key| Write { key: bytes(key), value: None, expected: None };
+    let limits = |max_keys, max_bytes| {
+        Command::Configure(Some(Settings { lease_ms: 10_000, max_keys, max_bytes, max_history: 4096 }))
+    };
+    let fits = |group: &mut Group, writes| {
+        group.act(1, Act::Write { conditions: vec![], writes }).1 != Answer::Refused(Refusal::Full)
+    };
+    let delete = |key| Write { key: bytes(key), value: None, expected: None, expiry: None };
     group.apply(&limits(2, 10));
     assert!(fits(&mut group, vec![put("a", "1234", None), put("b", "12", None)]));
     assert!(!fits(&mut group, vec![put("c", "", None)]), "too many keys");
@@ -337,9 +351,14 @@ fn a_full_store_refuses_only_growth() {
 #[test]
 fn a_machine_returns_to_protocol_2_only_if_its_state_fits() {
     let mut group = Group::new(1);
-    group.apply(&Command::Configure(Some(Settings { lease_ms: 10_000, max_keys: 9, max_bytes: 1 << 30 })));
+    group.apply(&Command::Configure(Some(Settings {
+        lease_ms: 10_000,
+        max_keys: 9,
+        max_bytes: 1 << 30,
+        max_history: 4096,
+    })));
     for (size, fits) in [(20_000, false), (10_000, true)] {
-        group.act(1, Act::Write { writes: vec![put("a", &"v".repeat(size), None)] });
+        group.act(1, Act::Write { conditions: vec![], writes: vec![put("a", &"v".repeat(size), None)] });
         group.apply(&Command::Configure(None));
         assert_eq!(Encoder::for_protocol_2(&group.machine).is_some(), fits);
     }

@@ -220,7 +220,8 @@ impl World {
         let mut node = self.node(me.seat.clone(), None);
         let (now, mut out) = (node.clock(self.now), Vec::new());
         let mut cx = Cx { now, clock: 0, rng: &mut node.rng, timing: TIMING, out: &mut out };
-        let settings = Settings { lease_ms: LEASE.as_millis() as u32, max_keys: 1 << 20, max_bytes: 1 << 30 };
+        let settings =
+            Settings { lease_ms: LEASE.as_millis() as u32, max_keys: 1 << 20, max_bytes: 1 << 30, max_history: 4096 };
         node.group = Some(Group::new(&mut cx, me.clone(), names, settings, Rules::without(self.mutant)));
         self.nodes.insert(me.run, node);
         self.tell_holders();
@@ -414,7 +415,7 @@ impl World {
         self.turn(run, |node, cx, _| {
             let known = node.client.entries(&bytes(PREFIX)).find(|entry| *entry.key == *key.as_bytes());
             let expected = is_conditional.then(|| known.map_or(0, |entry| entry.version));
-            let write = Write { key: bytes(key), expected, value: Some(value.to_le_bytes()[..].into()) };
+            let write = Write { key: bytes(key), expected, value: Some(value.to_le_bytes()[..].into()), expiry: None };
             node.acts.insert(node.client.write(cx.now, vec![write]), Writing { key, value, floor });
         })
     }
@@ -518,6 +519,8 @@ impl World {
                 }
             }
             Agreed::Blocked { .. }
+            | Agreed::Found { .. }
+            | Agreed::EphemeralsLost
             | Agreed::Kept { .. }
             | Agreed::Voters
             | Agreed::Changed(_)

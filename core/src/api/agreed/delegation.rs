@@ -21,7 +21,7 @@ impl Delegation {
     /// Takes a granted lock. Call [`Delegation::wait`] next.
     pub fn new(lock: Claimed) -> Result<Delegation> {
         let how = Claim { permits: u32::MAX, ..Claim::default() };
-        let notice = Claimed::new(&lock.node, DELEGATION_KEY.into(), how, None)?;
+        let notice = Claimed::new(&lock.node, DELEGATION_KEY.into(), how, 0, None)?;
         Ok(Delegation { lock, notice })
     }
 

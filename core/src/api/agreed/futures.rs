@@ -1,7 +1,8 @@
 //! Async forms of the calls that wait for the voters, for any executor.
 
 use super::locks::Claimed;
-use super::{AgreedKeys, AgreedWrite};
+use super::transaction::Transaction;
+use super::{AgreedEntry, AgreedKeys, AgreedWrite};
 use crate::delivery::task::eager;
 use crate::types::Wait;
 use bruit_proto::error::Result;
@@ -31,15 +32,20 @@ impl AgreedKeys {
         writes: &[AgreedWrite<'_>],
         wait: Wait,
     ) -> impl Future<Output = Result<u64>> + Send + use<> {
-        let copy = |&AgreedWrite { key, value, if_version }| (key.to_vec(), value.map(<[u8]>::to_vec), if_version);
-        let (keys, copies) = (self.clone(), writes.iter().map(copy).collect::<Vec<_>>());
-        async move {
-            let writes: Vec<_> = copies
-                .iter()
-                .map(|(key, value, version)| AgreedWrite::new(key, value.as_deref()).if_version(*version))
-                .collect();
-            keys.write_task(&writes, wait).await
-        }
+        let (keys, transaction) = (self.clone(), writes.iter().copied().fold(Transaction::new(), Transaction::write));
+        async move { keys.transact_task(transaction, wait).await }
+    }
+
+    /// Async form of [`AgreedKeys::transact`]. It behaves like [`AgreedKeys::write_async`].
+    pub fn transact_async(&self, transaction: Transaction) -> impl Future<Output = Result<u64>> + Send + use<> {
+        let keys = self.clone();
+        eager(async move { keys.transact_task(transaction, Wait::Forever).await })
+    }
+
+    /// Async form of [`AgreedKeys::get_consistent`], for any executor. The read starts immediately, and has no timeout.
+    pub fn get_consistent_async(&self, key: &[u8]) -> impl Future<Output = Result<Option<AgreedEntry>>> + Send + use<> {
+        let (keys, key) = (self.clone(), key.to_vec());
+        eager(async move { keys.get_consistent_task(&key, Wait::Forever).await })
     }
 
     /// Async form of [`AgreedKeys::refresh`], for any executor. The read barrier starts immediately, and has no timeout.

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::*};
+use std::time::Duration;
 
-use super::AgreedKeys;
 use super::operation::{submit, timeout_error};
+use super::{AgreedKeys, LockDelay, millis, split_key};
 use crate::delivery::task::{block_on, timeout};
 use crate::delivery::watch::WatchQueue;
 use crate::node::work::Work;
@@ -18,13 +19,13 @@ use bruit_proto::outbox::{Agreed, Completion, Outbox};
 use bruit_proto::wire::agreement::{Answer, Bytes};
 
 /// How long a try-lock waits for the voters to respond.
-const TRY_LOCK_TIMEOUT: bruit_proto::time::Duration = bruit_proto::time::Duration::from_secs(5);
+const TRY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A held or pending lock, semaphore permit or leadership, backed by a lease. Dropping it releases it.
 pub struct Claimed {
     pub(super) node: Arc<Shared>,
     pub(super) claim: u64,
-    key: Bytes,
+    pub(super) key: Bytes,
     state: Arc<ClaimState>,
     valid_until: Arc<AtomicU64>,
 }
@@ -40,6 +41,12 @@ impl Node {
 }
 
 impl AgreedKeys {
+    /// Returns a handle whose locks, semaphores and elections have a lock delay. If this node exits or loses its lease while it holds
+    /// one, nobody gets it for that long, so that requests in flight to a resource without fencing can drain. A release has no delay.
+    pub fn with_lock_delay(&self, delay: Duration) -> AgreedKeys {
+        AgreedKeys(self.0.clone(), LockDelay { ms: millis(delay) })
+    }
+
     /// Claims a key without blocking. [`Claimed::wait`] waits for the grant.
     ///
     /// Can fail with `E_STATE`, `E_TOO_BIG`, `E_LIMIT` or `E_UNSUPPORTED`.
@@ -49,7 +56,7 @@ impl AgreedKeys {
 
     /// Like [`AgreedKeys::claim`], and notifies `queue` when the claim is granted or ends.
     pub(super) fn claim_for(&self, key: &[u8], how: Claim, queue: Option<Arc<WatchQueue>>) -> Result<Claimed> {
-        Claimed::new(&self.0.node, self.key(key), how, queue)
+        Claimed::new(&self.0.node, self.key(key), how, self.1.ms, queue)
     }
 
     /// Acquires a lock. Waiters acquire it in FIFO order.
@@ -93,11 +100,17 @@ impl AgreedKeys {
 }
 
 impl Claimed {
-    pub(super) fn new(node: &Arc<Shared>, key: Bytes, how: Claim, queue: Option<Arc<WatchQueue>>) -> Result<Claimed> {
+    pub(super) fn new(
+        node: &Arc<Shared>,
+        key: Bytes,
+        how: Claim,
+        delay_ms: u64,
+        queue: Option<Arc<WatchQueue>>,
+    ) -> Result<Claimed> {
         node.check()?;
         let state = Arc::<ClaimState>::default();
         let (claim, valid_until, is_marked) = node.call(|live, out, now| {
-            let claim = live.engine.claim(now, &key, how, out)?;
+            let claim = live.engine.claim_with_delay(now, &key, how, delay_ms, out)?;
             let valid_until = live.pending.agreements.add_claim(claim, state.clone(), queue);
             Ok((claim, valid_until, live.sockets.marker.get().is_some()))
         })??;
@@ -188,13 +201,10 @@ impl Claimed {
             }
             Some(holder) => format!("is held by {holder}; wait longer or try again"),
             None => {
-                "was not granted in time: the voters are slow or less than a lease old, or others hold it".to_owned()
+                "was not granted in time: the voters are slow or less than a lease old, others hold it, or a lock delay runs".to_owned()
             }
         };
-        // The first byte is the length of the namespace.
-        let (name, key) = self.key[1..].split_at(self.key[0].into());
-        let path = if key.is_empty() { name.to_vec() } else { [name, b"/", key].concat() };
-        Error::new(code, format!("lock {:?} {cause}", String::from_utf8_lossy(&path)))
+        Error::new(code, format!("{} {cause}", describe(&self.key)))
     }
 
     /// Async form of [`Claimed::wait`], for any executor. It has no timeout. Dropping the future leaves the claim pending;
@@ -289,4 +299,11 @@ impl Drop for Claimed {
             self.state.notifier.notify();
         }
     }
+}
+
+/// Names a lock in an error.
+pub(super) fn describe(key: &[u8]) -> String {
+    let (name, key) = split_key(key).unwrap_or_default();
+    let path = if key.is_empty() { name.to_vec() } else { [name, b"/", key].concat() };
+    format!("lock {:?}", String::from_utf8_lossy(&path))
 }

@@ -138,7 +138,7 @@ impl Flusher {
         self.stage = Stage::Writing { hard: saved.hard, writes };
         self.lazy = is_idle.then(|| (progress(raft), witness.clone()));
         let batch = Batch { saved, writes, witness: witness.clone(), option, after, entries };
-        Some(Flush { batch, image, starts_over, is_idle, state_size: machine.usage().weight as u64 })
+        Some(Flush { batch, image, starts_over, is_idle, state_size: machine.weight() as u64 })
     }
 
     /// Handles the end of a flush, which has failed if there is no `result`. Released messages go to `cx.out`.

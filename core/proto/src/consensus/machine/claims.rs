@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use super::keyspace::{Claim, Item};
+use super::lifetimes::{End, Subject};
 use super::{Effects, Machine};
 use crate::id::{NodeName, RunId};
 use crate::wire::agreement::{Answer, Bytes, Refusal};
@@ -16,11 +17,12 @@ impl Machine {
         (permits, priority, waits): (u32, u32, bool),
         effects: &mut Effects,
     ) -> Answer {
+        let blocked = self.lifetimes.blocked(key);
         let (held, is_free) = match self.keys.get(key) {
             Some(Item { claims: Some(claims), permits, .. }) => {
-                (*permits, claims.queue.is_empty() && claims.holders.len() < *permits as usize)
+                (*permits, claims.queue.is_empty() && claims.holders.len() + blocked < *permits as usize)
             }
-            _ => (permits, true),
+            _ => (permits, blocked < permits as usize),
         };
         if held != permits {
             return Answer::Refused(Refusal::Permits);
@@ -59,10 +61,11 @@ impl Machine {
 
     /// Grants the key to the next waiters while permits remain.
     pub(super) fn grant(&mut self, key: &Bytes, effects: &mut Effects) {
+        let blocked = self.lifetimes.blocked(key);
         let may = |item: &Item| {
-            item.claims
-                .as_ref()
-                .is_some_and(|claims| claims.holders.len() < item.permits as usize && !claims.queue.is_empty())
+            item.claims.as_ref().is_some_and(|claims| {
+                claims.holders.len() + blocked < item.permits as usize && !claims.queue.is_empty()
+            })
         };
         while !self.is_resting && self.keys.get(key).is_some_and(may) {
             let claim = self.change(key, |item, fence| {
@@ -79,6 +82,7 @@ impl Machine {
         let Some(key) = self.clients.get_mut(&run).and_then(|client| client.claims.remove(&number)) else {
             return Answer::Lost;
         };
+        self.lifetimes.delays.remove(&(run, number));
         self.change(&key, |item, _| {
             if item.claims_mut().holders.remove(&(run, number)).is_none() {
                 item.claims_mut().queue.retain(|_, claim| *claim != (run, number));
@@ -86,6 +90,16 @@ impl Machine {
         });
         self.grant(&key, effects);
         Answer::Ended
+    }
+
+    /// Blocks the permits that an ending session holds with a lock delay (Burrows 2006, §2.4).
+    pub(super) fn start_lock_delays(&mut self, run: RunId) {
+        let delays = self.lifetimes.delays.iter_from(&(run, 0)).take_while(|(claim, _)| claim.0 == run);
+        for (claim, delay_ms) in delays.copied().collect::<Vec<_>>() {
+            if let (Some(key), Some(fence @ 1..)) = (self.key_of(claim), self.fence(claim)) {
+                self.lifetimes.set(Subject::Permit(key.clone(), fence), Some(End::After(delay_ms)));
+            }
+        }
     }
 
     /// Releases waiting claims first, so that none of them is granted momentarily.
@@ -106,6 +120,7 @@ impl Machine {
             return Answer::Refused(Refusal::NoCandidate);
         };
         self.clients.get_mut(&claim.0).expect("it holds the key").claims.remove(&claim.1);
+        self.lifetimes.delays.remove(&claim);
         self.change(&key, |item, fence| {
             item.claims_mut().holders.remove(&claim);
             item.claims_mut().queue.remove(&place);

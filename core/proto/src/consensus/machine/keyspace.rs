@@ -153,6 +153,10 @@ impl Keyspace {
         self.claimed.keys()
     }
 
+    pub fn claimed_from<'a>(&'a self, first: &[u8]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
+        self.claimed.iter_from(first).map(|(key, ())| key)
+    }
+
     /// The keys under a prefix with versions in `after + 1..=last`, oldest first. `last` is the highest version.
     pub fn changed<'a>(&'a self, prefix: &'a [u8], after: u64, last: u64) -> Box<dyn Iterator<Item = &'a Bytes> + 'a> {
         let under = || self.iter_from(prefix).take_while(|(key, _)| key.starts_with(prefix));

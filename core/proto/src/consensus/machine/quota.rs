@@ -3,11 +3,12 @@
 //! All voters must refuse the same commands, so the limits are replicated [`Settings`]. A group has none while one of its voters
 //! speaks protocol 2, and then applies that protocol's single budget.
 
+use super::history::History;
 use super::keyspace::{Usage, WEIGHT};
 use super::{Client, Machine};
 use crate::sorted::SortedMap;
 use crate::time::Duration;
-use crate::wire::agreement::{CLAIMS_MAX, LIST_MAX, Settings, WRITE_MAX_V2, Write};
+use crate::wire::agreement::{CLAIMS_MAX, Expiry, LIST_MAX, Settings, WRITE_MAX_V2, Write};
 
 /// Protocol 2: the maximum [`Usage::weight`].
 const WEIGHT_MAX_V2: usize = 1 << 20;
@@ -19,15 +20,27 @@ const TOMBSTONES_MAX_V2: usize = 1024;
 /// The maximum number of claims in all sessions. One member cannot use them all.
 const ALL_CLAIMS_MAX: usize = 2 * CLAIMS_MAX;
 
+/// The maximum number of ephemeral values. One command may have to delete them all.
+const EPHEMERALS_MAX: usize = CLAIMS_MAX;
+
 /// bruit's own keys: the voters, and the cuts of logs in total order.
 const SYSTEM_PREFIXES: [&[u8]; 2] = [b"\0", b"\x09bruit/log"];
 
 /// The keys and bytes by which those may exceed the limits. Not derived.
 const RESERVE: (u64, u64) = (4096, 16 << 20);
 
+pub(super) fn is_system(key: &[u8]) -> bool {
+    SYSTEM_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+}
+
 impl Machine {
     pub(super) fn configure(&mut self, settings: Option<Settings>) {
         if settings.is_some() || self.fits_protocol_2() {
+            match (self.settings, settings) {
+                (_, None) => (self.lifetimes, self.history) = Default::default(),
+                (None, Some(_)) => self.history = History::new(self.last, self.keys.iter_from(&[]).next().is_none()),
+                (Some(_), Some(settings)) => self.history.compact(settings.max_history),
+            }
             self.settings = settings;
             self.lease = settings.map_or(self.lease, |settings| Duration::from_millis(settings.lease_ms.into()));
             self.trim_tombstones();
@@ -39,6 +52,7 @@ impl Machine {
         let Usage { keys, claims, .. } = self.usage();
         let live = || self.keys.iter_from(&[]).filter(|(_, item)| !item.is_gone()).map(|(key, item)| item.usage(key));
         (keys + claims) * WEIGHT <= WEIGHT_MAX_V2
+            && self.lifetimes.is_empty()
             && self.clients.values().all(|client| client.lease == self.lease && client.claims.len() <= LIST_MAX)
             && live().all(|usage| usage.bytes <= WRITE_MAX_V2)
             && live().map(|usage| usage.weight).sum::<usize>() <= WEIGHT_MAX_V2
@@ -56,8 +70,12 @@ impl Machine {
                 writes.iter().filter(|write| write.value.is_some()).map(|write| WEIGHT + write.size()).sum();
             return more == 0 || before.weight + more <= WEIGHT_MAX_V2;
         };
-        let is_system = writes.iter().all(|write| SYSTEM_PREFIXES.iter().any(|prefix| write.key.starts_with(prefix)));
-        let reserve = if is_system { RESERVE } else { (0, 0) };
+        let is_new_ephemeral =
+            |write: &&Write| write.expiry == Some(Expiry::Session) && !self.lifetimes.is_ephemeral(&write.key);
+        if self.lifetimes.ephemerals() + writes.iter().filter(is_new_ephemeral).count() > EPHEMERALS_MAX {
+            return false;
+        }
+        let reserve = if writes.iter().all(|write| is_system(&write.key)) { RESERVE } else { (0, 0) };
         let fits = |keys: usize, bytes: usize| {
             (keys <= before.keys || keys as u64 <= settings.max_keys.saturating_add(reserve.0))
                 && (bytes <= before.bytes || bytes as u64 <= settings.max_bytes.saturating_add(reserve.1))
@@ -77,7 +95,9 @@ impl Machine {
 
     pub(super) fn has_room_for_claim(&self, client: &Client, key: &[u8]) -> bool {
         match self.settings {
-            Some(_) => client.claims.len() < CLAIMS_MAX && self.usage().claims < ALL_CLAIMS_MAX,
+            Some(_) => {
+                client.claims.len() < CLAIMS_MAX && self.usage().claims + self.lifetimes.permits() < ALL_CLAIMS_MAX
+            }
             None => client.claims.len() < LIST_MAX && self.usage().weight + key.len() + 2 * WEIGHT <= WEIGHT_MAX_V2,
         }
     }

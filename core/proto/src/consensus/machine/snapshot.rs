@@ -9,12 +9,14 @@ use core::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
+use super::history::{Extent, JUMPS_MAX};
 use super::keyspace::{Claim, Item};
+use super::lifetimes::{End, Subject};
 use super::{Client, Machine, SESSIONS_MAX, UNSETTLED_MAX, snapshot_v1};
 use crate::id::{COUNTER_MAX, NodeName, RunId};
 use crate::sorted::CowMap;
 use crate::time::Duration;
-use crate::wire::agreement::{Answer, Bytes, KEY_MAX, Settings, WRITE_MAX};
+use crate::wire::agreement::{Answer, Bytes, Commit, KEY_MAX, Settings, WRITE_MAX};
 use crate::wire::cursor::{Malformed, Read, Writer};
 use crate::wire::quorum::PART_MAX;
 
@@ -33,6 +35,8 @@ enum Record<'a> {
         ended: u64,
         horizon: u64,
         settings: Option<Settings>,
+        clock: u64,
+        history: Extent,
     },
     Session {
         run: RunId,
@@ -54,13 +58,26 @@ enum Record<'a> {
         queue: Vec<(Claim, u32, u64)>,
     },
     End,
+    Lifetime(Subject, End),
+    LockDelay {
+        claim: Claim,
+        ms: u64,
+    },
+    Commit(Commit),
 }
 
 /// Yields a snapshot in parts of at most [`PART_MAX`] bytes. Equal states yield equal parts.
 pub struct Encoder {
-    /// The state and its next key, until all is encoded.
-    rest: Option<(Machine, Bytes)>,
+    /// The state and its next record, until all is encoded.
+    rest: Option<(Machine, Next)>,
     buf: Vec<u8>,
+}
+
+enum Next {
+    Key(Bytes),
+    Lifetime(Subject),
+    /// Lock delays and the history, which are drained from the clone.
+    Rest,
 }
 
 /// Builds a state machine from the parts of a snapshot in any format.
@@ -84,13 +101,15 @@ impl Encoder {
             ended,
             horizon: machine.keys.horizon,
             settings,
+            clock: machine.clock(),
+            history: machine.history.extent.clone(),
         });
         for (&run, client) in &machine.clients {
             let answers = client.answers.iter().map(|(&number, &answer)| (number, answer)).collect();
             let Client { ticket, settled, lease, .. } = *client;
             w.value(&Record::Session { run, ticket, name: client.name.clone(), lease_ms: ms(lease), settled, answers });
         }
-        Encoder { rest: Some((machine, Bytes::default())), buf }
+        Encoder { rest: Some((machine, Next::Key(Bytes::default()))), buf }
     }
 
     /// A snapshot for a voter of protocol 2, or `None` if the machine has outgrown that.
@@ -99,25 +118,47 @@ impl Encoder {
     }
 
     fn fill(&mut self) {
-        let Some((machine, next)) = &mut self.rest else { return };
-        for (key, item) in machine.keys.iter_from(next) {
-            if self.buf.len() >= PART_MAX {
-                *next = key.clone();
-                return;
+        while let Some((machine, next)) = self.rest.as_mut().filter(|_| self.buf.len() < PART_MAX) {
+            match next {
+                Next::Key(first) => *next = write_keys(&mut self.buf, machine, first),
+                Next::Lifetime(first) => *next = write_lifetimes(&mut self.buf, machine, first),
+                Next::Rest => {
+                    let delay = machine.lifetimes.delays.pop_first().map(|(claim, ms)| Record::LockDelay { claim, ms });
+                    let record = delay.or_else(|| machine.history.pop().map(Record::Commit));
+                    self.rest.take_if(|_| record.is_none());
+                    Writer(&mut self.buf).value(&record.unwrap_or(Record::End));
+                }
             }
-            Writer(&mut self.buf).value(&Record::Key {
-                key,
-                version: item.version,
-                value: item.value.as_ref().map(|(name, value)| (name.clone(), &**value)),
-                is_old: item.is_old,
-                permits: item.permits,
-                holders: item.holders().collect(),
-                queue: item.queue().map(|((Reverse(priority), since), claim)| (claim, priority, since)).collect(),
-            });
         }
-        Writer(&mut self.buf).value(&Record::End);
-        self.rest = None;
     }
+}
+
+fn write_keys(buf: &mut Vec<u8>, machine: &Machine, first: &[u8]) -> Next {
+    for (key, item) in machine.keys.iter_from(first) {
+        if buf.len() >= PART_MAX {
+            return Next::Key(key.clone());
+        }
+        Writer(buf).value(&Record::Key {
+            key,
+            version: item.version,
+            value: item.value.as_ref().map(|(name, value)| (name.clone(), &**value)),
+            is_old: item.is_old,
+            permits: item.permits,
+            holders: item.holders().collect(),
+            queue: item.queue().map(|((Reverse(priority), since), claim)| (claim, priority, since)).collect(),
+        });
+    }
+    Next::Lifetime(Subject::Value(Bytes::default()))
+}
+
+fn write_lifetimes(buf: &mut Vec<u8>, machine: &Machine, first: &Subject) -> Next {
+    for (subject, end) in machine.lifetimes.iter_from(first) {
+        if buf.len() >= PART_MAX {
+            return Next::Lifetime(subject.clone());
+        }
+        Writer(buf).value(&Record::Lifetime(subject.clone(), *end));
+    }
+    Next::Rest
 }
 
 impl Iterator for Encoder {
@@ -167,10 +208,13 @@ impl Decoder {
         let duration = |ms: u32| Duration::from_millis(ms.into());
         match (record, &mut self.machine) {
             _ if self.has_ended => return Err(Malformed),
-            (Record::Begin { last, lease_ms, is_resting, ended, horizon, settings }, None) if last <= COUNTER_MAX => {
+            (Record::Begin { last, lease_ms, is_resting, ended, horizon, settings, clock, history }, None)
+                if last <= COUNTER_MAX && history.jumps.len() <= JUMPS_MAX =>
+            {
                 let machine =
                     Machine { last, lease: duration(lease_ms), is_resting, ended, settings, ..Machine::default() };
-                self.machine.insert(machine).keys.horizon = horizon;
+                let machine = self.machine.insert(machine);
+                (machine.keys.horizon, machine.lifetimes.clock, machine.history.extent) = (horizon, clock, history);
             }
             (Record::Session { run, ticket, name, lease_ms, settled, answers }, Some(machine)) => {
                 let (answers, lease) = (answers.into_iter().collect(), duration(lease_ms));
@@ -186,6 +230,13 @@ impl Decoder {
                 }
                 machine.load_key(&key.into(), item)?;
             }
+            (Record::Lifetime(subject, end), Some(machine)) if subject.key().len() <= KEY_MAX => {
+                machine.lifetimes.set(subject, Some(end))
+            }
+            (Record::LockDelay { claim, ms }, Some(machine)) if machine.key_of(claim).is_some() => {
+                _ = machine.lifetimes.delays.insert(claim, ms)
+            }
+            (Record::Commit(commit), Some(machine)) if commit.weight() <= 2 * WRITE_MAX => machine.history.push(commit),
             (Record::End, Some(_)) => self.has_ended = true,
             _ => return Err(Malformed),
         }

@@ -35,6 +35,8 @@ pub(in crate::engine) enum Warning {
     Reset,
     /// Claims were left to their lease.
     Claims,
+    /// Ephemeral keys have ended with the lease.
+    Ephemerals,
     /// The voters have started a new generation.
     Recovered,
     /// A voter is too old for their state.

@@ -9,6 +9,7 @@
 //! | `groups` | which group this member follows |
 //! | `exits` | proof that a holder's process has exited |
 //! | `incidents` | warnings about this member's voter |
+//! | `keys` | writes, reads and watches |
 //! | `option` | an option `quorum` that differs from the voters |
 //! | `sequencers` | the locks and cuts of logs in total order |
 //! | `store` | the driver's interface to a durable voter |
@@ -17,6 +18,7 @@
 mod exits;
 mod groups;
 mod incidents;
+mod keys;
 mod option;
 mod sequencers;
 mod store;
@@ -36,7 +38,7 @@ use super::application::view::Warning;
 use super::frames::Sender;
 use super::{Engine, Identity};
 use crate::config::{Config, Membership};
-use crate::consensus::client::{Client, QUEUED_MAX};
+use crate::consensus::client::Client;
 use crate::consensus::group::{Cx as GroupCx, Group, Say};
 use crate::consensus::mutants::{Mutant, Rules};
 use crate::consensus::raft::Timing;
@@ -48,8 +50,7 @@ use crate::rng::Rng;
 use crate::sorted::SortedSet;
 use crate::time::{Instant, Now, earliest};
 use crate::wire::agreement::{
-    Bytes, CLAIMS_MAX, Entry, KEY_MAX, LARGE_STORE, LIST_MAX, Reply, Request, Settings, WATCHES_MAX, WATCHES_MAX_V2,
-    WRITE_MAX_V2, Write,
+    Act, Bytes, CLAIMS_MAX, Entry, KEY_MAX, LARGE_STORE, LIST_MAX, Reply, Request, Settings, WRITE_MAX_V2,
 };
 use crate::wire::announcement::Process;
 use crate::wire::cursor::{Reader, Writer};
@@ -142,6 +143,7 @@ impl Agreement {
                 lease_ms: config.quorum_lease.as_millis() as u32,
                 max_keys: config.quorum_max_keys as u64,
                 max_bytes: config.quorum_max_bytes as u64,
+                max_history: config.quorum_history as u64,
             },
             rules: Rules::default(),
         };
@@ -218,6 +220,18 @@ impl Engine {
     /// `E_INVALID` for no permits; `E_TOO_BIG` for a key of more than 1 KiB; `E_LIMIT` for too many
     /// claims of this node. Nothing was claimed then.
     pub fn claim(&mut self, now: Now, key: &Bytes, claim: Claim, out: &mut Outbox) -> Result<u64> {
+        self.claim_with_delay(now, key, claim, 0, out)
+    }
+
+    /// The same with a lock delay: the permit stays blocked that long if this node's lease ends while it holds it.
+    pub fn claim_with_delay(
+        &mut self,
+        now: Now,
+        key: &Bytes,
+        claim: Claim,
+        delay_ms: u64,
+        out: &mut Outbox,
+    ) -> Result<u64> {
         let Claim { permits, priority, waits } = claim;
         if permits == 0 {
             return Err(Error::new(Code::Invalid, "a claim with 0 permits: expected 1 or more; nothing was claimed"));
@@ -227,7 +241,8 @@ impl Engine {
         if self.agreement.client.len() >= most {
             return Err(Error::new(Code::Limit, format!("this node has {most} claims already; nothing was claimed")));
         }
-        Ok(self.agree(now, out, |agreement, cx, _| agreement.client.claim(cx.now, key, permits, priority, waits)))
+        let claim = Act::Claim { key: key.clone(), permits, priority, waits, delay_ms };
+        Ok(self.agree(now, out, |agreement, cx, _| agreement.client.submit_claim(cx.now, claim)))
     }
 
     /// Ends a claim. `Some`: an [`Agreed::Done`] with that number says when it is over for all. `None`: it held nothing.
@@ -260,83 +275,6 @@ impl Engine {
         }
         let number = self.agree(now, out, |agreement, cx, _| agreement.client.hand_over(cx.now, claim, to));
         number.ok_or_else(|| Error::new(Code::Lost, "the claim holds nothing; nothing changed"))
-    }
-
-    /// Writes keys, all or none. An [`Agreed::Done`] with the returned number follows. The errors are those of
-    /// [`Engine::claim`]; `E_TOO_BIG` if all keys and values exceed `quorum_max_write`.
-    pub fn write_agreed(&mut self, now: Now, writes: Vec<Write>, out: &mut Outbox) -> Result<u64> {
-        let keys: Vec<&Bytes> = writes.iter().map(|write| &write.key).collect();
-        self.check_write_size(&writes)?;
-        if writes.len() > LIST_MAX {
-            let text = format!("{} keys in one write, expected at most {LIST_MAX}; nothing was written", writes.len());
-            return Err(Error::new(Code::TooBig, text));
-        }
-        if self.agreement.client.is_congested() {
-            let text = format!(
-                "{} MiB of agreed writes are unacknowledged: wait for earlier ones; nothing was written",
-                QUEUED_MAX >> 20
-            );
-            return Err(Error::new(Code::Busy, text));
-        }
-        self.must_agree(&keys)?;
-        Ok(self.agree(now, out, |agreement, cx, _| agreement.client.write(cx.now, writes)))
-    }
-
-    fn check_write_size(&self, writes: &[Write]) -> Result<()> {
-        let (size, most) = (writes.iter().map(Write::size).sum::<usize>(), self.config.quorum_max_write);
-        // So that a value can have the whole size.
-        let first_key = writes.first().filter(|_| most > WRITE_MAX_V2).map_or(0, |write| write.key.len());
-        if size - first_key > most {
-            let text = format!(
-                "{size} bytes in one write of agreed keys, expected at most {most} (quorum_max_write); nothing was written"
-            );
-            return Err(Error::new(Code::TooBig, text));
-        }
-        if size > WRITE_MAX_V2
-            && let Some((_, old)) = self.members.live().find(|(_, entry)| u32::from(entry.protocol) < LARGE_STORE)
-        {
-            let text = format!("member {} cannot read a write above 16 KiB: upgrade it; nothing was written", old.name);
-            return Err(Error::new(Code::Unsupported, text));
-        }
-        Ok(())
-    }
-
-    /// Stops tracking the result of an act. The act may still be applied.
-    pub fn forget_act(&mut self, number: u64) {
-        self.agreement.client.forget(number);
-    }
-
-    /// Keeps a copy of all keys with that prefix. Each change is an [`Agreed::Changed`]. `E_LIMIT` for too many prefixes.
-    pub fn watch_agreed(&mut self, now: Now, prefix: &Bytes, out: &mut Outbox) -> Result<()> {
-        self.must_agree(&[prefix])?;
-        let most = if self.agreement.has_old_voter() { WATCHES_MAX_V2 } else { WATCHES_MAX };
-        if self.agreement.client.watches() >= most {
-            return Err(Error::new(
-                Code::Limit,
-                format!("this node reads agreed keys under {most} names already; close some of them"),
-            ));
-        }
-        self.agree(now, out, |agreement, cx, _| agreement.client.watch(cx.now, prefix));
-        Ok(())
-    }
-
-    pub fn unwatch_agreed(&mut self, prefix: &Bytes) {
-        self.agreement.client.unwatch(prefix);
-    }
-
-    /// Brings the copies up to date. An [`Agreed::Current`] says that they contain everything that was agreed on before `now`.
-    pub fn refresh_agreed(&mut self, now: Now, out: &mut Outbox) {
-        self.agree(now, out, |agreement, cx, _| agreement.client.refresh(cx.now));
-    }
-
-    /// The watched keys with that prefix, as they were at some time.
-    pub fn agreed(&self, prefix: &Bytes) -> impl Iterator<Item = &Entry> {
-        self.agreement.client.entries(prefix)
-    }
-
-    /// The same, from the key `first` on, in key order.
-    pub fn agreed_from(&self, prefix: &Bytes, first: &[u8]) -> impl Iterator<Item = &Entry> {
-        self.agreement.client.entries_from(prefix, first)
     }
 
     /// The fence of a claim that is not known to be lost.
@@ -384,7 +322,7 @@ impl Engine {
         self.agreement.group.iter_mut().for_each(|group| group.set_rules(self.agreement.rules));
     }
 
-    fn must_agree(&self, keys: &[&Bytes]) -> Result<()> {
+    fn must_agree(&self, keys: &[&[u8]]) -> Result<()> {
         self.must_be_able_to_agree()?;
         if self.roster().seats.is_empty() {
             let text =
@@ -520,6 +458,11 @@ impl Engine {
                 || format!("reset_voters was refused: {}", voters::MAJORITY_LIVES),
                 out,
             );
+        }
+        if events.contains(&Agreed::EphemeralsLost) {
+            self.counters.ephemerals_lost += 1;
+            let text = "this node's lease has ended, so the voters delete its ephemeral keys: write them again";
+            self.views.warn(now, Warning::Ephemerals, || text.into(), out);
         }
         self.count_agreed(now, &events);
         events.iter().for_each(|event| out.wake |= self.agreement.sequencers.observe(event));

@@ -73,7 +73,7 @@ impl Engine {
             Request::Claim => {}
             Request::Refresh => self.refresh_cuts(now, opening, out),
             Request::Commit { cut, after } if self.agreement.sequencers.0.contains_key(&opening) => {
-                let write = Write { key: key(CUTS, log), expected: Some(after), value: Some(cut.into()) };
+                let write = Write { key: key(CUTS, log), expected: Some(after), value: Some(cut.into()), expiry: None };
                 let commit =
                     self.write_agreed(now, [write].into(), out).map_or((0, Commit::Failed), |n| (n, Commit::Pending));
                 if let Some(seat) = self.agreement.sequencers.0.get_mut(&opening) {

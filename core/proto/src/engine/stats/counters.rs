@@ -78,6 +78,7 @@ counters! {
     stream_bytes_waiting: "stream bytes now unacknowledged",
     claims_granted: "locks, permits and elections acquired",
     claims_lost: "locks, permits and elections lost or handed over",
+    ephemerals_lost: "times that this node lost its ephemeral agreed keys with its lease",
     claims_abandoned: "shutdowns that left locks held for a lease because a handler or job was running",
     exits_witnessed: "local process exits that this voter observed, allowing leases to end early",
     quorum_conflicts: "other Raft groups encountered: a lock may have had two holders",

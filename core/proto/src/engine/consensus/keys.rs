@@ -1,0 +1,120 @@
+//! The application's writes, reads and watches of agreed keys.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use crate::consensus::client::QUEUED_MAX;
+use crate::engine::Engine;
+use crate::error::{Code, Error, Result};
+use crate::outbox::Outbox;
+use crate::time::Now;
+use crate::wire::agreement::{
+    Bytes, Condition, Entry, FEEDS_MAX, LARGE_STORE, LIST_MAX, Lookup, WATCHES_MAX, WATCHES_MAX_V2, WRITE_MAX_V2,
+    Write, size_of_write,
+};
+
+impl Engine {
+    /// Writes keys, all or none. An `Agreed::Done` with the returned number follows. The errors are those of
+    /// [`Engine::claim`]; `E_TOO_BIG` if all keys and values exceed `quorum_max_write`.
+    pub fn write_agreed(&mut self, now: Now, writes: Vec<Write>, out: &mut Outbox) -> Result<u64> {
+        self.transact(now, Vec::new(), writes, out)
+    }
+
+    /// Like [`Engine::write_agreed`], if all conditions hold.
+    pub fn transact(
+        &mut self,
+        now: Now,
+        conditions: Vec<Condition>,
+        writes: Vec<Write>,
+        out: &mut Outbox,
+    ) -> Result<u64> {
+        let keys: Vec<&[u8]> =
+            writes.iter().map(|write| &*write.key).chain(conditions.iter().map(|test| &*test.key)).collect();
+        self.check_write_size(&conditions, &writes)?;
+        let count = writes.len().max(conditions.len());
+        if count > LIST_MAX {
+            let text = format!("{count} keys in one write, expected at most {LIST_MAX}; nothing was written");
+            return Err(Error::new(Code::TooBig, text));
+        }
+        if self.agreement.client.is_congested() {
+            let text = format!(
+                "{} MiB of agreed writes are unacknowledged: wait for earlier ones; nothing was written",
+                QUEUED_MAX >> 20
+            );
+            return Err(Error::new(Code::Busy, text));
+        }
+        self.must_agree(&keys)?;
+        Ok(self.agree(now, out, |agreement, cx, _| agreement.client.transact(cx.now, conditions, writes)))
+    }
+
+    fn check_write_size(&self, conditions: &[Condition], writes: &[Write]) -> Result<()> {
+        let (size, most) = (size_of_write(conditions, writes), self.config.quorum_max_write);
+        // So that a value can have the whole size.
+        let first_key = writes.first().filter(|_| most > WRITE_MAX_V2).map_or(0, |write| write.key.len());
+        if size - first_key > most {
+            let text = format!(
+                "{size} bytes in one write of agreed keys, expected at most {most} (quorum_max_write); nothing was written"
+            );
+            return Err(Error::new(Code::TooBig, text));
+        }
+        if size > WRITE_MAX_V2
+            && let Some((_, old)) = self.members.live().find(|(_, entry)| u32::from(entry.protocol) < LARGE_STORE)
+        {
+            let text = format!("member {} cannot read a write above 16 KiB: upgrade it; nothing was written", old.name);
+            return Err(Error::new(Code::Unsupported, text));
+        }
+        Ok(())
+    }
+
+    /// Stops tracking the result of an act. The act may still be applied.
+    pub fn forget_act(&mut self, number: u64) {
+        self.agreement.client.forget(number);
+    }
+
+    /// Starts a linearizable read. An `Agreed::Found` with the returned number follows. `E_LIMIT` for too many feeds.
+    pub fn look_up(&mut self, now: Now, lookup: Lookup, out: &mut Outbox) -> Result<u64> {
+        self.must_agree(&[lookup.key()])?;
+        if lookup.is_feed() && self.agreement.client.feeds() >= FEEDS_MAX {
+            let text = format!("this node has {FEEDS_MAX} watches from a revision already; close some of them");
+            return Err(Error::new(Code::Limit, text));
+        }
+        Ok(self.agree(now, out, |agreement, cx, _| agreement.client.look_up(cx.now, lookup)))
+    }
+
+    pub fn forget_lookup(&mut self, number: u64) {
+        self.agreement.client.forget_lookup(number);
+    }
+
+    /// Keeps a copy of all keys with that prefix. Each change is an `Agreed::Changed`. `E_LIMIT` for too many prefixes.
+    pub fn watch_agreed(&mut self, now: Now, prefix: &Bytes, out: &mut Outbox) -> Result<()> {
+        self.must_agree(&[prefix])?;
+        let most = if self.agreement.has_old_voter() { WATCHES_MAX_V2 } else { WATCHES_MAX };
+        if self.agreement.client.watches() >= most {
+            return Err(Error::new(
+                Code::Limit,
+                format!("this node reads agreed keys under {most} names already; close some of them"),
+            ));
+        }
+        self.agree(now, out, |agreement, cx, _| agreement.client.watch(cx.now, prefix));
+        Ok(())
+    }
+
+    pub fn unwatch_agreed(&mut self, prefix: &Bytes) {
+        self.agreement.client.unwatch(prefix);
+    }
+
+    /// Brings the copies up to date. An `Agreed::Current` says that they contain everything that was agreed on before `now`.
+    pub fn refresh_agreed(&mut self, now: Now, out: &mut Outbox) {
+        self.agree(now, out, |agreement, cx, _| agreement.client.refresh(cx.now));
+    }
+
+    /// The watched keys with that prefix, as they were at some time.
+    pub fn agreed(&self, prefix: &Bytes) -> impl Iterator<Item = &Entry> {
+        self.agreement.client.entries(prefix)
+    }
+
+    /// The same, from the key `first` on, in key order.
+    pub fn agreed_from(&self, prefix: &Bytes, first: &[u8]) -> impl Iterator<Item = &Entry> {
+        self.agreement.client.entries_from(prefix, first)
+    }
+}
