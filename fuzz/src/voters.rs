@@ -10,7 +10,7 @@ use bruit_core::id::{Epoch, NodeName, RunId};
 use bruit_core::outbox::Agreed;
 use bruit_core::rng::Rng;
 use bruit_core::time::{Duration, Instant};
-use bruit_core::wire::agreement::{Reply, Request, Settings, Write};
+use bruit_core::wire::agreement::{Act, Compare, Condition, Expiry, Lookup, Reply, Request, Settings, Test, Write};
 use bruit_core::wire::cursor::{Reader, Writer};
 use bruit_core::wire::quorum::{Message, Voter};
 
@@ -151,7 +151,7 @@ impl World {
 
     /// The client wants something.
     fn ask(&mut self, script: &mut Script<'_>) {
-        let (key, what) = ([b"k", script.part()].concat().into(), script.below(8));
+        let (key, what) = ([b"k", script.part()].concat().into(), script.below(12));
         let (a, b) = (script.number(), script.part());
         let claim = self.claims.get(script.below(8)).copied().unwrap_or(a);
         let mut made = None;
@@ -160,6 +160,18 @@ impl World {
             3 => drop(client.release(cx.now, claim)),
             4 => drop(client.hand_over(cx.now, claim, voter(0).seat)),
             5 => client.watch(cx.now, &key),
+            8 => _ = client.look_up(cx.now, Lookup::Changes { prefix: key, after: a }),
+            9 => _ = client.look_up(cx.now, if a & 1 == 0 { Lookup::Key(key) } else { Lookup::Claims { after: key } }),
+            10 => {
+                made = Some(
+                    client.submit_claim(cx.now, Act::Claim { key, permits: 1, priority: 0, waits: true, delay_ms: a }),
+                )
+            }
+            11 => {
+                let conditions = vec![Condition { key: key.clone(), test: Test::Version(Compare::NotEqual, a) }];
+                let expiry = Some(if b.is_empty() { Expiry::Session } else { Expiry::AfterMs(a) });
+                client.transact(cx.now, conditions, vec![Write { key, expected: None, value: Some(b.into()), expiry }]);
+            }
             _ => {
                 let write = Write {
                     key,

@@ -71,7 +71,7 @@ fn an_answer_from_before_a_claim_does_not_end_it() {
         let request = talk.request(Duration::from_millis(1));
         talk.reply(&request, Vec::new(), Vec::new());
     }
-    let first = talk.request(TIMING.heartbeat * 10);
+    let first = talk.request(TIMING.heartbeat * 6);
     assert_eq!(first.acts.len(), 1);
     let renewal = talk.request(TIMING.heartbeat);
     talk.reply(&first, vec![(claim, Answer::Waits)], Vec::new());

@@ -8,7 +8,7 @@ use bruit_proto::engine::Claim;
 use bruit_proto::outbox::{Agreed, Completion};
 use bruit_proto::time::{Duration, Instant};
 use bruit_proto::view::EventKind;
-use bruit_proto::wire::agreement::{Answer, Bytes, Entry, Write};
+use bruit_proto::wire::agreement::{Answer, Bytes, Entry, Found, Lookup, Write};
 use bruit_proto::wire::announcement::Process;
 use bruit_sim::disk::Disk;
 use bruit_sim::{NodeIndex, World};
@@ -146,6 +146,23 @@ impl Cluster {
         self.until("the replica is current", secs(60), |world| world.completions(i).iter().rev().any(is_current))?;
         let entries = self.world.engine(i).agreed(&prefix);
         Ok(entries.map(|entry| (String::from_utf8_lossy(&entry.key).into(), entry.clone())).collect())
+    }
+
+    /// Starts a read at the leader, and returns its number.
+    pub fn look_up(&mut self, i: NodeIndex, lookup: Lookup) -> Option<u64> {
+        self.world.call(i, |engine, now, out| engine.look_up(now, lookup, out)).ok()
+    }
+
+    pub fn find(&mut self, i: NodeIndex, lookup: Lookup) -> Result<Found, String> {
+        let wanted = self.look_up(i, lookup).ok_or("the read is refused")?;
+        let result = |world: &World| {
+            world.completions(i).iter().find_map(|completion| match completion {
+                Completion::Agreed(Agreed::Found { number, found }) if *number == wanted => found.clone(),
+                _ => None,
+            })
+        };
+        self.until("the read is answered", secs(20), |world| result(world).is_some())?;
+        Ok(result(&self.world).unwrap())
     }
 
     pub fn now(&self) -> Instant {

@@ -5,10 +5,13 @@
 //! | `nothing_lost` | every acknowledged write is there at the end, in the first generation, if all voters are durable |
 //! | `call_order` | one member's writes get their versions in call order |
 //! | `one_holder` | a lock has one valid holder, and its fencing tokens grow |
+//!
+//! `workload` has further invariants.
 
 use std::collections::BTreeMap;
 
 use bruit_proto::consensus::mutants::Mutant;
+use bruit_proto::id::RunId;
 use bruit_proto::outbox::{Agreed, Completion};
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Duration;
@@ -16,10 +19,9 @@ use bruit_proto::wire::agreement::Answer;
 use bruit_sim::disk::Disk;
 use bruit_sim::{Network, NodeIndex};
 
-use super::cluster::{Cluster, LEASE, config, secs};
+use super::cluster::{Cluster, LEASE, config_with, secs};
+use super::workload::{LOCK, Workload};
 use super::{Check, catches, each_seed};
-
-const LOCK: &[u8] = b"lock";
 
 /// The last member never votes, and never fails.
 const SIZE: usize = 5;
@@ -34,10 +36,12 @@ struct Swarm {
     keys: u64,
     acknowledged: Vec<String>,
     fence: u64,
+    workload: Workload,
 }
 
 #[derive(Default)]
 struct Run {
+    id: Option<RunId>,
     claim: Option<u64>,
     /// The keys of its writes and, once acknowledged, their versions, by act.
     writes: BTreeMap<u64, String>,
@@ -50,8 +54,18 @@ impl Swarm {
     fn new(seed: u64, mutant: Option<Mutant>) -> Result<Swarm, String> {
         let mut rng = Rng::new(seed);
         let (voters, is_mixed) = if rng.chance(1, 8) { ("n0", false) } else { ("n0,n1,n2", rng.chance(1, 6)) };
-        let cluster = Cluster::with_disks(seed, SIZE, &config(voters), if is_mixed { 2 } else { OBSERVER }, mutant)?;
-        Ok(Swarm { cluster, rng, is_mixed, runs: Default::default(), keys: 0, acknowledged: Vec::new(), fence: 0 })
+        let config = config_with(voters, "quorum_history", ["1KiB", "64KiB"][rng.index(2)]);
+        let cluster = Cluster::with_disks(seed, SIZE, &config, if is_mixed { 2 } else { OBSERVER }, mutant)?;
+        Ok(Swarm {
+            cluster,
+            rng,
+            is_mixed,
+            runs: Default::default(),
+            keys: 0,
+            acknowledged: Vec::new(),
+            fence: 0,
+            workload: Workload::default(),
+        })
     }
 
     /// Runs for that time, or with `until_acknowledged` up to the next acknowledgement.
@@ -60,6 +74,7 @@ impl Swarm {
         while !(until_acknowledged && self.acknowledged.len() > before) && self.cluster.world.step(end).is_some() {
             self.call_order()?;
             self.one_holder()?;
+            self.workload.poll(&mut self.cluster, OBSERVER);
         }
         Ok(())
     }
@@ -68,6 +83,9 @@ impl Swarm {
         for (i, run) in self.runs.iter_mut().enumerate() {
             let completions = self.cluster.world.completions(i);
             for completion in &completions[std::mem::replace(&mut run.checked, completions.len())..] {
+                if let (Completion::Agreed(event), Some(id), false) = (completion, run.id, self.is_mixed) {
+                    self.workload.on_event(self.cluster.now(), id, event)?;
+                }
                 if let Completion::Agreed(Agreed::Done { number, answer: Some(Answer::Written(version)) }) = completion
                 {
                     self.acknowledged.extend(run.writes.remove(number));
@@ -94,9 +112,14 @@ impl Swarm {
 
     fn work(&mut self) {
         for i in 0..SIZE {
-            if !self.cluster.world.is_running(i) || self.rng.chance(1, 2) {
+            if !self.cluster.world.is_running(i) {
                 continue;
             }
+            self.runs[i].id = Some(self.cluster.world.engine(i).local().run);
+            if self.rng.chance(1, 2) {
+                continue;
+            }
+            self.workload.work(&mut self.cluster, &mut self.rng, i);
             for _ in 0..self.rng.below(4) {
                 self.keys += 1;
                 let key = format!("k/{}", self.keys);
@@ -219,8 +242,9 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Check {
     let mut swarm = Swarm::new(seed, mutant)?;
     (0..40).try_for_each(|_| swarm.step())?;
     swarm.settle()?;
-    swarm.run(LEASE, false)?;
+    swarm.run(LEASE * 2, false)?;
     swarm.nothing_lost()?;
+    swarm.workload.finish(&mut swarm.cluster, OBSERVER)?;
     (0..SIZE).for_each(|i| swarm.runs[i].claim.into_iter().for_each(|claim| swarm.cluster.release(i, claim)));
     swarm.cluster.lock(OBSERVER, LOCK).map(drop)
 }
@@ -235,4 +259,11 @@ fn the_swarm_notices_early_acknowledgements_and_reordered_writes() {
     catches(Mutant::AcksUnsynced, "is lost", run);
     catches(Mutant::CountsUnsynced, "is lost", run);
     catches(Mutant::Overtakes, "out of order", run);
+}
+
+#[test]
+fn the_swarm_notices_unguarded_writes_hidden_gaps_and_early_expiry() {
+    catches(Mutant::DropsConditions, "follows a later grant", run);
+    catches(Mutant::HidesGaps, "skipped a write", run);
+    catches(Mutant::TicksFromBoot, "expired early", run);
 }

@@ -7,7 +7,9 @@ use bruit_proto::consensus::machine::{Effects, Machine, write_voters};
 use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Duration;
-use bruit_proto::wire::agreement::{Act, Answer, Bytes, Command, Refusal, Session, Settings, Standing, Watch, Write};
+use bruit_proto::wire::agreement::{
+    Act, Answer, Bytes, Command, Expiry, Found, Lookup, Refusal, Session, Settings, Standing, Watch, Write,
+};
 use bruit_proto::wire::cursor::Read;
 
 struct Group {
@@ -362,4 +364,23 @@ fn a_machine_returns_to_protocol_2_only_if_its_state_fits() {
         group.apply(&Command::Configure(None));
         assert_eq!(Encoder::for_protocol_2(&group.machine).is_some(), fits);
     }
+}
+
+#[test]
+fn a_snapshot_has_timers_lock_delays_and_the_history() {
+    let mut group = Group::new(2);
+    let settings = Settings { lease_ms: 10_000, max_keys: 1 << 20, max_bytes: 1 << 30, max_history: 1 << 18 };
+    group.apply(&Command::Configure(Some(settings)));
+    for n in 0..3_000 {
+        let (run, key) = (1 + n % 2, format!("{n:099}"));
+        let expiry = Some(if n % 3 == 0 { Expiry::Session } else { Expiry::AfterMs(n) });
+        group.act(run, Act::Write { conditions: vec![], writes: vec![Write { expiry, ..put(&key, "v", None) }] });
+        group.act(run, Act::Claim { key: bytes(&key), permits: 1, priority: 0, waits: true, delay_ms: n });
+        group.apply(&Command::Tick { clock: n });
+    }
+    group.apply(&Command::End { session: group.sessions[&1] });
+    group.apply(&Command::Raise { above: 9 << 32 });
+    assert!(decode(&Encoder::new(group.machine.clone()).flatten().collect::<Vec<_>>()).as_ref() == Ok(&group.machine));
+    let foreign = Lookup::Changes { prefix: bytes(""), after: 9 << 32 };
+    assert!(matches!(group.machine.look_up(&foreign, &mut 1), Some(Found::Gap(_))));
 }

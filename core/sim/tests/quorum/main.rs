@@ -11,6 +11,8 @@ mod raft;
 mod restarts;
 mod rules;
 mod swarm;
+mod transactions;
+mod workload;
 mod world;
 
 use bruit_proto::consensus::mutants::Mutant;

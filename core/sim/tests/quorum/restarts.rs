@@ -132,7 +132,7 @@ fn renewals_and_reads_write_nothing() -> Check {
 
 #[test]
 fn the_file_follows_the_size_of_the_state() -> Check {
-    let mut cluster = durable(7, None)?;
+    let mut cluster = Cluster::with_disks(7, 5, &config_with("n0,n1,n2", "quorum_history", "1KiB"), 3, None)?;
     (0..1_000).try_for_each(|_| cluster.write(CLIENT, KEY.as_bytes(), None).map(drop))?;
     ensure(cluster.disks[0].list().iter().map(|(_, size)| size).sum::<u64>() < 10_000, "the file keeps growing")
 }
