@@ -42,6 +42,8 @@ pub struct Index {
     pub(super) saved_until: u64,
     /// Events up to these are not kept any more.
     floor: VersionVector,
+    /// The stored index described records that the store had lost.
+    was_stale: bool,
 }
 
 /// A stretch of records.
@@ -82,10 +84,15 @@ impl Index {
         // A description of more than there is belongs to another state of the store, and has to be replaced soon.
         let is_stale = told.end().is_some_and(|end| end > store.range().end);
         Ok(if is_stale {
-            Index { untold: usize::MAX / 2, ..Index::default() }
+            Index { untold: usize::MAX / 2, was_stale: true, ..Index::default() }
         } else {
             Index { saved_until: told.end().unwrap_or(0), ..told }
         })
+    }
+
+    /// Nothing may be appended before this has succeeded: once the store has grown, a stale index looks valid again.
+    pub(super) fn erase_stale(&self, store: &dyn Store) -> Stored<()> {
+        if self.was_stale { store.set(INDEX, &[]) } else { Ok(()) }
     }
 
     /// Reads the further records before `until`. Returns how far each writer has come.

@@ -216,6 +216,8 @@ impl Log {
         }
         positions.recount(&known);
         let failure = rollback.run(store).err().map(|error| format!("cannot discard an unfinished batch: {error}"));
+        let failure = failure
+            .or_else(|| index.erase_stale(store).err().map(|error| format!("cannot discard a stale index: {error}")));
         if settings.keep.removes_single() {
             positions.compact();
         }

@@ -118,6 +118,12 @@ fn a_newcomer_takes_no_event_whose_predecessors_are_in_doubt() {
     assert_passes(&Plan::draw(4_002_983));
 }
 
+/// A log lost its last segment, appended one event and crashed. Its old index then fitted again, and claimed the lost events.
+#[test]
+fn an_index_of_lost_records_is_never_trusted_again() {
+    assert_passes(&Plan { is_ordered: false, rounds: 2, ..Plan::draw(6_006_554) });
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));
