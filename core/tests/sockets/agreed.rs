@@ -9,7 +9,7 @@ use crate::support::eventually;
 use bruit_core::Node;
 use bruit_core::config::Config;
 use bruit_core::error::{Code, Result};
-use bruit_core::runtime::{AgreedWrite, Claim, Leader, Wait};
+use bruit_core::runtime::{AgreedWrite, Claim, Compare, HistoryEvent, Leader, Lifetime, Transaction, Wait};
 use bruit_core::view::{Filter, Member};
 
 const SOON: Wait = Wait::For(Duration::from_secs(20));
@@ -353,4 +353,25 @@ fn a_polled_candidate_retries_a_refused_claim() {
     until("it is refused", || candidacy.check().is_err_and(|e| e.code == Code::Invalid));
     drop(semaphore);
     until("it leads", || candidacy.check().is_ok());
+}
+
+#[test]
+fn a_watch_from_a_revision_yields_transactions_and_expiry() {
+    let [a, _b, _c, d] = cluster();
+    let (keys, reader) = (d.agreed("k").unwrap(), a.agreed("k").unwrap());
+    let before = keys.revision(SOON).unwrap();
+    let brief = AgreedWrite::new(b"brief", Some(b"")).lifetime(Lifetime::Ttl(Duration::from_millis(1)));
+    let create = Transaction::new().when_value(b"kept", Compare::Equal, None).put(b"kept", b"1").write(brief);
+    assert_eq!(code(keys.transact(create.clone().while_granted(&keys, b"lock", before), SOON)), Code::Lost);
+    keys.transact(create.clone(), SOON).unwrap();
+    assert_eq!(code(keys.transact(create, SOON)), Code::Changed);
+    assert_eq!(reader.get_consistent(b"kept", SOON).unwrap().unwrap().value.unwrap(), b"1");
+
+    let watch = reader.watch_since(b"", before).unwrap();
+    for expected in [(&b"kept"[..], true, false), (b"brief", true, true), (b"brief", false, true)] {
+        let Some(HistoryEvent::Change { entry, ends_transaction }) = watch.next(SOON).unwrap() else { panic!() };
+        assert_eq!((&*entry.key, entry.value.is_some(), ends_transaction), expected);
+    }
+    drop(a);
+    assert_eq!(code(watch.next(SOON)), Code::Canceled);
 }
