@@ -185,9 +185,15 @@ impl Job {
         }
         drop(state);
         let tool = Tool::Part { id: self.id, at: self.sent, is_last, bytes: part };
+        let mut has_waited = false;
         while !send_frame(&self.node, self.to, &tool) {
             // The event loop takes all packets at once.
             self.wait(Some(AGAIN))?;
+            has_waited = true;
+        }
+        if has_waited {
+            // That wait may have consumed a source's wake-up.
+            self.flow.wake();
         }
         self.sent += part.len() as u64;
         Ok(())
