@@ -7,9 +7,11 @@
 //! | [`recovery`] | reads the file, and tells a torn tail from damage |
 //! | [`record`] | the file's format |
 //! | [`witness`] | which run has which store, and whether a store has gone back in time |
+//! | [`backup`] | snapshot files, and the stores that are restored from them |
 //!
 //! A store that may have forgotten a promise keeps its log but loses its id. Its voter rejoins as a learner, like a volatile one.
 
+pub mod backup;
 pub mod flusher;
 pub mod record;
 pub mod recovery;

@@ -45,6 +45,21 @@ pub struct Saved {
     reset: u32,
 }
 
+impl Saved {
+    /// The state of a store that is [restored](super::super::durability::backup) from a snapshot of that generation.
+    pub fn restored(commit: Index, highest_generation: u32) -> Saved {
+        // No server adopts this id.
+        let id = RunId::new(1).expect("it is not 0");
+        let hard = HardState { id, group: Generation::default(), term: Term(0), voted_for: None };
+        Saved { hard, commit, roster: Roster::default(), highest_generation, reset: 0 }
+    }
+
+    /// A server itself stores nothing until it has a generation.
+    pub fn is_restored(&self) -> bool {
+        !self.hard.group.exists()
+    }
+}
+
 impl Raft {
     /// Makes this server durable, with nothing stored yet.
     pub fn use_store(&mut self) {
@@ -59,6 +74,10 @@ impl Raft {
         (self.log, self.commit, self.applied, self.is_resuming) = (log, applied, applied, true);
         self.voted_for = voted_for;
         self.remember(Memory { generation: saved.highest_generation, ..Memory::default() });
+        if saved.is_restored() {
+            // It keeps this run's id, and the seats of its options.
+            return;
+        }
         let seats = self.log.configuration_at(applied).voters.iter().map(|voter| voter.seat.clone()).collect();
         let first = Roster { group, change: 0, seats };
         self.roster =

@@ -13,6 +13,7 @@ use crate::consensus::durability::record::{FILE, OLD_FILE};
 use crate::consensus::durability::recovery::{Fault, Recovery};
 use crate::consensus::durability::store::{Flush, Flushed};
 use crate::consensus::group::Cx;
+use crate::consensus::machine::Machine;
 use crate::engine::application::view::Warning;
 use crate::engine::{Engine, Life};
 use crate::outbox::Outbox;
@@ -21,11 +22,12 @@ use crate::time::Now;
 
 impl Engine {
     /// Makes this member a durable voter whenever it has a seat. Call it before the engine has had any input. Returns the text of a
-    /// WARNING if the store cannot be trusted.
+    /// WARNING if the store cannot be trusted, or was restored from a snapshot.
     pub fn attach_voter_store(&mut self, now: Now, recovery: Recovery) -> Option<String> {
         let (agreement, fault) = (&mut self.agreement, recovery.fault.clone());
         agreement.is_durable = true;
-        recovery.state.iter().for_each(|state| agreement.option.baseline = state.option);
+        let is_restored = recovery.state.as_ref().is_some_and(|state| state.saved.is_restored());
+        recovery.state.iter().filter(|_| !is_restored).for_each(|state| agreement.option.baseline = state.option);
         if agreement.group.take().is_some() || recovery.state.is_some() {
             let cx = &mut Cx {
                 now: now.mono,
@@ -41,6 +43,13 @@ impl Engine {
                 agreement.arbiter.on_own_roster(roster);
                 agreement.option.is_unchecked = true;
             }
+        }
+        if is_restored && fault.is_none() {
+            return Some(format!(
+                "the Raft store {}/{FILE} was restored from a snapshot. The voters start from it once all are up, but discard it \
+                 if one of them still has a Raft log; check the agreed keys",
+                self.config.data_dir
+            ));
         }
         let cause = match fault? {
             Fault::Damaged => "is damaged, so this member rejoins the voters as a learner. Check the disk".into(),
@@ -79,6 +88,14 @@ impl Engine {
             });
             self.finish(now, out);
         }
+    }
+
+    /// A copy-on-write clone of this voter's state, if it is of the followed group and has reached `revision`.
+    pub fn voter_state(&self, revision: u64) -> Option<Machine> {
+        let followed = self.roster().group;
+        let group =
+            self.agreement.group.as_ref().filter(|group| followed.exists() && group.raft().group() == followed)?;
+        (group.machine().last() >= revision).then(|| group.machine().clone())
     }
 
     /// Whether this member's voter has failed to write, and has not succeeded since.
