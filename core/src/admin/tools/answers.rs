@@ -80,6 +80,7 @@ fn info(node: &Node) -> Result<Value> {
         "max_datagram": config.max_datagram,
         "tools": config.get("tools")?,
         "voters": names(&node.voters().unwrap_or_default()),
+        "ready_voter": node.is_ready_voter().unwrap_or(false),
         "durable_voter": shared.peek(|live| live.engine.is_durable_voter()).flatten(),
         "leader": voting.as_ref().and_then(|voting| voting.leader.as_deref()),
         "leader_age": voting.as_ref().map(|voting| voting.age.as_secs_f64()),
@@ -89,7 +90,7 @@ fn info(node: &Node) -> Result<Value> {
     }))
 }
 
-fn names(names: &[NodeName]) -> Vec<&str> {
+pub(super) fn names(names: &[NodeName]) -> Vec<&str> {
     names.iter().map(|name| &**name).collect()
 }
 

@@ -8,6 +8,7 @@
 
 mod answers;
 mod changes;
+mod consensus;
 mod data;
 mod job;
 mod relay;
@@ -17,7 +18,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
-use std::time::Instant as Clock;
+use std::time::{Duration, Instant as Clock};
 
 use self::job::{Flow, Job, error_text, send_frame};
 use self::relay::Relays;
@@ -33,7 +34,8 @@ use bruit_proto::outbox::{Destination, ToolNews};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::wire::tools::{Item, Tool};
 
-pub use self::request::{KeyChange, Request};
+pub use self::request::{ConsensusCall, KeyChange, Request};
+pub use crate::files::snapshot::{Snapshot, SnapshotWriter};
 
 /// The maximum number of concurrent requests. Further ones are refused.
 const JOBS_MAX: usize = 32;
@@ -183,6 +185,9 @@ impl CommandServer {
         };
         match request {
             Request::Relay { member, request } => self.relays.relay(&node, job, &member, &request, data),
+            Request::Consensus { call, timeout_ms } => {
+                consensus::answer(&node, job, call, Duration::from_millis(timeout_ms), data)
+            }
             request if request.is_about_data() => data::answer(&node, &self.relays, job, request, data),
             request if request.changes() => changes::answer(&node, job, request, data),
             request => answers::answer(&node, job, request),

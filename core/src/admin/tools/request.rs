@@ -136,11 +136,66 @@ pub enum Request {
         member: String,
     },
 
+    /// `timeout_ms` limits the wait for the voters, not the transfer of the response.
+    Consensus {
+        call: ConsensusCall,
+        timeout_ms: u64,
+    },
+
     /// Asks another member, and passes its answer on.
     Relay {
         member: String,
         request: Box<Request>,
     },
+}
+
+/// A request that goes to the voters. `name` is a namespace of agreed keys. All reads are linearizable.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ConsensusCall {
+    /// One item, with the value as data.
+    Get {
+        name: String,
+        key: String,
+    },
+    /// Only a voter answers: an item for each key in key order, and a last one with the `revision`.
+    List {
+        name: String,
+        prefix: String,
+        after: Option<String>,
+        count: Option<usize>,
+    },
+    /// The data are the value. One item, with the new version.
+    Put {
+        name: String,
+        key: String,
+        if_version: Option<u64>,
+        ttl_ms: Option<u64>,
+    },
+    Delete {
+        name: String,
+        key: String,
+        if_version: Option<u64>,
+    },
+    /// An item for each change or gap after the revision `since`, or from now on.
+    Watch {
+        name: String,
+        prefix: String,
+        since: Option<u64>,
+    },
+    /// An item for each lock, semaphore and election, in one namespace or in all.
+    Claims {
+        name: Option<String>,
+    },
+    SetVoters {
+        voters: Vec<String>,
+    },
+    ResetVoters {
+        voters: Vec<String>,
+    },
+    /// Only a voter answers: items whose data form a snapshot file, and a last one with the `revision`.
+    Snapshot {},
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +216,7 @@ impl Request {
             MapPut { .. } | MapDelete { .. } | LogAppend { .. } | Lock { .. } => true,
             Send { .. } | Ask { .. } | Broadcast { .. } | Query { .. } | Tags { .. } => true,
             ChangeKeys { .. } | Forget { .. } => true,
+            Consensus { call, .. } => call.changes(),
             Relay { request, .. } => request.changes(),
         }
     }
@@ -178,6 +234,16 @@ impl Request {
                 | Agreed { .. }
                 | Lock { .. }
         )
+    }
+}
+
+impl ConsensusCall {
+    fn changes(&self) -> bool {
+        use ConsensusCall::*;
+        match self {
+            Get { .. } | List { .. } | Watch { .. } | Claims { .. } | Snapshot {} => false,
+            Put { .. } | Delete { .. } | SetVoters { .. } | ResetVoters { .. } => true,
+        }
     }
 }
 
