@@ -144,6 +144,15 @@ impl Args {
         }
     }
 
+    /// Rejects the options of the command's other subcommands.
+    pub fn allow_only(&self, allowed: &[&str]) -> Result<()> {
+        let applies = |name: &str| allowed.contains(&name) || COMMON.iter().any(|opt| opt.name == name);
+        match self.options.iter().find(|(name, _)| !applies(name)) {
+            Some((name, _)) => Err(wrong(format!("--{name} does not apply to this subcommand"))),
+            None => Ok(()),
+        }
+    }
+
     /// The positional arguments, checked against `names`. Names in brackets are optional.
     pub fn expect<const N: usize>(&self, names: [&str; N]) -> Result<[Option<&str>; N]> {
         let missing = names.iter().zip(0..).find(|(name, at)| !name.starts_with('[') && *at >= self.words.len());

@@ -1,11 +1,13 @@
 //! The command table. It drives dispatch, `--help`, the shell completions and the man page.
 
 use crate::args::{Args, COMMON, Command, Opt, opt, place_of_command};
+use crate::consensus::{agreed, claims, snapshot, voters};
 use crate::output::{columns, line};
 use crate::{Failure, Result, WELL, WRONG};
 use crate::{agent, completion, doctor, keys, lock, manual, members, messages, report, shared, sim, top, why};
 
 const TIMEOUT: Opt = opt("timeout", "TIME", "Fail after this time, such as 500ms or 1m (default: 10s)");
+const QUORUM_TIMEOUT: Opt = opt("timeout", "TIME", "Wait at most this time for a quorum (default: 10s)");
 const COUNT: Opt = opt("count", "N", "Exit after N results");
 
 pub const COMMANDS: &[Command] = &[
@@ -162,6 +164,57 @@ pub const COMMANDS: &[Command] = &[
         options: &[],
         example: "bruit leader scheduler",
         run: shared::leader,
+    },
+    Command {
+        name: "locks",
+        also: "elections",
+        words: "[NAME]",
+        about: "List locks, semaphores and elections with their holders and waiters",
+        options: &[TIMEOUT],
+        example: "bruit locks",
+        run: claims::locks,
+    },
+    Command {
+        name: "agreed",
+        also: "",
+        words: "get|put|delete|list|watch NAMESPACE [KEY] [VALUE]",
+        about: "Read, write or watch agreed keys, the linearizable key-value store",
+        options: &[
+            opt("if-version", "N", "With put or delete: fail unless the key has this version; 0 means absent"),
+            opt("ttl", "TIME", "With put: delete the key after this time"),
+            opt("after", "KEY", "With list: start after this key"),
+            opt("since", "REVISION", "With watch: start after this revision (default: now)"),
+            COUNT,
+            QUORUM_TIMEOUT,
+        ],
+        example: "bruit agreed put config limit 100",
+        run: agreed::agreed,
+    },
+    Command {
+        name: "voters",
+        also: "",
+        words: "list|set|reset [MEMBER...]",
+        about: "List or change the Raft voters",
+        options: &[opt(
+            "timeout",
+            "TIME",
+            "Wait at most this time for the voters (default: 5s for list, otherwise 1m)",
+        )],
+        example: "bruit voters list",
+        run: voters::voters,
+    },
+    Command {
+        name: "snapshot",
+        also: "",
+        words: "save|verify|restore FILE",
+        about: "Back up the agreed keys, or restore them into a stopped voter",
+        options: &[
+            opt("node", "NAME", "With restore: the voter's name (default: from --config)"),
+            opt("data-dir", "DIRECTORY", "With restore: the voter's data_dir (default: from --config)"),
+            QUORUM_TIMEOUT,
+        ],
+        example: "bruit snapshot save shop.snapshot",
+        run: snapshot::snapshot,
     },
     Command {
         name: "keys",

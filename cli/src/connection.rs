@@ -475,11 +475,13 @@ fn is_late(e: &std::io::Error) -> bool {
 
 fn refused(error: &Value) -> Failure {
     let text = |name: &str| error.get(name).and_then(Value::as_str).map(str::to_owned);
-    Failure {
-        exit: NO,
-        code: text("code"),
-        text: text("text").unwrap_or_else(|| "the node refused the request".into()),
+    let (code, mut text) = (text("code"), text("text").unwrap_or_else(|| "the node refused the request".into()));
+    // The node's own text is a parser's message that lists all requests.
+    if code.as_deref() == Some("E_UNSUPPORTED") && text.contains(": unknown variant `") {
+        text = "the node runs a release that lacks this command; upgrade it, or select another member with --address"
+            .into();
     }
+    Failure { exit: NO, code, text }
 }
 
 /// Parses the response to HELLO: our address as the node observes it, or the reason for a refusal.
@@ -541,6 +543,13 @@ pub fn usual_datagram() -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_request_that_release_0d3d937_lacks_gets_a_remedy() {
+        let text = "version 0.1.0 of bruit does not answer this: unknown variant `consensus`, expected one of `info`";
+        let failure = refused(&serde_json::json!({ "code": "E_UNSUPPORTED", "text": text }));
+        assert!(failure.text.contains("upgrade it"), "{failure}");
+    }
 
     #[test]
     fn a_probe_datagram_has_the_requested_size() {

@@ -9,6 +9,7 @@
 //! | `connection` | the connection to the node: handshake, requests, responses |
 //! | `output` | columns, JSON, times |
 //! | `members`, `messages`, `shared`, `keys` | commands that one node answers |
+//! | `consensus` | commands that go to the voters: `agreed`, `locks`, `voters`, `snapshot` |
 //! | `lock` | runs a command under a lock |
 //! | `why`, `doctor`, `report`, `top` | diagnostics that combine responses from several members |
 //! | `agent` | a standalone node with Serf-style event handlers |
@@ -19,6 +20,7 @@ mod args;
 mod commands;
 mod completion;
 mod connection;
+mod consensus;
 mod doctor;
 mod keys;
 mod lock;

@@ -16,7 +16,7 @@ use crate::{Failure, NO, Result, WELL, WRONG, output};
 /// The default of `--timeout`.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-fn timeout(args: &Args) -> Result<u64> {
+pub fn timeout(args: &Args) -> Result<u64> {
     Ok(args.time("timeout")?.unwrap_or(PATIENCE).as_millis() as u64)
 }
 

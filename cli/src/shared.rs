@@ -100,7 +100,7 @@ pub fn log(args: &Args) -> Result<u8> {
 }
 
 /// Prints items as they arrive, up to `--count`.
-fn follow(args: &Args, request: &Request, text: impl Fn(&Piece) -> String) -> Result<()> {
+pub fn follow(args: &Args, request: &Request, text: impl Fn(&Piece) -> String) -> Result<()> {
     let (is_json, count) = (args.is_json()?, args.number::<usize>("count")?.unwrap_or(usize::MAX));
     let mut program = Program::reach(&Settings::new(args)?)?;
     let (question, mut seen) = (program.begin(request, &[])?, 0);
@@ -119,11 +119,11 @@ fn follow(args: &Args, request: &Request, text: impl Fn(&Piece) -> String) -> Re
     program.end(question)
 }
 
-fn shown(piece: &Piece) -> String {
+pub fn shown(piece: &Piece) -> String {
     output::plain(&String::from_utf8_lossy(&piece.data))
 }
 
-fn with_value(piece: Piece) -> Value {
+pub fn with_value(piece: Piece) -> Value {
     let mut value = piece.value;
     if value["gone"] != true && value.get("gap").is_none() {
         value["value"] = String::from_utf8_lossy(&piece.data).into();

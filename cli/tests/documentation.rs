@@ -56,6 +56,7 @@ fn the_examples_work() {
             _ => {}
         }
         let mut shell = Command::new("sh");
+        shell.current_dir(&cluster.folder.0);
         let variables =
             cluster.command("").get_envs().filter_map(|(k, v)| Some((k.to_owned(), v?.to_owned()))).collect::<Vec<_>>();
         let output = shell.arg("-c").arg(example).envs(variables).env("PATH", &path).output().unwrap();

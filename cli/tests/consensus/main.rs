@@ -1,0 +1,13 @@
+//! `bruit agreed`, `locks`, `voters` and `snapshot`.
+
+mod agent;
+mod agreed;
+mod snapshot;
+#[path = "../support/mod.rs"]
+mod support;
+mod voters;
+
+#[track_caller]
+fn assert_fails((code, text): (i32, String), expected_code: i32, expected_text: &str) {
+    assert!(code == expected_code && text.contains(expected_text), "exit code {code}: {text}");
+}
