@@ -94,7 +94,7 @@ fn current_state(node: &Node, job: &Job, wait: Wait) -> Result<Machine> {
 fn list(job: &mut Job, state: &Machine, (name, prefix): (&str, &str), after: Option<&str>, count: usize) -> Result<()> {
     let stored = |key: &str| [&[name.len() as u8], name.as_bytes(), key.as_bytes()].concat();
     let (prefix, after) = (stored(prefix), after.map(stored).unwrap_or_default());
-    let entries = state.written().skip_while(|entry| *entry.key < *prefix || *entry.key <= *after);
+    let entries = state.written_from((&prefix).max(&after)).skip_while(|entry| *entry.key <= *after);
     let mut entries = entries.take_while(|entry| entry.key.starts_with(&prefix));
     for Entry { key, version, value, is_old, .. } in entries.by_ref().take(count) {
         let (writer, value) = value.expect("a written key has a value");

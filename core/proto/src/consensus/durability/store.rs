@@ -56,7 +56,7 @@ pub struct VoterStore {
     /// `None` if the next flush must start over.
     current: Option<Appender>,
     successor: Option<Successor>,
-    /// The generation in the file, if there is a file. It does not exist if the file is damaged or foreign.
+    /// The generation in the file, or `None` if there is no file or a restored one. It does not exist if the file is damaged or foreign.
     on_disk: Option<Generation>,
     /// No compaction begins below this file size.
     compact_from: u64,
@@ -104,7 +104,7 @@ impl VoterStore {
         if let (Ok(Some((file, _))), Some(header), Some(state), None) = (file, header, &recovery.state, &recovery.fault)
         {
             store.current = Some(Appender { file, salt: header.salt, records, allocated: 0 });
-            store.on_disk = Some(state.saved.hard.group);
+            store.on_disk = (!state.saved.is_restored()).then_some(state.saved.hard.group);
         }
         Ok((store, recovery))
     }

@@ -101,7 +101,11 @@ impl Machine {
 
     /// The keys that applications have written.
     pub fn written(&self) -> impl Iterator<Item = Entry> + '_ {
-        let written = self.keys.iter_from(&[]).filter(|(key, item)| item.value.is_some() && **key != *VOTERS_KEY);
+        self.written_from(&[])
+    }
+
+    pub fn written_from<'a>(&'a self, first: &[u8]) -> impl Iterator<Item = Entry> + use<'a> {
+        let written = self.keys.iter_from(first).filter(|(key, item)| item.value.is_some() && **key != *VOTERS_KEY);
         written.map(|(key, item)| self.entry(key, item))
     }
 
