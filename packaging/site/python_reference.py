@@ -18,7 +18,7 @@ PAGES = {
     "Messages and streams": ["_message", "_iterators", "_bytestream", "Message"],
     "Shared collections": ["_collections", "_mapof", "_text", "Rate"],
     "Event logs": ["_eventlog", "_logstore", "_exchange", "HybridClock", "VectorClock"],
-    "Locks, elections and agreed keys": ["_agreement", "_locks", "_elections"],
+    "Locks, elections and agreed keys": ["_agreement", "_transactions", "_locks", "_elections"],
     "Events": ["events"],
     "Errors": ["errors"],
     "Options and values": [""],

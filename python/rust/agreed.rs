@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 
 use bruit_core::engine;
 use bruit_core::error::{Code, Error, Result};
-use bruit_core::runtime::{self, AgreedEntry, AgreedKeys, AgreedWrite, Claimed, Wait};
+use bruit_core::runtime::{self, AgreedEntry, AgreedHistory, AgreedKeys, Claimed, HistoryEvent, Wait};
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
 
 use crate::errors::OrRaise;
 use crate::loop_waker::LoopWaker;
@@ -42,28 +41,20 @@ impl Agreed {
         Ok(Agreed { keys: Some(node.agreed(name).or_raise()?), owner: owner.clone() })
     }
 
-    fn keys(&self) -> PyResult<&AgreedKeys> {
+    pub fn keys(&self) -> PyResult<&AgreedKeys> {
         self.owner.check()?;
         Ok(self.keys.as_ref().expect("there until dropped"))
     }
 }
 
 /// (key, value or None, version, writer, holders with their fencing tokens, `is_old`)
-type RawEntry<'py> = (Bound<'py, PyBytes>, Option<Bound<'py, PyBytes>>, u64, Option<String>, Vec<(String, u64)>, bool);
+type RawEntry = (Vec<u8>, Option<Vec<u8>>, u64, Option<String>, Vec<(String, u64)>, bool);
 
-fn raw<'py>(py: Python<'py>, entry: &AgreedEntry) -> RawEntry<'py> {
-    (
-        PyBytes::new(py, &entry.key),
-        entry.value.as_ref().map(|value| PyBytes::new(py, value)),
-        entry.version,
-        entry.writer.as_ref().map(ToString::to_string),
-        entry.holders.iter().map(|(member, fence)| (member.to_string(), *fence)).collect(),
-        entry.is_old,
-    )
+fn raw(entry: AgreedEntry) -> RawEntry {
+    let writer = entry.writer.as_ref().map(ToString::to_string);
+    let holders = entry.holders.iter().map(|(member, fence)| (member.to_string(), *fence)).collect();
+    (entry.key, entry.value, entry.version, writer, holders, entry.is_old)
 }
-
-/// A write: (key, value or None to delete it, the expected version).
-type RawWrite = (Vec<u8>, Option<Vec<u8>>, Option<u64>);
 
 #[pymethods]
 impl Agreed {
@@ -81,16 +72,19 @@ impl Agreed {
         py.detach(|| keys.candidacy(key, priority)).map(Candidacy).or_raise()
     }
 
-    /// Writes the keys atomically. The result is the version of the last one.
-    fn write(&self, py: Python<'_>, writes: Vec<RawWrite>, timeout: Option<f64>) -> PyResult<Pending> {
+    fn with_lock_delay(&self, delay: f64) -> PyResult<Agreed> {
+        let keys = self.keys()?.with_lock_delay(seconds(Some(delay))?.unwrap_or_default());
+        Ok(Agreed { keys: Some(keys), owner: self.owner.clone() })
+    }
+
+    fn revision(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (keys, wait) = (self.keys()?.clone(), wait(timeout)?);
-        Ok(Pending::begin(py, async move {
-            let writes = writes
-                .iter()
-                .map(|(key, value, if_version)| AgreedWrite::new(key, value.as_deref()).if_version(*if_version));
-            let writes: Vec<_> = writes.collect();
-            keys.write_task(&writes, wait).await
-        }))
+        Ok(Pending::begin(py, async move { keys.revision_task(wait).await }))
+    }
+
+    fn consistent_entry(&self, py: Python<'_>, key: &[u8], timeout: Option<f64>) -> PyResult<Pending> {
+        let (keys, key, wait) = (self.keys()?.clone(), key.to_vec(), wait(timeout)?);
+        Ok(Pending::begin(py, async move { Ok(keys.get_consistent_task(&key, wait).await?.map(raw)) }))
     }
 
     fn refresh(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
@@ -98,24 +92,29 @@ impl Agreed {
         Ok(Pending::begin(py, async move { keys.refresh_task(wait).await }))
     }
 
-    fn entry<'py>(&self, py: Python<'py>, key: &[u8]) -> PyResult<Option<RawEntry<'py>>> {
+    fn entry(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<RawEntry>> {
         let keys = self.keys()?;
         let entry = py.detach(|| keys.get(key)).or_raise()?;
-        Ok(entry.map(|entry| raw(py, &entry)))
+        Ok(entry.map(raw))
     }
 
-    fn entries<'py>(&self, py: Python<'py>, prefix: &[u8]) -> PyResult<Vec<RawEntry<'py>>> {
+    fn entries(&self, py: Python<'_>, prefix: &[u8]) -> PyResult<Vec<RawEntry>> {
         let keys = self.keys()?;
         let entries = py.detach(|| keys.list(prefix)).or_raise()?;
-        Ok(entries.iter().map(|entry| raw(py, entry)).collect())
+        Ok(entries.into_iter().map(raw).collect())
     }
 
-    fn watch(&self, py: Python<'_>) -> PyResult<Subscription> {
+    fn watch_since(&self, py: Python<'_>, prefix: &[u8], revision: u64) -> PyResult<Subscription> {
+        let keys = self.keys()?;
+        Ok(Subscription::new(py.detach(|| keys.watch_since(prefix, revision)).or_raise()?, &self.owner))
+    }
+
+    fn watch(&self, py: Python<'_>, prefix: &[u8]) -> PyResult<Subscription> {
         let keys = self.keys()?;
         let begin = || {
             let watch = keys.watch()?;
             // A key that changes meanwhile is reported twice, its newer state last.
-            Ok(AgreedWatch { watch, existing: Mutex::new(keys.list(b"")?.into()) })
+            Ok(AgreedWatch { watch, prefix: prefix.to_vec(), existing: Mutex::new(keys.list(prefix)?.into()) })
         };
         Ok(Subscription::new(py.detach(begin).or_raise()?, &self.owner))
     }
@@ -277,6 +276,7 @@ impl Work {
 /// Yields the existing agreed keys, and then their changes.
 struct AgreedWatch {
     watch: runtime::AgreedWatch,
+    prefix: Vec<u8>,
     existing: Mutex<VecDeque<AgreedEntry>>,
 }
 
@@ -284,13 +284,14 @@ impl Source for AgreedWatch {
     fn pop<'py>(&self, py: Python<'py>) -> Next<'py> {
         let existing = self.existing.lock().expect("no thread panics under this lock").pop_front();
         if let Some(entry) = existing {
-            return converted(py, Some(raw(py, &entry)));
+            return converted(py, Some(raw(entry)));
         }
         // An error means that the node has stopped.
-        let change = py.detach(|| self.watch.try_next().inspect_err(|_| self.watch.close())).unwrap_or(None);
+        let next = || self.watch.try_next().inspect_err(|_| self.watch.close()).unwrap_or(None);
+        let change = py.detach(|| std::iter::from_fn(next).find(|(key, _)| key.starts_with(&self.prefix)));
         let shown = |(key, entry): (Vec<u8>, Option<AgreedEntry>)| match entry {
-            Some(entry) => raw(py, &entry),
-            None => (PyBytes::new(py, &key), None, 0, None, Vec::new(), false),
+            Some(entry) => raw(entry),
+            None => (key, None, 0, None, Vec::new(), false),
         };
         converted(py, change.map(shown))
     }
@@ -305,5 +306,33 @@ impl Source for AgreedWatch {
 
     fn is_closed(&self) -> bool {
         self.watch.is_closed()
+    }
+}
+
+/// Yields (entry, `ends_transaction`) for a change, and the revision for a gap.
+impl Source for AgreedHistory {
+    fn pop<'py>(&self, py: Python<'py>) -> Next<'py> {
+        loop {
+            return match py.detach(|| self.try_next()).or_raise()? {
+                Some(HistoryEvent::Change { entry, ends_transaction }) => {
+                    converted(py, Some((raw(entry), ends_transaction)))
+                }
+                Some(HistoryEvent::Gap { revision }) => converted(py, Some(revision)),
+                Some(_) => continue,
+                None => Ok(None),
+            };
+        }
+    }
+
+    fn on_ready(&self, f: ReadyFn) {
+        AgreedHistory::on_ready(self, f);
+    }
+
+    fn close(&self) {
+        AgreedHistory::close(self);
+    }
+
+    fn is_closed(&self) -> bool {
+        AgreedHistory::is_closed(self)
     }
 }

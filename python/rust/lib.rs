@@ -43,6 +43,7 @@ mod tables;
 mod testing;
 mod text;
 mod tool;
+mod transaction;
 mod vector_clock;
 mod wait;
 mod watch;
@@ -59,6 +60,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<agreed::Candidacy>()?;
     module.add_class::<agreed::Claim>()?;
     module.add_class::<agreed::Work>()?;
+    module.add_class::<transaction::Transaction>()?;
     module.add_class::<loop_waker::LoopWaker>()?;
     module.add_class::<collection::Collection>()?;
     module.add_class::<collection::Counters>()?;

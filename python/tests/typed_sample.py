@@ -116,6 +116,9 @@ def sync() -> int:
         limit: bytes = agreed["limit"]
         version: int = agreed.write({"limit": "200", "x": None}, if_versions={"limit": 7})
         print(limit, version)
+        limit = agreed.get("limit", b"1", consistent=True)
+        agreed.transact(when=[agreed.version("a") == 3, agreed.value("b") != b"x"], then=[bruit.Put("a", "x"), bruit.Delete("b")])
+        print([change.ends_transaction for change in agreed.watch(since=agreed.revision())])
 
         @node.only_one("job")
         def job(fence: int, what: str) -> bytes:
@@ -210,7 +213,8 @@ async def asynchronous() -> None:
                 print(fence, state.is_me, state.leader)
         agreed: bruit.aio.AgreedKeys = await node.agreed("config").refresh()
         version: int = await agreed.put("k", "v", if_version=0)
-        print(version)
+        both: bytes = agreed.get("k", b"") + await agreed.get("k", b"", consistent=True)
+        print(version, both, await agreed.entry("k", consistent=True))
 
         @node.only_one("job")
         async def job(fence: int, what: str) -> bytes:

@@ -30,7 +30,7 @@ except ImportError as _error:  # pragma: no cover - only in an interpreter that 
     raise
 
 from bruit import _logging, errors, events
-from bruit._agreement import AgreedEntry, AgreedKeys, AgreedWatch
+from bruit._agreement import AgreedChange, AgreedEntry, AgreedHistory, AgreedKeys, AgreedWatch
 from bruit._bytestream import ByteStream
 from bruit._callbacks import Subscription
 from bruit._collections import Counter, Entry, Flag, Map, Register, Set, Watch, Write
@@ -53,6 +53,7 @@ from bruit._node import Node
 from bruit._same_machine import SameMachine
 from bruit._states import MemberState, NodeState
 from bruit._text import Edit, Text, TextWatch
+from bruit._transactions import Comparison, Delete, Operand, Put
 from bruit.errors import (
     AddressError,
     AuthError,
@@ -130,7 +131,9 @@ __all__ = [
     "About",
     "ActivityLost",
     "AddressError",
+    "AgreedChange",
     "AgreedEntry",
+    "AgreedHistory",
     "AgreedKeys",
     "AgreedWatch",
     "Appended",
@@ -143,9 +146,11 @@ __all__ = [
     "CanceledError",
     "Changed",
     "ChangedError",
+    "Comparison",
     "CorruptError",
     "Counter",
     "DeadlockError",
+    "Delete",
     "Duration",
     "Edit",
     "Election",
@@ -208,9 +213,11 @@ __all__ = [
     "NodeFailed",
     "NodeState",
     "NotFoundError",
+    "Operand",
     "Option",
     "OptionValue",
     "PanicError",
+    "Put",
     "Query",
     "Rate",
     "Reach",

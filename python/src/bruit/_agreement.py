@@ -1,49 +1,43 @@
 """Consensus-backed keys. `_locks` and `_elections` claim them.
 
 Unlike a collection, which accepts writes on both sides of a partition, these change only with a quorum: a majority of the voters
-named by the `quorum` option. That gives mutual exclusion and compare-and-swap. To start, and after losing their majority, the
-voters must all be up.
+named by the `quorum` option. That gives mutual exclusion and compare-and-swap. Only their first start needs every voter, if
+each has a `data_dir`.
 
 The base class here holds the non-blocking methods, which `bruit.aio` shares.
 """
 
 from __future__ import annotations
 
-from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Optional, TypeVar
+from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, overload
 
 from bruit import _native
-from bruit._claims import KeyChanges
+from bruit._claims import KeyChanges, delayed
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
-from bruit._elections import Election, MayLead
-from bruit._locks import Lock
-from bruit.errors import InvalidError
+from bruit._elections import Election, ElectionBase, MayLead
+from bruit._locks import Lock, LockBase
+from bruit._transactions import Comparison, Delete, Operand, Put, as_bytes, as_revision, native_transaction, writes_of
+from bruit.errors import LostError
 
 if TYPE_CHECKING:
     from bruit._node_base import NodeBase
 
+T = TypeVar("T")
 A = TypeVar("A", bound="Agreed")
-
-
-def as_bytes(given: Value, what: str) -> bytes:
-    if isinstance(given, str):
-        return given.encode("utf-8", "surrogateescape")
-    if isinstance(given, (bytes, bytearray, memoryview)):
-        return bytes(given)
-    raise TypeError(f"{what}: expected str or bytes, not {type(given).__name__}; nothing changed")
 
 
 @dataclass(frozen=True)
 class AgreedEntry:
-    """An agreed key, as read from the local replica or reported by a watch."""
+    """An agreed key, as returned by a read or reported by a watch."""
 
     key: str
     value: Optional[bytes]
     """None if the key was deleted, or is held as a lock and has no value."""
     version: int
-    """Increases with each change to the key. 0 if the key no longer exists."""
+    """The revision of the key's last change. An `AgreedWatch` reports 0 if the key no longer exists."""
     member: Optional[str]
     """The member that wrote the value."""
     holders: Mapping[str, int] = field(default_factory=dict)
@@ -52,9 +46,21 @@ class AgreedEntry:
     """True if the voters have lost their majority since this write, so later writes may have been lost."""
 
 
+@dataclass(frozen=True)
+class AgreedChange(AgreedEntry):
+    """A put, deletion or expiry in an `AgreedHistory`. `version` is its revision, and `holders` is empty."""
+
+    ends_transaction: bool = True
+    """False if more changes of the same transaction follow."""
+
+
 def made(raw: tuple[Any, ...]) -> AgreedEntry:
     key, value, version, member, holders, is_old = raw
     return AgreedEntry(key.decode("utf-8", "surrogateescape"), value, version, member, dict(holders), is_old)
+
+
+def value_or(entry: Optional[AgreedEntry], default: T) -> Union[bytes, T]:
+    return default if entry is None or entry.value is None else entry.value
 
 
 class AgreedWatch(KeyChanges[AgreedEntry]):
@@ -68,17 +74,31 @@ class AgreedWatch(KeyChanges[AgreedEntry]):
         return made(item)
 
 
-def native_writes(
-    changes: Mapping[Any, Optional[Value]], if_versions: Mapping[Any, int]
-) -> list[tuple[bytes, Optional[bytes], Optional[int]]]:
-    """Convert writes to the native module's format."""
-    unknown = [key for key in if_versions if key not in changes]
-    if unknown:
-        raise InvalidError(f"if_versions: {unknown[0]!r} is not among the keys to write; nothing was written")
-    return [
-        (as_bytes(key, "key"), None if value is None else as_bytes(value, "value"), if_versions.get(key))
-        for key, value in changes.items()
-    ]
+class AgreedHistory(KeyChanges[AgreedChange]):
+    """An iterator (``for`` or ``async for``) that yields an `AgreedChange` for every put and deletion after a revision, in order.
+
+    To resume in a later watch, on any member, pass the `version` of the last change with `ends_transaction` as `since`.
+    Iteration ends like that of an `AgreedWatch`. It raises `UnsupportedError` if a voter's release keeps no history.
+
+    At a gap, iteration raises `LostError`: the voters have compacted those changes (option `quorum_history`), or lost their
+    state. Read the keys again after a `refresh`. If you then iterate again, the watch continues after the revision in the
+    error's `position`, and may repeat changes that you have just read.
+    """
+
+    def __init__(self, node: NodeBase, name: str, native: _native.Subscription, timeout: Optional[Duration]) -> None:
+        self._name = name
+        super().__init__(node, native, timeout)
+
+    def _made(self, item: Any) -> AgreedChange:
+        if isinstance(item, int):
+            error = LostError(
+                f"agreed keys {self._name!r}: changes up to revision {item} are missing, because the voters have compacted "
+                "(quorum_history) or lost them; refresh and read the keys, then continue this watch"
+            )
+            error.missing, error.position = -1, item
+            raise error
+        raw, ends_transaction = item
+        return AgreedChange(**vars(made(raw)), ends_transaction=ends_transaction)
 
 
 class Agreed(Mapping[str, bytes]):
@@ -134,67 +154,165 @@ class Agreed(Mapping[str, bytes]):
         """Return a snapshot of the keys and values."""
         return self.snapshot().items()
 
-    def watch(self, *, timeout: Optional[Duration] = None) -> AgreedWatch:
-        """Watch all keys for changes.
+    def version(self, key: Key) -> Operand[int]:
+        """Refer to a key's version in a condition of `transact`. A key with neither a value nor a holder has version 0."""
+        return Operand(self._name, key, "version")
+
+    def value(self, key: Key) -> Operand[Optional[Value]]:
+        """Refer to a key's value in a condition of `transact`. Values compare bytewise. None means no value, and sorts first."""
+        return Operand(self._name, key, "value")
+
+    @overload
+    def watch(self, *, since: None = None, prefix: Key = "", timeout: Optional[Duration] = None) -> AgreedWatch: ...
+    @overload
+    def watch(self, *, since: int, prefix: Key = "", timeout: Optional[Duration] = None) -> AgreedHistory: ...
+    def watch(
+        self, *, since: Optional[int] = None, prefix: Key = "", timeout: Optional[Duration] = None
+    ) -> Union[AgreedWatch, AgreedHistory]:
+        """Watch the keys that start with `prefix`.
 
             for change in keys.watch():
                 print(change.key, change.value)        # None: deleted
 
+        since: yield every change after this revision, as `AgreedHistory` describes. 0 is the beginning. With None, yield the
+            existing keys and then the latest state of each changed key, as `AgreedWatch` describes.
         timeout: stop iterating after this long without a change. None waits forever.
         """
-        return AgreedWatch(self._node, self._native, timeout)
+        start = as_bytes(prefix, "prefix")
+        if since is None:
+            return AgreedWatch(self._node, self._native.watch(start), timeout)
+        return AgreedHistory(self._node, self._name, self._native.watch_since(start, as_revision(since, "since")), timeout)
 
 
 class AgreedKeys(Agreed):
-    """A small key-value store replicated by Raft consensus: ``keys = node.agreed("config").refresh()``.
+    """A key-value store replicated by Raft consensus: ``keys = node.agreed("config").refresh()``.
 
         keys.put("limit", "100")
         entry = keys.entry("limit")
         keys.put("limit", "200", if_version=entry.version)      # ChangedError if another write came first
 
-    Reads use the local replica, which starts empty at the first read and may lag. Call `refresh` first to see every write
-    committed so far. A write takes one or two round trips. Keys and values have the same types as in a `Map`.
+    Reads use the local replica, which starts empty at the first read and may lag. To see every write committed so far, pass
+    ``consistent=True`` or call `refresh` first. Keys and values have the same types as in a `Map`.
 
-    The voters keep the values in memory only. Use agreed keys for configuration and decisions, and a `Map` for data.
+    The keys survive a restart of all voters if each has a `data_dir`.
     """
 
-    def put(self, key: Key, value: Value, *, if_version: Optional[int] = None, timeout: Optional[Duration] = 10.0) -> int:
+    @overload
+    def get(self, key: Key, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> Optional[bytes]: ...
+    @overload
+    def get(self, key: Key, default: T, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> Union[bytes, T]: ...
+    def get(
+        self, key: Key, default: object = None, *, consistent: bool = False, timeout: Optional[Duration] = 10.0
+    ) -> object:
+        """Return a key's value, or `default` if it has none. The other arguments and the errors are as for `entry`."""
+        return value_or(self.entry(key, consistent=consistent, timeout=timeout), default)
+
+    def entry(self, key: Key, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> Optional[AgreedEntry]:
+        """Return a key's value, version, writer and holders, or None if it has neither a value nor a holder.
+
+        consistent: ask the voters instead of the local replica, which makes the read linearizable. Raises `NoQuorumError` or
+            `TimeoutError` if they do not answer within `timeout`.
+        """
+        if not consistent:
+            return super().entry(key)
+        raw = self._native.consistent_entry(as_bytes(key, "key"), seconds(timeout, "timeout")).wait_result()
+        return None if raw is None else made(raw)
+
+    def put(
+        self,
+        key: Key,
+        value: Value,
+        *,
+        if_version: Optional[int] = None,
+        ttl: Optional[Duration] = None,
+        ephemeral: bool = False,
+        while_holding: Union[LockBase, ElectionBase, None] = None,
+        timeout: Optional[Duration] = 10.0,
+    ) -> int:
         """Write a value and return the key's new version.
 
         if_version: compare-and-swap: write only if the key still has this `AgreedEntry.version`. 0 requires that the key has
             neither a value nor a holder.
-        timeout: None waits forever. 0 returns 0 without waiting. Unacknowledged writes can commit in any order.
+        ttl: delete the value after this time, unless it is written again. Time without a Raft leader does not count.
+        ephemeral: delete the value when this member leaves, exits or loses its lease, unless it is written again.
+        while_holding: a lock or an election. The voters apply the write only if its current grant is still valid, so a paused
+            holder cannot overwrite its successor's work.
+        timeout: None waits forever. 0 returns 0 without waiting, and does not report the voters' refusal. This member's writes
+            apply in call order.
 
         Nothing is written if the call raises:
 
         - `ChangedError`: the key has a different version.
-        - `TooBigError`: the key exceeds 1 KiB, or the key and value together exceed 16 KiB.
+        - `LostError`: the lock in `while_holding` is lost, or this member does not lead that election.
+        - `TooBigError`: the key exceeds 1 KiB, or the key and value together exceed `quorum_max_write`.
         - `LimitError`: the voters' store is full.
-        - `StateError`: the node is not running, or the `quorum` option names no voters.
+        - `BusyError`: too many of this member's writes are unacknowledged.
+        - `UnsupportedError`: a voter runs a release without `ttl`, `ephemeral` and `while_holding`.
+        - `StateError`: the node is not running, the `quorum` option names no voters, or `while_holding` was released or never
+          acquired.
 
         After `NoQuorumError` (too few voters answered in time) or `TimeoutError` (the voters are reachable but have not confirmed
         this write), the write may still commit. Pass `if_version` to make a retry safe.
         """
-        return self.write({key: value}, if_versions={} if if_version is None else {key: if_version}, timeout=timeout)
+        writes = writes_of({key: value}, {key: if_version}, ttl, ephemeral)
+        return self.transact(then=writes, while_holding=while_holding, timeout=timeout)
 
-    def delete(self, key: Key, *, if_version: Optional[int] = None, timeout: Optional[Duration] = 10.0) -> int:
+    def delete(
+        self,
+        key: Key,
+        *,
+        if_version: Optional[int] = None,
+        while_holding: Union[LockBase, ElectionBase, None] = None,
+        timeout: Optional[Duration] = 10.0,
+    ) -> int:
         """Delete a key's value, if it has one. Arguments and errors are as for `put`."""
-        return self.write({key: None}, if_versions={} if if_version is None else {key: if_version}, timeout=timeout)
+        return self.transact(then=[Delete(key, if_version)], while_holding=while_holding, timeout=timeout)
 
     def write(
         self,
         changes: Mapping[Any, Optional[Value]],
         *,
         if_versions: Mapping[Any, int] = {},  # noqa: B006 - never mutated
+        ttl: Optional[Duration] = None,
+        ephemeral: bool = False,
+        while_holding: Union[LockBase, ElectionBase, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
-        """Write several keys atomically and return the version of the last. A value of None deletes the key.
+        """Write up to 1,024 keys atomically and return the version of the last. A value of None deletes the key.
 
             keys.write({"from": "70", "to": "30"}, if_versions={"from": 7, "to": 9})
 
-        The commit is all or nothing, but a read from a member's replica can observe part of it. Errors are as for `put`.
+        No read or `snapshot` sees a partial write. The other arguments and the errors are as for `put`.
         """
-        return self._native.write(native_writes(changes, if_versions), seconds(timeout, "timeout")).wait_result()
+        writes = writes_of(changes, if_versions, ttl, ephemeral)
+        return self.transact(then=writes, while_holding=while_holding, timeout=timeout)
+
+    def transact(
+        self,
+        *,
+        when: Iterable[Comparison] = (),
+        then: Iterable[Union[Put, Delete]],
+        while_holding: Union[LockBase, ElectionBase, None] = None,
+        timeout: Optional[Duration] = 10.0,
+    ) -> int:
+        """Apply the writes in `then` atomically if all conditions in `when` hold, and return the revision of the last.
+
+            keys.transact(
+                when=[keys.version("a") == 3, keys.value("state") != "frozen"],
+                then=[bruit.Put("a", "x"), bruit.Delete("b")],
+            )
+
+        Raises `ChangedError` if a condition is false. The other arguments and errors are as for `put`.
+        """
+        transaction = native_transaction(self._name, when, then, while_holding)
+        return transaction.commit(self._native, seconds(timeout, "timeout")).wait_result()
+
+    def revision(self, timeout: Optional[Duration] = 10.0) -> int:
+        """Return the store's current revision, for ``watch(since=…)``. The read is linearizable; errors are as for `entry`.
+
+        Revisions increase with each change under any name, and are not consecutive.
+        """
+        return self._native.revision(seconds(timeout, "timeout")).wait_result()
 
     def refresh(self: A, timeout: Optional[Duration] = 10.0) -> A:
         """Wait until the local replica has every write committed before this call, and return `self`.
@@ -205,16 +323,21 @@ class AgreedKeys(Agreed):
         self._native.refresh(seconds(timeout, "timeout")).wait_result()
         return self
 
-    def lock(self, key: Key, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0) -> Lock:
+    def lock(
+        self, key: Key, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0, delay: Duration = 0
+    ) -> Lock:
         """Return a lock on one key, like `Node.lock`.
 
         `AgreedEntry.holders` lists the holders. The lock does not prevent writes to the key's value.
 
         priority: the waiter with the highest priority gets the lock next. Ties go to the earliest.
         """
-        return Lock(self._node, f"{self._name}/{key!r}", self._native, timeout, permits, as_bytes(key, "key"), priority)
+        name, keys = f"{self._name}/{key!r}", delayed(self._native, delay)
+        return Lock(self._node, name, keys, timeout, permits, as_bytes(key, "key"), priority)
 
-    def election(self, key: Key, *, priority: int = 0, tags: Tags = (), may_lead: Optional[MayLead] = None) -> Election:
+    def election(
+        self, key: Key, *, priority: int = 0, tags: Tags = (), may_lead: Optional[MayLead] = None, delay: Duration = 0
+    ) -> Election:
         """Return a leader election on one key, like `Node.election`."""
-        name, bytes_ = f"{self._name}/{key!r}", as_bytes(key, "key")
-        return Election(self._node, name, self._native, bytes_, priority=priority, tags=tags, may_lead=may_lead)
+        name, keys = f"{self._name}/{key!r}", delayed(self._native, delay)
+        return Election(self._node, name, keys, as_bytes(key, "key"), priority=priority, tags=tags, may_lead=may_lead)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Optional, TypeVar, cast
 
 from bruit import _native, _threads
-from bruit._convert import Duration
+from bruit._convert import Duration, seconds
 from bruit._iterators import Stream
-from bruit.errors import InvalidError, StateError
+from bruit.errors import BusyError, InvalidError, LostError, StateError
 
 if TYPE_CHECKING:
     from bruit._node_base import NodeBase
@@ -20,8 +20,16 @@ ONLY = b""
 _claimants: dict[Claimant, None] = {}
 """Locks and elections with a claim. Keeps them and their nodes alive, because garbage collection must not release a claim."""
 
-# Above this size, each new claim prunes the lost ones. A node has at most 1,024 live claims.
-_PRUNE_AT = 4096
+# Lost claimants are pruned whenever the table has doubled, but not below this size. Not derived.
+_PRUNE_MIN = 4096
+
+
+def delayed(keys: _native.Agreed, delay: Duration) -> _native.Agreed:
+    """Return a handle whose claims have this lock delay."""
+    time = seconds(delay, "delay")
+    if time is None:
+        raise InvalidError(f"delay = {delay!r}: expected a finite duration, or 0 for no lock delay")
+    return keys.with_lock_delay(time) if time else keys
 
 
 def forget_claimants(node: NodeBase) -> None:
@@ -33,6 +41,8 @@ def forget_claimants(node: NodeBase) -> None:
 
 class Claimant:
     """The base class of locks and elections."""
+
+    _prune_at = _PRUNE_MIN
 
     def __init__(self, node: NodeBase, name: str, keys: _native.Agreed, key: bytes, priority: int) -> None:
         if isinstance(priority, bool) or not isinstance(priority, int) or not 0 <= priority < 1 << 32:
@@ -56,11 +66,24 @@ class Claimant:
         """The cluster-wide name of this lock or election."""
         return self._name
 
+    def check(self) -> int:
+        """Return the fencing token of the current grant."""
+        raise NotImplementedError
+
+    def _guard(self, transaction: _native.Transaction) -> None:
+        """Make `transaction` depend on the current grant."""
+        try:
+            transaction.while_granted(self._native, self._key, self.check())
+        except (BusyError, LostError) as error:
+            # From a write, `BusyError` would mean backpressure.
+            raise LostError(f"while_holding: {self._name!r} is not held: {error}; nothing was written") from None
+
     def _pin(self) -> None:
         """Keep this object alive while it has a claim."""
-        if len(_claimants) >= _PRUNE_AT:
+        if len(_claimants) >= Claimant._prune_at:
             for claimant in [claimant for claimant in list(_claimants) if claimant._is_lost()]:
                 claimant._unpin()
+            Claimant._prune_at = max(_PRUNE_MIN, 2 * len(_claimants))
         _claimants[self] = None
 
     def _unpin(self) -> None:
@@ -77,8 +100,8 @@ class Claimant:
 class KeyChanges(Stream[T]):
     """The changes of agreed keys, in the native module's format."""
 
-    def __init__(self, node: NodeBase, keys: _native.Agreed, timeout: Optional[Duration]) -> None:
-        self._native = keys.watch()
+    def __init__(self, node: NodeBase, native: _native.Subscription, timeout: Optional[Duration]) -> None:
+        self._native = native
         super().__init__(node, timeout)
 
     def _open(self, native: _native.Node) -> Any:

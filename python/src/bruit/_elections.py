@@ -255,7 +255,7 @@ class Election(ElectionBase):
         Iteration ends when the ``with`` block ends, the node stops, or `timeout` passes without a change.
         """
         patience = seconds(timeout, "timeout")
-        with KeyChanges[object](self._node, self._native, None) as news:
+        with KeyChanges[object](self._node, self._native.watch(self._key), None) as news:
             last, since = None, time.monotonic()
             while not news.ended and (state := self._looked()) is not None:
                 if state != last:

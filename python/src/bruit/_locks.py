@@ -111,14 +111,13 @@ class LockBase(Claimant):
         keys: _native.Agreed,
         timeout: Optional[Duration],
         permits: int = 1,
-        key: Optional[bytes] = None,
+        key: bytes = ONLY,
         priority: int = 0,
     ) -> None:
         seconds(timeout, "timeout")
         if isinstance(permits, bool) or not isinstance(permits, int) or not 0 < permits < 1 << 32:
             raise InvalidError(f"permits = {permits!r}: expected the number of concurrent holders, at least 1")
-        super().__init__(node, name, keys, ONLY if key is None else key, priority)
-        self._has_own_keys = key is None
+        super().__init__(node, name, keys, key, priority)
         self._permits = permits
         self._timeout = timeout
         # Oldest first. The tuples are replaced under the mutex and read without it.
@@ -324,12 +323,7 @@ class LockBase(Claimant):
 
     # Asking for the holders.
 
-    def _replica(self) -> _native.Agreed:
-        """Return the keys to read. A temporary handle ends their replication again, which a node affords for few names."""
-        return self._node._agreed_keys(self._name) if self._has_own_keys else self._native
-
-    def _holders_in(self, keys: _native.Agreed) -> list[str]:
-        entry = keys.entry(self._key)
+    def _holders_in(self, entry: Optional[_native._RawAgreed]) -> list[str]:
         grants = [] if entry is None else sorted((fence, member) for member, fence in entry[4])
         return [member for fence, member in grants if fence != self._released]
 
@@ -375,7 +369,7 @@ class Lock(LockBase):
     def holder(self, timeout: Optional[Duration] = 10.0) -> Optional[str]:
         """Return the name of the member that holds the lock, or None. Of several holders, it returns the earliest.
 
-        The call asks the voters, so the answer is current, but can change at any time. Errors are as for `AgreedKeys.refresh`.
+        The call asks the voters, so the answer is current, but can change at any time. Errors are as for `AgreedKeys.entry`.
         """
         return next(iter(self._holders(timeout)), None)
 
@@ -430,9 +424,7 @@ class Lock(LockBase):
         return None if isinstance(outcome, Refusal) else outcome.fence
 
     def _holders(self, timeout: Optional[Duration]) -> list[str]:
-        keys = self._replica()
-        keys.refresh(seconds(timeout, "timeout")).wait_result()
-        return self._holders_in(keys)
+        return self._holders_in(self._native.consistent_entry(self._key, seconds(timeout, "timeout")).wait_result())
 
 
 def only_one(make: Callable[[], Lock], fn: Callable[Concatenate[int, _P], T]) -> Callable[_P, Optional[T]]:

@@ -12,6 +12,7 @@ from bruit import _collections, _convert, _keys, _locks, _logging, _mapof, _mess
 from bruit._agreement import AgreedKeys
 from bruit._bytestream import ByteStream
 from bruit._callbacks import Handler, Subscription, check_is_function
+from bruit._claims import delayed
 from bruit._collections import Counter, Flag, Map, Register, Set
 from bruit._convert import Duration, Key, OptionValue, Tags, seconds
 from bruit._elections import Election
@@ -744,7 +745,9 @@ class Node(NodeBase):
         """
         self._native.set_voters(list(names), True, seconds(timeout, "timeout")).wait_result()
 
-    def lock(self, name: str, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0) -> Lock:
+    def lock(
+        self, name: str, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0, delay: Duration = 0
+    ) -> Lock:
         """Return the distributed lock with this name. See `Lock`.
 
             with node.lock("nightly", timeout=5) as lock:
@@ -754,13 +757,15 @@ class Node(NodeBase):
             not wait for other holders.
         permits: the number of concurrent holders, which makes the lock a semaphore. All members must pass the same number.
         priority: the waiter with the highest priority gets the lock next. Ties go to the earliest.
+        delay: the lock delay. If this holder dies or its lease expires, nobody gets its permit for this long, so that its
+            requests in flight can drain. A release is never delayed.
 
         Granting the lock takes a majority of the voters named by the `quorum` option. In other languages, the lock is the key ""
         of the agreed keys with the same name.
 
         Raises `InvalidError` if the name is not 1 to 255 bytes long, or contains control characters.
         """
-        return Lock(self, name, self._agreed_keys(name), timeout, permits, priority=priority)
+        return Lock(self, name, delayed(self._agreed_keys(name), delay), timeout, permits, priority=priority)
 
     def only_one(
         self, name: str, *, timeout: Duration = 0
@@ -786,7 +791,13 @@ class Node(NodeBase):
         return lambda fn: _locks.only_one(lambda: self.lock(name, timeout=timeout), fn)
 
     def election(
-        self, name: str, *, priority: int = 0, tags: Tags = (), may_lead: Optional[Callable[[Member], bool]] = None
+        self,
+        name: str,
+        *,
+        priority: int = 0,
+        tags: Tags = (),
+        may_lead: Optional[Callable[[Member], bool]] = None,
+        delay: Duration = 0,
     ) -> Election:
         """Return the leader election with this name. See `Election`. Errors are as for `lock`.
 
@@ -797,8 +808,9 @@ class Node(NodeBase):
         tags: this member is a candidate only while it has all of these tags, as in `ring`.
         may_lead: a predicate on this `Member` that decides whether it is a candidate. It is called on entering the ``with``
             block, and after each change to the member's metadata.
+        delay: if this member dies or its lease expires while it leads, nobody leads for this long, as in `lock`.
         """
-        return Election(self, name, self._agreed_keys(name), priority=priority, tags=tags, may_lead=may_lead)
+        return Election(self, name, delayed(self._agreed_keys(name), delay), priority=priority, tags=tags, may_lead=may_lead)
 
     def agreed(self, name: str) -> AgreedKeys:
         """Open the consensus-backed key-value store with this name. See `AgreedKeys`. Errors are as for `lock`."""

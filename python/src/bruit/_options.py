@@ -96,7 +96,12 @@ class Options(TypedDict, total=False):
     query_timeout_mult: Union[int, str]
     quorum: str
     quorum_heartbeat: Duration
+    quorum_history: Union[int, str]
     quorum_lease: Duration
+    quorum_max_bytes: Union[int, str]
+    quorum_max_keys: Union[int, str]
+    quorum_max_write: Union[int, str]
+    quorum_recovery: str
     reachable: Union[bool, str]
     recv_buffer: Union[int, str]
     remember: Union[str, PathLike[str]]

@@ -285,7 +285,7 @@ class LostError(BruitError, LookupError):
     missing: int
     """From a `LogReader`, the number of events missing after the last one read, or -1 if unknown."""
     position: int
-    """From a `LogReader`, the position after the missing events."""
+    """From a `LogReader`, the position after the missing events. From an `AgreedHistory`, the last missing revision."""
 
 
 class Refuse(Exception):

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Uni
 
 from bruit import _convert, _keys, _logging, _loop_waker, _message, _text
 from bruit._callbacks import Handler
+from bruit._claims import delayed
 from bruit._collections import COUNTER, MAP, SET
 from bruit._convert import Duration, Key, OptionValue, Tags, seconds
 from bruit._groups import States
@@ -573,9 +574,11 @@ class Node(NodeBase):
         """See `bruit.Node.reset_voters`. A cancelled call may still take effect."""
         await finished(self._native.set_voters(list(names), True, seconds(timeout, "timeout")))
 
-    def lock(self, name: str, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0) -> Lock:
+    def lock(
+        self, name: str, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0, delay: Duration = 0
+    ) -> Lock:
         """See `bruit.Node.lock`: ``async with node.lock("nightly", timeout=5) as lock``."""
-        return Lock(self, name, self._agreed_keys(name), timeout, permits, priority=priority)
+        return Lock(self, name, delayed(self._agreed_keys(name), delay), timeout, permits, priority=priority)
 
     def only_one(
         self, name: str, *, timeout: Duration = 0
@@ -584,10 +587,16 @@ class Node(NodeBase):
         return lambda fn: only_one(lambda: self.lock(name, timeout=timeout), fn)
 
     def election(
-        self, name: str, *, priority: int = 0, tags: Tags = (), may_lead: Optional[Callable[[Member], bool]] = None
+        self,
+        name: str,
+        *,
+        priority: int = 0,
+        tags: Tags = (),
+        may_lead: Optional[Callable[[Member], bool]] = None,
+        delay: Duration = 0,
     ) -> Election:
         """See `bruit.Node.election`. `may_lead` must be a plain function, and is called in this event loop."""
-        return Election(self, name, self._agreed_keys(name), priority=priority, tags=tags, may_lead=may_lead)
+        return Election(self, name, delayed(self._agreed_keys(name), delay), priority=priority, tags=tags, may_lead=may_lead)
 
     def agreed(self, name: str) -> AgreedKeys:
         """See `bruit.Node.agreed`."""

@@ -7,12 +7,12 @@ import contextlib
 import functools
 import time
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Mapping
-from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union, cast
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, cast, overload
 
 from bruit import _loop_waker, _native
-from bruit._agreement import Agreed, as_bytes, native_writes
-from bruit._claims import KeyChanges
+from bruit._agreement import Agreed, AgreedEntry, made, value_or
+from bruit._claims import KeyChanges, delayed
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
 from bruit._elections import LOOK, ElectionBase, Following, Leadership, MayLead
@@ -20,6 +20,7 @@ from bruit._iterators import resolve
 from bruit._locks import ASKING, RETRY, Acquisition, Deadline, Default, LockBase, Refusal, lock_patience
 from bruit._loop_waker import TIMER_MAX, finished
 from bruit._metadata import OwnMeta
+from bruit._transactions import Comparison, Delete, Put, as_bytes, native_transaction, writes_of
 from bruit.aio._handlers import Subscription
 from bruit.errors import BusyError, TimeoutError
 
@@ -76,40 +77,118 @@ class AgreedKeys(Agreed):
         keys = await node.agreed("config").refresh()
         await keys.put("limit", "100")
 
-    Reads are local, so they need no ``await``: ``keys["limit"]``.
+    Local reads need no ``await``: ``keys["limit"]``. Linearizable reads do: ``await keys.get("limit", consistent=True)``.
     """
 
-    async def put(self, key: Key, value: Value, *, if_version: Optional[int] = None, timeout: Optional[Duration] = 10.0) -> int:
-        """See `bruit.AgreedKeys.put`. A cancelled call may still commit."""
-        return await self.write({key: value}, if_versions={} if if_version is None else {key: if_version}, timeout=timeout)
+    @overload
+    def get(self, key: Key, default: None = None, *, consistent: Literal[False] = False) -> Optional[bytes]: ...
+    @overload
+    def get(self, key: Key, default: T, *, consistent: Literal[False] = False) -> Union[bytes, T]: ...
+    @overload
+    def get(
+        self, key: Key, *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
+    ) -> Coroutine[Any, Any, Optional[bytes]]: ...
+    @overload
+    def get(
+        self, key: Key, default: T, *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
+    ) -> Coroutine[Any, Any, Union[bytes, T]]: ...
+    def get(
+        self, key: Key, default: object = None, *, consistent: bool = False, timeout: Optional[Duration] = 10.0
+    ) -> object:
+        """See `bruit.AgreedKeys.get`. With ``consistent=True``, await the result."""
+        return self._consistent_value(key, default, timeout) if consistent else value_or(self.entry(key), default)
 
-    async def delete(self, key: Key, *, if_version: Optional[int] = None, timeout: Optional[Duration] = 10.0) -> int:
+    @overload
+    def entry(self, key: Key, *, consistent: Literal[False] = False) -> Optional[AgreedEntry]: ...
+    @overload
+    def entry(
+        self, key: Key, *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
+    ) -> Coroutine[Any, Any, Optional[AgreedEntry]]: ...
+    def entry(self, key: Key, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> object:
+        """See `bruit.AgreedKeys.entry`. With ``consistent=True``, await the result."""
+        return self._consistent_entry(key, timeout) if consistent else super().entry(key)
+
+    async def put(
+        self,
+        key: Key,
+        value: Value,
+        *,
+        if_version: Optional[int] = None,
+        ttl: Optional[Duration] = None,
+        ephemeral: bool = False,
+        while_holding: Union[LockBase, ElectionBase, None] = None,
+        timeout: Optional[Duration] = 10.0,
+    ) -> int:
+        """See `bruit.AgreedKeys.put`. A cancelled call may still commit."""
+        writes = writes_of({key: value}, {key: if_version}, ttl, ephemeral)
+        return await self.transact(then=writes, while_holding=while_holding, timeout=timeout)
+
+    async def delete(
+        self,
+        key: Key,
+        *,
+        if_version: Optional[int] = None,
+        while_holding: Union[LockBase, ElectionBase, None] = None,
+        timeout: Optional[Duration] = 10.0,
+    ) -> int:
         """See `bruit.AgreedKeys.delete`. A cancelled call may still commit."""
-        return await self.write({key: None}, if_versions={} if if_version is None else {key: if_version}, timeout=timeout)
+        return await self.transact(then=[Delete(key, if_version)], while_holding=while_holding, timeout=timeout)
 
     async def write(
         self,
         changes: Mapping[Any, Optional[Value]],
         *,
         if_versions: Mapping[Any, int] = {},  # noqa: B006 - never mutated
+        ttl: Optional[Duration] = None,
+        ephemeral: bool = False,
+        while_holding: Union[LockBase, ElectionBase, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
         """See `bruit.AgreedKeys.write`. A cancelled call may still commit."""
-        return await finished(self._native.write(native_writes(changes, if_versions), seconds(timeout, "timeout")))
+        writes = writes_of(changes, if_versions, ttl, ephemeral)
+        return await self.transact(then=writes, while_holding=while_holding, timeout=timeout)
+
+    async def transact(
+        self,
+        *,
+        when: Iterable[Comparison] = (),
+        then: Iterable[Union[Put, Delete]],
+        while_holding: Union[LockBase, ElectionBase, None] = None,
+        timeout: Optional[Duration] = 10.0,
+    ) -> int:
+        """See `bruit.AgreedKeys.transact`. A cancelled call may still commit."""
+        transaction = native_transaction(self._name, when, then, while_holding)
+        return await finished(transaction.commit(self._native, seconds(timeout, "timeout")))
+
+    async def revision(self, timeout: Optional[Duration] = 10.0) -> int:
+        """See `bruit.AgreedKeys.revision`."""
+        return await finished(self._native.revision(seconds(timeout, "timeout")))
 
     async def refresh(self: A, timeout: Optional[Duration] = 10.0) -> A:
         """See `bruit.AgreedKeys.refresh`."""
         await finished(self._native.refresh(seconds(timeout, "timeout")))
         return self
 
-    def lock(self, key: Key, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0) -> Lock:
+    def lock(
+        self, key: Key, *, timeout: Optional[Duration] = None, permits: int = 1, priority: int = 0, delay: Duration = 0
+    ) -> Lock:
         """See `bruit.AgreedKeys.lock`."""
-        return Lock(self._node, f"{self._name}/{key!r}", self._native, timeout, permits, as_bytes(key, "key"), priority)
+        name, keys = f"{self._name}/{key!r}", delayed(self._native, delay)
+        return Lock(self._node, name, keys, timeout, permits, as_bytes(key, "key"), priority)
 
-    def election(self, key: Key, *, priority: int = 0, tags: Tags = (), may_lead: Optional[MayLead] = None) -> Election:
+    def election(
+        self, key: Key, *, priority: int = 0, tags: Tags = (), may_lead: Optional[MayLead] = None, delay: Duration = 0
+    ) -> Election:
         """See `bruit.AgreedKeys.election`."""
-        name, bytes_ = f"{self._name}/{key!r}", as_bytes(key, "key")
-        return Election(self._node, name, self._native, bytes_, priority=priority, tags=tags, may_lead=may_lead)
+        name, keys = f"{self._name}/{key!r}", delayed(self._native, delay)
+        return Election(self._node, name, keys, as_bytes(key, "key"), priority=priority, tags=tags, may_lead=may_lead)
+
+    async def _consistent_value(self, key: Key, default: object, timeout: Optional[Duration]) -> object:
+        return value_or(await self._consistent_entry(key, timeout), default)
+
+    async def _consistent_entry(self, key: Key, timeout: Optional[Duration]) -> Optional[AgreedEntry]:
+        raw = await finished(self._native.consistent_entry(as_bytes(key, "key"), seconds(timeout, "timeout")))
+        return None if raw is None else made(raw)
 
 
 class Lock(LockBase):
@@ -181,9 +260,7 @@ class Lock(LockBase):
         return None if isinstance(outcome, Refusal) else outcome.fence
 
     async def _holders(self, timeout: Optional[Duration]) -> list[str]:
-        keys = self._replica()
-        await finished(keys.refresh(seconds(timeout, "timeout")))
-        return self._holders_in(keys)
+        return self._holders_in(await finished(self._native.consistent_entry(self._key, seconds(timeout, "timeout"))))
 
 
 def only_one(make: Callable[[], Lock], fn: Callable[Concatenate[int, _P], Awaitable[T]]) -> Callable[_P, Awaitable[Optional[T]]]:
@@ -230,7 +307,7 @@ class Election(ElectionBase):
     async def watch(self, *, timeout: Optional[Duration] = None) -> AsyncIterator[Leadership]:
         """See `bruit.Election.watch`."""
         patience = seconds(timeout, "timeout")
-        with KeyChanges[object](self._node, self._native, None) as news:
+        with KeyChanges[object](self._node, self._native.watch(self._key), None) as news:
             last, since = None, time.monotonic()
             while not news.ended and (state := self._looked()) is not None:
                 if state != last:
