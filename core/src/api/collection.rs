@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::*};
 
 use super::completion::{Completion, DoneFn};
+use crate::delivery::task::block_on;
 use crate::node::replicas::{Caller, HandleId, OpenCollection, OpenHandle, check_running};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
@@ -261,7 +262,12 @@ impl Collection {
     /// - `E_UNREACHABLE`: the member is gone.
     /// - `E_TIMEOUT`: the member does not respond, or `wait` expired. Missing data then arrives in the background.
     pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
-        self.0.caller().exchange(with, wait)
+        block_on(self.exchange_task(with, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn exchange_task(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
+        self.0.caller().exchange_task(with, wait).await
     }
 
     /// Non-blocking form of [`Collection::exchange`]: passes the result to `f`, which must not block. If the node or

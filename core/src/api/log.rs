@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use self::reader::Cursor;
 use super::completion::{Completion, DoneFn};
 use super::handlers::WatchHandler;
+use crate::delivery::task::block_on;
 use crate::node::replicas::{Caller, HandleId, OpenHandle, OpenLog, check_running};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
@@ -225,7 +226,12 @@ impl EventLog {
     /// - `E_UNREACHABLE`: the member is gone.
     /// - `E_TIMEOUT`: the member does not respond, or `wait` expired. Missing events then arrive in the background.
     pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
-        self.0.caller().exchange(with, wait)
+        block_on(self.exchange_task(with, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn exchange_task(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
+        self.0.caller().exchange_task(with, wait).await
     }
 
     /// Non-blocking form of [`EventLog::exchange`]: passes the result to `f`, which must not block. If the node or the

@@ -136,17 +136,17 @@ impl<'a> Caller<'a> {
         drop(waiting);
     }
 
-    pub fn exchange(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
+    pub async fn exchange_task(&self, with: Option<&str>, wait: Wait) -> Result<Exchange> {
         let deadline = wait.deadline();
-        let (tx, rx) = bounded(1);
-        let id = self.exchange_start(with, Box::new(move |result| _ = tx.try_send(result)))?;
-        match receive(&rx, deadline) {
+        let (tx, rx) = oneshot::channel();
+        let id = self.exchange_start(with, Box::new(move |result| tx.send(result)))?;
+        match rx.receive(deadline).await {
             Ok(result) => result,
             Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
             Err(RecvTimeoutError::Timeout) => {
                 self.stop_exchange(id);
                 // The result may have arrived just now.
-                rx.try_recv().unwrap_or_else(|_| {
+                rx.try_receive().unwrap_or_else(|| {
                     Err(Error::new(Code::Timeout, "the exchange has begun, and continues in the background"))
                 })
             }

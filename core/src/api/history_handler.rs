@@ -1,0 +1,42 @@
+//! Passes the events of an [`AgreedHistory`] to a callback, for the C API.
+
+use std::sync::Arc;
+
+use super::agreed::history::{AgreedHistory, HistoryEvent};
+use super::handlers::WatchHandler;
+use crate::delivery::watch::WatchQueue;
+use crate::node::Node;
+use bruit_proto::error::Result;
+
+impl Node {
+    /// Calls a handler with each event of `history`. An error is the last call. [`Node::unsubscribe`] removes the handler.
+    #[doc(hidden)]
+    pub fn on_history(
+        &self,
+        history: AgreedHistory,
+        mut f: Box<dyn FnMut(Result<HistoryEvent>) + Send>,
+    ) -> Result<u64> {
+        let node = self.shared();
+        node.check()?;
+        node.start_dispatcher()?;
+        let (handler, ready) = WatchHandler::new(node);
+        let queue = Arc::new(WatchQueue::new(b"", ready));
+        let (notified, notes) = (queue.clone(), queue.clone());
+        history.on_ready(move || {
+            if notified.note_news() {
+                notified.announce();
+            }
+        });
+        let next = move || {
+            notes.pop();
+            if let Some(event) = history.try_next().inspect_err(|_| history.close()).transpose() {
+                // The history announces nothing more until it has been found empty.
+                notes.note_news();
+                f(event);
+            }
+        };
+        let id = handler.register(0, &queue, Box::new(next))?;
+        queue.announce();
+        Ok(id)
+    }
+}
