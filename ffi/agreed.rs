@@ -9,14 +9,15 @@ use bruit_core::error::{Code, Error, Result};
 use bruit_core::id::NodeName;
 use bruit_core::runtime::task::block_on;
 use bruit_core::runtime::{
-    AgreedChange, AgreedEntry, AgreedKeys, AgreedWrite, Blob, Born, CancelGuard, Claimed, Leader, Node, Wait,
-    cancelable,
+    AgreedChange, AgreedEntry, AgreedKeys, AgreedWrite, Blob, Born, CancelGuard, Claimed, HistoryEvent, Leader, Node,
+    Wait, cancelable,
 };
 use bruit_core::sorted::SortedMap;
 use bruit_core::view::Member;
 
 use crate::entry::{
-    BRUIT_ENTRY_GONE, BRUIT_ENTRY_PUT, BRUIT_ENTRY_READY, BRUIT_IS_HELD, BRUIT_IS_OLD, BRUIT_IS_OWN, Entry, Parts,
+    BRUIT_ENTRY_FAILED, BRUIT_ENTRY_GAP, BRUIT_ENTRY_GONE, BRUIT_ENTRY_PUT, BRUIT_ENTRY_READY, BRUIT_IS_HELD,
+    BRUIT_IS_LAST, BRUIT_IS_OLD, BRUIT_IS_OWN, Entry, Parts,
 };
 
 /// How long a try-lock waits for the voters to respond.
@@ -47,10 +48,15 @@ struct Claims {
 struct Open {
     /// Keyed by fencing token.
     held: SortedMap<u64, Held>,
-    /// Claims of calls that wait.
-    waiting: Vec<Arc<Claimed>>,
-    /// Read barriers in progress.
-    refreshes: Vec<CancelGuard>,
+    /// The size at which `held` is next pruned. It doubles, so a claim takes constant time on average.
+    prune_at: usize,
+    lock_delay: Duration,
+    /// The number of the latest call that waits.
+    calls: u64,
+    /// Pending claims, by call.
+    waiting: SortedMap<u64, Arc<Claimed>>,
+    /// Linearizable reads in progress, by call.
+    reads: SortedMap<u64, CancelGuard>,
     /// Watch and election subscriptions, each with a marker that is dropped when the program unsubscribes.
     handlers: Vec<(u64, Weak<()>)>,
 }
@@ -77,7 +83,7 @@ impl Agreed {
     pub fn close(&self) -> Result<()> {
         let Some(open) = self.claims.lock()?.take() else { return Ok(()) };
         // Errors say that the node has stopped, or that the program has ended a handler itself.
-        open.waiting.iter().for_each(|claimed| _ = claimed.cancel());
+        open.waiting.values().for_each(|claimed| _ = claimed.cancel());
         open.handlers.iter().for_each(|&(handler, _)| _ = self.node.unsubscribe(handler));
         Ok(())
     }
@@ -106,17 +112,34 @@ impl Agreed {
     }
 
     pub async fn refresh_task(&self, wait: Wait) -> Result<()> {
-        let (guard, refresh) = cancelable(self.keys.refresh_task(wait));
-        if let Some(open) = &mut *self.claims.lock()? {
-            open.refreshes.retain(|guard| !guard.is_finished());
-            open.refreshes.push(guard);
-        } else {
-            return Err(closed());
-        }
-        let refreshed = refresh.await;
-        // A signal handler may have forked.
-        drop(self.claims.lock()?);
-        refreshed.ok_or_else(closed)?
+        self.until_closed(self.keys.refresh_task(wait)).await
+    }
+
+    pub async fn get_consistent_task(&self, key: &[u8], wait: Wait) -> Result<Option<Entry>> {
+        let found = self.until_closed(self.keys.get_consistent_task(key, wait)).await?;
+        found.map(|entry| self.claims.show(&entry)).transpose()
+    }
+
+    pub async fn revision_task(&self, wait: Wait) -> Result<u64> {
+        self.until_closed(self.keys.revision_task(wait)).await
+    }
+
+    async fn until_closed<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
+        let (guard, read) = cancelable(read);
+        let call = self.begin_call(|open, call| _ = open.reads.insert(call, guard))?;
+        let result = read.await;
+        self.claims.lock()?.as_mut().and_then(|open| open.reads.remove(&call));
+        result.ok_or_else(closed)?
+    }
+
+    /// Numbers a call, and lets `register` record what a close must cancel.
+    fn begin_call(&self, register: impl FnOnce(&mut Open, u64)) -> Result<u64> {
+        let mut claims = self.claims.lock()?;
+        let open = claims.as_mut().ok_or_else(closed)?;
+        open.calls += 1;
+        let call = open.calls;
+        register(open, call);
+        Ok(call)
     }
 
     pub fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
@@ -144,6 +167,51 @@ impl Agreed {
         self.keep(self.keys.on_change(prefix, Box::new(f))?, runs)
     }
 
+    /// Reports every change after a revision. Returns the subscription.
+    pub fn watch_since(&self, prefix: &[u8], since: u64, report: Box<dyn Fn(Entry) + Send>) -> Result<u64> {
+        let (me, mark, mut position) = (self.claims.me.clone(), Arc::new(()), since);
+        let runs = Arc::downgrade(&mark);
+        let f = move |event: Result<HistoryEvent>| {
+            let _ = &mark;
+            match event {
+                Ok(HistoryEvent::Change { entry, ends_transaction }) => {
+                    if ends_transaction {
+                        position = entry.version;
+                    }
+                    report(Entry::new(&Parts {
+                        kind: if entry.value.is_some() { BRUIT_ENTRY_PUT } else { BRUIT_ENTRY_GONE },
+                        flags: flag(entry.writer.as_ref() == Some(&me), BRUIT_IS_OWN)
+                            | flag(ends_transaction, BRUIT_IS_LAST),
+                        key: &entry.key,
+                        value: entry.value.as_deref().map(Blob::new).as_ref(),
+                        member: entry.writer.as_ref().map_or("", |name| name),
+                        version: entry.version,
+                        position,
+                        ..Parts::default()
+                    }));
+                }
+                Ok(HistoryEvent::Gap { revision }) => {
+                    position = revision;
+                    report(Entry::new(&Parts {
+                        kind: BRUIT_ENTRY_GAP,
+                        version: revision,
+                        position,
+                        ..Parts::default()
+                    }));
+                }
+                Ok(_) => {}
+                Err(error) => report(Entry::new(&Parts {
+                    kind: BRUIT_ENTRY_FAILED,
+                    status: error.code as i32,
+                    value: Some(&Blob::new(error.text.as_bytes())),
+                    position,
+                    ..Parts::default()
+                })),
+            }
+        };
+        self.keep(self.node.on_history(self.keys.watch_since(prefix, since)?, Box::new(f))?, runs)
+    }
+
     /// Records a subscription, to cancel it when the handle closes.
     fn keep(&self, handler: u64, runs: Weak<()>) -> Result<u64> {
         if let Some(open) = &mut *self.claims.lock()? {
@@ -157,6 +225,15 @@ impl Agreed {
 
     // --- claims ---
 
+    pub fn set_lock_delay(&self, delay: Duration) -> Result<()> {
+        self.claims.lock()?.as_mut().ok_or_else(closed)?.lock_delay = delay;
+        Ok(())
+    }
+
+    fn delayed_keys(&self) -> Result<AgreedKeys> {
+        Ok(self.keys.with_lock_delay(self.claims.lock()?.as_ref().ok_or_else(closed)?.lock_delay))
+    }
+
     /// Returns the fencing token.
     pub fn claim(&self, key: &[u8], permits: u32, priority: u32, wait: Wait) -> Result<u64> {
         block_on(self.claim_task(key, permits, priority, wait))
@@ -167,15 +244,18 @@ impl Agreed {
         if !waits {
             self.node.check_quorum()?;
         }
-        let claimed = Arc::new(self.keys.claim(key, Claim { permits, priority, waits })?);
-        self.claims.lock()?.as_mut().ok_or_else(closed)?.waiting.push(claimed.clone());
+        let claimed = Arc::new(self.delayed_keys()?.claim(key, Claim { permits, priority, waits })?);
+        let call = self.begin_call(|open, call| _ = open.waiting.insert(call, claimed.clone()))?;
         let granted = claimed.wait_task(if waits { wait } else { ASKING }).await;
         let mut claims = self.claims.lock()?;
         let open = claims.as_mut().ok_or_else(closed)?;
-        open.waiting.retain(|waiting| !Arc::ptr_eq(waiting, &claimed));
+        open.waiting.remove(&call);
         let fence = granted?;
         // Prune lost locks that the program never checked.
-        open.held.retain(|_, held| !is_over(&held.claimed.check_or_forfeit()));
+        if open.held.len() >= open.prune_at {
+            open.held.retain(|_, held| !is_over(&held.claimed.check_or_forfeit()));
+            open.prune_at = 2 * open.held.len();
+        }
         open.held.insert(fence, Held { key: key.into(), claimed });
         Ok(fence)
     }
@@ -246,8 +326,8 @@ impl Agreed {
             report(Entry::new(&Parts { kind, flags, key, member, number, version: fence, ..Parts::default() }));
         };
         let handler = match may_lead {
-            None => self.keys.stand_with(key, priority, Box::new(f)),
-            Some(may_lead) => self.keys.stand_if(key, priority, may_lead, Box::new(f)),
+            None => self.delayed_keys()?.stand_with(key, priority, Box::new(f)),
+            Some(may_lead) => self.delayed_keys()?.stand_if(key, priority, may_lead, Box::new(f)),
         };
         self.keep(handler?, runs)
     }
@@ -290,7 +370,6 @@ impl Claims {
             Some((holder, fence)) => (Some(holder), *fence, is_ours(fence)),
             None => (entry.writer.as_ref(), 0, entry.writer.as_ref() == Some(&self.me)),
         };
-        let flag = |is_set: bool, flag: u32| if is_set { flag } else { 0 };
         Ok(Entry::new(&Parts {
             kind: BRUIT_ENTRY_PUT,
             flags: flag(is_own, BRUIT_IS_OWN) | flag(held.is_some(), BRUIT_IS_HELD) | flag(entry.is_old, BRUIT_IS_OLD),
@@ -322,6 +401,10 @@ fn find<'a>(claims: &'a Option<Open>, key: &[u8], fence: u64) -> Result<&'a Arc<
 
 fn is_over(checked: &Result<u64>) -> bool {
     checked.as_ref().is_err_and(|e| e.code != Code::Busy)
+}
+
+fn flag(is_set: bool, flag: u32) -> u32 {
+    if is_set { flag } else { 0 }
 }
 
 fn signed(fence: u64) -> i64 {

@@ -2,6 +2,7 @@
 
 use std::ffi::{c_char, c_int, c_void};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bruit_core::runtime::task::block_on;
 use bruit_core::view::{Filter, Member};
@@ -37,7 +38,7 @@ use crate::node::{bruit_node, node_of};
 ///         - BRUIT_E_BUSY: the lock is held and `timeout_ms` is 0, or the voters have just started and grant nothing
 ///           for one lease.
 ///         - BRUIT_E_NO_QUORUM: no majority of the voters responded.
-///         - BRUIT_E_LIMIT: this node already has 1,024 claims.
+///         - BRUIT_E_LIMIT: this node already has 131,072 claims, or the cluster 262,144.
 ///         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
 ///         - BRUIT_E_STATE: the node is not running.
 ///         - BRUIT_E_CANCELED: the node stopped or the handle was closed during the call.
@@ -78,6 +79,17 @@ pub unsafe extern "C" fn bruit_data_claim_with(
         fence.put(with_agreed(data, |keys| keys.claim(key, permits, priority, wait(timeout_ms)?))?);
         Ok(0)
     })
+}
+
+/// Sets the lock delay of the claims and elections that this handle starts from now on. If their holder dies or its
+/// lease expires, nobody gets its permit for this long. The holder's requests in flight can then drain from a resource
+/// that cannot check fencing tokens. A release is never delayed.
+///
+/// \param delay_ms 0, the default, means no delay.
+/// \return BRUIT_OK, or BRUIT_E_UNSUPPORTED if the collection is of another kind.
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_data_set_lock_delay(data: *mut bruit_data, delay_ms: u64) -> c_int {
+    guard(|| with_agreed(data, |keys| keys.set_lock_delay(Duration::from_millis(delay_ms))).map(|()| 0))
 }
 
 /// Checks whether this handle still holds a lock, as far as this node knows. The check is cheap and local.
@@ -177,7 +189,7 @@ pub unsafe extern "C" fn bruit_data_hand_over(
 /// \param subscription receives an ID for bruit_node_unsubscribe(), which resigns, as does bruit_data_close(). May
 ///         be NULL.
 /// \return BRUIT_OK, or an error, after which this node is not a candidate:
-///         - BRUIT_E_LIMIT: this node already has 1,024 claims.
+///         - BRUIT_E_LIMIT: this node already has 131,072 claims, or the cluster 262,144.
 ///         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
 ///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
@@ -337,8 +349,8 @@ pub unsafe extern "C" fn bruit_node_voters(
 }
 
 /// Reconfigures the quorum to exactly these voters, preserving locks and keys. It blocks until the new voters have
-/// caught up and no longer depend on the old ones. Also update the option "quorum", which takes effect if every
-/// member restarts at once.
+/// caught up and no longer depend on the old ones. Also update the option "quorum", which takes effect if all voters
+/// restart without a store in "data_dir".
 ///
 /// \param names 1 to 9 comma-separated names, such as "a,b,d".
 /// \return BRUIT_OK, or:

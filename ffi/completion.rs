@@ -1,17 +1,25 @@
 //! The calls that report to a completion callback instead of blocking. Each runs the same task as its blocking form.
 
 use std::ffi::{c_char, c_int, c_void};
+use std::ptr;
+use std::sync::{Arc, OnceLock};
 
 use bruit_core::error::Result;
-use bruit_core::runtime::{Completion, Copies, DoneFn, Wait};
+use bruit_core::runtime::{Completion, Copies, DoneFn, Node, Wait};
+use zeroize::Zeroizing;
 
 use crate::callback::{User, bruit_free_fn};
 use crate::claim::list;
-use crate::convert::{bytes_or_text, function, invalid, text, texts, wait};
+use crate::convert::{bytes, bytes_or_text, check_flags, function, nonzero_wait, text, texts, wait};
 use crate::data::{Shared, agreed_write_of, bruit_data, bruit_write, convert, event_of, shared_of, write_of};
+use crate::entry::{Entry, bruit_entry};
 use crate::error::{BRUIT_OK, Running, guard, remember};
+use crate::exchange::{exchange_task, no_exchanges};
 use crate::filled::FilledArray;
+use crate::keys::{bruit_keys, scope};
+use crate::message::{BRUIT_LOOPBACK, BRUIT_ORDERED, to_all, topic_of};
 use crate::node::{bruit_node, node_of};
+use crate::transaction::{bruit_condition, transaction_of};
 
 /// Receives the outcome of a call whose name ends in _async. `status` is BRUIT_OK or an error of the blocking form,
 /// which bruit_last_error() describes during the callback. `result` is 0 after an error, and unless the call says
@@ -21,7 +29,7 @@ use crate::node::{bruit_node, node_of};
 /// callback, never from inside the call, and the rules of bruit_event_fn apply. The dispatcher thread may run it
 /// before the call has returned.
 ///
-/// - bruit_data_close() ends the handle's claims and waits with BRUIT_E_CANCELED. Agreed writes, releases and
+/// - bruit_data_close() ends the handle's claims, reads and waits with BRUIT_E_CANCELED. Agreed writes, releases and
 ///   handovers run to their end. It does not wait for any of these callbacks, so keep `user` valid until `free_fn`.
 /// - Stopping or freeing the node runs the remaining callbacks, with BRUIT_E_CANCELED if the operation had not
 ///   finished. They run inside that call, also with "dispatch" = "manual", or else after the callback that is running
@@ -35,6 +43,14 @@ use crate::node::{bruit_node, node_of};
 /// - BRUIT_E_LIMIT: 16,384 calls on this node already await their callbacks.
 /// - BRUIT_E_IO: the thread that serves all such calls of a node cannot be started.
 pub type bruit_done_fn = Option<unsafe extern "C" fn(status: c_int, result: u64, user: *mut c_void)>;
+
+/// Like bruit_done_fn, for a read. `entry` is NULL after an error, or with BRUIT_OK if the key does not exist. It is
+/// valid only during the call, unless you retain it with bruit_entry_ref().
+pub type bruit_read_fn = Option<unsafe extern "C" fn(status: c_int, entry: *const bruit_entry, user: *mut c_void)>;
+
+/// Like bruit_done_fn, for a report of keyrings. `keys` is NULL after an error. It is valid only during the call; do
+/// not free it.
+pub type bruit_keys_fn = Option<unsafe extern "C" fn(status: c_int, keys: *const bruit_keys, user: *mut c_void)>;
 
 /// Like bruit_data_claim(), without blocking. The callback's `result` is the fencing token. If the lock is granted but
 /// lost before the callback is dispatched, `status` is BRUIT_E_LOST.
@@ -106,7 +122,7 @@ pub unsafe extern "C" fn bruit_data_release_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (shared, wait) = (shared_of(data)?, timeout(timeout_ms)?);
+        let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
         // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
         let key = unsafe { bytes_or_text("key", key, key_len) }?.to_vec();
         let completion = register(callback, user, free_fn, |done| shared.agreed()?.node.completion(done))?;
@@ -130,7 +146,7 @@ pub unsafe extern "C" fn bruit_data_hand_over_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (shared, wait) = (shared_of(data)?, timeout(timeout_ms)?);
+        let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
         // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
         let key = unsafe { bytes_or_text("key", key, key_len) }?.to_vec();
         // SAFETY: NULL or a string, as the caller promises.
@@ -161,7 +177,7 @@ pub unsafe extern "C" fn bruit_data_write_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (shared, wait) = (shared_of(data)?, timeout(timeout_ms)?);
+        let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
         // SAFETY: NULL or `count` elements, as the caller promises.
         let (writes, copies) = (unsafe { FilledArray::new("writes", writes, count) }?, shared.copies(copies)?);
         let begin = || register(callback, user, free_fn, |done| completion_of(&shared, done));
@@ -203,10 +219,101 @@ pub unsafe extern "C" fn bruit_data_wait_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (shared, wait) = (shared_of(data)?, timeout(timeout_ms)?);
+        let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
         let copies = shared.copies(copies)?;
         let completion = register(callback, user, free_fn, |done| completion_of(&shared, done))?;
         run(completion, async move { wait_task(&shared, ticket, copies, wait).await.map(|()| 0) })
+    })
+}
+
+/// Like bruit_data_exchange(), without blocking. The callback's `result` is bruit_exchange.received.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_exchange_async(
+    data: *mut bruit_data,
+    member: *const c_char,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
+        // SAFETY: NULL or a string, as the caller promises.
+        let member = if member.is_null() { None } else { Some(unsafe { text("member", member) }?.to_owned()) };
+        if matches!(*shared, Shared::Agreed(_)) {
+            return Err(no_exchanges());
+        }
+        let completion = register(callback, user, free_fn, |done| completion_of(&shared, done))?;
+        run(completion, async move { Ok(exchange_task(&shared, member.as_deref(), wait).await?.received) })
+    })
+}
+
+/// Like bruit_data_transact(), without blocking. The callback's `result` is the revision.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_transact_async(
+    data: *mut bruit_data,
+    conditions: *const bruit_condition,
+    condition_count: usize,
+    writes: *const bruit_write,
+    count: usize,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
+        let keys = shared.agreed()?.keys.clone();
+        // SAFETY: NULL or that many elements, as the caller promises.
+        let transaction = unsafe { transaction_of(&keys, (conditions, condition_count), (writes, count)) }?;
+        let completion = register(callback, user, free_fn, |done| shared.agreed()?.node.completion(done))?;
+        run(completion, async move { keys.transact_task(transaction, wait).await })
+    })
+}
+
+/// Like bruit_data_get_consistent(), without blocking.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_get_consistent_async(
+    data: *const bruit_data,
+    key: *const c_void,
+    key_len: usize,
+    timeout_ms: c_int,
+    callback: bruit_read_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
+        // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
+        let key = unsafe { bytes_or_text("key", key, key_len) }?.to_vec();
+        let show = |found: &Option<Entry>| found.as_ref().map_or(ptr::null(), Entry::as_ptr);
+        let (callback, node) = (function(callback)?, shared.agreed()?.node.clone());
+        let read = async move { shared.agreed()?.get_consistent_task(&key, wait).await };
+        run_lending(&node, callback, user, free_fn, show, read)
+    })
+}
+
+/// Like bruit_data_revision(), without blocking. The callback's `result` is the revision.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_revision_async(
+    data: *const bruit_data,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
+        let completion = register(callback, user, free_fn, |done| shared.agreed()?.node.completion(done))?;
+        run(completion, async move { shared.agreed()?.revision_task(wait).await })
     })
 }
 
@@ -223,7 +330,7 @@ pub unsafe extern "C" fn bruit_node_set_voters_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (node, wait) = (node_of(node)?, timeout(timeout_ms)?);
+        let (node, wait) = (node_of(node)?, nonzero_wait(timeout_ms)?);
         // SAFETY: NULL or a string, as the caller promises.
         let names = unsafe { text("names", names) }?.to_owned();
         let completion = register(callback, user, free_fn, |done| node.completion(done))?;
@@ -244,7 +351,7 @@ pub unsafe extern "C" fn bruit_node_reset_voters_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (node, wait) = (node_of(node)?, timeout(timeout_ms)?);
+        let (node, wait) = (node_of(node)?, nonzero_wait(timeout_ms)?);
         // SAFETY: NULL or a string, as the caller promises.
         let names = unsafe { text("names", names) }?.to_owned();
         let completion = register(callback, user, free_fn, |done| node.completion(done))?;
@@ -266,7 +373,7 @@ pub unsafe extern "C" fn bruit_node_join_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (node, wait) = (node_of(node)?, timeout(timeout_ms)?);
+        let (node, wait) = (node_of(node)?, nonzero_wait(timeout_ms)?);
         // SAFETY: NULL or `count` strings, as the caller promises.
         let contacts = unsafe { texts("addresses", addresses, count) }?;
         let contacts: Vec<String> = contacts.into_iter().map(String::from).collect();
@@ -290,18 +397,170 @@ pub unsafe extern "C" fn bruit_node_settled_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (node, wait) = (node_of(node)?, timeout(timeout_ms)?);
+        let (node, wait) = (node_of(node)?, nonzero_wait(timeout_ms)?);
         let completion = register(callback, user, free_fn, |done| node.completion(done))?;
         run(completion, async move { node.settled_task(wait).await.map(|()| 0) })
     })
 }
 
-/// Rejects 0, with which a task would report success for an operation that it has only started.
-fn timeout(timeout_ms: c_int) -> Result<Wait> {
-    if timeout_ms == 0 || timeout_ms < -1 {
-        return Err(invalid(format!("timeout_ms is {timeout_ms}: expected a positive number, or -1 for no timeout")));
-    }
-    wait(timeout_ms)
+/// Like bruit_node_ping(), without blocking. The callback's `result` is the round-trip time in microseconds.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_ping_async(
+    node: *mut bruit_node,
+    member: *const c_char,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, wait) = (node_of(node)?, nonzero_wait(timeout_ms)?);
+        // SAFETY: NULL or a string, as the caller promises.
+        let member = unsafe { text("member", member) }?.to_owned();
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move { Ok(node.ping_task(&member, wait).await?.as_micros() as u64) })
+    })
+}
+
+/// Like bruit_node_sync(), without blocking. The callback's `result` is bruit_synced.learned.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_sync_async(
+    node: *mut bruit_node,
+    member: *const c_char,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, wait) = (node_of(node)?, nonzero_wait(timeout_ms)?);
+        // SAFETY: NULL or a string, as the caller promises.
+        let member = if member.is_null() { None } else { Some(unsafe { text("member", member) }?.to_owned()) };
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move { Ok(node.sync_task(member.as_deref(), wait).await?.learned) })
+    })
+}
+
+/// Like bruit_node_broadcast_wait(), without blocking. The callback's `result` is the number of listed members that did
+/// not acknowledge the message, so 0 with BRUIT_OK means that all have it.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_broadcast_wait_async(
+    node: *mut bruit_node,
+    topic: *const c_char,
+    data: *const c_void,
+    len: usize,
+    flags: u32,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, wait) = (node_of(node)?, nonzero_wait(timeout_ms)?);
+        // SAFETY: NULL or a string, NULL or `len` bytes, as the caller promises.
+        let (topic, data) = unsafe { (topic_of(topic)?.to_owned(), bytes("data", data, len)?.to_vec()) };
+        check_flags!(flags, BRUIT_LOOPBACK | BRUIT_ORDERED)?;
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move {
+            let reach = node.broadcast_task(&topic, &data, to_all(flags), &[], wait).await?;
+            Ok(reach.listed.saturating_sub(reach.reached) as u64)
+        })
+    })
+}
+
+/// Like bruit_keys_install(), without blocking. The callback's `result` counts the members that did not respond.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_keys_install_async(
+    node: *mut bruit_node,
+    key: *const c_void,
+    len: usize,
+    flags: u32,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, scope) = (node_of(node)?, scope(flags, nonzero_wait(timeout_ms)?)?);
+        // SAFETY: NULL or `len` bytes, as the caller promises.
+        let key = Zeroizing::new(unsafe { bytes("key", key, len) }?.to_vec());
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move { Ok(node.install_key_task(&key, scope).await?.silent.len() as u64) })
+    })
+}
+
+/// Like bruit_keys_use(), without blocking. The callback's `result` counts the members that did not respond.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_keys_use_async(
+    node: *mut bruit_node,
+    key: *const c_void,
+    len: usize,
+    flags: u32,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, scope) = (node_of(node)?, scope(flags, nonzero_wait(timeout_ms)?)?);
+        // SAFETY: NULL or `len` bytes, as the caller promises.
+        let key = Zeroizing::new(unsafe { bytes("key", key, len) }?.to_vec());
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move { Ok(node.use_key_task(&key, scope).await?.silent.len() as u64) })
+    })
+}
+
+/// Like bruit_keys_remove(), without blocking. The callback's `result` counts the members that did not respond.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_keys_remove_async(
+    node: *mut bruit_node,
+    key: *const c_void,
+    len: usize,
+    flags: u32,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, scope) = (node_of(node)?, scope(flags, nonzero_wait(timeout_ms)?)?);
+        // SAFETY: NULL or `len` bytes, as the caller promises.
+        let key = Zeroizing::new(unsafe { bytes("key", key, len) }?.to_vec());
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        run(completion, async move { Ok(node.remove_key_task(&key, scope).await?.silent.len() as u64) })
+    })
+}
+
+/// Like bruit_keys_list(), without blocking.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_keys_list_async(
+    node: *mut bruit_node,
+    flags: u32,
+    timeout_ms: c_int,
+    callback: bruit_keys_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, scope) = (node_of(node)?, scope(flags, nonzero_wait(timeout_ms)?)?);
+        let asking = node.clone();
+        let list = async move { asking.keys_task(scope).await.map(bruit_keys::new) };
+        run_lending(&node, function(callback)?, user, free_fn, ptr::from_ref, list)
+    })
 }
 
 /// Once this has succeeded the callback will run, so the call must not fail any more.
@@ -328,6 +587,34 @@ fn register(
 fn run(completion: Completion, task: impl Future<Output = Result<u64>> + Send + 'static) -> Result<c_int> {
     completion.run(Box::pin(task));
     Ok(BRUIT_OK)
+}
+
+/// Like `register` and `run`, for a callback that borrows the task's result through the pointer that `show` returns.
+fn run_lending<T: Send + Sync + 'static, Shown: 'static>(
+    node: &Node,
+    callback: unsafe extern "C" fn(c_int, *const Shown, *mut c_void),
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+    show: fn(&T) -> *const Shown,
+    task: impl Future<Output = Result<T>> + Send + 'static,
+) -> Result<c_int> {
+    let result = Arc::new(OnceLock::new());
+    let lent = result.clone();
+    let completion = User::offer(user, free_fn, |user| {
+        node.completion(Box::new(move |outcome| {
+            let (status, shown) = match outcome.inspect_err(remember) {
+                Ok(_) => (BRUIT_OK, show(lent.get().expect("set before the task succeeded"))),
+                Err(error) => (error.code as c_int, ptr::null()),
+            };
+            let _theirs = Running::a_callback();
+            // SAFETY: the caller vouches for the callback and its data, which lives as long as `user`.
+            unsafe { callback(status, shown, user.data()) };
+        }))
+    })?;
+    run(completion, async move {
+        let _ = result.set(task.await?);
+        Ok(0)
+    })
 }
 
 fn completion_of(shared: &Shared, done: DoneFn) -> Result<Completion> {

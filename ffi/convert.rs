@@ -193,6 +193,14 @@ pub fn wait(timeout_ms: c_int) -> Result<Wait> {
     }
 }
 
+/// Like `wait`, but rejects 0, for calls that must report an operation's outcome.
+pub fn nonzero_wait(timeout_ms: c_int) -> Result<Wait> {
+    if timeout_ms == 0 || timeout_ms < -1 {
+        return Err(invalid(format!("timeout_ms is {timeout_ms}: expected a positive number, or -1 for no timeout")));
+    }
+    wait(timeout_ms)
+}
+
 /// Converts a count to a return value.
 pub fn count(n: usize) -> c_int {
     c_int::try_from(n).unwrap_or(c_int::MAX)

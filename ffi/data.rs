@@ -51,6 +51,9 @@ pub const BRUIT_WRITE_IF: u32 = 2;
 /// bruit_write.flags: write only if the key still has `version` in the local replica. This gives no mutual
 /// exclusion: concurrent writes on different members both succeed, and the last writer wins.
 pub const BRUIT_WRITE_IF_LOCAL: u32 = 4;
+/// bruit_write.flags, for bruit_data_transact(): delete the value when this member leaves, exits or loses its lease.
+/// Closing the handle does not delete it.
+pub const BRUIT_WRITE_EPHEMERAL: u32 = 16;
 
 /// bruit_data_wait(): wait for a majority of the replica set, counting this node.
 pub const BRUIT_MAJORITY: c_int = -1;
@@ -97,7 +100,7 @@ pub struct bruit_write {
     pub number: i64,
     /// With BRUIT_WRITE_IF or BRUIT_WRITE_IF_LOCAL, the expected version. 0 requires the key to be absent.
     pub version: u64,
-    /// The TTL of the value or element. 0 never expires.
+    /// The TTL of the value or element. 0 never expires. Agreed keys accept it only in bruit_data_transact().
     pub ttl_ms: u64,
 }
 
@@ -135,7 +138,7 @@ pub type bruit_entry_fn = Option<unsafe extern "C" fn(entry: *const bruit_entry,
 ///           "data_dir".
 ///         - BRUIT_E_INVALID: the name is malformed, the kind is unknown, "window" is set for a kind other than a
 ///           counter, or the option "max_message" is below 1 MiB.
-///         - BRUIT_E_LIMIT: this node already has 1,024 collections open, or 32 of the kind BRUIT_DATA_AGREED.
+///         - BRUIT_E_LIMIT: this node already has 1,024 collections open, or 1,024 of the kind BRUIT_DATA_AGREED.
 ///         - BRUIT_E_IO: "data_dir" cannot be read or written.
 ///         - BRUIT_E_BUSY: another node is using "data_dir".
 ///         - BRUIT_E_CORRUPT: the file in "data_dir" holds something else.
@@ -195,15 +198,16 @@ pub extern "C" fn bruit_data_close(data: *mut bruit_data) -> c_int {
 /// function, bruit_data_write() and bruit_data_delete() block until the voters commit, at most for the option
 /// "quorum_lease". In an event loop, use bruit_data_write_async().
 ///
-/// \param key at most 4 KiB. BRUIT_DATA_AGREED: at most 1 KiB including the collection's name, and 16 KiB for all
-///         the keys and values of one call. BRUIT_DATA_LOG: a topic, at most 64 bytes of UTF-8 without control
-///         characters.
+/// \param key at most 4 KiB. BRUIT_DATA_AGREED: at most 1 KiB including the collection's name; the option
+///         "quorum_max_write" limits all the keys and values of one call. BRUIT_DATA_LOG: a topic, at most 64 bytes of
+///         UTF-8 without control characters.
 /// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
 /// \param value at most 256 KiB. For a set, NULL with a `len` of 0.
 /// \param len the length of `value` in bytes, or BRUIT_TEXT.
 /// \return BRUIT_OK, or an error. Unless noted, an error changes nothing:
 ///         - BRUIT_E_TOO_BIG: the key or value is too large.
-///         - BRUIT_E_LIMIT: the write would exceed the option "collection_bytes" or "collection_own_bytes".
+///         - BRUIT_E_LIMIT: the write would exceed the option "collection_bytes" or "collection_own_bytes", or for
+///           agreed keys "quorum_max_keys" or "quorum_max_bytes".
 ///         - BRUIT_E_UNSUPPORTED: a value was given for a set, or the collection is a counter (use
 ///           bruit_data_add()).
 ///         - BRUIT_E_STATE: the node is not running.
@@ -280,8 +284,8 @@ pub unsafe extern "C" fn bruit_data_delete(data: *mut bruit_data, key: *const c_
 }
 
 /// Applies a batch of writes atomically on this node: all succeed or none does, and no local call sees a partial
-/// batch. Another member may briefly see part of a batch, except in a log. Batching is much faster than appending
-/// events to a log one by one.
+/// batch. Another member may briefly see part of a batch, except in a log or BRUIT_DATA_AGREED. Batching is much
+/// faster than appending events to a log one by one.
 ///
 /// This example replaces a value only if it is unchanged locally, and gives the new value a TTL of one minute:
 ///
@@ -364,7 +368,7 @@ pub extern "C" fn bruit_data_wait(data: *mut bruit_data, ticket: u64, copies: c_
 }
 
 /// Reads a key from the local replica. With BRUIT_DATA_AGREED, a locked key exists even if it has no value, and the
-/// replica may be stale or still empty unless you call bruit_data_wait() first.
+/// replica may be stale or still empty unless you call bruit_data_wait() first; see bruit_data_get_consistent().
 ///
 /// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
 /// \param out receives the entry. Release it with bruit_entry_unref(). May be NULL to test for existence.
@@ -460,7 +464,8 @@ pub unsafe extern "C" fn bruit_data_siblings(
 /// To resume, pass an entry's `position` as `from`. Only later changes are reported, although the last one before
 /// them may repeat. A position is valid for the last 4,096 changes, while the collection stays open on this node;
 /// otherwise the first entry is BRUIT_ENTRY_GAP. In a log, a position is valid while the store retains the event
-/// before it, even across restarts, but only on this member. BRUIT_DATA_AGREED has no positions.
+/// before it, even across restarts, but only on this member. For BRUIT_DATA_AGREED, `from` must be 0; resume with
+/// bruit_data_watch_since().
 ///
 /// \param prefix report only keys or topics with this prefix. NULL with a `prefix_len` of 0 matches all.
 /// \param prefix_len the length of `prefix` in bytes, or BRUIT_TEXT.
@@ -490,9 +495,9 @@ pub unsafe extern "C" fn bruit_data_on_entry(
                 collection.on_change(prefix, (from > 0).then_some(Position::from(from)), Box::new(report))
             }
             Shared::Log(log) => on_event(log, prefix, (from > 0).then_some(Place::from(from)), report),
-            Shared::Agreed(_) if from > 0 => {
-                Err(invalid(format!("from is {from}: expected 0, because agreed keys have no positions")))
-            }
+            Shared::Agreed(_) if from > 0 => Err(invalid(format!(
+                "from is {from}: expected 0, because agreed keys have no positions; use bruit_data_watch_since()"
+            ))),
             Shared::Agreed(keys) => keys.on_change(prefix, report),
         })?;
         subscription.put(id);
@@ -537,7 +542,7 @@ impl Shared {
         match self {
             Shared::Agreed(keys) => Ok(keys),
             _ => {
-                let text = "locks and elections need consensus: expected a BRUIT_DATA_AGREED collection";
+                let text = "locks, elections, transactions and revisions need consensus: expected a BRUIT_DATA_AGREED collection";
                 Err(Error::new(Code::Unsupported, text))
             }
         }
@@ -638,16 +643,18 @@ pub(crate) fn convert<T>(
 /// The pointers in `write` are NULL or point to strings or bytes that are not modified during `'a`.
 pub(crate) unsafe fn agreed_write_of<'a>(write: &bruit_write) -> Result<AgreedWrite<'a>> {
     let &bruit_write { flags, number, version, ttl_ms, .. } = write;
+    // Released programs can rely on bruit_data_write() rejecting a TTL.
+    if ttl_ms != 0 || flags & BRUIT_WRITE_EPHEMERAL != 0 {
+        return Err(invalid("ttl_ms or BRUIT_WRITE_EPHEMERAL is set: expected neither, or use bruit_data_transact()"));
+    }
     check_flags!(flags, BRUIT_WRITE_DELETE | BRUIT_WRITE_IF)?;
     // SAFETY: as promised.
     let (key, value) =
         unsafe { (bytes_or_text("key", write.key, write.key_len)?, bytes_or_text("value", write.value, write.len)?) };
     let (deletes, is_conditional) = (flags & BRUIT_WRITE_DELETE != 0, flags & BRUIT_WRITE_IF != 0);
     // Reject fields that would be ignored: they indicate a caller's bug.
-    if number != 0 || ttl_ms != 0 {
-        return Err(invalid(format!(
-            "number is {number}, ttl_ms is {ttl_ms}: expected 0, because agreed keys support neither"
-        )));
+    if number != 0 {
+        return Err(invalid(format!("number is {number}: expected 0, because agreed keys are not counters")));
     }
     if deletes && !value.is_empty() {
         return Err(invalid(format!("len is {}: expected 0, because this write deletes the key", value.len())));

@@ -24,6 +24,8 @@ pub const BRUIT_ENTRY_READY: u32 = 3;
 /// contents follow. In an event log: `number` events are missing here, or an unknown number if it is 0. It has no
 /// key.
 pub const BRUIT_ENTRY_GAP: u32 = 4;
+/// bruit_data_watch_since(): the watch has ended with the error in `status`, which `value` describes. It has no key.
+pub const BRUIT_ENTRY_FAILED: u32 = 5;
 
 /// bruit_entry.flags: this node wrote the value. With BRUIT_IS_HELD: this handle holds the lock.
 pub const BRUIT_IS_OWN: u32 = 1;
@@ -31,6 +33,8 @@ pub const BRUIT_IS_OWN: u32 = 1;
 pub const BRUIT_IS_HELD: u32 = 2;
 /// BRUIT_DATA_AGREED: the value predates the loss of a majority of the voters, so later writes may have been lost.
 pub const BRUIT_IS_OLD: u32 = 4;
+/// bruit_data_watch_since(): this is the last change that the watch reports of its transaction.
+pub const BRUIT_IS_LAST: u32 = 8;
 
 /// An entry of a collection or an event of a log. It is immutable and may outlive its collection and node.
 #[repr(C)]
@@ -41,7 +45,7 @@ pub struct bruit_entry {
     pub kind: u32,
     /// BRUIT_IS_* flags.
     pub flags: u32,
-    /// Always BRUIT_OK.
+    /// BRUIT_OK, except for BRUIT_ENTRY_FAILED.
     pub status: i32,
     /// The key, set element or event topic, followed by a NUL that `key_len` excludes. Never NULL.
     pub key: *const c_void,
@@ -173,6 +177,7 @@ unsafe impl Sync for Entry {}
 pub struct Parts<'a> {
     pub kind: u32,
     pub flags: u32,
+    pub status: i32,
     pub key: &'a [u8],
     pub value: Option<&'a Blob>,
     pub member: &'a str,
@@ -220,7 +225,7 @@ impl Entry {
     }
 
     pub fn new(shown: &Parts<'_>) -> Entry {
-        let &Parts { kind, flags, key, value, member, number, version, position, writer, created_ms } = shown;
+        let &Parts { kind, flags, status, key, value, member, number, version, position, writer, created_ms } = shown;
         let (copied, shared): (&[u8], _) = match value {
             Some(value) if value.len() > COPIED_MAX => (&[], Some(value)),
             Some(value) => (value, None),
@@ -241,7 +246,7 @@ impl Entry {
                 size: size_of::<bruit_entry>() as u32,
                 kind,
                 flags,
-                status: 0,
+                status,
                 key: copy(key, key_at).cast(),
                 value: shared.map_or(copied, |value| value.as_ptr()).cast(),
                 key_len: key.len(),

@@ -30,6 +30,7 @@ pub fn event_entry(event: &LogEvent, position: u64) -> Entry {
     Entry::new(&Parts {
         kind: BRUIT_ENTRY_PUT,
         flags: if event.is_own { BRUIT_IS_OWN } else { 0 },
+        status: 0,
         key: &event.topic,
         value: Some(&event.data),
         member: &event.member,

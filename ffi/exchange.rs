@@ -3,8 +3,9 @@
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr;
 
-use bruit_core::error::{Code, Error};
-use bruit_core::runtime::{Activity, ActivityFilter, Choice, Exchange};
+use bruit_core::error::{Code, Error, Result};
+use bruit_core::runtime::task::block_on;
+use bruit_core::runtime::{Activity, ActivityFilter, Choice, Exchange, Wait};
 
 use crate::callback::{User, bruit_free_fn};
 use crate::convert::{Out, bytes_or_text, c_string, function, invalid, known_bits, text, wait};
@@ -116,11 +117,7 @@ pub unsafe extern "C" fn bruit_data_exchange(
         };
         places.check_size()?;
         let wait = wait(timeout_ms)?;
-        let done = with_shared(data, |shared| match shared {
-            Shared::Gossiped(collection) => collection.exchange(member, wait),
-            Shared::Log(log) => log.exchange(member, wait),
-            Shared::Agreed(_) => Err(agreed()),
-        })?;
+        let done = with_shared(data, |shared| block_on(exchange_task(shared, member, wait)))?;
         if places.len() > 0 {
             // SAFETY: it is the caller's to be written.
             unsafe { places.put(0, exchange_of(&done)) };
@@ -150,7 +147,7 @@ pub extern "C" fn bruit_data_choose_by(data: *mut bruit_data, choice: u32) -> c_
         with_shared(data, |shared| match shared {
             Shared::Gossiped(collection) => collection.choose_by(choice),
             Shared::Log(log) => log.choose_by(choice),
-            Shared::Agreed(_) => Err(agreed()),
+            Shared::Agreed(_) => Err(no_exchanges()),
         })?;
         Ok(0)
     })
@@ -217,7 +214,15 @@ pub unsafe extern "C" fn bruit_data_on_activity(
     })
 }
 
-fn agreed() -> Error {
+pub(crate) async fn exchange_task(shared: &Shared, member: Option<&str>, wait: Wait) -> Result<Exchange> {
+    match shared {
+        Shared::Gossiped(collection) => collection.exchange_task(member, wait).await,
+        Shared::Log(log) => log.exchange_task(member, wait).await,
+        Shared::Agreed(_) => Err(no_exchanges()),
+    }
+}
+
+pub(crate) fn no_exchanges() -> Error {
     let text = "BRUIT_DATA_AGREED is replicated by Raft, not anti-entropy: expected another kind of collection";
     Error::new(Code::Unsupported, text)
 }

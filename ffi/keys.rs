@@ -4,7 +4,7 @@ use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
 
 use bruit_core::error::Result;
-use bruit_core::runtime::{KeyReport, KeyScope, MemberKeys, Node};
+use bruit_core::runtime::{KeyReport, KeyScope, MemberKeys, Node, Wait};
 
 use crate::convert::{Out, bytes, c_string, check_flags, count, invalid, wait};
 use crate::error::{guard, guard_or, guard_ptr};
@@ -125,7 +125,7 @@ pub unsafe extern "C" fn bruit_keys_list(
         let node = node_of(node)?;
         // SAFETY: NULL or valid, as the caller promises.
         let out = unsafe { Out::new("out", out) }?;
-        let report = node.keys(scope(flags, timeout_ms)?)?;
+        let report = node.keys(scope(flags, wait(timeout_ms)?)?)?;
         let silent = report.silent.len();
         out.put(Box::into_raw(Box::new(bruit_keys::new(report))));
         Ok(count(silent))
@@ -177,7 +177,7 @@ unsafe fn change(
         let node = node_of(node)?;
         // SAFETY: NULL or `len` bytes, and NULL or valid, as the caller promises.
         let (key, out) = unsafe { (bytes("key", key, len)?, Out::optional(out)) };
-        let report = what(&node, key, scope(flags, timeout_ms)?)?;
+        let report = what(&node, key, scope(flags, wait(timeout_ms)?)?)?;
         let silent = report.silent.len();
         out.put_with(|| Box::into_raw(Box::new(bruit_keys::new(report))));
         Ok(count(silent))
@@ -191,14 +191,13 @@ unsafe fn given<'a>(keys: *const bruit_keys) -> Result<&'a bruit_keys> {
     unsafe { keys.as_ref() }.ok_or_else(|| invalid("keys is NULL: expected a bruit_keys"))
 }
 
-fn scope(flags: u32, timeout_ms: c_int) -> Result<KeyScope> {
+pub(crate) fn scope(flags: u32, wait: Wait) -> Result<KeyScope> {
     check_flags!(flags, BRUIT_KEYS_EVERYWHERE)?;
-    let wait = wait(timeout_ms)?;
     Ok(if flags == 0 { KeyScope::Here } else { KeyScope::Everywhere(wait) })
 }
 
 impl bruit_keys {
-    fn new(report: KeyReport) -> bruit_keys {
+    pub(crate) fn new(report: KeyReport) -> bruit_keys {
         let answered = report.members.iter().map(|MemberKeys { name, opens, seals, .. }| {
             let opens: Box<[u64]> = opens.iter().map(|key| key.0).collect();
             (1, (c_string(name), opens), seals.map_or(0, |key| key.0))

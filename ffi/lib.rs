@@ -122,10 +122,16 @@ mod exchange;
 // "quorum" names, grant them. See docs/guides/locks.md.
 mod claim;
 
+// # Transactions and revisions
+//
+// Conditional writes, keys with a lifetime, linearizable reads and watches from a revision, on a BRUIT_DATA_AGREED
+// collection. See docs/guides/agreed-keys.md.
+mod transaction;
+
 // # Completion callbacks
 //
-// Non-blocking forms of the calls that wait for the voters, for acknowledgements or for a join. Use them in an event
-// loop. bruit_done_fn states the rules that they share.
+// Non-blocking forms of the calls that wait for the voters or for other members. Use them in an event loop.
+// bruit_done_fn states the rules that they share.
 mod completion;
 
 // # Logical clocks
@@ -156,6 +162,6 @@ mod testing;
 pub use {
     callback::*, claim::*, completion::*, config::*, data::*, entry::*, error::*, event::*, event_log::*, exchange::*,
     finding::*, group::*, insight::*, keys::*, members::*, membership::*, message::*, metadata::*, node::*,
-    ping_and_sync::*, query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*, transport::*,
-    vector_clock::*, version::*,
+    ping_and_sync::*, query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*,
+    transaction::*, transport::*, vector_clock::*, version::*,
 };

@@ -738,7 +738,7 @@ fn patience(flags: u32) -> Wait {
     if flags & BRUIT_WAIT != 0 { Wait::Forever } else { Wait::Now }
 }
 
-fn to_all(flags: u32) -> ToAll {
+pub(crate) fn to_all(flags: u32) -> ToAll {
     ToAll { loopback: flags & BRUIT_LOOPBACK != 0, ordered: flags & BRUIT_ORDERED != 0 }
 }
 

@@ -118,6 +118,7 @@ pub unsafe extern "C" fn bruit_text_read(
         let parts = Parts {
             kind: BRUIT_ENTRY_PUT,
             flags: 0,
+            status: 0,
             key: b"",
             value: Some(&text),
             member: "",

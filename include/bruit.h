@@ -82,10 +82,11 @@
  * 14. Event logs and custom stores
  * 15. Anti-entropy and log activity
  * 16. Locks and leader election
- * 17. Completion callbacks
- * 18. Logical clocks
- * 19. Metrics and diagnostics
- * 20. Fault injection
+ * 17. Transactions and revisions
+ * 18. Completion callbacks
+ * 19. Logical clocks
+ * 20. Metrics and diagnostics
+ * 21. Fault injection
  */
 
 #ifndef BRUIT_H
@@ -2534,6 +2535,9 @@ int bruit_identity_certify(const char *authority_file,
  */
 #define BRUIT_ENTRY_GAP 4
 
+/** bruit_data_watch_since(): the watch has ended with the error in `status`, which `value` describes. It has no key. */
+#define BRUIT_ENTRY_FAILED 5
+
 /** bruit_entry.flags: this node wrote the value. With BRUIT_IS_HELD: this handle holds the lock. */
 #define BRUIT_IS_OWN 1
 
@@ -2542,6 +2546,9 @@ int bruit_identity_certify(const char *authority_file,
 
 /** BRUIT_DATA_AGREED: the value predates the loss of a majority of the voters, so later writes may have been lost. */
 #define BRUIT_IS_OLD 4
+
+/** bruit_data_watch_since(): this is the last change that the watch reports of its transaction. */
+#define BRUIT_IS_LAST 8
 
 /** Pass as a length, where a function documents it, to mean that the data is a NUL-terminated string. */
 #define BRUIT_TEXT ((size_t)-1)
@@ -2595,6 +2602,12 @@ int bruit_identity_certify(const char *authority_file,
  */
 #define BRUIT_WRITE_IF_LOCAL 4
 
+/**
+ * bruit_write.flags, for bruit_data_transact(): delete the value when this member leaves, exits or loses its lease.
+ * Closing the handle does not delete it.
+ */
+#define BRUIT_WRITE_EPHEMERAL 16
+
 /** bruit_data_wait(): wait for a majority of the replica set, counting this node. */
 #define BRUIT_MAJORITY (-1)
 
@@ -2635,7 +2648,7 @@ typedef struct bruit_entry {
     uint32_t kind;
     /** BRUIT_IS_* flags. */
     uint32_t flags;
-    /** Always BRUIT_OK. */
+    /** BRUIT_OK, except for BRUIT_ENTRY_FAILED. */
     int32_t status;
     /** The key, set element or event topic, followed by a NUL that `key_len` excludes. Never NULL. */
     const void *key;
@@ -2683,7 +2696,7 @@ typedef struct bruit_write {
     int64_t number;
     /** With BRUIT_WRITE_IF or BRUIT_WRITE_IF_LOCAL, the expected version. 0 requires the key to be absent. */
     uint64_t version;
-    /** The TTL of the value or element. 0 never expires. */
+    /** The TTL of the value or element. 0 never expires. Agreed keys accept it only in bruit_data_transact(). */
     uint64_t ttl_ms;
 } bruit_write;
 
@@ -2746,7 +2759,7 @@ void bruit_entries_free(bruit_entries *entries);
  *           "data_dir".
  *         - BRUIT_E_INVALID: the name is malformed, the kind is unknown, "window" is set for a kind other than a
  *           counter, or the option "max_message" is below 1 MiB.
- *         - BRUIT_E_LIMIT: this node already has 1,024 collections open, or 32 of the kind BRUIT_DATA_AGREED.
+ *         - BRUIT_E_LIMIT: this node already has 1,024 collections open, or 1,024 of the kind BRUIT_DATA_AGREED.
  *         - BRUIT_E_IO: "data_dir" cannot be read or written.
  *         - BRUIT_E_BUSY: another node is using "data_dir".
  *         - BRUIT_E_CORRUPT: the file in "data_dir" holds something else.
@@ -2777,15 +2790,16 @@ int bruit_data_close(bruit_data *data);
  * function, bruit_data_write() and bruit_data_delete() block until the voters commit, at most for the option
  * "quorum_lease". In an event loop, use bruit_data_write_async().
  *
- * \param key at most 4 KiB. BRUIT_DATA_AGREED: at most 1 KiB including the collection's name, and 16 KiB for all
- *         the keys and values of one call. BRUIT_DATA_LOG: a topic, at most 64 bytes of UTF-8 without control
- *         characters.
+ * \param key at most 4 KiB. BRUIT_DATA_AGREED: at most 1 KiB including the collection's name; the option
+ *         "quorum_max_write" limits all the keys and values of one call. BRUIT_DATA_LOG: a topic, at most 64 bytes of
+ *         UTF-8 without control characters.
  * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
  * \param value at most 256 KiB. For a set, NULL with a `len` of 0.
  * \param len the length of `value` in bytes, or BRUIT_TEXT.
  * \return BRUIT_OK, or an error. Unless noted, an error changes nothing:
  *         - BRUIT_E_TOO_BIG: the key or value is too large.
- *         - BRUIT_E_LIMIT: the write would exceed the option "collection_bytes" or "collection_own_bytes".
+ *         - BRUIT_E_LIMIT: the write would exceed the option "collection_bytes" or "collection_own_bytes", or for
+ *           agreed keys "quorum_max_keys" or "quorum_max_bytes".
  *         - BRUIT_E_UNSUPPORTED: a value was given for a set, or the collection is a counter (use
  *           bruit_data_add()).
  *         - BRUIT_E_STATE: the node is not running.
@@ -2823,8 +2837,8 @@ int bruit_data_delete(bruit_data *data, const void *key, size_t key_len);
 
 /**
  * Applies a batch of writes atomically on this node: all succeed or none does, and no local call sees a partial
- * batch. Another member may briefly see part of a batch, except in a log. Batching is much faster than appending
- * events to a log one by one.
+ * batch. Another member may briefly see part of a batch, except in a log or BRUIT_DATA_AGREED. Batching is much
+ * faster than appending events to a log one by one.
  *
  * This example replaces a value only if it is unchanged locally, and gives the new value a TTL of one minute:
  *
@@ -2878,7 +2892,7 @@ int bruit_data_wait(bruit_data *data, uint64_t ticket, int copies, int timeout_m
 
 /**
  * Reads a key from the local replica. With BRUIT_DATA_AGREED, a locked key exists even if it has no value, and the
- * replica may be stale or still empty unless you call bruit_data_wait() first.
+ * replica may be stale or still empty unless you call bruit_data_wait() first; see bruit_data_get_consistent().
  *
  * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
  * \param out receives the entry. Release it with bruit_entry_unref(). May be NULL to test for existence.
@@ -2929,7 +2943,8 @@ int bruit_data_siblings(const bruit_data *data, const void *key, size_t key_len,
  * To resume, pass an entry's `position` as `from`. Only later changes are reported, although the last one before
  * them may repeat. A position is valid for the last 4,096 changes, while the collection stays open on this node;
  * otherwise the first entry is BRUIT_ENTRY_GAP. In a log, a position is valid while the store retains the event
- * before it, even across restarts, but only on this member. BRUIT_DATA_AGREED has no positions.
+ * before it, even across restarts, but only on this member. For BRUIT_DATA_AGREED, `from` must be 0; resume with
+ * bruit_data_watch_since().
  *
  * \param prefix report only keys or topics with this prefix. NULL with a `prefix_len` of 0 matches all.
  * \param prefix_len the length of `prefix` in bytes, or BRUIT_TEXT.
@@ -3461,7 +3476,7 @@ typedef struct bruit_candidacy {
  *         - BRUIT_E_BUSY: the lock is held and `timeout_ms` is 0, or the voters have just started and grant nothing
  *           for one lease.
  *         - BRUIT_E_NO_QUORUM: no majority of the voters responded.
- *         - BRUIT_E_LIMIT: this node already has 1,024 claims.
+ *         - BRUIT_E_LIMIT: this node already has 131,072 claims, or the cluster 262,144.
  *         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
  *         - BRUIT_E_STATE: the node is not running.
  *         - BRUIT_E_CANCELED: the node stopped or the handle was closed during the call.
@@ -3482,6 +3497,16 @@ int bruit_data_claim_with(bruit_data *data,
                           uint32_t priority,
                           int timeout_ms,
                           uint64_t *fence);
+
+/**
+ * Sets the lock delay of the claims and elections that this handle starts from now on. If their holder dies or its
+ * lease expires, nobody gets its permit for this long. The holder's requests in flight can then drain from a resource
+ * that cannot check fencing tokens. A release is never delayed.
+ *
+ * \param delay_ms 0, the default, means no delay.
+ * \return BRUIT_OK, or BRUIT_E_UNSUPPORTED if the collection is of another kind.
+ */
+int bruit_data_set_lock_delay(bruit_data *data, uint64_t delay_ms);
 
 /**
  * Checks whether this handle still holds a lock, as far as this node knows. The check is cheap and local.
@@ -3553,7 +3578,7 @@ int bruit_data_hand_over(bruit_data *data,
  * \param subscription receives an ID for bruit_node_unsubscribe(), which resigns, as does bruit_data_close(). May
  *         be NULL.
  * \return BRUIT_OK, or an error, after which this node is not a candidate:
- *         - BRUIT_E_LIMIT: this node already has 1,024 claims.
+ *         - BRUIT_E_LIMIT: this node already has 131,072 claims, or the cluster 262,144.
  *         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
  *         - BRUIT_E_STATE: the node is not running.
  */
@@ -3628,8 +3653,8 @@ int bruit_node_voters(const bruit_node *node, char *buf, size_t cap, size_t *len
 
 /**
  * Reconfigures the quorum to exactly these voters, preserving locks and keys. It blocks until the new voters have
- * caught up and no longer depend on the old ones. Also update the option "quorum", which takes effect if every
- * member restarts at once.
+ * caught up and no longer depend on the old ones. Also update the option "quorum", which takes effect if all voters
+ * restart without a store in "data_dir".
  *
  * \param names 1 to 9 comma-separated names, such as "a,b,d".
  * \return BRUIT_OK, or:
@@ -3658,10 +3683,158 @@ int bruit_node_set_voters(bruit_node *node, const char *names, int timeout_ms);
 int bruit_node_reset_voters(bruit_node *node, const char *names, int timeout_ms);
 
 /* ==================================================================================================================
- * 17. Completion callbacks
+ * 17. Transactions and revisions
  *
- * Non-blocking forms of the calls that wait for the voters, for acknowledgements or for a join. Use them in an event
- * loop. bruit_done_fn states the rules that they share.
+ * Conditional writes, keys with a lifetime, linearizable reads and watches from a revision, on a BRUIT_DATA_AGREED
+ * collection. See docs/guides/agreed-keys.md.
+ * ================================================================================================================== */
+
+/**
+ * bruit_condition.kind: compare the key's version with `version`. A key with neither a value nor a holder has
+ * version 0.
+ */
+#define BRUIT_WHEN_VERSION 1
+
+/** Compare the key's value with `value`, bytewise. A missing value is less than any value, including "". */
+#define BRUIT_WHEN_VALUE 2
+
+/** The key has no value or, with BRUIT_NOT_EQUAL, has one. */
+#define BRUIT_WHEN_ABSENT 3
+
+/** The lock or leadership on the key is still held with the fencing token in `version`. */
+#define BRUIT_WHEN_HELD 4
+
+/** bruit_condition.compare: the key's version or value equals the given one. */
+#define BRUIT_EQUAL 0
+
+/** It differs from the given one. */
+#define BRUIT_NOT_EQUAL 1
+
+/** It is less than the given one. */
+#define BRUIT_LESS 2
+
+/** It is at most the given one. */
+#define BRUIT_LESS_OR_EQUAL 3
+
+/** It is greater than the given one. */
+#define BRUIT_GREATER 4
+
+/** It is at least the given one. */
+#define BRUIT_GREATER_OR_EQUAL 5
+
+/** One condition of bruit_data_transact(). Zero-initialize it, then set `size` and the fields that its kind uses. */
+typedef struct bruit_condition {
+    /** sizeof(bruit_condition). */
+    uint32_t size;
+    /** One of BRUIT_WHEN_*. */
+    uint32_t kind;
+    /** BRUIT_EQUAL or another comparison. Must be 0 for BRUIT_WHEN_HELD. */
+    uint32_t compare;
+    /** Must be 0. */
+    uint32_t reserved;
+    /** The version or the fencing token. */
+    uint64_t version;
+    /** The key to test. */
+    const void *key;
+    /** For BRUIT_WHEN_VALUE, the value to compare with. */
+    const void *value;
+    /** The length of `key` in bytes, or BRUIT_TEXT. */
+    size_t key_len;
+    /** The length of `value` in bytes, or BRUIT_TEXT. */
+    size_t len;
+    /** For BRUIT_WHEN_HELD, the collection of the lock, or NULL for that of the transaction. */
+    const bruit_data *data;
+} bruit_condition;
+
+/**
+ * Applies writes atomically if all conditions hold when the voters commit them. This example writes only while a lock
+ * is held, so a paused holder cannot overwrite its successor's work:
+ *
+ *     bruit_condition held = {0};
+ *     held.size = sizeof held;
+ *     held.kind = BRUIT_WHEN_HELD;
+ *     held.key = "nightly", held.key_len = BRUIT_TEXT;
+ *     held.version = fence;
+ *     rc = bruit_data_transact(jobs, &held, 1, &write, 1, 5000, NULL);
+ *
+ * \param conditions may be NULL if `condition_count` is 0.
+ * \param writes as for bruit_data_write(). A put may also have either `ttl_ms` or BRUIT_WRITE_EPHEMERAL, which apply
+ *         until the key is written again.
+ * \param timeout_ms 0 submits the transaction without waiting for its outcome, and sets `revision` to 0.
+ * \param revision receives the revision of the last write, which is that key's new version. May be NULL.
+ * \return BRUIT_OK, the errors of bruit_data_write(), or one of these, after which nothing was written:
+ *         - BRUIT_E_CHANGED: a comparison is false.
+ *         - BRUIT_E_LOST: the grant of a BRUIT_WHEN_HELD condition has ended.
+ *         - BRUIT_E_UNSUPPORTED: the collection is of another kind, or a voter runs a release without conditions,
+ *           TTLs and ephemeral keys.
+ */
+int bruit_data_transact(bruit_data *data,
+                        const bruit_condition *conditions,
+                        size_t condition_count,
+                        const bruit_write *writes,
+                        size_t count,
+                        int timeout_ms,
+                        uint64_t *revision);
+
+/**
+ * Like bruit_data_get(), but linearizable: it asks the voters, and sees every change committed before the call. For
+ * a lock, BRUIT_IS_HELD and `member` tell whether it is held, and by whom.
+ *
+ * \param timeout_ms must not be 0.
+ * \return 1 if the key exists, 0 if not (`out` is untouched), or:
+ *         - BRUIT_E_NO_QUORUM, BRUIT_E_TIMEOUT: the voters did not respond in time.
+ *         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
+ *         - BRUIT_E_STATE: the node is not running.
+ *         - BRUIT_E_CANCELED: the node stopped or the handle was closed during the call.
+ */
+int bruit_data_get_consistent(const bruit_data *data,
+                              const void *key,
+                              size_t key_len,
+                              int timeout_ms,
+                              const bruit_entry **out);
+
+/**
+ * Reads the current revision of the voters' store, linearizably. Revisions increase with each change to any agreed
+ * collection, and are not consecutive. A key's version is the revision of its last change.
+ *
+ * \param timeout_ms must not be 0.
+ * \return BRUIT_OK, the errors of bruit_data_get_consistent(), or BRUIT_E_UNSUPPORTED if a voter runs a release
+ *         without revisions.
+ */
+int bruit_data_revision(const bruit_data *data, int timeout_ms, uint64_t *revision);
+
+/**
+ * Reports every put (BRUIT_ENTRY_PUT) and every deletion or expiry (BRUIT_ENTRY_GONE) after a revision, in order, with
+ * its revision in `version`. Unlike bruit_data_on_entry(), it coalesces nothing, and reports neither the existing
+ * keys, BRUIT_ENTRY_READY nor locks. BRUIT_IS_LAST marks the end of each transaction.
+ *
+ * BRUIT_ENTRY_GAP means that the voters have compacted (option "quorum_history") or lost changes up to the revision in
+ * `version`, after which the watch continues. Read the keys again, with bruit_data_wait() and bruit_data_list().
+ * BRUIT_ENTRY_FAILED ends the watch, for example because a voter runs a release that keeps no history.
+ *
+ * \param prefix, prefix_len, callback, user, free_fn, subscription as for bruit_data_on_entry().
+ * \param revision a revision, or 0 for the beginning. To resume on any member, pass an entry's `position`; an
+ *         incomplete transaction is then repeated.
+ * \return BRUIT_OK, or:
+ *         - BRUIT_E_TOO_BIG: the prefix is longer than a key can be.
+ *         - BRUIT_E_LIMIT: this node has too many such watches and linearizable reads in progress.
+ *         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
+ *         - BRUIT_E_STATE: the node is not running.
+ */
+int bruit_data_watch_since(bruit_data *data,
+                           const void *prefix,
+                           size_t prefix_len,
+                           uint64_t revision,
+                           bruit_entry_fn callback,
+                           void *user,
+                           bruit_free_fn free_fn,
+                           uint64_t *subscription);
+
+/* ==================================================================================================================
+ * 18. Completion callbacks
+ *
+ * Non-blocking forms of the calls that wait for the voters or for other members. Use them in an event loop.
+ * bruit_done_fn states the rules that they share.
  * ================================================================================================================== */
 
 /**
@@ -3673,7 +3846,7 @@ int bruit_node_reset_voters(bruit_node *node, const char *names, int timeout_ms)
  * callback, never from inside the call, and the rules of bruit_event_fn apply. The dispatcher thread may run it
  * before the call has returned.
  *
- * - bruit_data_close() ends the handle's claims and waits with BRUIT_E_CANCELED. Agreed writes, releases and
+ * - bruit_data_close() ends the handle's claims, reads and waits with BRUIT_E_CANCELED. Agreed writes, releases and
  *   handovers run to their end. It does not wait for any of these callbacks, so keep `user` valid until `free_fn`.
  * - Stopping or freeing the node runs the remaining callbacks, with BRUIT_E_CANCELED if the operation had not
  *   finished. They run inside that call, also with "dispatch" = "manual", or else after the callback that is running
@@ -3688,6 +3861,18 @@ int bruit_node_reset_voters(bruit_node *node, const char *names, int timeout_ms)
  * - BRUIT_E_IO: the thread that serves all such calls of a node cannot be started.
  */
 typedef void (*bruit_done_fn)(int status, uint64_t result, void *user);
+
+/**
+ * Like bruit_done_fn, for a read. `entry` is NULL after an error, or with BRUIT_OK if the key does not exist. It is
+ * valid only during the call, unless you retain it with bruit_entry_ref().
+ */
+typedef void (*bruit_read_fn)(int status, const bruit_entry *entry, void *user);
+
+/**
+ * Like bruit_done_fn, for a report of keyrings. `keys` is NULL after an error. It is valid only during the call; do
+ * not free it.
+ */
+typedef void (*bruit_keys_fn)(int status, const bruit_keys *keys, void *user);
 
 /**
  * Like bruit_data_claim(), without blocking. The callback's `result` is the fencing token. If the lock is granted but
@@ -3790,6 +3975,57 @@ int bruit_data_wait_async(bruit_data *data,
                           bruit_free_fn free_fn);
 
 /**
+ * Like bruit_data_exchange(), without blocking. The callback's `result` is bruit_exchange.received.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_exchange_async(bruit_data *data,
+                              const char *member,
+                              int timeout_ms,
+                              bruit_done_fn callback,
+                              void *user,
+                              bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_transact(), without blocking. The callback's `result` is the revision.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_transact_async(bruit_data *data,
+                              const bruit_condition *conditions,
+                              size_t condition_count,
+                              const bruit_write *writes,
+                              size_t count,
+                              int timeout_ms,
+                              bruit_done_fn callback,
+                              void *user,
+                              bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_get_consistent(), without blocking.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_get_consistent_async(const bruit_data *data,
+                                    const void *key,
+                                    size_t key_len,
+                                    int timeout_ms,
+                                    bruit_read_fn callback,
+                                    void *user,
+                                    bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_revision(), without blocking. The callback's `result` is the revision.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_revision_async(const bruit_data *data,
+                              int timeout_ms,
+                              bruit_done_fn callback,
+                              void *user,
+                              bruit_free_fn free_fn);
+
+/**
  * Like bruit_node_set_voters(), without blocking.
  *
  * \return as described at bruit_done_fn.
@@ -3837,8 +4073,102 @@ int bruit_node_settled_async(bruit_node *node,
                              void *user,
                              bruit_free_fn free_fn);
 
+/**
+ * Like bruit_node_ping(), without blocking. The callback's `result` is the round-trip time in microseconds.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_node_ping_async(bruit_node *node,
+                          const char *member,
+                          int timeout_ms,
+                          bruit_done_fn callback,
+                          void *user,
+                          bruit_free_fn free_fn);
+
+/**
+ * Like bruit_node_sync(), without blocking. The callback's `result` is bruit_synced.learned.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_node_sync_async(bruit_node *node,
+                          const char *member,
+                          int timeout_ms,
+                          bruit_done_fn callback,
+                          void *user,
+                          bruit_free_fn free_fn);
+
+/**
+ * Like bruit_node_broadcast_wait(), without blocking. The callback's `result` is the number of listed members that did
+ * not acknowledge the message, so 0 with BRUIT_OK means that all have it.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_node_broadcast_wait_async(bruit_node *node,
+                                    const char *topic,
+                                    const void *data,
+                                    size_t len,
+                                    uint32_t flags,
+                                    int timeout_ms,
+                                    bruit_done_fn callback,
+                                    void *user,
+                                    bruit_free_fn free_fn);
+
+/**
+ * Like bruit_keys_install(), without blocking. The callback's `result` counts the members that did not respond.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_keys_install_async(bruit_node *node,
+                             const void *key,
+                             size_t len,
+                             uint32_t flags,
+                             int timeout_ms,
+                             bruit_done_fn callback,
+                             void *user,
+                             bruit_free_fn free_fn);
+
+/**
+ * Like bruit_keys_use(), without blocking. The callback's `result` counts the members that did not respond.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_keys_use_async(bruit_node *node,
+                         const void *key,
+                         size_t len,
+                         uint32_t flags,
+                         int timeout_ms,
+                         bruit_done_fn callback,
+                         void *user,
+                         bruit_free_fn free_fn);
+
+/**
+ * Like bruit_keys_remove(), without blocking. The callback's `result` counts the members that did not respond.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_keys_remove_async(bruit_node *node,
+                            const void *key,
+                            size_t len,
+                            uint32_t flags,
+                            int timeout_ms,
+                            bruit_done_fn callback,
+                            void *user,
+                            bruit_free_fn free_fn);
+
+/**
+ * Like bruit_keys_list(), without blocking.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_keys_list_async(bruit_node *node,
+                          uint32_t flags,
+                          int timeout_ms,
+                          bruit_keys_fn callback,
+                          void *user,
+                          bruit_free_fn free_fn);
+
 /* ==================================================================================================================
- * 18. Logical clocks
+ * 19. Logical clocks
  *
  * Vector clocks and hybrid logical clocks for your own data. These functions need no node.
  *
@@ -3913,7 +4243,7 @@ int bruit_clock_get(const char *clock, const char *name, uint64_t *count);
 int bruit_clock_stamp(uint64_t *clock, uint64_t seen, uint64_t *stamp);
 
 /* ==================================================================================================================
- * 19. Metrics and diagnostics
+ * 20. Metrics and diagnostics
  *
  * Counters, Prometheus metrics, per-member statistics and gossip tracing. See docs/operations/monitoring.md.
  * ================================================================================================================== */
@@ -4320,7 +4650,7 @@ int bruit_node_on_gossip(bruit_node *node,
                          uint64_t *subscription);
 
 /* ==================================================================================================================
- * 20. Fault injection
+ * 21. Fault injection
  *
  * Simulate network partitions between the nodes of one process, to test your application.
  * ================================================================================================================== */

@@ -161,6 +161,14 @@ inline std::vector<const char *> pointers(const std::vector<std::string> &texts)
     return all;
 }
 
+/// Returns the C structs of `items`, which must outlive them.
+template <class Item> auto raw_array(const std::vector<Item> &items) {
+    std::vector<decltype(items.front().raw())> all;
+    for (const Item &item : items)
+        all.push_back(item.raw());
+    return all;
+}
+
 /// Returns the string that `call` writes to a buffer, growing the buffer as needed.
 template <class Call> std::string text(Call call) {
     std::string buffer(64, '\0');
@@ -213,27 +221,32 @@ struct sink {
     }
 };
 
-struct completion {
-    done_function done;
+/// The user data of a completion callback. `Result` is the callback's second parameter in C.
+template <class Result, class Function = std::function<void(const outcome &, Result)>> struct completion_of {
+    Function done;
     std::shared_ptr<sink> errors;
 
-    /// Calls `begin` with the last four arguments of a C function that takes a bruit_done_fn.
+    /// Calls `begin` with the last four arguments of a C function that takes a completion callback.
     template <class Begin>
-    static void start(std::shared_ptr<sink> to, std::chrono::milliseconds timeout, done_function callback, Begin begin) {
-        auto user = std::make_unique<completion>(completion{std::move(callback), std::move(to)});
+    static void start(std::shared_ptr<sink> to, std::chrono::milliseconds timeout, Function callback, Begin begin) {
+        auto user = std::make_unique<completion_of>(completion_of{std::move(callback), std::move(to)});
         check(begin(milliseconds(timeout), &finished, user.get(), &freed));
         user.release(); // ownership passed to bruit
     }
-    static void finished(int status, std::uint64_t result, void *user) noexcept {
-        completion *to = static_cast<completion *>(user);
+    static void finished(int status, Result result, void *user) noexcept {
+        completion_of *to = static_cast<completion_of *>(user);
         try {
-            to->done(outcome(status, result));
+            if constexpr (std::is_pointer_v<Result>)
+                to->done(outcome(status, 0), result);
+            else
+                to->done(outcome(status, result));
         } catch (...) {
             to->errors->take(std::current_exception());
         }
     }
-    static void freed(void *user) noexcept { delete static_cast<completion *>(user); }
+    static void freed(void *user) noexcept { delete static_cast<completion_of *>(user); }
 };
+using completion = completion_of<std::uint64_t, done_function>;
 
 } // namespace detail
 
@@ -1075,12 +1088,24 @@ public:
         detail::check(bruit_node_ping(raw_, member.c_str(), detail::milliseconds(timeout), &took));
         return std::chrono::microseconds(took);
     }
+    /// Like ping(), without blocking. `done` gets the round-trip time in microseconds.
+    void ping_async(const std::string &member, std::chrono::milliseconds timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_node_ping_async(raw_, member.c_str(), rest...);
+        });
+    }
     /// Runs anti-entropy now with `member`, or with a random one if it is empty, and reports what was exchanged.
     bruit_synced sync(const std::string &member, std::chrono::milliseconds timeout) {
         bruit_synced synced{};
         synced.size = sizeof synced;
         detail::check(bruit_node_sync(raw_, member.empty() ? nullptr : member.c_str(), detail::milliseconds(timeout), &synced));
         return synced;
+    }
+    /// Like sync(), without blocking. `done` gets bruit_synced::learned.
+    void sync_async(const std::string &member, std::chrono::milliseconds timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_node_sync_async(raw_, member.empty() ? nullptr : member.c_str(), rest...);
+        });
     }
     /// Returns the active view, one name per line: the members that this node exchanges broadcasts with directly.
     std::string neighbours() const {
@@ -1397,6 +1422,13 @@ public:
                                                 &all.reached, &all.listed));
         return all;
     }
+    /// Like broadcast_wait(), without blocking. `done` gets the number of listed members that were not reached.
+    void broadcast_wait_async(const std::string &topic, std::string_view data, std::chrono::milliseconds timeout, done_function done,
+                              std::uint32_t flags = 0) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_node_broadcast_wait_async(raw_, topic.c_str(), data.data(), data.size(), flags, rest...);
+        });
+    }
 
     // --- Direct messages, queries and requests ---
 
@@ -1588,6 +1620,34 @@ public:
         detail::check(bruit_keys_list(raw_, flags, detail::milliseconds(timeout), &keys));
         return told(keys);
     }
+    /// Like install_key(), without blocking. `done` gets the number of members that did not respond.
+    void install_key_async(std::string_view key, std::uint32_t flags, std::chrono::milliseconds timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_keys_install_async(raw_, key.data(), key.size(), flags, rest...);
+        });
+    }
+    /// Like use_key(), without blocking. `done` gets the number of members that did not respond.
+    void use_key_async(std::string_view key, std::uint32_t flags, std::chrono::milliseconds timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_keys_use_async(raw_, key.data(), key.size(), flags, rest...);
+        });
+    }
+    /// Like remove_key(), without blocking. `done` gets the number of members that did not respond.
+    void remove_key_async(std::string_view key, std::uint32_t flags, std::chrono::milliseconds timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_keys_remove_async(raw_, key.data(), key.size(), flags, rest...);
+        });
+    }
+    /// Like keys(), without blocking. The rules of done_function apply.
+    void keys_async(std::uint32_t flags, std::chrono::milliseconds timeout,
+                    std::function<void(const outcome &, std::vector<member_keys>)> callback) {
+        auto done = [hear = std::move(callback)](const outcome &result, const bruit_keys *report) {
+            hear(result, report ? keyrings(report) : std::vector<member_keys>());
+        };
+        detail::completion_of<const bruit_keys *>::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_keys_list_async(raw_, flags, rest...);
+        });
+    }
 
     // --- Metrics ---
 
@@ -1716,6 +1776,9 @@ private:
             void operator()(bruit_keys *keys) const noexcept { bruit_keys_free(keys); }
         };
         std::unique_ptr<bruit_keys, freed> keys(raw);
+        return keyrings(raw);
+    }
+    static std::vector<member_keys> keyrings(const bruit_keys *raw) {
         std::vector<member_keys> all;
         for (std::size_t n = 0; n < bruit_keys_len(raw); ++n) {
             const bruit_member_keys *one = bruit_keys_at(raw, n);
@@ -1936,6 +1999,8 @@ public:
     bool is_own() const noexcept { return (raw_->flags & BRUIT_IS_OWN) != 0; }
     /// For an agreed key, whether a member holds it. number() is then the fencing token.
     bool is_held() const noexcept { return (raw_->flags & BRUIT_IS_HELD) != 0; }
+    /// In agreed::watch_since(), whether this is the last reported change of its transaction.
+    bool ends_transaction() const noexcept { return (raw_->flags & BRUIT_IS_LAST) != 0; }
     const bruit_entry *raw() const noexcept { return raw_; }
 
 private:
@@ -2013,7 +2078,7 @@ private:
     std::shared_ptr<const bruit_entries> raw_;
 };
 
-/// One operation in a collection::write() batch.
+/// One operation in a collection::write() batch or in agreed::transact().
 class change {
 public:
     /// Sets a map value or, without a value, inserts a set element.
@@ -2036,9 +2101,14 @@ public:
         return made;
     }
 
-    /// Sets a TTL on the value or element.
+    /// Sets a TTL on the value or element. Agreed keys accept it only in agreed::transact().
     change &ttl(std::chrono::milliseconds time) noexcept {
         raw_.ttl_ms = static_cast<std::uint64_t>(time.count());
+        return *this;
+    }
+    /// For agreed::transact(): deletes the value when this member leaves, exits or loses its lease.
+    change &ephemeral() noexcept {
+        raw_.flags |= BRUIT_WRITE_EPHEMERAL;
         return *this;
     }
     /// Compare-and-swap for agreed keys: writes only if the key still has this version. 0 requires a key that is
@@ -2121,9 +2191,7 @@ public:
     }
     /// Applies all changes, or throws and applies none. Returns a ticket for wait().
     std::uint64_t write(const std::vector<change> &changes) {
-        std::vector<bruit_write> all;
-        for (const change &one : changes)
-            all.push_back(one.raw());
+        std::vector<bruit_write> all = detail::raw_array(changes);
         std::uint64_t ticket = 0;
         detail::check(bruit_data_write(raw_, all.data(), all.size(), &ticket));
         return ticket;
@@ -2142,9 +2210,7 @@ public:
     /// Like write(), without blocking. `done` gets the ticket once `copies` members have the changes, as in wait().
     /// Agreed keys require BRUIT_MAJORITY.
     void write_async(const std::vector<change> &changes, int copies, std::chrono::milliseconds timeout, done_function done) {
-        std::vector<bruit_write> all;
-        for (const change &one : changes)
-            all.push_back(one.raw());
+        std::vector<bruit_write> all = detail::raw_array(changes);
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_data_write_async(raw_, all.data(), all.size(), copies, rest...);
         });
@@ -2164,6 +2230,12 @@ public:
         done.size = sizeof done;
         detail::check(bruit_data_exchange(raw_, member.empty() ? nullptr : member.c_str(), detail::milliseconds(timeout), &done));
         return exchanged::from(done);
+    }
+    /// Like exchange(), without blocking. `done` gets the number of events or entries received.
+    void exchange_async(std::chrono::milliseconds timeout, done_function done, const std::string &member = {}) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_data_exchange_async(raw_, member.empty() ? nullptr : member.c_str(), rest...);
+        });
     }
     /// Sets the anti-entropy peer selection policy: BRUIT_CHOOSE_ANY, _ROBIN, _OLDEST or _RELIABLE.
     void choose_by(std::uint32_t choice) { detail::check(bruit_data_choose_by(raw_, choice)); }
@@ -2362,6 +2434,7 @@ public:
     }
     using collection::choose_by;
     using collection::exchange;
+    using collection::exchange_async;
     /// Compares two events causally: BRUIT_BEFORE, BRUIT_AFTER, BRUIT_SAME, or BRUIT_CONCURRENT if neither writer had
     /// the other's event.
     int compare(const entry &event, const entry &other) const {
@@ -2794,10 +2867,52 @@ struct candidacy {
     std::uint32_t priority = 0;
 };
 
+/// A condition of agreed::transact(). `compare` is BRUIT_EQUAL, BRUIT_LESS or another comparison.
+/// lock::while_holding() and election::while_leading() make conditions too.
+class condition {
+public:
+    /// Compares the key's version, which is 0 if it has neither a value nor a holder.
+    static condition version(std::string key, std::uint32_t compare, std::uint64_t other) {
+        return condition(BRUIT_WHEN_VERSION, std::move(key), compare, other, {});
+    }
+    /// Compares the key's value bytewise. std::nullopt means no value, and is less than any value.
+    static condition value(std::string key, std::uint32_t compare, const std::optional<std::string> &other) {
+        return condition(other ? BRUIT_WHEN_VALUE : BRUIT_WHEN_ABSENT, std::move(key), compare, 0, other.value_or(""));
+    }
+    /// Requires that `key` is still held with this fencing token. `keys` is the agreed::raw() of the lock, if that is
+    /// not the transaction's collection.
+    static condition held(std::string key, std::uint64_t fence, const bruit_data *keys = nullptr) {
+        condition made(BRUIT_WHEN_HELD, std::move(key), BRUIT_EQUAL, fence, {});
+        made.raw_.data = keys;
+        return made;
+    }
+    /// The result is valid until this object is moved or destroyed.
+    bruit_condition raw() const noexcept {
+        bruit_condition shown = raw_;
+        shown.key = key_.data();
+        shown.key_len = key_.size();
+        shown.value = value_.data();
+        shown.len = value_.size();
+        return shown;
+    }
+
+private:
+    condition(std::uint32_t kind, std::string key, std::uint32_t compare, std::uint64_t number, std::string bytes)
+        : key_(std::move(key)), value_(std::move(bytes)) {
+        raw_.size = sizeof raw_;
+        raw_.kind = kind;
+        raw_.compare = compare;
+        raw_.version = number;
+    }
+
+    std::string key_, value_;
+    bruit_condition raw_{};
+};
+
 /// Consensus-backed keys, replicated with Raft among the voters of the "quorum" option. A write is committed when the
 /// call returns, and throws BRUIT_E_NO_QUORUM if no majority is reachable. Reads are local and may be stale, or empty
-/// at first; call refresh() first for a linearizable read. Voters keep the keys in memory, so they can be lost with a
-/// majority.
+/// at first; for a linearizable read, use get_consistent() or call refresh() first. The keys survive a restart of all
+/// voters if each has a "data_dir".
 ///
 ///     bruit::agreed settings(node, "settings");
 ///     settings.refresh(1s);
@@ -2815,6 +2930,68 @@ public:
     }
     /// Deletes a key and returns whether it had a value.
     bool erase(std::string_view key) { return erase_key(key); }
+    /// Applies `then` atomically if all of `when` holds, and returns the revision. Otherwise throws BRUIT_E_CHANGED, or
+    /// BRUIT_E_LOST for a grant that has ended. See bruit_data_transact().
+    ///
+    ///     jobs.transact({nightly.while_holding()}, {bruit::change::put("state", "running").ephemeral()}, 5s);
+    std::uint64_t transact(const std::vector<condition> &when, const std::vector<change> &then, std::chrono::milliseconds timeout) {
+        std::vector<bruit_condition> conditions = detail::raw_array(when);
+        std::vector<bruit_write> writes = detail::raw_array(then);
+        std::uint64_t committed = 0;
+        detail::check(bruit_data_transact(
+            raw_, conditions.data(), conditions.size(), writes.data(), writes.size(), detail::milliseconds(timeout), &committed));
+        return committed;
+    }
+    /// Like transact(), without blocking. `done` gets the revision.
+    void transact_async(const std::vector<condition> &when, const std::vector<change> &then, std::chrono::milliseconds timeout,
+                        done_function done) {
+        std::vector<bruit_condition> conditions = detail::raw_array(when);
+        std::vector<bruit_write> writes = detail::raw_array(then);
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_data_transact_async(raw_, conditions.data(), conditions.size(), writes.data(), writes.size(), rest...);
+        });
+    }
+    /// Like get(), but linearizable, because it asks the voters. For a lock, see entry::is_held() and entry::member().
+    std::optional<entry> get_consistent(std::string_view key, std::chrono::milliseconds timeout) const {
+        const bruit_entry *found = nullptr;
+        detail::check(bruit_data_get_consistent(raw_, key.data(), key.size(), detail::milliseconds(timeout), &found));
+        return found ? std::optional<entry>(std::in_place, found) : std::nullopt;
+    }
+    /// Like get_consistent(), without blocking. The rules of done_function apply.
+    void get_consistent_async(std::string_view key, std::chrono::milliseconds timeout,
+                              std::function<void(const outcome &, std::optional<entry>)> callback) const {
+        auto done = [hear = std::move(callback)](const outcome &result, const bruit_entry *found) {
+            hear(result, found ? std::optional<entry>(std::in_place, bruit_entry_ref(found)) : std::nullopt);
+        };
+        detail::completion_of<const bruit_entry *>::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_data_get_consistent_async(raw_, key.data(), key.size(), rest...);
+        });
+    }
+    /// Returns the store's current revision, for watch_since(). The read is linearizable.
+    std::uint64_t revision(std::chrono::milliseconds timeout) const {
+        std::uint64_t current = 0;
+        detail::check(bruit_data_revision(raw_, detail::milliseconds(timeout), &current));
+        return current;
+    }
+    /// Like revision(), without blocking.
+    void revision_async(std::chrono::milliseconds timeout, done_function done) const {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_data_revision_async(raw_, rest...);
+        });
+    }
+    /// Reports every put and deletion under `prefix` after the revision `since`, in order, or BRUIT_ENTRY_GAP for those
+    /// that were compacted. It ends like watch(), or with BRUIT_ENTRY_FAILED. See bruit_data_watch_since().
+    std::uint64_t watch_since(std::string_view prefix, std::uint64_t since, std::function<void(const entry &)> hear) {
+        return subscribe(std::move(hear), [&](void *user, std::uint64_t *subscription) {
+            return bruit_data_watch_since(raw_, prefix.data(), prefix.size(), since, &changed, user, &watcher_freed, subscription);
+        });
+    }
+    /// Keeps this object's later locks and leaderships blocked for `delay` if their holder dies or its lease expires.
+    void set_lock_delay(std::chrono::milliseconds delay) {
+        if (delay.count() < 0)
+            throw error(BRUIT_E_INVALID, "the lock delay is negative: expected 0 or more");
+        detail::check(bruit_data_set_lock_delay(raw_, static_cast<std::uint64_t>(delay.count())));
+    }
     /// Becomes a candidate for `key`, as in bruit::election. The candidacy ends with this object, or when you pass the
     /// returned ID to node::unsubscribe().
     std::uint64_t stand(std::string_view key, std::function<void(const entry &)> hear) {
@@ -2937,6 +3114,8 @@ public:
     /// Whether the lock is still held. The check is local and cheap. Once false it stays false, unless the voters
     /// refuse a pending hand_over().
     bool check() const noexcept { return bruit_data_check(keys_, key_.data(), key_.size(), fence_) == BRUIT_OK; }
+    /// A condition for agreed::transact(), on any collection: this grant is still valid when the voters commit.
+    condition while_holding() const { return condition::held(key_, keys_ ? fence_ : 0, keys_); }
     /// Releases the lock and waits until others can acquire it. Throws BRUIT_E_LOST if it was already lost.
     void release(std::chrono::milliseconds timeout) {
         bruit_data *keys = std::exchange(keys_, nullptr);
@@ -3015,12 +3194,18 @@ public:
     /// Becomes a candidate that is eligible only while `when` holds, so all members can run the same code:
     ///
     ///     bruit::election writer(node, "writer", {{"role=db"}}, on_leader);
-    election(const node &at, const std::string &name, const candidacy &when, std::function<void(const entry &)> hear)
+    ///
+    /// If this member dies or its lease expires while it leads, nobody leads for `lock_delay`.
+    election(const node &at, const std::string &name, const candidacy &when, std::function<void(const entry &)> hear,
+             std::chrono::milliseconds lock_delay = {})
         : keys_(at, name) {
+        keys_.set_lock_delay(lock_delay);
         keys_.stand_if({}, when, std::move(hear));
     }
     /// Whether this member still leads with this fencing token. The check is local and cheap.
     bool check(std::uint64_t fence) const noexcept { return keys_.check({}, fence); }
+    /// A condition for agreed::transact(): the leadership with this fencing token still lasts when the voters commit.
+    condition while_leading(std::uint64_t fence) const { return condition::held({}, fence, keys_.raw()); }
 
 private:
     agreed keys_;

@@ -33,6 +33,7 @@ suite! {
     any_calls
     agreed_keys locks handed_over closed_claims elections candidates agreed_watches no_quorum stopped_holder forked_holder
     async_locks async_writes async_voters async_endings async_limit hopeless_try_lock
+    conditions guarded_writes lifetimes revision_watches async_transactions async_cluster_calls
     forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors
 }
 
@@ -157,6 +158,8 @@ fn every_pointer_of_every_function_is_tested_with_null() {
                 "bruit_edit_fn",
                 "bruit_search_fn",
                 "bruit_done_fn",
+                "bruit_read_fn",
+                "bruit_keys_fn",
             ]
             .iter()
             .any(|callback| parameter.contains(callback));

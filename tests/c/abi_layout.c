@@ -321,6 +321,18 @@ AT(bruit_candidacy, tag_count, 16);
 AT(bruit_candidacy, may_lead, 24);
 SIZE(bruit_candidacy, 32);
 
+AT(bruit_condition, size, 0);
+AT(bruit_condition, kind, 4);
+AT(bruit_condition, compare, 8);
+AT(bruit_condition, reserved, 12);
+AT(bruit_condition, version, 16);
+AT(bruit_condition, key, 24);
+AT(bruit_condition, value, 32);
+AT(bruit_condition, key_len, 40);
+AT(bruit_condition, len, 48);
+AT(bruit_condition, data, 56);
+SIZE(bruit_condition, 64);
+
 AT(bruit_query, size, 0);
 AT(bruit_query, flags, 4);
 AT(bruit_query, topic, 8);
@@ -423,6 +435,10 @@ ASSERT(BRUIT_TEXT == (size_t)-1 && BRUIT_DAMAGED == (size_t)-1);
 ASSERT(BRUIT_ENTRY_PUT == 1 && BRUIT_ENTRY_GONE == 2 && BRUIT_ENTRY_READY == 3 && BRUIT_ENTRY_GAP == 4);
 ASSERT(BRUIT_IS_OWN == 1 && BRUIT_IS_HELD == 2 && BRUIT_IS_OLD == 4);
 ASSERT(BRUIT_WRITE_DELETE == 1 && BRUIT_WRITE_IF == 2 && BRUIT_WRITE_IF_LOCAL == 4 && BRUIT_WRITE_PREFIX == 8);
+ASSERT(BRUIT_WRITE_EPHEMERAL == 16 && BRUIT_IS_LAST == 8 && BRUIT_ENTRY_FAILED == 5);
+ASSERT(BRUIT_WHEN_VERSION == 1 && BRUIT_WHEN_VALUE == 2 && BRUIT_WHEN_ABSENT == 3 && BRUIT_WHEN_HELD == 4);
+ASSERT(BRUIT_EQUAL == 0 && BRUIT_NOT_EQUAL == 1 && BRUIT_LESS == 2 && BRUIT_LESS_OR_EQUAL == 3);
+ASSERT(BRUIT_GREATER == 4 && BRUIT_GREATER_OR_EQUAL == 5);
 ASSERT(BRUIT_MAJORITY == -1 && BRUIT_ALL == -2);
 
 AT(bruit_edit, size, 0);

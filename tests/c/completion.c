@@ -155,6 +155,8 @@ void test_async_writes(void) {
         EQ(written.done, 0);
         bruit_data *theirs = opened(voter, kinds[n]);
         OK(status_of(loop, &written));
+        OK(bruit_data_exchange_async(ours, "voter", -1, TO(&call)));
+        OK(status_of(loop, &call));
         OK(bruit_data_wait_async(ours, written.result, 2, -1, TO(&call)));
         OK(bruit_data_close(ours));
         EQ(status_of(loop, &call), BRUIT_E_CANCELED);
@@ -162,6 +164,92 @@ void test_async_writes(void) {
     }
     OK(bruit_node_free(loop));
     OK(bruit_node_free(voter));
+}
+
+static void on_read(int status, const bruit_entry *entry, void *user) {
+    on_done(status, entry ? entry->version : 0, user);
+}
+
+void test_async_transactions(void) {
+    bruit_node *voter = member("voter", "thread"), *loop = member("loop", "manual");
+    bruit_data *keys = opened(loop, BRUIT_DATA_AGREED);
+    struct call written, read, call;
+    /* The voter is still unknown, so only the close ends these reads. */
+    OK(bruit_data_get_consistent_async(keys, "size", T, -1, on_read, fresh(&read), on_free));
+    OK(bruit_data_revision_async(keys, -1, TO(&call)));
+    OK(bruit_data_close(keys));
+    EQ(status_of(loop, &read), BRUIT_E_CANCELED);
+    EQ(status_of(loop, &call), BRUIT_E_CANCELED);
+
+    test_join(loop, voter);
+    keys = opened(loop, BRUIT_DATA_AGREED);
+    OK(bruit_data_get_consistent_async(keys, "size", T, -1, on_read, fresh(&read), on_free));
+    OK(status_of(loop, &read));
+    EQ(read.result, 0);
+    bruit_condition absent = {.size = sizeof absent, .kind = BRUIT_WHEN_ABSENT, .key = "size", .key_len = T};
+    bruit_write write = put("size");
+    OK(bruit_data_transact_async(keys, &absent, 1, &write, 1, -1, TO(&written)));
+    OK(bruit_data_transact_async(keys, &absent, 1, &write, 1, -1, TO(&call)));
+    OK(status_of(loop, &written));
+    EQ(status_of(loop, &call), BRUIT_E_CHANGED);
+    OK(bruit_data_get_consistent_async(keys, "size", T, -1, on_read, fresh(&read), on_free));
+    OK(bruit_data_revision_async(keys, -1, TO(&call)));
+    OK(status_of(loop, &read));
+    OK(status_of(loop, &call));
+    CHECK(written.result > 0 && read.result == written.result && call.result >= written.result);
+    OK(bruit_data_close(keys));
+    OK(bruit_node_free(loop));
+    OK(bruit_node_free(voter));
+}
+
+/* The result is the number of keys that the other member has. */
+static void on_keys(int status, const bruit_keys *keys, void *user) {
+    EQ(bruit_keys_len(keys), 2);
+    on_done(status, bruit_keys_at(keys, 1)->count, user);
+}
+
+static void ignore_message(const bruit_message *message, void *user) {
+    (void)message, (void)user;
+}
+
+void test_async_cluster_calls(void) {
+    static const unsigned char old_key[32] = {1}, new_key[32] = {2};
+    bruit_node *nodes[2];
+    for (int n = 0; n < 2; n++) {
+        bruit_config *config = n ? test_config("peer", "thread") : test_config("loop", "manual");
+        OK(bruit_config_add_key(config, old_key, 32));
+        OK(bruit_node_new(config, &nodes[n]));
+        OK(bruit_config_free(config));
+        OK(bruit_node_start(nodes[n]));
+    }
+    bruit_node *loop = nodes[0], *peer = nodes[1];
+    test_join(loop, peer);
+    struct call call;
+    OK(bruit_node_ping_async(loop, "peer", PATIENCE_MS, TO(&call)));
+    CHECK(status_of(loop, &call) == BRUIT_OK && call.result > 0);
+    OK(bruit_node_sync_async(loop, NULL, -1, TO(&call)));
+    OK(status_of(loop, &call));
+    OK(bruit_node_sync_async(loop, "nobody", -1, TO(&call)));
+    EQ(status_of(loop, &call), BRUIT_E_NOT_FOUND);
+
+    OK(bruit_node_on_message(peer, "news", ignore_message, NULL, NULL, NULL));
+    OK(bruit_node_broadcast_wait_async(loop, "news", "x", 1, 0, -1, TO(&call)));
+    CHECK(status_of(loop, &call) == BRUIT_OK && call.result == 0);
+    OK(bruit_node_broadcast_wait_async(loop, "unheard", "x", 1, 0, 50, TO(&call)));
+    CHECK(status_of(loop, &call) == BRUIT_OK && call.result == 1);
+
+    OK(bruit_keys_install_async(loop, new_key, 32, BRUIT_KEYS_EVERYWHERE, -1, TO(&call)));
+    CHECK(status_of(loop, &call) == BRUIT_OK && call.result == 0);
+    OK(bruit_keys_list_async(loop, BRUIT_KEYS_EVERYWHERE, -1, on_keys, fresh(&call), on_free));
+    CHECK(status_of(loop, &call) == BRUIT_OK && call.result == 2);
+    OK(bruit_keys_use_async(loop, new_key, 32, BRUIT_KEYS_EVERYWHERE, -1, TO(&call)));
+    OK(status_of(loop, &call));
+    OK(bruit_keys_remove_async(loop, old_key, 32, BRUIT_KEYS_EVERYWHERE, -1, TO(&call)));
+    OK(status_of(loop, &call));
+    OK(bruit_keys_list_async(loop, BRUIT_KEYS_EVERYWHERE, -1, on_keys, fresh(&call), on_free));
+    CHECK(status_of(loop, &call) == BRUIT_OK && call.result == 1);
+    OK(bruit_node_free(loop));
+    OK(bruit_node_free(peer));
 }
 
 void test_async_voters(void) {

@@ -94,6 +94,12 @@
     X(async_endings) \
     X(async_limit) \
     X(hopeless_try_lock) \
+    X(conditions) \
+    X(guarded_writes) \
+    X(lifetimes) \
+    X(revision_watches) \
+    X(async_transactions) \
+    X(async_cluster_calls) \
     X(no_quorum) \
     X(stopped_holder) \
     X(forked_holder) \

@@ -76,6 +76,14 @@ static void null_done(int status, uint64_t result, void *user) {
     FAIL("a rejected call has completed with %d", status);
 }
 
+static void null_read(int status, const bruit_entry *entry, void *user) {
+    null_done(status, entry != NULL, user);
+}
+
+static void null_keys(int status, const bruit_keys *keys, void *user) {
+    null_done(status, keys != NULL, user);
+}
+
 static void null_entry(const bruit_entry *entry, void *user) {
     (void)entry;
     (void)user;
@@ -433,6 +441,59 @@ void test_null_pointers(void) {
     ROW(bruit_node_join_async(node, NULL, 1, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_settled_async(NULL, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_node_settled_async(node, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    bruit_config *voting = test_config("voter", "manual");
+    bruit_node *voter = NULL;
+    bruit_data *agreed = NULL;
+    const bruit_condition absent = {.size = sizeof absent, .kind = BRUIT_WHEN_ABSENT};
+    const bruit_write empty = {.size = sizeof empty};
+    OK(bruit_config_set(voting, "quorum", "voter"));
+    OK(bruit_node_new(voting, &voter));
+    OK(bruit_config_free(voting));
+    OK(bruit_node_start(voter));
+    OK(bruit_data_open(voter, BRUIT_DATA_AGREED, "keys", NULL, &agreed));
+    ROW(bruit_data_set_lock_delay(NULL, 1), BRUIT_E_HANDLE);
+    ROW(bruit_data_transact(NULL, &absent, 1, &empty, 1, 0, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_transact(agreed, NULL, 1, &empty, 1, 0, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_transact(agreed, &absent, 1, NULL, 1, 0, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_transact_async(NULL, &absent, 1, &empty, 1, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_transact_async(agreed, NULL, 1, &empty, 1, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_transact_async(agreed, &absent, 1, NULL, 1, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_transact_async(agreed, &absent, 1, &empty, 1, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_get_consistent(NULL, "k", 1, 1, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_get_consistent(agreed, NULL, 1, 1, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_get_consistent_async(NULL, "k", 1, -1, null_read, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_get_consistent_async(agreed, NULL, 1, -1, null_read, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_get_consistent_async(agreed, "k", 1, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_revision(NULL, 1, &number), BRUIT_E_HANDLE);
+    ROW(bruit_data_revision(agreed, 1, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_revision_async(NULL, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_revision_async(agreed, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_watch_since(NULL, "k", 1, 0, null_entry, NULL, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_watch_since(agreed, NULL, 1, 0, null_entry, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_watch_since(agreed, "k", 1, 0, NULL, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_exchange_async(NULL, NULL, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_exchange_async(data, NULL, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_ping_async(NULL, "a", -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_ping_async(node, NULL, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_ping_async(node, "a", -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_sync_async(NULL, NULL, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_sync_async(node, NULL, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_broadcast_wait_async(NULL, NULL, "x", 1, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_broadcast_wait_async(node, NULL, NULL, 1, 0, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_broadcast_wait_async(node, NULL, "x", 1, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_keys_install_async(NULL, "k", 1, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_keys_install_async(node, NULL, 1, 0, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_keys_install_async(node, "k", 1, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_keys_use_async(NULL, "k", 1, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_keys_use_async(node, NULL, 1, 0, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_keys_use_async(node, "k", 1, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_keys_remove_async(NULL, "k", 1, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_keys_remove_async(node, NULL, 1, 0, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_keys_remove_async(node, "k", 1, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_keys_list_async(NULL, 0, -1, null_keys, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_keys_list_async(node, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    OK(bruit_data_close(agreed));
+    OK(bruit_node_free(voter));
     ROW(bruit_data_stand(NULL, "k", 1, null_entry, NULL, NULL, &number), BRUIT_E_HANDLE);
     ROW(bruit_data_stand(data, NULL, 1, null_entry, NULL, NULL, &number), BRUIT_E_INVALID);
     ROW(bruit_data_stand(data, "k", 1, NULL, NULL, NULL, &number), BRUIT_E_INVALID);

@@ -998,15 +998,68 @@ static void one_thread_locks_and_writes_without_blocking() {
     const std::uint64_t version = next().get();
     jobs.refresh_async(60s, note);
     CHECK(next() && jobs.get("size")->version() == version);
+    jobs.transact_async({bruit::condition::version("size", BRUIT_LESS, version)}, {bruit::change::erase("size")}, 60s, note);
+    CHECK(next().status() == BRUIT_E_CHANGED);
+    std::optional<bruit::entry> size;
+    jobs.get_consistent_async("size", 60s, [&](const bruit::outcome &result, std::optional<bruit::entry> found) {
+        last = result;
+        size = std::move(found);
+    });
+    CHECK(next() && size->value() == "10");
+    jobs.revision_async(60s, note);
+    CHECK(next().get() >= version);
+    a.ping_async("b", 60s, note);
+    CHECK(next().get() > 0);
+    a.sync_async("", 60s, note);
+    CHECK(next());
+    a.broadcast_wait_async("unheard", "x", 50ms, note);
+    CHECK(next().get() == 1);
+    a.use_key_async(std::string(32, 'k'), 0, 60s, note);
+    CHECK(next().status() == BRUIT_E_NOT_FOUND);
+    a.keys_async(0, 60s, [&](const bruit::outcome &result, std::vector<bruit::member_keys> keyrings) {
+        CHECK(keyrings.size() == 1);
+        last = result;
+    });
+    CHECK(next());
     a.set_voters_async("a", 60s, note);
     CHECK(next());
     a.reset_voters_async("a", 60s, note);
     CHECK(next().status() == BRUIT_E_STATE);
 
     bruit::log orders(a, "orders");
+    orders.exchange_async(60s, note);
+    CHECK(next().status() == BRUIT_E_NOT_FOUND);
     orders.write_async({bruit::change::put("paid", "1")}, 1, bruit::forever, note);
     a.free();
     CHECK(last && last->status() == BRUIT_E_CANCELED);
+}
+
+static void transactions_depend_on_keys_and_grants() {
+    using bruit::change, bruit::condition;
+    std::string seen;
+    std::uint64_t fence = 0;
+    bruit::node a(local("a", "manual").set("quorum", "a").set("quorum_lease", "3s"));
+    a.start();
+    bruit::agreed jobs(a, "jobs"), state(a, "state");
+    const std::uint64_t start = state.revision(60s);
+    jobs.set_lock_delay(60s);
+    bruit::lock nightly(jobs, "nightly", 60s);
+    const condition held = nightly.while_holding(), absent = condition::value("x", BRUIT_EQUAL, std::nullopt);
+    const std::uint64_t version = state.transact({held, absent}, {change::put("x", "1").ephemeral()}, 60s);
+    CHECK(state.get_consistent("x", 60s)->version() == version && !state.get_consistent("y", 60s));
+    CHECK(code_of([&] { state.transact({held, absent}, {change::erase("x")}, 60s); }) == BRUIT_E_CHANGED);
+    nightly.release(60s);
+    for (const condition &ended : {held, nightly.while_holding()})
+        CHECK(code_of([&] { state.transact({ended}, {change::erase("x")}, 60s); }) == BRUIT_E_LOST);
+
+    bruit::election writer(a, "writer", {}, [&](const bruit::entry &leader) { fence = leader.version(); }, 1s);
+    eventually([&] { return a.dispatch(), fence > 0; });
+    state.transact({writer.while_leading(fence), condition::value("x", BRUIT_EQUAL, "1")},
+                   {change::erase("x"), change::put("y", "2").ttl(10ms)}, 60s);
+    state.watch_since("", start, [&](const bruit::entry &one) {
+        seen.append(one.key()).append(one.value()).append(one.ends_transaction() ? ";" : ",");
+    });
+    eventually([&] { return a.dispatch(), seen == "x1;x,y2;y;"; });
 }
 
 static void locks_are_given_back_by_their_destructor() {
@@ -1263,6 +1316,7 @@ int main() {
     groups_tell_who_has_joined_and_left();
     locks_are_given_back_by_their_destructor();
     one_thread_locks_and_writes_without_blocking();
+    transactions_depend_on_keys_and_grants();
     texts_are_edited_and_watched();
     collections_are_like_containers();
     a_failed_last_flush_is_an_exception();
