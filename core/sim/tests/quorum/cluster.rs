@@ -141,8 +141,7 @@ impl Cluster {
     pub fn read(&mut self, i: NodeIndex, prefix: &str) -> Result<BTreeMap<String, Entry>, String> {
         let (prefix, began) = (Bytes::from(prefix.as_bytes()), self.now());
         self.world.call(i, |engine, now, out| engine.watch_agreed(now, &prefix, out)).map_err(|e| e.text)?;
-        let is_current =
-            |done: &Completion| matches!(done, Completion::Agreed(Agreed::Current { since, .. }) if *since >= began);
+        let is_current = |done: &Completion| matches!(done, Completion::Agreed(Agreed::Current { since, prefix: of }) if *since >= began && *of == prefix);
         self.until("the replica is current", secs(60), |world| world.completions(i).iter().rev().any(is_current))?;
         let entries = self.world.engine(i).agreed(&prefix);
         Ok(entries.map(|entry| (String::from_utf8_lossy(&entry.key).into(), entry.clone())).collect())

@@ -33,9 +33,9 @@ fn needs_rule(rule: Mutant, scenario: impl Fn(Option<Mutant>) -> Check) {
 fn each_seed(usual: u64, run: impl Fn(u64) -> Check) {
     let number = |name| std::env::var(name).ok().and_then(|n| n.parse::<u64>().ok());
     let first = number("QUORUM_FIRST").unwrap_or(0);
-    for seed in first..first + number("QUORUM_SEEDS").unwrap_or(usual) {
-        run(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
-    }
+    let seeds = first..first + number("QUORUM_SEEDS").unwrap_or(usual);
+    let failed = seeds.filter(|&seed| run(seed).inspect_err(|what| println!("seed {seed}: {what}")).is_err());
+    assert_eq!(failed.collect::<Vec<_>>(), [0; 0], "these seeds fail");
 }
 
 /// One of the first seeds of a swarm fails with that finding if the rule is broken.
