@@ -5,6 +5,7 @@ pub(crate) mod delegation;
 pub(crate) mod election;
 mod futures;
 pub(crate) mod history;
+mod history_handler;
 pub(crate) mod locks;
 pub(crate) mod lookups;
 mod operation;

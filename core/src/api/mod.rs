@@ -8,7 +8,7 @@
 //! | `join` | joining and leaving, admission, and custom discovery |
 //! | `members`, `metadata`, `gossip` | the member table; metadata and its watches; observing gossip |
 //! | `handlers`, `queues` | event handlers and manual dispatch; queues that the application reads itself |
-//! | `completion`, `history_handler` | callbacks for calls that wait, and for watches from a revision |
+//! | `completion` | callbacks for calls that wait |
 //! | `messages`, `backpressure` | messages, broadcasts, their validation and replay; blocking on a full send queue |
 //! | `requests`, `queries`, `streams` | request and reply; scatter-gather and acknowledged broadcasts; byte streams |
 //! | `collection`, `log` | CRDT maps, sets, counters and texts; the event log |
@@ -25,7 +25,6 @@ pub(crate) mod completion;
 mod configure;
 pub(crate) mod gossip;
 mod handlers;
-mod history_handler;
 mod join;
 pub(crate) mod keys;
 mod lifecycle;

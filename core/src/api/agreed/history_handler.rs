@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::agreed::history::{AgreedHistory, HistoryEvent};
-use super::handlers::WatchHandler;
+use super::history::{AgreedHistory, HistoryEvent};
+use crate::api::handlers::WatchHandler;
 use crate::delivery::watch::WatchQueue;
 use crate::node::Node;
 use bruit_proto::error::Result;
