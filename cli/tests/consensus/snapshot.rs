@@ -158,3 +158,23 @@ fn a_failed_save_keeps_the_previous_file() {
     assert_eq!(fs::read_to_string(file).unwrap(), "previous");
     assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 1);
 }
+
+/// Never change these files. A killed voter left the store. The keys and the lock named `snapshot` are in its snapshot, and those named
+/// `log` in the entries after it. Both locks have a delay of an hour.
+#[test]
+fn stores_and_snapshots_of_format_1_open_whole() {
+    let samples = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/formats/1/voter");
+    let folder = Folder::new();
+    fs::create_dir(folder.0.join("a")).unwrap();
+    fs::copy(samples.join("raft"), folder.0.join("a/raft")).unwrap();
+    fs::copy(samples.join("snapshot"), folder.0.join("saved")).unwrap();
+    restore(&folder, "saved", "b");
+    let voters = ["a", "b"].map(|name| Agent::start(name, name, Some(&folder), None));
+    for voter in &voters {
+        voter.await_voters();
+        let lasting = "log/plain = 1\nlog/ttl = 2\nsnapshot/plain = 1\nsnapshot/ttl = 2\n";
+        eventually("only the ephemeral keys end", || voter.run("agreed list config") == lasting);
+        ["log", "snapshot"].iter().for_each(|lock| assert!(voter.run("locks").contains(lock)));
+    }
+    assert_eq!(voters[0].json("agreed watch config --since 269300256254986751 --count 1")["key"], "log/plain");
+}
