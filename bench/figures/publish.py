@@ -8,6 +8,7 @@ import re
 from dataclasses import asdict, dataclass
 
 from catalogue import FIGURES, TABLES
+from consensus_table import consensus_blocks
 from samples import Results
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -115,7 +116,7 @@ def expected(page: pathlib.Path) -> str:
     if page == README:
         blocks = {"headline": headline(load(), Results.load(ROOT / comparison_source()))}
     else:
-        blocks = performance_blocks(load())
+        blocks = performance_blocks(load()) | consensus_blocks()
     return with_blocks(page.read_text(encoding="utf-8"), blocks)
 
 

@@ -12,36 +12,22 @@ import pathlib
 import sys
 import time
 
+from client import brief, build, run
 from clusters import started
 from comparison import DISK, SYSTEMS, WORKS
-from packages import BUILT, ROOT, fetch, output, versions
+from packages import BUILT, ROOT, fetch, versions
 from report import ServerResults, figures, publish
 from running import leave_nobody_behind
-from samples import Figures, Trouble, number, outcome
+from samples import Figures, Trouble
 from this_machine import is_idle, this_machine, wait_until_idle
 
 RESULTS = ROOT / "bench" / "results"
-CLIENT = ROOT / "target" / "release" / "bench-servers"
-
-# Beyond the time of the work itself: starting, the last answers, and giving up.
-PATIENCE = 150.0
-
-
-def build() -> str:
-    """Builds the measuring program, which contains bruit. Returns the version of bruit."""
-    print("== building the measuring program, with bruit in it (minutes the first time)", flush=True)
-    output(["cargo", "build", "--release", "--quiet", "--package", "bench-servers"], limit=3600)
-    version = output(["cargo", "pkgid", "--package", "bruit-core"]).strip().rpartition("@")[2].rpartition("#")[2]
-    try:
-        return f"{version} ({output(['git', 'rev-parse', '--short', 'HEAD']).strip()})"
-    except Trouble:
-        return version
 
 
 def measured(system: str, work: str, seconds: float, places: list[str]) -> Figures | str:
     """The figures of one work, or the reason why there are none."""
     try:
-        return outcome(output([str(CLIENT), system, work, str(seconds), *places], limit=seconds + PATIENCE))
+        return run([system, work, str(seconds), *places], seconds)
     except Trouble as trouble:
         return str(trouble)
 
@@ -65,12 +51,6 @@ def measure(results: ServerResults, wanted: list[str], path: pathlib.Path) -> No
                 print(f"[round {round_ + 1} of {results.rounds}] {system:<9} {trouble}", flush=True)
             results.minutes = (time.monotonic() - began) / 60
             results.save(path)
-
-
-def brief(found: Figures | str) -> str:
-    if isinstance(found, str):
-        return found
-    return ", ".join(f"{name} {number(value)}" for name, value in found.items() if value is not None)
 
 
 def write_report(results: ServerResults, source: pathlib.Path) -> int:

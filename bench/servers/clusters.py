@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import pathlib
+import re
 import shutil
 import socket
+import statistics
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from packages import BUILT, environment, jars, program
+from samples import Trouble
 
-DATA = BUILT / "data"
+DATA = BUILT / f"data-{os.getpid()}"
 
 # If this program is killed, the servers end as well.
 WITH_US = ("setpriv", "--pdeathsig", "KILL")
+
+# The command of each server, and the arguments with which a client finds them.
+Plan = tuple[list[list[str]], list[str]]
 
 
 def free_ports(count: int) -> list[int]:
@@ -25,7 +32,7 @@ def free_ports(count: int) -> list[int]:
         return [int(one.getsockname()[1]) for one in sockets]
 
 
-def redis() -> tuple[list[list[str]], list[str]]:
+def redis() -> Plan:
     """A primary, two replicas, and a server that syncs its file after each command. None of them makes snapshots."""
     ports = free_ports(4)
     follow = ["--replicaof", f"127.0.0.1 {ports[0]}"]
@@ -39,7 +46,13 @@ def redis() -> tuple[list[list[str]], list[str]]:
     return commands, [f"127.0.0.1:{port}" for port in ports]
 
 
-def etcd() -> tuple[list[list[str]], list[str]]:
+def voters(client: pathlib.Path, lease: str) -> Plan:
+    """Three durable voters of bruit. Their clients need the lease as well as the addresses."""
+    places = [lease, *(f"127.0.0.1:{port}" for port in free_ports(3))]
+    return [[str(client), "voters", "vote", str(i), str(folder(f"voter-{i}")), *places] for i in (1, 2, 3)], places
+
+
+def etcd(path: str | None = None, flags: Sequence[str] = ()) -> Plan:
     ports = free_ports(6)
     clients, peers = [[f"127.0.0.1:{port}" for port in half] for half in (ports[:3], ports[3:])]
     cluster = ",".join(f"e{i}=http://{peer}" for i, peer in enumerate(peers))
@@ -55,11 +68,12 @@ def etcd() -> tuple[list[list[str]], list[str]]:
             "initial-cluster": cluster,
             "logger": "zap",
         }
-        commands.append([program("etcd"), *(f"--{name}={value}" for name, value in options.items())])
+        commands.append([program(path or "etcd"), *flags, *(f"--{name}={value}" for name, value in options.items())])
     return commands, clients
 
 
-def zookeeper() -> tuple[list[list[str]], list[str]]:
+def zookeeper(settings: Sequence[str] = ("tickTime=1000", "initLimit=10", "syncLimit=5")) -> Plan:
+    """A session lasts at least two ticks. The default limits are those of ZooKeeper's example."""
     ports = free_ports(9)
     clients, peers, elections = ports[:3], ports[3:6], ports[6:]
     cluster = [f"server.{i}=127.0.0.1:{peer}:{election}" for i, (peer, election) in enumerate(zip(peers, elections), 1)]
@@ -67,8 +81,7 @@ def zookeeper() -> tuple[list[list[str]], list[str]]:
     for i, client in enumerate(clients, 1):
         data = folder(f"zookeeper-{i}")
         (data / "myid").write_text(str(i), encoding="utf-8")
-        # A session lasts at least two ticks. The other lines are those of ZooKeeper's example.
-        lines = ["tickTime=1000", "initLimit=10", "syncLimit=5", f"dataDir={data}", f"clientPort={client}"]
+        lines = [*settings, f"dataDir={data}", f"clientPort={client}"]
         lines += ["clientPortAddress=127.0.0.1", "admin.enableServer=false", *cluster]
         (data / "zoo.cfg").write_text("\n".join(lines), encoding="utf-8")
         java = [program("java"), "-Xmx1000m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", ":".join(jars("zookeeper"))]
@@ -76,7 +89,7 @@ def zookeeper() -> tuple[list[list[str]], list[str]]:
     return commands, [f"127.0.0.1:{port}" for port in clients]
 
 
-def nats() -> tuple[list[list[str]], list[str]]:
+def nats() -> Plan:
     ports = free_ports(6)
     routes = ",".join(f"nats://127.0.0.1:{port}" for port in ports[3:])
     commands = []
@@ -97,21 +110,62 @@ def folder(name: str) -> pathlib.Path:
 @contextlib.contextmanager
 def started(system: str) -> Iterator[list[str]]:
     """The addresses of a system's servers, or the directory for the members of bruit. Nothing is left at the end."""
+    with empty_data():
+        plans: dict[str, Callable[[], Plan]] = {"redis": redis, "etcd": etcd, "zookeeper": zookeeper, "nats": nats}
+        commands, places = plans[system]() if system in plans else ([], [str(DATA / system)])
+        with Servers(system, commands, places):
+            yield places
+
+
+@contextlib.contextmanager
+def empty_data() -> Iterator[None]:
     shutil.rmtree(DATA, ignore_errors=True)
     DATA.mkdir(parents=True)
-    begin = {"redis": redis, "etcd": etcd, "zookeeper": zookeeper, "nats": nats}.get(system)
-    commands, places = begin() if begin else ([], [str(DATA / system)])
-    prefix = WITH_US if shutil.which(WITH_US[0]) else ()
-    found = environment()
-    servers: list[subprocess.Popen[bytes]] = []
     try:
-        for i, command in enumerate(commands):
-            with open(BUILT / f"{system}-{i}.log", "wb") as log:
-                servers.append(subprocess.Popen([*prefix, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=found))
-        yield places
+        yield
     finally:
-        for server in servers:
-            server.kill()
-        for server in servers:
-            server.wait()
         shutil.rmtree(DATA, ignore_errors=True)
+
+
+class Servers:
+    """Processes that run during a `with` block, and can be restarted with their data."""
+
+    def __init__(self, system: str, commands: list[list[str]], places: list[str]) -> None:
+        self.places = places
+        self._system, self._commands, self._environment = system, commands, environment()
+        self._processes: list[subprocess.Popen[bytes]] = []
+
+    def __enter__(self) -> Servers:
+        try:
+            self.start()
+        except BaseException:
+            self.kill()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+    def start(self) -> None:
+        prefix = WITH_US if shutil.which(WITH_US[0]) else ()
+        for i, command in enumerate(self._commands):
+            with open(BUILT / f"{self._system}-{i}.log", "wb") as log:
+                self._processes.append(
+                    subprocess.Popen([*prefix, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self._environment)
+                )
+
+    def kill(self) -> None:
+        for process in self._processes:
+            process.kill()
+        while self._processes:
+            self._processes.pop().wait()
+
+    def memory(self, field: str) -> float:
+        """The mean of a field of /proc/PID/status, in MiB."""
+        sizes = []
+        for i, process in enumerate(self._processes):
+            found = re.search(rf"^{field}:\s+(\d+) kB", pathlib.Path(f"/proc/{process.pid}/status").read_text(), re.MULTILINE)
+            if found is None:
+                raise Trouble(f"a server has exited; see build/servers/{self._system}-{i}.log")
+            sizes.append(int(found[1]) / 1024)
+        return statistics.mean(sizes)

@@ -92,12 +92,12 @@ def fetch() -> None:
     marker.write_text(wanted, encoding="utf-8")
 
 
-def versions() -> dict[str, str]:
-    """The versions of the servers by the names that `make bench-servers` has for them."""
+def versions(etcd: str | None = None) -> dict[str, str]:
+    """The versions of the servers by the names that `make bench-servers` has for them. `etcd` is the path of another etcd."""
     found = {}
     for system, command, pattern in (
         ("redis", ["redis-server", "--version"], r"v=(\S+)"),
-        ("etcd", ["etcd", "--version"], r"etcd Version: (\S+)"),
+        ("etcd", [etcd or "etcd", "--version"], r"etcd Version: (\S+)"),
         ("nats", ["nats-server", "--version"], r"v(\d\S+)"),
     ):
         said = output([program(command[0]), *command[1:]])

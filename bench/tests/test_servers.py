@@ -1,5 +1,6 @@
 """Tests how the runner of `make bench-servers` treats figures and processes. It needs no server."""
 
+import os
 import pathlib
 import subprocess
 import sys
@@ -7,10 +8,11 @@ import sys
 import pytest
 
 BENCH = pathlib.Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(BENCH / "servers"), str(BENCH / "side_by_side")]
+sys.path[:0] = [str(BENCH / "servers"), str(BENCH / "side_by_side"), str(BENCH / "figures")]
 
 import clusters  # noqa: E402
 import comparison  # noqa: E402
+import consensus_table  # noqa: E402
 import report  # noqa: E402
 from samples import Trouble  # noqa: E402
 from this_machine import LOAD  # noqa: E402
@@ -76,3 +78,24 @@ def test_no_server_outlives_its_turn(monkeypatch: pytest.MonkeyPatch, tmp_path: 
         raise KeyboardInterrupt
     assert len(begun) == 3 and all(server.returncode is not None for server in begun)
     assert not (tmp_path / "data").exists()
+
+
+def test_the_memory_of_a_server_that_has_exited_is_an_error(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> None:
+    monkeypatch.setattr(clusters, "BUILT", tmp_path)
+    with clusters.Servers("etcd", [["true"]], []) as servers:
+        os.waitid(os.P_PID, servers._processes[0].pid, os.WEXITED | os.WNOWAIT)
+        with pytest.raises(Trouble, match="etcd-0.log"):
+            servers.memory("VmRSS")
+
+
+def test_the_consensus_table_has_ratios_only_for_workloads_that_never_failed() -> None:
+    made = consensus_table.ConsensusResults("2026-12-20 10:00 UTC", {}, 1, quick=True)
+    for work in "put", "read":
+        made.add(work, "bruit", {"per_second": 900.0})
+        made.add(work, "etcd", {"per_second": 300.0})
+    made.add("read", "bruit", "key /key0000007 has the wrong value")
+    assert consensus_table.comparison(made)[2:5] == [
+        "| Puts per second, 64 in flight | 900 | 300 |  | 3.00 |",
+        "| Linearizable reads per second, 64 in flight | failed | 300 |  |  |",
+        "",
+    ]

@@ -4,11 +4,12 @@
 mod nodes;
 
 use std::path::Path;
+use std::time::Duration;
 
 use bruit_core::runtime::{Change, Collection, CollectionKind, Copies, Node};
 use nodes::LONG;
 
-use crate::works::{IN_FLIGHT, Renewal, Result, Step, System, value};
+use crate::works::{IN_FLIGHT, KEYS, Renewal, Result, Step, System, value};
 
 pub struct Bruit {
     nodes: Vec<Node>,
@@ -75,7 +76,7 @@ impl System for Bruit {
         Ok(Box::new(move |turn| {
             let mut last = 0;
             for i in 0..IN_FLIGHT / 2 {
-                let key = format!("key {}", (turn * IN_FLIGHT / 2 + i) % 10_000);
+                let key = format!("key {}", (turn * IN_FLIGHT / 2 + i) % KEYS);
                 last = map.put(key.as_bytes(), &value(turn), None)?;
             }
             // A confirmed write confirms all writes before it.
@@ -116,7 +117,7 @@ impl System for Bruit {
     }
 
     /// bruit itself renews the lease.
-    fn lead(&self) -> Result<Renewal<'_>> {
+    fn lead(&self, _lease: Duration) -> Result<Renewal<'_>> {
         let claim = self.nodes[0].agreed("bench")?.lock(b"lock", LONG)?;
         Ok(Box::new(move || claim.check().map(drop).map_err(Into::into)))
     }

@@ -1,11 +1,12 @@
 //! etcd: three servers. Fields have the numbers of etcd's rpc.proto, kv.proto and v3lock.proto.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use crate::consensus::{BATCHES_IN_FLIGHT, Store, batches, first_success, key, scattered, verify};
 use crate::grpc::Connection;
 use crate::protobuf::{Message, bytes, number};
-use crate::works::{IN_FLIGHT, LEASE, Renewal, Result, Step, System, eventually, value};
+use crate::works::{IN_FLIGHT, KEYS, Renewal, Result, Step, System, eventually, value};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -23,8 +24,38 @@ pub struct Etcd {
 }
 
 impl Etcd {
+    fn leader(&self) -> Result<Connection> {
+        Connection::new(&self.places[0])
+    }
+}
+
+fn put(key: &[u8], value: &[u8]) -> Message {
+    Message::default().bytes(1, key).bytes(2, value)
+}
+
+fn transaction(puts: impl Iterator<Item = Message>) -> Message {
+    puts.fold(Message::default(), |all, put| all.message(2, Message::default().message(2, put)))
+}
+
+/// The value of the counter, and the revision of its last change, from the answer to a read.
+fn counter(range: &[u8]) -> Result<(u64, u64)> {
+    let entry = bytes(range, 2);
+    Ok((std::str::from_utf8(bytes(entry, 5))?.parse()?, number(entry, 3)))
+}
+
+/// A new lease, and the request for the lock with it.
+fn lease(client: &mut Connection, time: Duration) -> Result<(u64, Message)> {
+    let granted = client.call(GRANT, &Message::default().number(1, time.as_secs()))?;
+    let (lease, seconds) = (number(&granted, 2), number(&granted, 3));
+    if seconds != time.as_secs() {
+        return Err(format!("etcd extended a lease of {time:?} to {seconds} s; lower its election timeout").into());
+    }
+    Ok((lease, Message::default().bytes(1, b"lock").number(2, lease)))
+}
+
+impl Store for Etcd {
     /// Returns when all servers have the same leader.
-    pub fn new(places: &[String]) -> Result<Etcd> {
+    fn connect(places: &[String]) -> Result<Etcd> {
         eventually(|| {
             let mut leaders = Vec::new();
             let mut members = Vec::new();
@@ -40,25 +71,34 @@ impl Etcd {
         })
     }
 
-    fn leader(&self) -> Result<Connection> {
-        Connection::new(&self.places[0])
+    fn first_write(places: &[String]) -> Result<SystemTime> {
+        first_success(places, |place| Connection::new(place)?.call(PUT, &put(b"first", &value(0))).map(drop))
     }
-}
 
-fn put(key: &[u8], value: &[u8]) -> Message {
-    Message::default().bytes(1, key).bytes(2, value)
-}
+    fn load(&self, keys: u64) -> Result<()> {
+        let (mut writer, mut open) = (self.leader()?, VecDeque::new());
+        for batch in batches(keys) {
+            if open.len() == BATCHES_IN_FLIGHT {
+                writer.end(open.pop_front().expect("it is full"))?;
+            }
+            open.push_back(writer.begin(TXN, &transaction(batch.map(|n| put(key(n).as_bytes(), &value(n)))))?);
+        }
+        open.into_iter().try_for_each(|call| writer.end(call).map(drop))
+    }
 
-/// The value of the counter, and the revision of its last change, from the answer to a read.
-fn counter(range: &[u8]) -> Result<(u64, u64)> {
-    let entry = bytes(range, 2);
-    Ok((std::str::from_utf8(bytes(entry, 5))?.parse()?, number(entry, 3)))
-}
-
-/// A new lease, and the request for the lock with it.
-fn lease(client: &mut Connection, time: Duration) -> Result<(u64, Message)> {
-    let lease = number(&client.call(GRANT, &Message::default().number(1, time.as_secs()))?, 2);
-    Ok((lease, Message::default().bytes(1, b"lock").number(2, lease)))
+    /// A range request is linearizable by default.
+    fn read(&self, keys: u64) -> Result<Step<'_>> {
+        let (mut reader, mut open) = (self.leader()?, VecDeque::new());
+        Ok(Box::new(move |turn| {
+            let n = scattered(turn, keys);
+            open.push_back((n, reader.begin(RANGE, &Message::default().bytes(1, key(n).as_bytes()))?));
+            if open.len() as u64 == IN_FLIGHT {
+                let (n, call) = open.pop_front().expect("it is full");
+                verify(n, bytes(bytes(&reader.end(call)?, 2), 5))?;
+            }
+            Ok(1)
+        }))
+    }
 }
 
 impl System for Etcd {
@@ -93,7 +133,7 @@ impl System for Etcd {
                 if open.len() as u64 == IN_FLIGHT {
                     writer.end(open.pop_front().expect("it is full"))?;
                 }
-                let key = format!("key {}", (turn * IN_FLIGHT / 2 + i) % 10_000);
+                let key = format!("key {}", (turn * IN_FLIGHT / 2 + i) % KEYS);
                 open.push_back(writer.begin(PUT, &put(key.as_bytes(), &value(turn)))?);
             }
             Ok(IN_FLIGHT / 2)
@@ -145,9 +185,9 @@ impl System for Etcd {
         (0..clients).map(client).collect()
     }
 
-    fn lead(&self) -> Result<Renewal<'_>> {
+    fn lead(&self, time: Duration) -> Result<Renewal<'_>> {
         let mut client = self.leader()?;
-        let (lease, lock) = lease(&mut client, LEASE)?;
+        let (lease, lock) = lease(&mut client, time)?;
         client.call(LOCK, &lock)?;
         Ok(Box::new(move || client.call(KEEP_ALIVE, &Message::default().number(1, lease)).map(drop)))
     }
@@ -164,9 +204,7 @@ impl System for Etcd {
             if group == 1 {
                 writer.call(PUT, &event(0))?;
             } else {
-                let all = (0..group)
-                    .fold(Message::default(), |all, i| all.message(2, Message::default().message(2, event(i))));
-                writer.call(TXN, &all)?;
+                writer.call(TXN, &transaction((0..group).map(event)))?;
             }
             Ok(group as u64)
         }))

@@ -4,11 +4,10 @@
 //! server's log has it. Messages are small and soon answered, so the windows for sending never fill.
 
 use std::collections::HashMap;
-use std::io::{BufReader, Read, Write};
-use std::net::TcpStream;
 
+use crate::pipeline::Pipeline;
 use crate::protobuf::Message;
-use crate::works::{LIMIT, Result};
+use crate::works::Result;
 
 // Types of frames.
 const DATA: u8 = 0;
@@ -35,7 +34,7 @@ const ROOM: u32 = (1 << 31) - 1;
 pub struct Call(u32);
 
 pub struct Connection {
-    stream: BufReader<TcpStream>,
+    stream: Pipeline,
     address: String,
     last: u32,
     /// The bytes received for each open call, and whether the call has ended.
@@ -44,16 +43,13 @@ pub struct Connection {
 
 impl Connection {
     pub fn new(address: &str) -> Result<Connection> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(LIMIT))?;
-        let (stream, address) = (BufReader::new(stream), address.to_owned());
+        let (stream, address) = (Pipeline::connect(address)?, address.to_owned());
         let mut connection = Connection { stream, address, last: 0, open: HashMap::new() };
         let mut hello = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
         // SETTINGS_INITIAL_WINDOW_SIZE is 4. The connection itself begins with 65,535.
         frame(&mut hello, SETTINGS, 0, 0, &[&[0, 4][..], &ROOM.to_be_bytes()].concat());
         frame(&mut hello, WINDOW, 0, 0, &(ROOM - 65_535).to_be_bytes());
-        connection.stream.get_mut().write_all(&hello)?;
+        connection.stream.queue(&hello);
         Ok(connection)
     }
 
@@ -123,7 +119,7 @@ impl Connection {
         let mut frames = Vec::new();
         frame(&mut frames, HEADERS, END_HEADERS, id, &headers);
         frame(&mut frames, DATA, flags, id, &data);
-        self.stream.get_mut().write_all(&frames)?;
+        self.stream.queue(&frames);
         self.open.insert(Call(id), Default::default());
         Ok(Call(id))
     }
@@ -140,7 +136,7 @@ impl Connection {
             SETTINGS | PING if flags & ACK == 0 => {
                 let (mut answer, echo) = (Vec::new(), if kind == PING { &data[..] } else { &[] });
                 frame(&mut answer, kind, ACK, 0, echo);
-                self.stream.get_mut().write_all(&answer)?;
+                self.stream.queue(&answer);
             }
             DATA | HEADERS => {
                 if let Some((arrived, is_over)) = self.open.get_mut(&id) {

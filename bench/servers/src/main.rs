@@ -2,23 +2,29 @@
 //!
 //!     bench-servers bruit WORK SECONDS DIRECTORY             starts the members itself
 //!     bench-servers redis|etcd|zookeeper|nats WORK SECONDS ADDRESS…    uses running servers
+//!     bench-servers voters vote NUMBER DIRECTORY LEASE ADDRESS…       runs a durable voter, for `make bench-consensus`
+//!     bench-servers voters WORK SECONDS LEASE ADDRESS…                uses running voters
 //!
 //! The servers have small clients here instead of their usual crates: those would take longer to build than bruit.
 
 mod bruit;
+mod consensus;
 mod disk;
 mod etcd;
 mod grpc;
 mod nats;
+mod pipeline;
 mod protobuf;
 mod redis;
 mod resp;
+mod voters;
 mod works;
 mod zookeeper;
 
 use std::time::Duration;
 
-use works::{Figures, Result, System};
+use consensus::Store;
+use works::{Figures, Result};
 
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -35,23 +41,24 @@ fn main() {
 }
 
 fn run(words: &[String]) -> Result<Figures> {
-    let [system, work, seconds, places @ ..] = words else {
-        return Err("usage: bench-servers bruit|redis|etcd|zookeeper|nats|disk WORK SECONDS DIRECTORY|ADDRESS…".into());
+    let [system, work, amount, places @ ..] = words else {
+        return Err(
+            "usage: bench-servers bruit|voters|redis|etcd|zookeeper|nats|disk WORK SECONDS DIRECTORY|ADDRESS…".into()
+        );
     };
-    let time = Duration::try_from_secs_f64(seconds.parse()?)?;
+    let time = Duration::try_from_secs_f64(amount.parse()?)?;
     let first = places.first().ok_or("a directory or addresses are missing")?;
     match system.as_str() {
-        "bruit" if work == works::LEAD => works::lead(&bruit::Bruit::join(first)?),
+        "bruit" if work == works::LEAD => works::run(&bruit::Bruit::join(first)?, system, work, time),
         "bruit" => works::run(&bruit::Bruit::start(work, first.as_ref())?, system, work, time),
-        "redis" => on_servers(&redis::Redis::new(places)?, system, work, time),
-        "etcd" => on_servers(&etcd::Etcd::new(places)?, system, work, time),
-        "zookeeper" => on_servers(&zookeeper::ZooKeeper::new(places)?, system, work, time),
-        "nats" => on_servers(&nats::Nats::new(places)?, system, work, time),
+        "voters" if work == "vote" => voters::vote(amount.parse()?, first, &places[1..]),
+        "voters" if work == "hold" => voters::Client::connect(places)?.hold(time),
+        "voters" => consensus::run::<voters::Client>(system, work, amount, places),
+        "etcd" => consensus::run::<etcd::Etcd>(system, work, amount, places),
+        "zookeeper" => consensus::run::<zookeeper::ZooKeeper>(system, work, amount, places),
+        "redis" => works::run(&redis::Redis::new(places)?, system, work, time),
+        "nats" => works::run(&nats::Nats::new(places)?, system, work, time),
         "disk" => disk::run(first.as_ref(), time),
         _ => Err(format!("no system is called {system}").into()),
     }
-}
-
-fn on_servers(system: &(impl System + Sync), name: &str, work: &str, time: Duration) -> Result<Figures> {
-    if work == works::LEAD { works::lead(system) } else { works::run(system, name, work, time) }
 }

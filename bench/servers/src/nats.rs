@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
-use crate::works::{IN_FLIGHT, LIMIT, Result, Step, System, eventually, value};
+use crate::works::{IN_FLIGHT, KEYS, LIMIT, Result, Step, System, eventually, value};
 
 /// A bucket is a stream that keeps the newest message of each subject.
 const BUCKET: &str = r#"{"name": "KV_bench", "subjects": ["$KV.bench.>"], "retention": "limits", "storage": "file", "num_replicas": 3,
@@ -76,7 +76,7 @@ impl System for Nats {
                     writer.answer()?;
                     open -= 1;
                 }
-                writer.publish(&format!("$KV.bench.k{}", (turn * IN_FLIGHT / 2 + i) % 10_000), &value(turn))?;
+                writer.publish(&format!("$KV.bench.k{}", (turn * IN_FLIGHT / 2 + i) % KEYS), &value(turn))?;
                 open += 1;
             }
             Ok(IN_FLIGHT / 2)

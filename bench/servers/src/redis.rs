@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::resp::{Connection, Reply};
-use crate::works::{IN_FLIGHT, LEASE, Renewal, Result, Step, System, eventually, value};
+use crate::works::{IN_FLIGHT, KEYS, Renewal, Result, Step, System, eventually, value};
 
 /// Deletes the lock only if this client still holds it.
 const RELEASE: &[u8] =
@@ -79,7 +79,7 @@ impl System for Redis {
         Ok(Box::new(move |turn| {
             let writer = &mut writers[turn as usize % 2];
             for i in 0..IN_FLIGHT / 2 {
-                let key = format!("key {}", (turn * IN_FLIGHT / 2 + i) % 10_000);
+                let key = format!("key {}", (turn * IN_FLIGHT / 2 + i) % KEYS);
                 writer.push(&[b"SET", key.as_bytes(), &value(turn)]);
             }
             writer.push(&[b"WAIT", b"2", b"10000"]);
@@ -135,8 +135,8 @@ impl System for Redis {
         (0..clients).map(client).collect()
     }
 
-    fn lead(&self) -> Result<Renewal<'_>> {
-        let (mut client, time) = (self.primary()?, LEASE.as_millis().to_string());
+    fn lead(&self, lease: Duration) -> Result<Renewal<'_>> {
+        let (mut client, time) = (self.primary()?, lease.as_millis().to_string());
         let held = client.call(&[b"SET", b"lock", b"leader", b"NX", b"PX", time.as_bytes()])?;
         if held == Reply::Nothing {
             return Err("another client leads".into());

@@ -22,18 +22,26 @@ pub const SIZE: usize = 100;
 /// How many writes are in flight at most.
 pub const IN_FLIGHT: u64 = 64;
 
+/// Puts and reads go to this many keys.
+pub const KEYS: u64 = 10_000;
+
 /// The longest that a system may take to become ready, or to finish.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
 /// How long the leader of an election keeps the lead if nothing is heard of it. etcd's servers grant no shorter lease.
 pub const LEASE: Duration = Duration::from_secs(2);
 
+/// The lease of a holder that goes silent. The servers have to be configured for it.
+const SHORT_LEASE: Duration = Duration::from_secs(1);
+
 /// The operations that a system implements.
 pub trait System {
     /// Writes a key, and returns when two others have seen the value.
-    fn see(&self) -> Result<Step<'_>>;
+    fn see(&self) -> Result<Step<'_>> {
+        Err(ABSENT.into())
+    }
 
-    /// Writes half of [`IN_FLIGHT`] keys, and returns when the half before it is done.
+    /// Writes some keys, and waits for earlier writes so that at most [`IN_FLIGHT`] are open.
     fn put(&self) -> Result<Step<'_>>;
 
     /// Three clients, each at a place of its own if the system allows it. They add to one counter.
@@ -51,8 +59,8 @@ pub trait System {
         Err(ABSENT.into())
     }
 
-    /// Takes the lock of [`System::lock`] as the leader of an election does, with a lease of [`LEASE`], in a process that will be killed.
-    fn lead(&self) -> Result<Renewal<'_>> {
+    /// Takes the lock of [`System::lock`] as the leader of an election does, in a process that will be killed.
+    fn lead(&self, _lease: Duration) -> Result<Renewal<'_>> {
         Err(ABSENT.into())
     }
 
@@ -79,9 +87,9 @@ pub fn run(system: &(impl System + Sync), name: &str, work: &str, time: Duration
         }
         "put" => rate(time, system.put()?),
         "add" => count(system, time),
-        "lock" => {
-            // The places take turns, because one of them may lead.
-            let mut steps = system.lock(3)?;
+        "lock" | "lock-1" => {
+            // The places take turns, because one of them may lead. A single client uses the leader.
+            let mut steps = system.lock(if work == "lock" { 3 } else { 1 })?;
             let times = repeat(time, &mut steps.iter_mut().collect::<Vec<_>>(), Duration::ZERO)?;
             Ok(vec![("p50_ms", part(&times, 0.5)), ("p99_ms", part(&times, 0.99))])
         }
@@ -95,14 +103,17 @@ pub fn run(system: &(impl System + Sync), name: &str, work: &str, time: Duration
                 ("longest_ms", longest.as_secs_f64() * 1e3),
             ])
         }
-        "next-leader" => {
+        LEAD => lead(system, time),
+        "next-leader" | "silent-holder" => {
+            let (lease, fail): (_, Failure) =
+                if work == "next-leader" { (LEASE, Child::kill) } else { (SHORT_LEASE, suspend) };
             let mut times = Vec::new();
             let began = Instant::now();
             while times.is_empty() || began.elapsed() < time {
-                times.push(succession(system, name, times.len())?);
+                times.push(succession(system, name, times.len(), lease, fail)?);
             }
             times.sort_by(f64::total_cmp);
-            Ok(vec![("p50_ms", part(&times, 0.5))])
+            Ok(vec![("p50_ms", part(&times, 0.5)), ("longest_ms", part(&times, 1.0)), ("trials", times.len() as f64)])
         }
         "append" | "append-by-three" => rate(time, system.append(1)?),
         "append-100" | "append-100-by-three" => rate(time, system.append(100)?),
@@ -133,7 +144,7 @@ fn part(sorted: &[f64], part: f64) -> f64 {
     sorted[((sorted.len() - 1) as f64 * part).round() as usize]
 }
 
-fn rate(time: Duration, mut step: Step<'_>) -> Result<Figures> {
+pub fn rate(time: Duration, mut step: Step<'_>) -> Result<Figures> {
     step(0)?;
     let (began, mut turn, mut done) = (Instant::now(), 0, 0);
     while began.elapsed() < time {
@@ -169,22 +180,32 @@ fn together(time: Duration, steps: Vec<Step<'_>>) -> Result<Vec<Share>> {
     })
 }
 
-/// Kills the process of the leader, and returns the milliseconds until the next candidate leads.
-fn succession(system: &(impl System + Sync), name: &str, turn: usize) -> Result<f64> {
+type Failure = fn(&mut Child) -> io::Result<()>;
+
+fn suspend(process: &mut Child) -> io::Result<()> {
+    let status = Command::new("sh").args(["-c", &format!("kill -STOP {}", process.id())]).status()?;
+    if status.success() { Ok(()) } else { Err(io::Error::other("cannot send SIGSTOP to the holder")) }
+}
+
+/// Makes the process of the leader fail, and returns the milliseconds until the next candidate leads.
+fn succession(system: &(impl System + Sync), name: &str, turn: usize, lease: Duration, fail: Failure) -> Result<f64> {
     let mut next = system.lock(1)?.pop().ok_or("there is no candidate")?;
-    let mut leader = Leader::start(name, &system.places()?)?;
+    let mut leader = Leader::start(name, lease, &system.places()?)?;
     thread::scope(|scope| {
         let next = scope.spawn(move || next(0).map(|_| Instant::now()));
         // The leader renews its lease after each third of it, and dies at different moments between two renewals.
         let eighths = (4 + turn as u32 * 5) % 8;
-        thread::sleep(LEASE / 3 + LEASE / 3 * (2 * eighths + 1) / 16);
+        thread::sleep(lease / 3 + lease / 3 * (2 * eighths + 1) / 16);
         if next.is_finished() {
             return Err("two clients lead at the same time".into());
         }
-        let killed = Instant::now();
-        leader.0.kill()?;
+        if leader.0.try_wait()?.is_some() {
+            return Err("the leader could not renew its lease".into());
+        }
+        let failed = Instant::now();
+        fail(&mut leader.0)?;
         let leads = next.join().map_err(|_| "a client panicked")??;
-        Ok((leads - killed).as_secs_f64() * 1e3)
+        Ok((leads - failed).as_secs_f64() * 1e3)
     })
 }
 
@@ -193,9 +214,13 @@ struct Leader(Child);
 
 impl Leader {
     /// Returns when it leads.
-    fn start(system: &str, places: &[String]) -> Result<Leader> {
+    fn start(system: &str, lease: Duration, places: &[String]) -> Result<Leader> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args([system, LEAD, "0"]).args(places).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command
+            .args([system, LEAD, &lease.as_secs_f64().to_string()])
+            .args(places)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut leader = Leader(command.spawn()?);
         let mut line = String::new();
         BufReader::new(leader.0.stdout.take().expect("it is a pipe")).read_line(&mut line)?;
@@ -210,18 +235,18 @@ impl Drop for Leader {
     }
 }
 
-/// The work of the process that leads. It ends when it is killed, or when the process that has started it ends.
+/// The work of the process that leads, whose SECONDS are its lease. It ends when it is killed, or with its parent.
 pub const LEAD: &str = "lead";
 
-pub fn lead(system: &impl System) -> Result<Figures> {
-    let mut renew = system.lead()?;
+fn lead(system: &impl System, lease: Duration) -> Result<Figures> {
+    let mut renew = system.lead(lease)?;
     println!("it leads");
     thread::spawn(|| {
         let _ = io::stdin().read(&mut [0]);
         std::process::exit(0);
     });
     loop {
-        thread::sleep(LEASE / 3);
+        thread::sleep(lease / 3);
         renew()?;
     }
 }

@@ -2,11 +2,13 @@
 //! a number, and answers come in the order of the requests. A watch reports one change of a node, without its data.
 
 use std::collections::VecDeque;
-use std::io::{BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use crate::works::{IN_FLIGHT, LEASE, LIMIT, Renewal, Result, Step, System, eventually, value};
+use crate::consensus::{BATCHES_IN_FLIGHT, Store, batches, first_success, key, scattered, verify};
+use crate::pipeline::Pipeline;
+use crate::works::{IN_FLIGHT, KEYS, LIMIT, Renewal, Result, Step, System, eventually, value};
 
 // Types of requests.
 const CREATE: i32 = 1;
@@ -15,7 +17,9 @@ const EXISTS: i32 = 3;
 const GET: i32 = 4;
 const SET: i32 = 5;
 const CHILDREN: i32 = 8;
+const SYNC: i32 = 9;
 const PING: i32 = 11;
+const MULTI: i32 = 14;
 
 // Errors that are no failure here.
 const NO_NODE: i32 = -101;
@@ -25,6 +29,9 @@ const NODE_EXISTS: i32 = -110;
 /// The number of the answers that report a change to a watch.
 const EVENT: i32 = -1;
 
+/// The number of the answer to any ping.
+const PONG: i32 = -2;
+
 /// A node that stays, one that gets a number as well, and one with a number that goes with its session.
 const PERSISTENT: i32 = 0;
 const NUMBERED: i32 = 2;
@@ -33,29 +40,12 @@ const EPHEMERAL_NUMBERED: i32 = 3;
 /// No session ends during a work.
 const LONG: Duration = Duration::from_secs(20);
 
-/// How many keys the puts go to.
-const KEYS: u64 = 10_000;
-
 pub struct ZooKeeper {
     /// The leader comes first.
     places: Vec<String>,
 }
 
 impl ZooKeeper {
-    /// Returns when one of the servers leads, and the others follow.
-    pub fn new(places: &[String]) -> Result<ZooKeeper> {
-        eventually(|| {
-            let modes: Vec<String> = places.iter().map(|place| mode(place)).collect::<Result<_>>()?;
-            let leader = modes.iter().position(|mode| mode == "leader");
-            let mut places = places.to_vec();
-            places.rotate_left(leader.ok_or_else(|| format!("no server leads: {modes:?}"))?);
-            if modes.iter().filter(|mode| *mode == "follower").count() < 2 {
-                return Err(format!("not all servers follow the leader: {modes:?}").into());
-            }
-            Ok(ZooKeeper { places })
-        })
-    }
-
     fn leader(&self) -> Result<Connection> {
         Connection::new(&self.places[0], LONG)
     }
@@ -70,6 +60,63 @@ fn mode(place: &str) -> Result<String> {
     stream.read_to_string(&mut text)?;
     let mode = text.lines().find_map(|line| line.strip_prefix("Mode: "));
     Ok(mode.ok_or("the server is not ready")?.to_owned())
+}
+
+impl Store for ZooKeeper {
+    /// Returns when one of the servers leads, and the others follow.
+    fn connect(places: &[String]) -> Result<ZooKeeper> {
+        eventually(|| {
+            let modes: Vec<String> = places.iter().map(|place| mode(place)).collect::<Result<_>>()?;
+            let leader = modes.iter().position(|mode| mode == "leader");
+            let mut places = places.to_vec();
+            places.rotate_left(leader.ok_or_else(|| format!("no server leads: {modes:?}"))?);
+            if modes.iter().filter(|mode| *mode == "follower").count() < 2 {
+                return Err(format!("not all servers follow the leader: {modes:?}").into());
+            }
+            Ok(ZooKeeper { places })
+        })
+    }
+
+    fn first_write(places: &[String]) -> Result<SystemTime> {
+        first_success(places, |place| Connection::new(place, LONG)?.set("/", &value(0), -1)?.done().map(drop))
+    }
+
+    fn load(&self, keys: u64) -> Result<()> {
+        let mut writer = self.leader()?;
+        // Each operation and each result starts with its type, an end marker and an error. A failure has the type -1.
+        let committed = |reply: Reply| -> Result<()> {
+            if Answer(&reply.done()?).int()? == CREATE { Ok(()) } else { Err("ZooKeeper refused a transaction".into()) }
+        };
+        for batch in batches(keys) {
+            if writer.open.len() == BATCHES_IN_FLIGHT {
+                committed(writer.answer()?)?;
+            }
+            let mut all = Fields::default();
+            for n in batch {
+                all = all.int(CREATE).flag(false).int(-1);
+                all.0.extend(node(&key(n), &value(n), PERSISTENT).0);
+            }
+            writer.send(MULTI, &all.int(-1).flag(true).int(-1));
+        }
+        (0..writer.open.len()).try_for_each(|_| committed(writer.answer()?))
+    }
+
+    /// A read after `sync` is the closest that ZooKeeper offers. The leader answers it without confirming its quorum.
+    fn read(&self, keys: u64) -> Result<Step<'_>> {
+        let (mut reader, mut open) = (self.leader()?, VecDeque::new());
+        Ok(Box::new(move |turn| {
+            let n = scattered(turn, keys);
+            let path = Fields::default().text(&key(n));
+            reader.send(SYNC, &path);
+            reader.send(GET, &path.flag(false));
+            open.push_back(n);
+            if open.len() as u64 == IN_FLIGHT {
+                reader.answer()?.done()?;
+                verify(open.pop_front().expect("it is full"), Answer(&reader.answer()?.done()?).bytes()?)?;
+            }
+            Ok(1)
+        }))
+    }
 }
 
 impl System for ZooKeeper {
@@ -100,15 +147,14 @@ impl System for ZooKeeper {
     fn put(&self) -> Result<Step<'_>> {
         let mut writer = self.leader()?;
         let key = |n: u64| format!("/k{}", n % KEYS);
-        let mut open = 0;
-        for n in 0..KEYS {
-            if open == IN_FLIGHT {
-                writer.answer()?.done()?;
-                open -= 1;
+        // An earlier round may have created the nodes.
+        if writer.call(EXISTS, &Fields::default().text(&key(0)).flag(false))?.error == NO_NODE {
+            for batch in batches(KEYS) {
+                batch.for_each(|n| writer.send(CREATE, &node(&key(n), b"", PERSISTENT)));
+                (0..writer.open.len()).try_for_each(|_| writer.answer()?.done().map(drop))?;
             }
-            writer.send(CREATE, &node(&key(n), b"", PERSISTENT))?;
-            open += 1;
         }
+        let mut open = 0;
         Ok(Box::new(move |turn| {
             for i in 0..IN_FLIGHT / 2 {
                 if open == IN_FLIGHT {
@@ -116,7 +162,7 @@ impl System for ZooKeeper {
                     open -= 1;
                 }
                 let write = Fields::default().text(&key(turn * IN_FLIGHT / 2 + i)).bytes(&value(turn)).int(-1);
-                writer.send(SET, &write)?;
+                writer.send(SET, &write);
                 open += 1;
             }
             Ok(IN_FLIGHT / 2)
@@ -162,10 +208,10 @@ impl System for ZooKeeper {
         (0..clients).map(client).collect()
     }
 
-    fn lead(&self) -> Result<Renewal<'_>> {
+    fn lead(&self, lease: Duration) -> Result<Renewal<'_>> {
         let mut client = self.leader()?;
         client.create("/lock", b"", PERSISTENT)?;
-        let mut client = Connection::new(&self.places[1], LEASE)?;
+        let mut client = Connection::new(&self.places[0], lease)?;
         client.lock()?;
         Ok(Box::new(move || client.call(PING, &Fields::default())?.done().map(drop)))
     }
@@ -176,7 +222,7 @@ impl System for ZooKeeper {
         writer.create("/log", b"", PERSISTENT)?;
         Ok(Box::new(move |turn| {
             let event = node("/log/e", &value(turn), NUMBERED);
-            (0..group).try_for_each(|_| writer.send(CREATE, &event))?;
+            (0..group).for_each(|_| writer.send(CREATE, &event));
             (0..group).try_for_each(|_| writer.answer()?.done().map(drop))?;
             Ok(group as u64)
         }))
@@ -193,7 +239,7 @@ fn node(path: &str, data: &[u8], flags: i32) -> Fields {
 }
 
 struct Connection {
-    stream: BufReader<TcpStream>,
+    stream: Pipeline,
     last: i32,
     /// The numbers of the requests that have no answer yet.
     open: VecDeque<i32>,
@@ -215,14 +261,12 @@ impl Reply {
 impl Connection {
     /// Begins a session, which ends when the server has not heard of it for that long.
     fn new(address: &str, session: Duration) -> Result<Connection> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(LIMIT))?;
-        let mut connection = Connection { stream: BufReader::new(stream), last: 0, open: VecDeque::new(), events: 0 };
+        let mut connection =
+            Connection { stream: Pipeline::connect(address)?, last: 0, open: VecDeque::new(), events: 0 };
         // The version of the protocol, the last change seen, the length of the session, that it is a new one, and that it writes.
         let hello =
             Fields::default().int(0).long(0).int(session.as_millis() as i32).long(0).bytes(&[0; 16]).flag(false);
-        connection.write(&hello.0)?;
+        connection.write(&hello.0);
         let granted = Duration::from_millis(Answer(&connection.read()?[4..]).int()? as u64);
         if granted != session {
             return Err(format!("a session of {session:?} was wanted, and the server gives {granted:?}").into());
@@ -231,14 +275,14 @@ impl Connection {
     }
 
     fn call(&mut self, kind: i32, request: &Fields) -> Result<Reply> {
-        self.send(kind, request)?;
+        self.send(kind, request);
         self.answer()
     }
 
-    fn send(&mut self, kind: i32, request: &Fields) -> Result<()> {
+    fn send(&mut self, kind: i32, request: &Fields) {
         self.last += 1;
-        self.open.push_back(self.last);
-        self.write(&[&self.last.to_be_bytes()[..], &kind.to_be_bytes(), &request.0].concat())
+        self.open.push_back(if kind == PING { PONG } else { self.last });
+        self.write(&[&self.last.to_be_bytes()[..], &kind.to_be_bytes(), &request.0].concat());
     }
 
     /// The answer to the oldest request that has none yet.
@@ -312,8 +356,9 @@ impl Connection {
         }
     }
 
-    fn write(&mut self, data: &[u8]) -> Result<()> {
-        Ok(self.stream.get_mut().write_all(&[&(data.len() as u32).to_be_bytes()[..], data].concat())?)
+    fn write(&mut self, data: &[u8]) {
+        self.stream.queue(&(data.len() as u32).to_be_bytes());
+        self.stream.queue(data);
     }
 
     fn read(&mut self) -> Result<Vec<u8>> {
