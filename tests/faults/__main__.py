@@ -8,6 +8,7 @@ import os
 import shlex
 import shutil
 import signal
+import subprocess
 import sys
 import time
 from collections import Counter
@@ -44,7 +45,7 @@ def main() -> int:
             break
         seed += 1
     print(f"seeds {arguments.seed} to {seed}: " + ", ".join(f"{number} {what}" for what, number in totals.items()))
-    findings = coverage.check(totals)
+    findings = coverage.check(totals, settings.has_transactions)
     print("\n".join(f"FAILED, {finding.kind}: {finding.detail}" for finding in findings) or "no findings")
     return 1 if findings else 0
 
@@ -101,6 +102,7 @@ def settle(arguments: argparse.Namespace) -> trial.Settings:
         patience=arguments.patience,
         has_namespaces=obstacle is None,
         has_disks=disk_obstacle is None,
+        has_transactions=not arguments.previous and (not arguments.python or has_transactions(arguments.python)),
         volatile=arguments.volatile,
         steps=arguments.steps,
     )
@@ -113,7 +115,14 @@ def settle(arguments: argparse.Namespace) -> trial.Settings:
     if settings.previous:
         skipped = ", ".join(name for name, fault in FAULTS.items() if fault.defeats_previous)
         print(f"note: the previous release does not withstand these faults, so they are skipped: {skipped}")
+    if not settings.has_transactions:
+        print("note: members run an earlier release, so transactions, consistent reads and watches are not checked")
     return settings
+
+
+def has_transactions(python: str) -> bool:
+    probe = "import bruit; print(hasattr(bruit.AgreedKeys, 'transact'))"
+    return subprocess.check_output([python, "-c", probe], text=True).strip() == "True"
 
 
 def report(arguments: argparse.Namespace, seed: int, outcome: trial.Outcome) -> None:

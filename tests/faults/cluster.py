@@ -67,10 +67,18 @@ class Member:
 
 class Cluster:
     def __init__(
-        self, directory: Path, network: Network | Loopback, seed: int, python: str, patience: float, has_disks: bool
+        self,
+        directory: Path,
+        network: Network | Loopback,
+        seed: int,
+        python: str,
+        patience: float,
+        has_disks: bool,
+        has_transactions: bool,
     ) -> None:
         """has_disks: each `data_dir` is on a `Disk` of its own."""
         self.directory, self.network, self.patience = directory, network, patience
+        self.has_transactions = has_transactions
         self.members: list[Member] = []
         """The members that should be running once all faults have ended."""
         self.voters: list[str] = []
@@ -127,6 +135,7 @@ class Cluster:
             **({"data_dir": str(self.directory / "data" / member.name / "bruit")} if member.is_durable else {}),
         }
         settings = {"member": member.name, "run": run, "seed": self._seed, "era": self._era, "role": role}
+        settings["has_transactions"] = self.has_transactions
         argument = json.dumps({**settings, "history": str(self.directory / "history"), "options": options})
         self.record("started", of=run, durable=member.is_durable, trusted=member.is_trusted, stray=stray)
         since = time.monotonic()
@@ -154,8 +163,9 @@ class Cluster:
         """A kill that also loses the page cache. The checks excuse no more than after a kill."""
         self.kill(*members)
         for member in members:
-            assert member.disk is not None, "this fault lacks needs_disks"
-            member.disk.cut_power()
+            if member.is_durable:
+                assert member.disk is not None, "this fault lacks needs_disks"
+                member.disk.cut_power()
 
     def stop(self, *members: Member) -> None:
         """Let members leave and stop, all at once, and wait until they have exited."""

@@ -9,7 +9,13 @@ Members write:
     key_attempt   key, value, [expected]      a put, or with `expected` a compare-and-set, is about to be sent
     key_written   key, value                  it succeeded
     key_refused   key, value                  it definitely did not
-    key_read      key, value, call            a read after refresh()
+    key_read      key, value, call, consistent   a read after refresh(), or with consistent=True
+    row_read      values                      one local snapshot of the keys that every transaction sets to one value
+    burst_attempt values                      puts that nobody waits for are about to be sent in this order
+    guarded_attempt   key, value, token       a put with while_holding is about to be sent
+    guarded_refused   key, value              it raised LostError
+    committed     key, value, revision        a guarded put or a transaction succeeded; `key` is the last one written
+    changes_read  watch, key, since, changes  a watch of the prefix `key` yielded these [revision, key, value]; a gap has no key
     map_attempt   id, key, stage              a write of the map; see `Stage`
     log_attempt   id, size, writer            a batch of events, and the thread that appends it
     map_written, log_written   id             the local call returned

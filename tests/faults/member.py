@@ -99,7 +99,9 @@ class Member:
     def _start_node(self, name: str) -> None:
         settings = self._settings
         self._node = bruit.Node(settings["member"], **settings["options"]).start()
-        self._workloads = Workloads(self._node, self._record, name, settings["seed"], settings["era"])
+        self._workloads = Workloads(
+            self._node, self._record, name, settings["seed"], settings["era"], settings["has_transactions"]
+        )
 
     def _stop_node(self) -> None:
         call = time.monotonic()

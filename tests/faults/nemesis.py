@@ -213,7 +213,7 @@ def late_joiner(cluster: Cluster, random: Random) -> None:
 def replace_all(cluster: Cluster, random: Random) -> None:
     """Every machine is replaced in turn, with its name and its disk. Then the cluster restarts from the new disks."""
     for old in random.sample(cluster.members, len(cluster.members)):
-        new = join(cluster)
+        new = join(cluster, old.is_durable)
         if old.name in cluster.voters:
             set_voters(cluster, new, [new.name if name == old.name else name for name in cluster.voters])
         cluster.await_timers()
@@ -228,8 +228,8 @@ def change_voters(cluster: Cluster, random: Random) -> None:
     set_voters(cluster, random.choice(cluster.running()), names)
 
 
-def join(cluster: Cluster) -> Member:
-    newcomer = cluster.create()
+def join(cluster: Cluster, durable: bool = True) -> Member:
+    newcomer = cluster.create(durable=durable)
     cluster.members.append(newcomer)
     cluster.start(newcomer)
     return newcomer

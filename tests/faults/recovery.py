@@ -22,6 +22,7 @@ PROGRESS = {
     "map_acked": "had a map write acknowledged",
     "log_acked": "had a log append acknowledged",
 }
+PROGRESS_WITH_TRANSACTIONS = {**PROGRESS, "committed": "committed a transaction", "changes_read": "watched a change"}
 
 
 def recover(cluster: Cluster) -> None:
@@ -59,7 +60,7 @@ def eventually(cluster: Cluster, check: Callable[[], list[Finding]]) -> None:
 
 def obstacles(cluster: Cluster, healed: float) -> Iterator[Finding]:
     history = cluster.read_history()
-    for kind, what in PROGRESS.items():
+    for kind, what in (PROGRESS_WITH_TRANSACTIONS if cluster.has_transactions else PROGRESS).items():
         active = {record["member"] for record in history[kind] if record["t"] > healed}
         if idle := [member.name for member in cluster.members if member.name not in active]:
             yield Finding("no recovery", f"{', '.join(idle)}: has not {what} since all faults ended at {healed:.3f}")

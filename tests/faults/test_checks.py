@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from .checks import coverage, keys, locks, logs, maps
+from .checks import coverage, keys, locks, logs, maps, transactions
 from .checks.durability import SAVE_DELAY, Durability
 from .history import Finding, History, Record, Recorder, Stage
 from .nemesis import FAULTS, schedule
@@ -75,8 +75,8 @@ def put(t: float, value: str, result: str | None = "key_written", key: str = "0/
     return [attempt, at(t + 0.5, result, "a.1", key=key, value=value)] if result else [attempt]
 
 
-def read(t: float, value: str | None, key: str = "0/x", run: str = "b.1") -> Record:
-    return at(t + 0.1, "key_read", run, key=key, value=value, call=t)
+def read(t: float, value: str | None, key: str = "0/x", run: str = "b.1", consistent: bool = False) -> Record:
+    return at(t + 0.1, "key_read", run, key=key, value=value, call=t, consistent=consistent)
 
 
 LOST_MAJORITY = [at(2, "majority_lost"), at(4, "era", era=1)]
@@ -90,6 +90,8 @@ LOST_MAJORITY = [at(2, "majority_lost"), at(4, "era", era=1)]
         pytest.param([*put(1, "v"), read(1.1, "v"), read(1.3, None)], False, id="reads that go backwards"),
         pytest.param([*put(1, "v"), read(3, None)], False, id="lost write"),
         pytest.param([*put(1, "v"), *put(2, "w"), read(3, "v")], False, id="stale read"),
+        pytest.param([*put(1, "v"), read(1.1, "v"), read(1.3, "v", consistent=True)], True, id="consistent read"),
+        pytest.param([*put(1, "v"), read(1.1, "v"), read(1.3, None, consistent=True)], False, id="stale consistent read"),
         pytest.param([*put(1, "v", expected=None), *put(1, "w", expected=None)], False, id="two winners of a cas"),
         pytest.param([*put(1, "v", None), *put(2, "w"), read(3, "w"), read(9, "v")], True, id="timed-out write lands late"),
         pytest.param([*put(1, "v", None), read(2, "v"), *put(3, "w"), read(9, "v")], False, id="write applied twice"),
@@ -108,6 +110,79 @@ def test_agreed_keys_are_linearizable_within_an_era(records: list[Record], is_le
 def test_a_finding_names_the_operation_that_cannot_be_explained() -> None:
     (finding,) = keys.check(history(*put(1, "v"), read(2, "v"), read(3, None), read(4, "v")), END)
     assert "the read of None by b.1 at 3.000" in finding.detail
+
+
+# Transactions
+
+
+def committed(revision: int, value: str, key: str = "0/x", run: str = "a.1") -> Record:
+    return at(1, "committed", run, key=key, value=value, revision=revision)
+
+
+def watched(*changes: tuple[int, str | None], since: int = 0, run: str = "b.1") -> Record:
+    """A change without a value is a gap."""
+    listed = [[revision, value and "0/x", value] for revision, value in changes]
+    return at(3, "changes_read", run, watch=run, key="0/", since=since, changes=listed)
+
+
+def transaction_findings(*records: Record) -> list[str]:
+    return kinds(transactions.check(history(*records), END))
+
+
+@pytest.mark.parametrize(
+    ("values", "is_legal"), [(["v", "v"], True), ([None, None], True), (["w", "v"], False), (["v", None], False)]
+)
+def test_no_reader_sees_half_a_transaction(values: list[str | None], is_legal: bool) -> None:
+    found = transaction_findings(*LOST_MAJORITY, at(3, "row_read", "b.1", values=values))
+    assert found == ([] if is_legal else ["partial transaction"])
+
+
+@pytest.mark.parametrize(
+    ("applied", "is_legal"), [("pqr", True), ("pr", True), ("zpq", True), ("qp", False), ("prq", False), ("pp", False)]
+)
+def test_unacknowledged_writes_of_one_run_apply_in_call_order(applied: str, is_legal: bool) -> None:
+    calls = (1, "a.1", "pq"), (2, "a.1", "r"), (2.5, "a.2", "z")
+    bursts = [at(t, "burst_attempt", run, values=list(values)) for t, run, values in calls]
+    assert transaction_findings(*bursts, watched(*enumerate(applied, 1))) == ([] if is_legal else ["call order"])
+
+
+REFUSED = at(1, "guarded_refused", "a.1", key="0/x", value="old")
+
+
+@pytest.mark.parametrize(
+    ("records", "is_legal"),
+    [
+        pytest.param([committed(3, "old"), committed(4, "new")], True, id="in the order of the grants"),
+        pytest.param([committed(3, "new"), committed(4, "old")], False, id="after a later holder"),
+        pytest.param([watched((3, "new"), (4, "old"))], False, id="the same without acknowledgements"),
+        pytest.param([committed(3, "new", "0/y"), committed(4, "old")], True, id="another lock"),
+        pytest.param([committed(3, "new", run="stray.1"), committed(4, "old")], True, id="in a second group"),
+        pytest.param([REFUSED, watched((4, "new"))], True, id="refused"),
+        pytest.param([REFUSED, watched((3, "old"), (4, "new"))], False, id="refused but applied"),
+    ],
+)
+def test_a_guarded_write_never_lands_after_a_later_holders(records: list[Record], is_legal: bool) -> None:
+    attempts = [at(0.7, "guarded_attempt", value=value, token=token) for value, token in (("old", 1), ("new", 2))]
+    assert transaction_findings(*attempts, *records) == ([] if is_legal else ["guarded write"])
+
+
+@pytest.mark.parametrize(
+    ("records", "expected"),
+    [
+        ([watched((2, "p"), (4, "q")), watched((6, "r"))], []),
+        ([watched((4, "q"), since=2)], []),
+        ([watched((2, "p"), since=2)], ["watch order"]),
+        ([watched((2, "p"), (4, "q"), (2, "p"))], ["watch order"]),
+        ([watched((2, "p")), watched((6, "r"))], ["unreported gap"]),
+        ([watched((2, "other"))], ["unreported gap"]),
+        ([watched((4, None), (6, "r"))], []),
+        ([watched((3, None), (6, "r"))], ["unreported gap"]),
+        ([watched((1, "unacknowledged"), run="c.1"), watched((2, "p"))], ["unreported gap"]),
+        ([*LOST_MAJORITY, watched((6, "r"))], []),
+    ],
+)
+def test_a_watch_yields_every_write_in_order_or_a_gap(records: list[Record], expected: list[str]) -> None:
+    assert transaction_findings(committed(2, "p"), committed(4, "q"), committed(6, "r"), *records) == expected
 
 
 # Maps
@@ -139,6 +214,12 @@ SCRIPT = [*entry(1, Stage.CREATED, None, "script.1"), at(2, "left", "script.1", 
         pytest.param([*CREATED, checkpoint(2), *killed(3, "abcd")], False, id="everybody had it"),
         pytest.param([*CREATED, checkpoint(2), *killed(3, MEMBERS)], True, id="the last moments"),
         pytest.param([*CREATED, checkpoint(2), *killed(3 + SAVE_DELAY, MEMBERS)], False, id="saved long ago"),
+        pytest.param([*CREATED, checkpoint(2), checkpoint(50), *killed(60, MEMBERS, disk=True)], True, id="nobody has a disk"),
+        pytest.param(
+            [*CREATED, checkpoint(2), *killed(40, "ab", disk=True), checkpoint(50), *killed(60, "cde", disk=True)],
+            False,
+            id="members without disks restart in turn",
+        ),
         pytest.param(SCRIPT, False, id="graceful exit"),
         pytest.param([*SCRIPT, *killed(3, "a")], True, id="the heir of an exit may be killed"),
         pytest.param(entry(1, Stage.CREATED, "majority", "old.1"), True, id="acknowledged by an old release"),
@@ -226,6 +307,8 @@ def test_a_reader_is_told_of_every_event_that_it_skips(spans: list[tuple[str, in
 def test_a_run_that_did_too_little_fails() -> None:
     enough = {"steps": 4, **dict.fromkeys(coverage.REQUIRED, 4 * coverage.MINIMUM)}
     assert coverage.check(enough) == []
+    idle = {**enough, **dict.fromkeys(coverage.REQUIRED_WITH_TRANSACTIONS, 0)}
+    assert coverage.check(idle) == [] != coverage.check(idle, has_transactions=True)
     assert kinds(coverage.check({**enough, "grants": 3})) == kinds(coverage.check({**enough, "steps": 1})) == ["vacuous run"]
 
 

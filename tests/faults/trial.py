@@ -11,7 +11,7 @@ from pathlib import Path
 from random import Random
 
 from . import nemesis
-from .checks import keys, locks, logs, maps
+from .checks import keys, locks, logs, maps, transactions
 from .cluster import SIZE, Cluster, Refused
 from .history import Finding, History, Violation
 from .machines import Loopback, Network
@@ -27,6 +27,8 @@ class Settings:
     patience: float
     has_namespaces: bool
     has_disks: bool
+    has_transactions: bool
+    """All members support transactions, consistent reads and watches from a revision."""
     volatile: int
     """The number of the first members, which vote, that have no `data_dir`."""
     steps: list[Step] | None
@@ -63,7 +65,7 @@ def run(settings: Settings, seed: int, deadline: float) -> Outcome:
     has_disks = any(FAULTS[name].needs_disks for step in steps for name in step)
     network = Network(one_kernel) if settings.has_namespaces else Loopback()
     with contextlib.closing(network):
-        cluster = Cluster(directory, network, seed, settings.python, settings.patience, has_disks)
+        cluster = Cluster(directory, network, seed, settings.python, settings.patience, has_disks, settings.has_transactions)
         with contextlib.closing(cluster):
             # With a previous release, it runs on a voter and on the last member.
             cluster.members = [
@@ -118,6 +120,7 @@ def check(cluster: Cluster) -> list[Finding]:
         *(Finding("crash", f"{record['run']} at {record['t']:.3f}: {record['error']}") for record in history["crash"]),
         *locks.check(history),
         *keys.check(history, now),
+        *transactions.check(history, now),
         *maps.check_reloads(history),
         *logs.check_gaps(history),
     ]

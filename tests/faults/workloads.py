@@ -22,6 +22,10 @@ CALL_TIMEOUT = 2.0
 CHECK_INTERVAL = 0.04
 CHECK_INTERVAL_WHILE_LEAVING = 0.002
 KEY_PAUSE, MAP_PAUSE, LOG_PAUSE = 0.25, 0.3, 0.5
+ROW_PAUSE, BURST_PAUSE, GUARDED_PAUSE, WATCH_PAUSE = 1.5, 2.5, 0.3, 0.2
+
+# The keys of one transaction, and the puts of one burst.
+COLUMNS, BURST = "abc", 3
 
 # The feed keeps far fewer events than a flood appends.
 FEED_KEEPS = 200
@@ -34,8 +38,10 @@ LARGE_BATCHES, LARGE_BATCH, LARGE_EVENT_BYTES = 2, 10, 200_000
 class Workloads:
     """The shared objects of one run. Opening does not wait for the cluster, so the first writes race with the join."""
 
-    def __init__(self, node: bruit.Node, record: Recorder, run: str, seed: int, era: int) -> None:
+    def __init__(self, node: bruit.Node, record: Recorder, run: str, seed: int, era: int, has_transactions: bool) -> None:
         self.era = era
+        self._has_transactions = has_transactions
+        self._last_grants: dict[str, tuple[bruit.Lock, int]] = {}
         self.leaving = threading.Event()
         self.reader_may_run = threading.Event()
         self.reader_may_run.set()
@@ -49,7 +55,10 @@ class Workloads:
 
     def all(self) -> list[Callable[[], None]]:
         """The loops, one for each thread."""
-        return [self.write_map, self.append_log, self.read_feed, self.use_keys, self.hold_briefly, self.hold_for_leases]
+        loops = [self.write_map, self.append_log, self.read_feed, self.use_keys, self.hold_briefly, self.hold_for_leases]
+        if self._has_transactions:
+            loops += [self.write_rows, self.read_rows, self.write_bursts, self.write_guarded, self.watch_changes]
+        return loops
 
     def entries(self) -> dict[str, int]:
         """The stage of each key in this member's copy of the map."""
@@ -77,6 +86,7 @@ class Workloads:
         with contextlib.suppress(*EXPECTED):
             lock.acquire(5 * CALL_TIMEOUT)
             try:
+                self._last_grants[name] = lock, lock.check()
                 until = time.monotonic() + seconds
                 while True:
                     call = time.monotonic()
@@ -104,9 +114,13 @@ class Workloads:
                     self._write_key(keys, key, None)
                     continue
                 call = time.monotonic()
+                if self._has_transactions and self._random.random() < 0.3:
+                    data = keys.get(key, consistent=True, timeout=CALL_TIMEOUT)
+                    self._record("key_read", key=key, value=None if data is None else data.decode(), call=call, consistent=True)
+                    continue
                 entry = keys.refresh(CALL_TIMEOUT).entry(key)
                 value = None if entry is None or entry.value is None else entry.value.decode()
-                self._record("key_read", key=key, value=value, call=call)
+                self._record("key_read", key=key, value=value, call=call, consistent=False)
                 if value is None or name != "once" and self._random.random() < 0.5:
                     self._write_key(keys, key, 0 if entry is None else entry.version, expected=value)
 
@@ -119,6 +133,86 @@ class Workloads:
             self._record("key_refused", key=key, value=value)
         else:
             self._record("key_written", key=key, value=value)
+
+    # Transactions
+
+    def write_rows(self) -> None:
+        """Each transaction sets all columns of a row to one value."""
+        keys = self._node.agreed("store")
+        for _ in self._paced(ROW_PAUSE):
+            row, value = self._row(), self._unique()
+            with contextlib.suppress(*EXPECTED):
+                revision = keys.transact(then=[bruit.Put(key, value) for key in row], timeout=CALL_TIMEOUT)
+                self._record("committed", key=row[-1], value=value, revision=revision)
+
+    def read_rows(self) -> None:
+        """Reads as soon as the first column changes, when a partial transaction would show."""
+        keys = self._node.agreed("store")
+        with keys.watch() as watch:
+            for change in watch:
+                if change.key == (row := self._row())[0]:
+                    copy = {key: value.decode() for key, value in keys.snapshot().items()}
+                    self._record("row_read", values=[copy.get(key) for key in row])
+
+    def _row(self) -> list[str]:
+        era = self.era
+        return [f"{era}/row/{column}" for column in COLUMNS]
+
+    def write_bursts(self) -> None:
+        """Never waits, so bursts pile up during a fault and are retried together."""
+        keys = self._node.agreed("store")
+        for _ in self._paced(BURST_PAUSE):
+            values = [self._unique() for _ in range(BURST)]
+            self._record("burst_attempt", values=values)
+            with contextlib.suppress(*EXPECTED):
+                for value in values:
+                    keys.put(f"{self.era}/burst", value, timeout=0)
+
+    def write_guarded(self) -> None:
+        """Writes under this member's latest grants without checking them, so writes race with releases and expiry."""
+        keys, ended = self._node.agreed("store"), set()
+        for _ in self._paced(GUARDED_PAUSE):
+            for name, (lock, token) in self._last_grants.copy().items():
+                if (name, token) in ended:
+                    continue
+                key, value = f"{self.era}/guarded/{name}", self._unique()
+                self._record("guarded_attempt", key=key, value=value, token=token)
+                with contextlib.suppress(*EXPECTED):
+                    try:
+                        revision = keys.put(key, value, while_holding=lock, timeout=CALL_TIMEOUT)
+                    except bruit.StateError:
+                        # The holder's thread has released the lock, or the node has stopped.
+                        ended.add((name, token))
+                    except bruit.LostError:
+                        self._record("guarded_refused", key=key, value=value)
+                        ended.add((name, token))
+                    else:
+                        self._record("committed", key=key, value=value, revision=revision)
+
+    def watch_changes(self) -> None:
+        """Each watch lasts through a few faults. The next one resumes from a revision that it has passed."""
+        keys, passed = self._node.agreed("store"), [0]
+        # Replaying the whole history is expensive, so only some runs do.
+        if self._random.random() < 0.75:
+            with contextlib.suppress(*EXPECTED):
+                passed = [keys.revision(5 * CALL_TIMEOUT)]
+        for _ in self._paced(WATCH_PAUSE):
+            era, name, since = self.era, self._unique(), self._random.choice(passed[-100:])
+            until = time.monotonic() + self._random.uniform(2, 30)
+            with keys.watch(since=since, prefix=f"{era}/") as watch:
+                for _ in self._paced(WATCH_PAUSE):
+                    if changes := list(self._drain(watch)):
+                        self._record("changes_read", watch=name, key=f"{era}/", since=since, changes=changes)
+                        passed += [revision for revision, _, _ in changes]
+                    if era != self.era or time.monotonic() > until:
+                        break
+
+    def _drain(self, watch: bruit.AgreedHistory) -> Iterator[list[Any]]:
+        try:
+            while (change := watch.next(0)) is not None:
+                yield [change.version, change.key, (change.value or b"").decode()]
+        except bruit.LostError as gap:
+            yield [gap.position, None, None]
 
     # The map
 

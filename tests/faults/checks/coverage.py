@@ -10,15 +10,25 @@ from . import locks
 # For each step. A healthy run has several times as many. Chosen: one for each member.
 MINIMUM = 5
 REQUIRED = ("grants", "key reads", "key writes", "map acknowledgements", "log acknowledgements", "events followed")
+REQUIRED_WITH_TRANSACTIONS = ("consistent reads", "transactions read", "bursts", "guarded writes", "changes watched")
 
 
 def count(history: History) -> dict[str, int]:
     spans = [span for record in history["feed_read"] for span in record["spans"]]
+    changes = [key for record in history["changes_read"] for _, key, _ in record["changes"]]
+    guarded = {record["value"] for record in history["guarded_attempt"]}
     return {
         "processes": len(history["started"]),
         "grants": len(locks.grants(history)),
         "key reads": len(history["key_read"]),
         "key writes": len(history["key_written"]),
+        "consistent reads": sum(record["consistent"] for record in history["key_read"]),
+        "transactions read": len(history["row_read"]),
+        "bursts": len(history["burst_attempt"]),
+        "guarded writes": sum(record["value"] in guarded for record in history["committed"]),
+        "refused guarded writes": len(history["guarded_refused"]),
+        "changes watched": len(changes) - changes.count(None),
+        "watch gaps": changes.count(None),
         "map acknowledgements": len(history["map_acked"]),
         "log acknowledgements": len(history["log_acked"]),
         "graceful exits": len(history["left"]),
@@ -27,13 +37,13 @@ def count(history: History) -> dict[str, int]:
     }
 
 
-def check(totals: Mapping[str, int]) -> list[Finding]:
+def check(totals: Mapping[str, int], has_transactions: bool = False) -> list[Finding]:
     steps = totals["steps"]
     # The start-up is a step, too.
     if steps < 2:
         return [Finding("vacuous run", "no fault was injected and checked")]
     return [
         Finding("vacuous run", f"{totals[what]} {what} in {steps} steps; expected at least {MINIMUM * steps}")
-        for what in REQUIRED
+        for what in REQUIRED + (REQUIRED_WITH_TRANSACTIONS if has_transactions else ())
         if totals[what] < MINIMUM * steps
     ]

@@ -10,7 +10,7 @@ if at least that many members lost their copies before the next checkpoint found
     append() with a data_dir   one, on the writer's disk
 
 A map's copy is in memory, and `kill -9` loses it unless it has been there for `SAVE_DELAY`. A log's copy is lost only with its
-disk.
+disk. Without disks, everything may be lost when all members end between two checkpoints.
 """
 
 from __future__ import annotations
@@ -45,6 +45,7 @@ class Durability:
         self._checkpoints = history["checkpoint"]
         self._checkpoint_calls = [checkpoint["call"] for checkpoint in self._checkpoints]
         self._checkpoint_ends = [checkpoint["t"] for checkpoint in self._checkpoints]
+        self._wiped_at = max(self._wipes(), default=-math.inf)
 
     def binding(self, kind: Kind, before: float) -> dict[str, Promise]:
         """The writes that were acknowledged before a time and that no fault may have lost, by their id."""
@@ -69,7 +70,16 @@ class Durability:
                 if (left := exits.get(record["run"])) and record["t"] < left["call"]:
                     yield Promise(attempts[record["id"]], "leave", left["t"])
 
+    def _wipes(self) -> Iterator[float]:
+        """The times by which every member of a checkpoint had lost its whole state, before the next checkpoint."""
+        for checkpoint, end in zip(self._checkpoints, [*self._checkpoint_ends[1:], math.inf]):
+            lost = {loss["of"]: loss["t"] for loss in self._losses(checkpoint["t"], end) if loss["disk"]}
+            if lost.keys() >= set(checkpoint["members"]):
+                yield max(lost[member] for member in checkpoint["members"])
+
     def _is_void(self, kind: Kind, promise: Promise) -> bool:
+        if promise.t < self._wiped_at:
+            return True
         index = bisect.bisect_right(self._checkpoint_calls, promise.t)
         checkpoint = self._checkpoints[index] if index < len(self._checkpoints) else None
         lost = {

@@ -1,7 +1,4 @@
-"""Linearizability of agreed keys, decided by Porcupine (see ../linearizable).
-
-Durable voters must never lose a key. With volatile voters, keys may be lost when a majority of the runs ends. The history is
-split there: the keys of an era are checked up to the first such loss, and members move on to fresh keys once the voters are back.
+"""Linearizability of agreed keys within an era, decided by Porcupine (see ../linearizable).
 
 Every write has a unique value. So a write with an unknown outcome that nobody read can be left out, which keeps the search small,
 and a read of a refused write has no explanation.
@@ -16,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ..history import Finding, History, Record
+from .eras import Eras
 
 CHECKER = Path(__file__).resolve().parents[3] / "target/faults/debug/linearizable"
 
@@ -35,26 +33,17 @@ def check(history: History, now: float) -> Iterator[Finding]:
 
 def operations(history: History, now: float) -> dict[str, list[Record]]:
     """The input of the checker."""
-    losses = [record["t"] for record in history["majority_lost"]]
-    ends = {str(era["era"]): min([now, *(t for t in losses if t > era["t"])]) for era in history["era"]}
-    stray = history.runs("stray")
-
-    def end(record: Record) -> float:
-        return float(ends[record["key"].partition("/")[0]])
-
-    def counts(result: Record) -> bool:
-        return result["t"] < end(result) and result["run"] not in stray
-
+    eras = Eras(history, now)
     found: defaultdict[str, list[Record]] = defaultdict(list)
-    for read in filter(counts, history["key_read"]):
+    for read in filter(eras.counts, history["key_read"]):
         found[read["key"]].append(operation(read, "read", read["call"], read["t"]))
 
     seen = {read["value"] for read in history["key_read"]}
-    refused = {record["value"] for record in filter(counts, history["key_refused"])}
-    written = {record["value"]: record["t"] for record in filter(counts, history["key_written"])}
+    refused = {record["value"] for record in filter(eras.counts, history["key_refused"])}
+    written = {record["value"]: record["t"] for record in filter(eras.counts, history["key_written"])}
     for write in history["key_attempt"]:
         value = write["value"]
-        if write["t"] < end(write) and value not in refused and (value in written or value in seen):
+        if write["t"] < eras.end(write) and value not in refused and (value in written or value in seen):
             found[write["key"]].append(operation(write, "cas" if "expected" in write else "put", write["t"], written.get(value)))
     return found
 
