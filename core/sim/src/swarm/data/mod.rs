@@ -177,7 +177,12 @@ impl Trial<'_> {
     fn pass(&mut self, time: Duration) -> Checked {
         let end = self.world.now().mono + time;
         while let Some(step) = self.world.step(end) {
-            step.node.map_or(Ok(()), |i| self.observe(i))?;
+            // A voter's storage thread can lose power between two turns.
+            let has_crashed = |&i: &NodeIndex| {
+                matches!(self.machines[i].state, State::Running | State::Leaving) && !self.world.is_up(i)
+            };
+            let node = step.node.or_else(|| (0..self.machines.len()).find(has_crashed));
+            node.map_or(Ok(()), |i| self.observe(i))?;
         }
         Ok(())
     }
