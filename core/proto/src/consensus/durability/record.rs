@@ -16,7 +16,7 @@ use super::super::raft::Saved;
 use super::witness::Witness;
 use crate::id::NodeName;
 use crate::wire::cursor::Writer;
-use crate::wire::quorum::{Configuration, Entry, Index, Position};
+use crate::wire::quorum::{Configuration, Entry, Index, Position, serialize_whole};
 
 pub const FORMAT: u8 = 1;
 
@@ -45,7 +45,7 @@ pub enum Record<'a> {
         last: Position,
         configuration: Configuration,
     },
-    Part(&'a [u8]),
+    Part(#[serde(serialize_with = "serialize_whole")] &'a [u8]),
     SnapshotEnd,
     Batch(Cow<'a, Batch>),
 }
