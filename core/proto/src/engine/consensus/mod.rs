@@ -390,10 +390,9 @@ impl Engine {
                         members get them after quorum_lease. Give leave a longer timeout, or in a handler or job a timeout of 0";
             self.views.warn(now, Warning::Claims, || text.into(), out);
         }
-        self.agree(now, out, |agreement, cx, events| {
-            agreement.client.end_all(cx.now, !is_working, events);
-            agreement.group.iter_mut().for_each(|group| _ = group.hand_over(cx));
-        });
+        self.agree(now, out, |agreement, cx, events| agreement.client.end_all(cx.now, !is_working, events));
+        // In a turn of its own, because a leader that is handing over would refuse the releases.
+        self.agree(now, out, |agreement, cx, _| agreement.group.iter_mut().for_each(|group| _ = group.hand_over(cx)));
     }
 
     /// Whether a leave has to wait for the application before it calls [`Engine::retire`].
