@@ -16,7 +16,8 @@ WRITER = """
     import itertools, sys
     import bruit
 
-    keys = bruit.Node("a", bind="127.0.0.1:0", quorum="a", quorum_lease="2s", data_dir=sys.argv[1]).start().agreed("config")
+    node = bruit.Node("a", bind="127.0.0.1:0", quorum="a", quorum_lease="2s", quorum_history="1KiB", data_dir=sys.argv[1])
+    keys = node.start().agreed("config")
     for number in itertools.count():
         # The filler makes the store compact its file.
         keys.write({str(number): "", "filler": bytes(15_000)}, timeout=30)

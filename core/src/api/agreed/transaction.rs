@@ -33,6 +33,7 @@ pub struct Transaction {
 
 /// When the voters delete the value of an agreed key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Lifetime {
     #[default]
     Forever,
