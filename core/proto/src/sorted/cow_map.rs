@@ -45,6 +45,15 @@ impl<K, V> CowMap<K, V> {
         self.pages[page..].iter().flat_map(|page| page.iter()).skip(at)
     }
 
+    /// The first entry that is not below `key`.
+    pub fn ceiling(&self, key: &K) -> Option<&(K, V)>
+    where
+        K: Ord,
+    {
+        let (page, Ok(at) | Err(at)) = self.search(key);
+        self.pages.get(page)?.get(at).or_else(|| self.pages.get(page + 1)?.first())
+    }
+
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -181,6 +190,7 @@ mod tests {
                 _ => assert_eq!(map.remove(&key), model.remove(&key)),
             }
             assert_eq!((map.len(), map.get(&(key / 2))), (model.len(), model.get(&(key / 2))));
+            assert_eq!(map.ceiling(&key).map(|(key, value)| (key, value)), model.range(key..).next());
             if step % 500 == 0 {
                 assert!(map.iter_from(&key).map(|(key, value)| (key, value)).eq(model.range(key..)));
                 clones.push((map.clone(), model.clone()));

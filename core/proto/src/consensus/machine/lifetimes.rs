@@ -81,7 +81,7 @@ impl Lifetimes {
     }
 
     fn first_in(&self, first: End, last: End) -> Option<Subject> {
-        let ((end, subject), ()) = self.by_end.iter_from(&(first, Subject::Value(Bytes::default()))).next()?;
+        let ((end, subject), ()) = self.by_end.ceiling(&(first, Subject::Value(Bytes::default())))?;
         (*end <= last).then(|| subject.clone())
     }
 
