@@ -16,6 +16,8 @@ mutants! {
     Half,
     /// New voters decide without the old ones.
     NoJointChange,
+    /// A server stops campaigning as soon as its log has the entry that removes it.
+    RetiresEarly,
     /// A voter whose seat was removed keeps acting as a voter.
     Clings,
     /// A generation begins although a majority of the last one lives.
@@ -102,4 +104,6 @@ mutants! {
     Gullible,
     /// Consensus messages queue behind the application's unread messages.
     StandsInLine,
+    /// A member that has lost the voters waits for partition healing.
+    NeverReconnects,
 }

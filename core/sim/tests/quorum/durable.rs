@@ -32,6 +32,8 @@ struct Swarm {
     rng: Rng,
     /// One voter is volatile, so writes may be lost.
     is_mixed: bool,
+    /// The option `quorum` names only n0.
+    has_lone_founder: bool,
     runs: [Run; SIZE],
     keys: u64,
     acknowledged: Vec<String>,
@@ -60,6 +62,7 @@ impl Swarm {
             cluster,
             rng,
             is_mixed,
+            has_lone_founder: voters == "n0",
             runs: Default::default(),
             keys: 0,
             acknowledged: Vec::new(),
@@ -187,7 +190,8 @@ impl Swarm {
     /// One of several healthy voters loses its store, or a part of it.
     fn lose_store(&mut self, i: NodeIndex) -> Check {
         self.settle()?;
-        if self.cluster.world.engine(OBSERVER).roster().seats.len() == 1 {
+        // Isolated and without a store, a lone founder starts a second group. `one_group` covers that.
+        if self.cluster.world.engine(OBSERVER).roster().seats.len() == 1 || self.has_lone_founder && i == 0 {
             return Ok(());
         }
         let backup = self.cluster.disks[i].back_up(self.rng.next_u64());

@@ -21,6 +21,8 @@ use bruit_proto::wire::quorum::{
     Call, Configuration, Generation, Index, Memory, Message, Payload, Roster, Term, Voter,
 };
 
+use super::{Check, each_seed, needs_rule};
+
 const TIMING: Timing = Timing { heartbeat: Duration::from_millis(100), election: Duration::from_millis(500) };
 
 struct Server {
@@ -67,12 +69,12 @@ struct World {
     begins: BTreeMap<Generation, usize>,
     /// The last configuration that anybody knows to be committed. Its group is the one that counts.
     committed: (Generation, Index, Configuration),
+    /// The last command that was proposed before that group began.
+    inherited: u64,
     next_run: u64,
     proposed: u64,
     elections: u64,
 }
-
-use super::{Check, needs_rule};
 
 /// A command that changes the seats has this bit, and one for each seat.
 const CHANGES: u64 = 1 << 63;
@@ -103,6 +105,7 @@ impl World {
             truths: BTreeMap::new(),
             begins: BTreeMap::new(),
             committed: Default::default(),
+            inherited: 0,
             next_run: 0,
             proposed: 0,
             elections: 0,
@@ -201,6 +204,7 @@ impl World {
                     return Err(format!("{group:?} begins although {:?} lives", self.committed.2));
                 }
                 self.committed = (group, index, self.truths[&group].0.clone());
+                self.inherited = self.proposed;
             }
             match &entry.payload {
                 Payload::Command(command) => server.list.push(u64::from_le_bytes(command[..8].try_into().unwrap())),
@@ -247,7 +251,8 @@ impl World {
                 return Err(format!("{run:?} has applied {:?}, others {truth:?}", server.list));
             }
             if server.list.len() > common {
-                if group < self.committed.0 {
+                // A paused leader can still find acknowledgements from before the new generation in its socket.
+                if group < self.committed.0 && server.list[common..].iter().any(|&command| command > self.inherited) {
                     return Err(format!("{group:?} goes on beside {:?}", self.committed.0));
                 }
                 *truth = server.list.clone();
@@ -392,6 +397,13 @@ impl World {
         })
     }
 
+    /// Whether a majority of the old or the new voters was lost before a change was complete.
+    fn has_lost_majority_in_change(&self) -> bool {
+        let lives = |run| self.seats.iter().any(|(voter, _)| voter.run == run);
+        let mut rafts = self.servers.values().map(|server| &server.raft);
+        rafts.any(|raft| raft.group().exists() && raft.roster().is_none() && !raft.configuration().is_quorum(lives))
+    }
+
     fn all_are_ready(&self) -> bool {
         let is_ready = |server: &Server| server.raft.is_ready() && server.list.len() == self.truth();
         let mut voters = self.seats.iter().filter(|(voter, _)| self.roster.seats.contains(&voter.seat));
@@ -463,8 +475,8 @@ fn swarm_with(seed: u64, spares: usize, mutant: Option<Mutant>, amnesia: bool) -
         }
     });
     let settled = world.until("all are voters", World::all_are_ready);
-    if settled.is_err() && world.servers.values().any(|server| server.raft.configuration().is_joint()) {
-        // A majority of the old or the new voters was lost during the change, and a person has to say who votes.
+    if settled.is_err() && world.has_lost_majority_in_change() {
+        // An operator has to say who votes.
         world.is_ordered = true;
         let seats = world.roster.seats.clone();
         let seat = world.seats.iter().find(|(voter, _)| seats.contains(&voter.seat)).expect("there are seats");
@@ -490,18 +502,33 @@ fn swarm_with(seed: u64, spares: usize, mutant: Option<Mutant>, amnesia: bool) -
 
 #[test]
 fn random_faults_lose_nothing_while_a_majority_lives() {
-    let seeds = std::env::var("QUORUM_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(200);
-    for seed in 0..seeds {
-        swarm(seed, None, false).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
-    }
+    each_seed(200, |seed| swarm(seed, None, false));
 }
 
 #[test]
 fn random_faults_lose_nothing_while_the_seats_change() {
-    let seeds = std::env::var("QUORUM_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(200);
-    for seed in 0..seeds {
-        swarm_with(seed, 1 + seed as usize % 3, None, false).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
-    }
+    each_seed(200, |seed| swarm_with(seed, 1 + seed as usize % 3, None, false));
+}
+
+#[test]
+fn seeds_that_once_failed() -> Check {
+    swarm(1242, None, false)?;
+    swarm_with(4781, 3, None, false)
+}
+
+#[test]
+fn a_leader_that_is_deposed_while_it_removes_itself_completes_the_change() {
+    needs_rule(Mutant::RetiresEarly, |mutant| {
+        let mut world = World::with_spares(7, 1, 3, mutant);
+        world.until("it votes", World::all_are_ready)?;
+        let leader = world.run(0);
+        world.change_seats(&[1, 2, 3])?;
+        world.until("it appends C_new", |w| !w.servers[&leader].raft.configuration().has(leader))?;
+        world.cut.insert(leader);
+        world.run_for(Duration::from_secs(5))?;
+        world.cut.clear();
+        world.until("the others vote", |w| w.is_led_by(&[1, 2, 3]))
+    });
 }
 
 #[test]

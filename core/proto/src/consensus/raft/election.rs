@@ -28,7 +28,7 @@ impl Raft {
             return self.start_trial(cx, voters);
         }
         self.is_resuming &= self.may_found == MayFound::NotYet;
-        if self.is_voter() && !self.is_resuming {
+        if (self.is_voter() || self.owes_own_removal()) && !self.is_resuming {
             self.campaign(cx, if self.rules.lack(Mutant::NoPreVote) { Ballot::Vote } else { Ballot::PreVote });
         } else {
             self.role = Role::Follower { leader: None };

@@ -156,6 +156,16 @@ impl Raft {
         all.filter(|voter| voter.run != self.me.run).map(|voter| (voter.run, voter.version)).collect()
     }
 
+    /// Dissertation §4.2.2: a former leader campaigns until the C_new that removes it is committed. If only its log has that entry,
+    /// the others may need its vote, and cannot get it.
+    pub(super) fn owes_own_removal(&self) -> bool {
+        let (at, configuration) = self.log.configuration();
+        at > self.commit
+            && self.log.configuration_at(Index(at.0 - 1)).has(self.me.run)
+            && (self.roster.group, self.roster.change) < (self.group, configuration.change)
+            && !self.rules.lack(Mutant::RetiresEarly)
+    }
+
     /// Raft §6: a leader that is not in C_new "steps down once it has committed the C_new log entry".
     pub(super) fn is_removed(&self) -> bool {
         let (at, configuration) = self.log.configuration();
