@@ -128,6 +128,23 @@ def test_only_the_leader_writes_under_an_election(nodes, keys):
     assert keys.get("k", consistent=True) == b"first"
 
 
+def test_a_grant_does_not_follow_a_reelection(nodes, keys):
+    election, terms = nodes[3].election("terms"), []
+    for _ in range(2):
+        with election:
+            terms.append(election.grant(next(state.fence for state in election.watch(timeout=20) if state.is_me)))
+            keys.put("k", "current", while_holding=terms[-1])
+            for stale in (*terms[:-1], election.grant(0)):
+                with pytest.raises(bruit.LostError):
+                    keys.put("k", "stale", while_holding=stale)
+    assert keys.get("k", consistent=True) == b"current"
+
+
+def test_a_negative_version_is_refused(keys):
+    with pytest.raises(bruit.InvalidError, match="if_version = -1"):
+        keys.put("k", "v", if_version=-1)
+
+
 def test_a_release_is_not_delayed(keys):
     for _ in range(2):
         with keys.lock("k", timeout=20, delay=60):

@@ -33,6 +33,7 @@ from bruit import _logging, errors, events
 from bruit._agreement import AgreedChange, AgreedEntry, AgreedHistory, AgreedKeys, AgreedWatch
 from bruit._bytestream import ByteStream
 from bruit._callbacks import Subscription
+from bruit._claims import Grant
 from bruit._collections import Counter, Entry, Flag, Map, Register, Set, Watch, Write
 from bruit._convert import Duration, Key, Option, OptionValue, from_meta, generate_key, options, to_meta
 from bruit._elections import Election, Leadership
@@ -170,6 +171,7 @@ __all__ = [
     "GossipExchange",
     "GossipRound",
     "GossipWatch",
+    "Grant",
     "Group",
     "HandleError",
     "HybridClock",

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, overload
 
 from bruit import _native
-from bruit._claims import KeyChanges, delayed
+from bruit._claims import Grant, KeyChanges, delayed
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
 from bruit._elections import Election, ElectionBase, MayLead
@@ -226,7 +226,7 @@ class AgreedKeys(Agreed):
         if_version: Optional[int] = None,
         ttl: Optional[Duration] = None,
         ephemeral: bool = False,
-        while_holding: Union[LockBase, ElectionBase, None] = None,
+        while_holding: Union[LockBase, ElectionBase, Grant, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
         """Write a value and return the key's new version.
@@ -236,7 +236,7 @@ class AgreedKeys(Agreed):
         ttl: delete the value after this time, unless it is written again. Time without a Raft leader does not count.
         ephemeral: delete the value when this member leaves, exits or loses its lease, unless it is written again.
         while_holding: a lock or an election. The voters apply the write only if its current grant is still valid, so a paused
-            holder cannot overwrite its successor's work.
+            holder cannot overwrite its successor's work. A `Grant` ties the write to one fencing token.
         timeout: None waits forever. 0 returns 0 without waiting, and does not report the voters' refusal. This member's writes
             apply in call order.
 
@@ -262,7 +262,7 @@ class AgreedKeys(Agreed):
         key: Key,
         *,
         if_version: Optional[int] = None,
-        while_holding: Union[LockBase, ElectionBase, None] = None,
+        while_holding: Union[LockBase, ElectionBase, Grant, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
         """Delete a key's value, if it has one. Arguments and errors are as for `put`."""
@@ -275,7 +275,7 @@ class AgreedKeys(Agreed):
         if_versions: Mapping[Any, int] = {},  # noqa: B006 - never mutated
         ttl: Optional[Duration] = None,
         ephemeral: bool = False,
-        while_holding: Union[LockBase, ElectionBase, None] = None,
+        while_holding: Union[LockBase, ElectionBase, Grant, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
         """Write up to 1,024 keys atomically and return the version of the last. A value of None deletes the key.
@@ -292,7 +292,7 @@ class AgreedKeys(Agreed):
         *,
         when: Iterable[Comparison] = (),
         then: Iterable[Union[Put, Delete]],
-        while_holding: Union[LockBase, ElectionBase, None] = None,
+        while_holding: Union[LockBase, ElectionBase, Grant, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
         """Apply the writes in `then` atomically if all conditions in `when` hold, and return the revision of the last.

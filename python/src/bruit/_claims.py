@@ -39,6 +39,23 @@ def forget_claimants(node: NodeBase) -> None:
             _claimants.pop(claimant, None)
 
 
+class Grant:
+    """One grant of a lock, or one term of a leader: ``election.grant(state.fence)``.
+
+    Once it has ended, every write that it guards raises `LostError`, even if the same member holds the lock again.
+    """
+
+    def __init__(self, claimant: Claimant, fence: int) -> None:
+        self._claimant = claimant
+        self._fence = fence
+
+    def __repr__(self) -> str:
+        return f"<bruit.Grant {self._fence} of {self._claimant._name!r}>"
+
+    def _guard(self, transaction: _native.Transaction) -> None:
+        transaction.while_granted(self._claimant._native, self._claimant._key, self._fence)
+
+
 class Claimant:
     """The base class of locks and elections."""
 
@@ -69,6 +86,14 @@ class Claimant:
     def check(self) -> int:
         """Return the fencing token of the current grant."""
         raise NotImplementedError
+
+    def grant(self, fence: int) -> Grant:
+        """Refer to the grant with this fencing token, for `while_holding`. It can be another member's."""
+        if isinstance(fence, bool) or not isinstance(fence, int):
+            raise TypeError(f"fence: expected a fencing token, not {fence!r}")
+        if not 0 <= fence < 1 << 64:
+            raise InvalidError(f"fence = {fence}: expected a fencing token")
+        return Grant(self, fence)
 
     def _guard(self, transaction: _native.Transaction) -> None:
         """Make `transaction` depend on the current grant."""

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from operator import index
 from typing import Any, Generic, Optional, TypeVar, Union
 
 from bruit import _native
-from bruit._claims import Claimant
+from bruit._claims import Claimant, Grant
 from bruit._collections import Key, Value, lifetime
 from bruit._convert import Duration
 from bruit.errors import InvalidError
@@ -29,7 +30,7 @@ class Put:
         if self.ephemeral and self.ttl is not None:
             raise InvalidError(f"key {self.key!r}: expected either ttl or ephemeral, not both; nothing was written")
         key, value = as_bytes(self.key, "key"), as_bytes(self.value, "value")
-        transaction.write(key, value, self.if_version, lifetime(self.ttl), self.ephemeral)
+        transaction.write(key, value, expected(self.if_version), lifetime(self.ttl), self.ephemeral)
 
 
 @dataclass(frozen=True)
@@ -40,7 +41,7 @@ class Delete:
     if_version: Optional[int] = None
 
     def _add_to(self, transaction: _native.Transaction) -> None:
-        transaction.write(as_bytes(self.key, "key"), None, self.if_version, None, False)
+        transaction.write(as_bytes(self.key, "key"), None, expected(self.if_version), None, False)
 
 
 class Operand(Generic[T]):
@@ -103,7 +104,7 @@ class Comparison:
 
 
 def native_transaction(
-    name: str, when: Iterable[Comparison], then: Iterable[Union[Put, Delete]], while_holding: Optional[Claimant]
+    name: str, when: Iterable[Comparison], then: Iterable[Union[Put, Delete]], while_holding: Union[Claimant, Grant, None]
 ) -> _native.Transaction:
     """Validate and convert a transaction on the agreed keys called `name`."""
     transaction = _native.Transaction()
@@ -118,7 +119,7 @@ def native_transaction(
             raise TypeError(f"then: expected bruit.Put or bruit.Delete, not {write!r}; nothing was written")
         write._add_to(transaction)
     if while_holding is not None:
-        if not isinstance(while_holding, Claimant):
+        if not isinstance(while_holding, (Claimant, Grant)):
             raise TypeError(f"while_holding: expected a lock or an election, not {while_holding!r}; nothing was written")
         while_holding._guard(transaction)
     return transaction
@@ -135,6 +136,10 @@ def writes_of(
         Delete(key, if_versions.get(key)) if value is None else Put(key, value, ttl, ephemeral, if_versions.get(key))
         for key, value in changes.items()
     ]
+
+
+def expected(version: Optional[int]) -> Optional[int]:
+    return None if version is None else as_revision(int(index(version)), "if_version")
 
 
 def as_bytes(given: Value, what: str) -> bytes:

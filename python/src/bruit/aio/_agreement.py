@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Uni
 
 from bruit import _loop_waker, _native
 from bruit._agreement import Agreed, AgreedEntry, made, value_or
-from bruit._claims import KeyChanges, delayed
+from bruit._claims import Grant, KeyChanges, delayed
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
 from bruit._elections import LOOK, ElectionBase, Following, Leadership, MayLead
@@ -116,7 +116,7 @@ class AgreedKeys(Agreed):
         if_version: Optional[int] = None,
         ttl: Optional[Duration] = None,
         ephemeral: bool = False,
-        while_holding: Union[LockBase, ElectionBase, None] = None,
+        while_holding: Union[LockBase, ElectionBase, Grant, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
         """See `bruit.AgreedKeys.put`. A cancelled call may still commit."""
@@ -128,7 +128,7 @@ class AgreedKeys(Agreed):
         key: Key,
         *,
         if_version: Optional[int] = None,
-        while_holding: Union[LockBase, ElectionBase, None] = None,
+        while_holding: Union[LockBase, ElectionBase, Grant, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
         """See `bruit.AgreedKeys.delete`. A cancelled call may still commit."""
@@ -141,7 +141,7 @@ class AgreedKeys(Agreed):
         if_versions: Mapping[Any, int] = {},  # noqa: B006 - never mutated
         ttl: Optional[Duration] = None,
         ephemeral: bool = False,
-        while_holding: Union[LockBase, ElectionBase, None] = None,
+        while_holding: Union[LockBase, ElectionBase, Grant, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
         """See `bruit.AgreedKeys.write`. A cancelled call may still commit."""
@@ -153,7 +153,7 @@ class AgreedKeys(Agreed):
         *,
         when: Iterable[Comparison] = (),
         then: Iterable[Union[Put, Delete]],
-        while_holding: Union[LockBase, ElectionBase, None] = None,
+        while_holding: Union[LockBase, ElectionBase, Grant, None] = None,
         timeout: Optional[Duration] = 10.0,
     ) -> int:
         """See `bruit.AgreedKeys.transact`. A cancelled call may still commit."""
