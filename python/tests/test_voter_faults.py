@@ -24,7 +24,7 @@ MEMBER = """
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
     import bruit
 
-    with bruit.Node(sys.argv[1], bind="127.0.0.1:0", profile="local", **json.loads(sys.argv[2])) as node:
+    with bruit.Node(sys.argv[1], profile="local", **json.loads(sys.argv[2])) as node:
         if sys.argv[1] == "holder":
             node.lock("job").acquire()
         print("up", node.address)
@@ -42,8 +42,8 @@ class Group:
         self.members: dict[str, Script] = {}
         self._script, self._directory = script, directory
 
-    def start(self, name: str) -> None:
-        options = {**OPTIONS, "seeds": [self.client.address], "data_dir": str(self._directory / name)}
+    def start(self, name: str, **options: Any) -> None:
+        options = {**OPTIONS, "bind": "127.0.0.1:0", "seeds": [self.client.address], "data_dir": str(self._directory / name), **options}
         self.members[name] = self._script(MEMBER, name, json.dumps(options))
         self.members[name].expect("up", TIMEOUT)
 
@@ -118,3 +118,16 @@ def test_a_voter_restored_from_a_backup_rejoins_as_a_learner_and_nothing_is_lost
     group.kill(witness)
     assert dict(keys.refresh(TIMEOUT)) == {"before": b"1", "after": b"2", "promoted": b"3"}
     assert [group.status(name)["quorum_recoveries"] for name in (restored, stale)] == [0, 0]
+
+
+def test_a_holder_finds_a_restarted_voter_that_knows_no_member(script: Callable[..., Script], tmp_path: Path) -> None:
+    options = {"quorum": "a", "quorum_lease": "5s", "heal_interval": "1h"}
+    with alone("client", **options) as client:
+        group = Group(script, tmp_path, client)
+        # Other tests use other addresses, so the port stays free during the restart.
+        group.start("a", bind="127.0.41.1:0", **options)
+        with client.lock("job", timeout=TIMEOUT) as lock:
+            address = client.members()["a"].address
+            group.kill("a")
+            group.start("a", bind=address, seeds=[], **options)
+            assert client.agreed("keys").put("k", "v", while_holding=lock, timeout=TIMEOUT) > lock.fence

@@ -9,6 +9,7 @@
 extern crate alloc;
 
 pub mod application;
+pub mod blob;
 pub mod broadcast;
 pub mod config;
 pub mod consensus;

@@ -16,7 +16,7 @@ pub(crate) mod watch;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use self::operation::await_decision;
+use self::operation::await_read;
 pub use self::transaction::AgreedWrite;
 use crate::delivery::oneshot;
 use crate::delivery::task::block_on;
@@ -137,7 +137,7 @@ impl AgreedKeys {
         self.copy()?;
         let (tx, rx) = oneshot::channel();
         node.call(|live, out, now| live.pending.agreements.refresh(&mut live.engine, now, prefix, tx, out))?;
-        await_decision(node, rx, wait.deadline()).await
+        await_read(node, rx, wait.deadline()).await
     }
 
     fn key(&self, key: &[u8]) -> Bytes {

@@ -12,9 +12,9 @@ use crate::node::replicas::{Caller, HandleId, OpenCollection, OpenHandle, check_
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_os::clock;
+use bruit_proto::blob::Blob;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::batch::{Operation, Write};
-use bruit_proto::crdt::blob::Blob;
 use bruit_proto::crdt::exchange::Exchange;
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::error::{Code, Error, Result};

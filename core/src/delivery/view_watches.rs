@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::*};
 
 use super::watch::{Note, WatchQueue};
 use bruit_os::lock::Mutex;
-use bruit_proto::crdt::blob::Blob;
+use bruit_proto::blob::Blob;
 
 #[derive(Default)]
 pub(crate) struct ViewWatches {

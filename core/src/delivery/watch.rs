@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bruit_os::lock::Mutex;
-use bruit_proto::crdt::blob::Blob;
+use bruit_proto::blob::Blob;
 
 /// Called when a change is queued after the reader had found the queue empty; without any lock of the collection. It
 /// must not wait.

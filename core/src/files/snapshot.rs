@@ -81,7 +81,7 @@ impl Snapshot {
 
     /// The number of keys that have a value.
     pub fn keys(&self) -> usize {
-        self.0.written().count()
+        self.0.lasting_keys()
     }
 
     /// Creates the store of that voter. `E_BUSY` if `data_dir` is in use; `E_STATE` if it has a store; `E_IO`. No store was created

@@ -193,7 +193,9 @@ impl Shared {
         called: &[Called],
         replies: &mut Replies,
     ) -> Option<Instant> {
-        let After { sockets, deadline, mut poke, has_outgoing, has_items, wakes, has_data, frames } = after;
+        let After { sockets, deadline, mut poke, has_outgoing, has_items, mut wakes, has_data, frames } = after;
+        // The Raft store's thread could preempt this one, and the followers should start their writes first.
+        let flush = wakes.pop_if(|wake| matches!(wake, Wake::VoterStore));
         // Most turns wake no waiter.
         if !wakes.is_empty() {
             self.wake(wakes);
@@ -203,6 +205,9 @@ impl Shared {
         }
         sockets.send(&self.tally, out, now, called, replies);
         poke |= has_outgoing && !self.write_to_links(now.mono);
+        if let Some(flush) = flush {
+            self.wake(vec![flush]);
+        }
         poke |= sockets.udp.as_ref().is_some_and(Udp::has_reports);
         out.events.iter().for_each(|event| self.log_event(event));
         if has_items {

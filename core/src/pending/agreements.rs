@@ -8,7 +8,7 @@ use crate::delivery::notifier::Notifier;
 use crate::delivery::oneshot::Sender;
 use crate::delivery::watch::{Note, WatchQueue};
 use bruit_os::lock::Mutex;
-use bruit_proto::crdt::blob::Blob;
+use bruit_proto::blob::Blob;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
@@ -313,7 +313,7 @@ pub(crate) fn refused(answer: Answer) -> Error {
         Answer::Refused(Refusal::Full) => {
             (Code::Limit, "the voters' store is full: delete keys, release claims, or raise quorum_max_keys or quorum_max_bytes; nothing changed".to_owned())
         }
-        Answer::Refused(Refusal::Unsupported) => (Code::Unsupported, "a voter runs a release that lacks this operation: upgrade it; nothing changed".to_owned()),
+        Answer::Refused(Refusal::Unsupported) => (Code::Unsupported, "a present or proposed voter runs a release that lacks this operation: upgrade it (`bruit doctor` names it); nothing changed".to_owned()),
         Answer::Refused(Refusal::Permits) => (
             Code::Invalid,
             "other claims of the key have a different number of permits; nothing was claimed".to_owned(),

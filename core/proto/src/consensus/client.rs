@@ -24,6 +24,7 @@
 //!
 //! A client with nothing to hold, request or watch sends nothing, and its session expires.
 
+mod coalescer;
 mod lookups;
 mod pipeline;
 mod replica;
@@ -31,6 +32,7 @@ mod replica;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use self::coalescer::Coalescer;
 use self::lookups::Lookups;
 use self::pipeline::Pipeline;
 pub use self::pipeline::QUEUED_MAX;
@@ -73,6 +75,7 @@ pub struct Client {
     commands: u32,
     acts: Pipeline,
     lookups: Lookups,
+    coalescer: Coalescer,
     /// The latest revision in a reply, and whether the session owned ephemeral values then.
     ephemerals: (u64, bool),
     claims: SortedMap<u64, Holding>,
@@ -165,6 +168,7 @@ impl Client {
             commands: 0,
             acts: Pipeline::default(),
             lookups: Lookups::default(),
+            coalescer: Coalescer::default(),
             ephemerals: (0, false),
             claims: SortedMap::new(),
             waiting: VecDeque::new(),
@@ -191,7 +195,9 @@ impl Client {
     pub fn on_voters(&mut self, now: Instant, voters: impl Iterator<Item = RunId>) {
         let old = core::mem::replace(&mut self.voters, voters.collect());
         if self.remembers > 0 && self.voters.iter().any(|run| !old.contains(run)) {
-            (self.dirty_since, self.news) = (Some(now), Some(now));
+            self.probe(now);
+            // The backoff was for the old runs.
+            self.tries = self.tries.min(1);
         }
         self.silent.retain(|run, _| self.voters.contains(run));
         self.gateway = self.gateway.filter(|run| self.voters.contains(run)).or(self.voters.first().copied());
@@ -477,6 +483,21 @@ impl Client {
         self.heard.is_some_and(|at| now < at + self.lease / 2)
     }
 
+    /// Whether this client needs a voter, and none has answered its last attempt.
+    pub fn is_unanswered(&self) -> bool {
+        (self.tries > 0 || self.gateway.is_none()) && !self.is_idle()
+    }
+
+    /// Whether [`Client::flush`] can wait for more calls, or for the deadline.
+    pub fn is_coalescing(&self) -> bool {
+        self.coalescer.holds(self.pending())
+    }
+
+    /// The number of unanswered acts and reads.
+    fn pending(&self) -> usize {
+        self.acts.len() + self.lookups.reads()
+    }
+
     /// Whether there is nothing to hold, request or watch.
     pub fn is_idle(&self) -> bool {
         let owns_values = self.ephemerals.1 && !self.rules.lack(Mutant::AbandonsEphemerals);
@@ -533,6 +554,7 @@ impl Client {
             }
             _ => {}
         }
+        let pending = self.pending();
         reply.found.into_iter().for_each(|(number, found)| self.lookups.on_found(number, found, events));
         if reply.stamp > 0 && self.lookups.retry(stamp) {
             self.news = Some(now);
@@ -557,6 +579,7 @@ impl Client {
                 self.on_standing((now, stamp), claim, standing, events);
             }
         }
+        self.coalescer.on_reply(now, now.since(stamp), pending, self.pending());
         for page in reply.news {
             let Some(replica) = self.watches.get_mut(&page.prefix) else { continue };
             match replica.on_page(stamp, reply.ticket, page, self.rules, events) {
@@ -717,6 +740,7 @@ impl Client {
                 self.news = Some(cx.now);
             }
         }
+        self.coalescer.update(cx.now, self.pending());
         if let Some(gateway) = self.gateway
             && !self.is_idle()
             && self.deadline(cx.timing.heartbeat).is_some_and(|at| at <= cx.now)
@@ -800,7 +824,7 @@ impl Client {
 
     /// When to call [`Client::flush`].
     pub fn deadline(&self, heartbeat: Duration) -> Option<Instant> {
-        let ends = self.lingering.values().copied().chain(self.valid_until()).min();
+        let ends = self.lingering.values().copied().chain(self.valid_until()).chain(self.coalescer.until()).min();
         if self.is_idle() || self.gateway.is_none() {
             return ends;
         }
@@ -808,7 +832,8 @@ impl Client {
         let resend =
             (self.valid_until().is_some() && !self.acts.is_empty()).then(|| self.sent + self.retry_timeout(heartbeat));
         let window = if self.acts.weight() <= PIPELINED_MAX { 2 } else { 1 };
-        let news = self.news.filter(|_| self.in_flight < window);
+        let news =
+            self.news.filter(|_| self.in_flight < window && (self.coalescer.until().is_none() || self.has_ended));
         let renewal = self.asked.is_none().then_some(self.renewed + self.pause(heartbeat));
         [news, unanswered, resend, renewal, ends].into_iter().flatten().min()
     }

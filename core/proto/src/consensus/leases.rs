@@ -52,7 +52,7 @@ struct Lease {
 impl Leading<'_> {
     /// Proposes a command. Returns `false` if the log is full, or if some voter would not understand the command.
     pub fn propose(&mut self, command: &Command) -> bool {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(256);
         command.write(&mut bytes);
         self.accepts(command.version()) && self.raft.propose(&bytes).is_ok()
     }

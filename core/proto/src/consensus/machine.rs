@@ -224,7 +224,7 @@ impl Machine {
     }
 
     /// Changes a key, and gives it the next version.
-    fn change<T>(&mut self, key: &Bytes, change: impl FnOnce(&mut Item, u64) -> T) -> T {
+    fn change<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Item, u64) -> T) -> T {
         self.last += 1;
         let result = self.keys.update(key, |item| {
             item.version = self.last;

@@ -355,7 +355,8 @@ impl Contact {
 /// Answers as many reads as fit in a reply, and removes those that are complete.
 fn look_up(leader: &Leading<'_>, lookups: &mut Vec<(u64, Lookup)>) -> Vec<(u64, Found)> {
     // Without settings there is no history.
-    let (mut results, mut budget) = (Vec::new(), leader.machine.settings().map_or(0, |_| FOUND_MAX));
+    let (mut results, mut budget) =
+        (Vec::with_capacity(lookups.len()), leader.machine.settings().map_or(0, |_| FOUND_MAX));
     lookups.retain_mut(|(number, lookup)| {
         let found = match leader.machine.look_up(lookup, &mut budget) {
             Some(Found::Gap(upto)) if leader.rules.lack(Mutant::HidesGaps) => {

@@ -54,5 +54,10 @@ pub fn is_under_way(raft: &Raft) -> bool {
 
 /// The newest protocol whose commands the group accepts. No voter ever skips an unknown command.
 pub fn commands(raft: &Raft, machine: &Machine) -> u32 {
-    raft.oldest_version().min(if machine.settings().is_some() { PROTOCOL_MAX } else { FIRST_COMMANDS })
+    match (raft.oldest_version(), machine.settings()) {
+        (oldest, None) => oldest.min(FIRST_COMMANDS),
+        (oldest @ ..LARGE_STORE, Some(_)) if is_under_way(raft) => oldest,
+        // An older learner gets no state, and hence no entries, until the settings are withdrawn.
+        (oldest, Some(_)) => oldest.clamp(LARGE_STORE, PROTOCOL_MAX),
+    }
 }

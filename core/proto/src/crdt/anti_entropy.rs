@@ -17,10 +17,10 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::blob::Blob;
 use super::entries::{Range, Sibling};
 use super::messages::{self, Compare, Outline, Page, PageWriter, Pull, RECENT_MAX, Stored, Wants};
 use super::replica::{Outcome, Outgoing, Replica, sibling, stored};
+use crate::blob::Blob;
 use crate::id::{NodeName, RunId};
 use crate::replication::acks::Heard;
 use crate::replication::newcomers::{Newcomers, Next};

@@ -2,12 +2,12 @@
 
 use alloc::vec::Vec;
 
-use super::blob::Blob;
 use super::entries::{FOREVER, Replaced, Sibling};
 use super::journal::Mutant;
 use super::messages::{Delta, Message};
 use super::replica::{Outcome, Replica, sibling};
 use super::ttl::forget_lifetime;
+use crate::blob::Blob;
 use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, Writer};
 use crate::time::Now;

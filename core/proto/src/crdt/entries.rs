@@ -18,8 +18,8 @@ use core::iter;
 use block_index::Blocks;
 use store::{Place, Store};
 
-use super::blob::Blob;
 use super::clock::Stamp;
+use crate::blob::Blob;
 use crate::replication::version_vector::{Dot, Writer};
 use crate::time::Instant;
 

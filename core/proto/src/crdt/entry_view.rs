@@ -1,8 +1,8 @@
 //! The entries of a collection as applications see them.
 
-use super::blob::Blob;
 use super::entries::{Entry, Value};
 use super::replica::{Item, Kind, Replica};
+use crate::blob::Blob;
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::time::Instant;

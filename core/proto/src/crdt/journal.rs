@@ -35,10 +35,10 @@ pub use mutants::{Mutant, Rules};
 pub use record::FORMAT;
 use record::{Bytes, Item, RecordWriter};
 
-use super::blob::Blob;
 use super::entries::Entry;
 use super::knowledge::Knowledge;
 use super::replica::{Replica, stored};
+use crate::blob::Blob;
 use crate::replication::version_vector::Writer;
 use crate::sorted::SortedSet;
 use crate::time::Now;

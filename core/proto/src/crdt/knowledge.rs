@@ -9,7 +9,7 @@
 
 use alloc::vec::Vec;
 
-use super::blob::Blob;
+use crate::blob::Blob;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 
 /// How many parts there may be. A part stays for ever if a writer ends while its entries are taken over, and nobody else knows its

@@ -10,12 +10,11 @@
 //! | [`text`], [`nested`] | collaborative text, and maps of collections |
 //! | [`journal`], [`orphans`] | the records that keep a replica on disk, and values from files with holes |
 //! | [`messages`] | what replicas send each other |
-//! | [`entries`], [`knowledge`], [`clock`], [`blob`] | the stored values, the applied writes, hybrid timestamps, shared bytes |
+//! | [`entries`], [`knowledge`], [`clock`] | the stored values, the applied writes, hybrid timestamps |
 
 pub mod anti_entropy;
 pub mod apply;
 pub mod batch;
-pub mod blob;
 pub mod clock;
 pub mod entries;
 pub mod entry_view;

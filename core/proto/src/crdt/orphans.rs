@@ -14,10 +14,10 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::blob::Blob;
 use super::entries::{Entry, Replaced, Sibling};
 use super::replica::{Outcome, Replica};
 use super::ttl::forget_lifetime;
+use crate::blob::Blob;
 use crate::replication::version_vector::Dot;
 use crate::time::Now;
 

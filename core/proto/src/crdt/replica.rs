@@ -21,7 +21,6 @@ use alloc::vec::Vec;
 
 use super::anti_entropy::Repair;
 use super::apply::Waiting;
-use super::blob::Blob;
 use super::clock::{HybridClock, Stamp};
 use super::entries::{Entries, Entry, FOREVER, Sibling, Value};
 use super::exchange::Ended;
@@ -33,6 +32,7 @@ use super::text::order::{Edit, Text};
 use super::ttl::Lifetimes;
 use super::window::ends_at;
 use super::write::Unsent;
+use crate::blob::Blob;
 use crate::id::{NodeName, RunId};
 use crate::replication::acks::Acks;
 use crate::replication::peers::{Copies, Peers};

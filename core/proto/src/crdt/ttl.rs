@@ -6,9 +6,9 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::blob::Blob;
 use super::entries::{FOREVER, Replaced, Sibling};
 use super::replica::{Outcome, Replica};
+use crate::blob::Blob;
 use crate::replication::version_vector::{Dot, Writer};
 use crate::time::{Instant, Now};
 

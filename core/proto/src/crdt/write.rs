@@ -6,12 +6,12 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::blob::Blob;
 use super::entries::{Entries, Entry, FOREVER, Replaced, Sibling, Value};
 use super::messages::DeltaWriter;
 use super::quota::Growth;
 use super::replica::{Kind, Outgoing, Replica, Settings, stored};
 use super::ttl::forget_lifetime;
+use crate::blob::Blob;
 use crate::error::{Code, Error, Result};
 use crate::replication::version_vector::Dot;
 use crate::time::{Duration, Instant, Now};

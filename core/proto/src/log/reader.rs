@@ -26,7 +26,7 @@ use super::record::{Event, Record};
 use super::replica::Log;
 use super::store::{Found, Store, StoreError, Stored};
 use super::total_order::{CUT_TOPIC, Cut, Known, Sorter};
-use crate::crdt::blob::Blob;
+use crate::blob::Blob;
 use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, Writer};
 

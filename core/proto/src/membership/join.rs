@@ -95,6 +95,8 @@ struct Call {
     until: Instant,
     /// The joins waiting for this call, each with the index of its name.
     joins: Vec<(u64, usize)>,
+    /// The call ends if this run answers, because it is a member already.
+    unless: Option<RunId>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -381,6 +383,7 @@ impl Contacts {
     pub fn call(&mut self, cx: &mut Cx<'_>, addr: SocketAddr, join: Option<(u64, usize)>) -> bool {
         if let Some(call) = self.calls.iter_mut().find(|c| c.addr == addr && !matches!(c.stage, Stage::Pull { .. })) {
             call.joins.extend(join);
+            call.unless = None;
             return true;
         }
         if self.calls.len() == CALLS_MAX {
@@ -388,12 +391,37 @@ impl Contacts {
         }
         let (again, until) = (cx.now.mono, cx.now.mono + cx.config.join_timeout);
         let joins = join.into_iter().collect();
-        self.calls.push(Call { addr, stage: Stage::Hello, tries: 0, again, until, joins });
+        self.calls.push(Call { addr, stage: Stage::Hello, tries: 0, again, until, joins, unless: None });
         true
+    }
+
+    /// Calls the last address of `run` now, in case its process has restarted or was wrongly declared dead.
+    pub fn reconnect(&mut self, cx: &mut Cx<'_>, members: &Members, addr: SocketAddr, run: RunId) {
+        if self.is_paused || members.local().is_at(addr) {
+            return;
+        }
+        if let Some(call) = self.calls.iter_mut().find(|c| c.addr == addr) {
+            if matches!(call.stage, Stage::Hello) {
+                call.again = cx.now.mono;
+            }
+        } else if self.call(cx, addr, None)
+            && let Some(call) = self.calls.last_mut()
+        {
+            call.unless = members.find(run).and_then(|peer| members.get(peer)).filter(|e| e.is_live()).map(|e| e.run);
+        }
+    }
+
+    /// Resolves a random seed, and calls those of its addresses that have no live member.
+    pub fn call_any_seed(&mut self, cx: &mut Cx<'_>) {
+        if !self.is_paused && !self.seeds.is_empty() {
+            let i = cx.rng.index(self.seeds.len());
+            self.seeds[i].resolve(cx, i);
+        }
     }
 
     /// Handles COOKIE: the peer does not know this node, and wants proof of its address.
     pub fn on_cookie(&mut self, now: Instant, from: SocketAddr, run: RunId, cookie: [u8; COOKIE_LEN]) {
+        self.calls.retain(|c| c.unless != Some(run));
         if let Some(call) = self.calls.iter_mut().find(|c| c.addr == from && matches!(c.stage, Stage::Hello)) {
             call.stage = Stage::Join { run, cookie };
             (call.tries, call.again) = (0, now);
@@ -651,11 +679,7 @@ impl Contacts {
         for _ in 0..3 {
             self.heal_turn = (self.heal_turn + 1) % 3;
             let addr = match self.heal_turn {
-                0 if !self.seeds.is_empty() => {
-                    let i = cx.rng.index(self.seeds.len());
-                    self.seeds[i].resolve(cx, i);
-                    return;
-                }
+                0 if !self.seeds.is_empty() => return self.call_any_seed(cx),
                 1 => {
                     let dead = members.gone().filter(|(_, e)| e.status == MemberState::Dead);
                     let me = members.local().run;

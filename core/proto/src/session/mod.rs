@@ -21,7 +21,7 @@ use alloc::vec::Vec;
 
 use self::batching::{Batching, Dispatch, Policy};
 pub use self::report::{Report, Severity};
-use crate::crdt::blob::Blob;
+use crate::blob::Blob;
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::crdt::text::order::Edit;
 use crate::error::{Code, Error, Result};

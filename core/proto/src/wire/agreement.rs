@@ -236,10 +236,12 @@ pub struct News {
 /// An agreed key as clients see it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
+    #[serde(with = "super::whole")]
     pub key: Bytes,
     /// Increases with every change. A grant's version is its fencing token.
     pub version: u64,
     /// The member that wrote the value, and the value.
+    #[serde(with = "super::whole::written")]
     pub value: Option<(NodeName, Bytes)>,
     /// The value was written in an earlier generation, whose later writes may be lost.
     pub is_old: bool,

@@ -19,6 +19,7 @@ pub mod quorum;
 pub mod stream;
 pub mod tools;
 pub mod voter_trailer;
+pub(crate) mod whole;
 
 /// Versions of the protocol that this build speaks. HELLO offers the range, and two members use the highest version
 /// that both speak.

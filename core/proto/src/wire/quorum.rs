@@ -8,7 +8,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::cursor::{Malformed, Read, Reader, Writer};
 use super::voter_trailer::Trailer;
@@ -97,17 +97,8 @@ pub enum Payload {
     /// Raft §8: the no-op that a new leader commits to learn the commit index.
     Nothing,
     /// For the state machine.
-    Command(#[serde(serialize_with = "serialize_whole", deserialize_with = "deserialize_whole")] Arc<[u8]>),
+    Command(#[serde(with = "super::whole")] Arc<[u8]>),
     Configuration(Configuration),
-}
-
-/// serde would take a slice byte by byte. The encoding is the same.
-pub(crate) fn serialize_whole<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(bytes)
-}
-
-fn deserialize_whole<'a, D: Deserializer<'a>>(deserializer: D) -> Result<Arc<[u8]>, D::Error> {
-    <&[u8]>::deserialize(deserializer).map(Arc::from)
 }
 
 /// A run's inputs to founding a new generation. The maximum across all seats is used.

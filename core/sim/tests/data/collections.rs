@@ -1,6 +1,6 @@
 //! Anti-entropy, acknowledgements and expiry of collections, message by message.
 
-use bruit_proto::crdt::blob::Blob;
+use bruit_proto::blob::Blob;
 use bruit_proto::crdt::clock::Stamp;
 use bruit_proto::crdt::entries::Value;
 use bruit_proto::crdt::exchange::Exchange;

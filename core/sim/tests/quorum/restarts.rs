@@ -53,6 +53,39 @@ fn a_majority_resumes_with_its_locks_and_grants_at_once() -> Check {
     has_key(&mut cluster)
 }
 
+/// Restarts all voters, which then know only each other.
+fn restart_without_clients(cluster: &mut Cluster) {
+    (0..3).for_each(|i| cluster.restart(i));
+    let seeds = [vec![cluster.world.address(0)]];
+    (1..3).for_each(|i| _ = cluster.world.call(i, |engine, now, out| engine.join(now, &seeds, out)).unwrap());
+}
+
+#[test]
+fn a_client_finds_restarted_voters_within_its_lease() {
+    needs_rule(Mutant::NeverReconnects, |mutant| {
+        let mut config = config_with("n0,n1,n2", "heal_interval", "10m");
+        config.set("quorum_lease", "10s").unwrap();
+        (0..10).try_for_each(|seed| {
+            let mut cluster = Cluster::with_disks(seed, 5, &config, 3, mutant)?;
+            let (claim, fence) = cluster.lock(CLIENT, b"held")?;
+            (0..3).for_each(|i| if seed % 2 == 0 { cluster.cut_power(i) } else { cluster.world.kill(i) });
+            cluster.world.run_for(Duration::from_millis(400 * seed));
+            restart_without_clients(&mut cluster);
+            cluster.world.run_for(secs(20));
+            ensure(cluster.world.fence(CLIENT, claim) == Some(fence), "the lock is lost")
+        })
+    });
+}
+
+#[test]
+fn a_client_warns_when_all_voters_have_lost_their_state() -> Check {
+    let mut cluster = Cluster::formed(13, 5, "n0,n1,n2", None)?;
+    cluster.write(CLIENT, KEY.as_bytes(), None)?;
+    restart_without_clients(&mut cluster);
+    cluster.world.run_for(secs(60));
+    ensure(cluster.has_warned(CLIENT, "without the previous one's log"), "no warning")
+}
+
 #[test]
 fn a_damaged_store_has_no_vote() {
     needs_rule(Mutant::TrustsDamage, |mutant| {

@@ -3,9 +3,9 @@
 use bruit_proto::consensus::mutants::Mutant;
 use bruit_proto::id::RunId;
 use bruit_proto::time::Duration;
-use bruit_proto::wire::agreement::Answer;
+use bruit_proto::wire::agreement::{Answer, Expiry, Write};
 
-use super::world::{LEASE, LOCKS, World};
+use super::world::{LEASE, LOCKS, World, bytes};
 use super::{Check, needs_rule};
 
 const LOCK: &str = LOCKS[0];
@@ -330,6 +330,25 @@ fn the_group_speaks_the_version_of_its_oldest_voter() {
         world.start(0);
         world.until("it is granted", Duration::from_secs(20), |w| w.fence(member, LOCK).is_some())
     });
+}
+
+#[test]
+fn an_old_learner_that_cannot_hold_the_state_does_not_stop_its_timers() -> Check {
+    let mut world = World::with_spares(3, 3, 1, 0, None);
+    let member = world.join();
+    world.kill(world.run(3), true);
+    world.seats[3].0.version = 2;
+    world.start(3);
+    lock(&mut world, member)?;
+    let expiring =
+        |key, ms| Write { key: bytes(key), expected: None, value: Some(bytes("")), expiry: Some(Expiry::AfterMs(ms)) };
+    let writes = vec![expiring("brief", 5_000), expiring("long", 20_000)];
+    world.turn(member, |node, cx, _| _ = node.client.write(cx.now, writes))?;
+    world.change_voters(member, &[0, 1, 3])?;
+    world.run_for(Duration::from_secs(10))?;
+    let machine = world.nodes[&world.leader().unwrap()].group.as_ref().unwrap().machine();
+    assert!(machine.get(b"brief").is_none() && machine.get(b"long").is_some());
+    world.until("it votes once the state fits", Duration::from_secs(20), |w| w.roster.change > 0 && w.all_are_ready())
 }
 
 /// A renewal lists the claims that are still wanted, and may leave together with the release of another one.

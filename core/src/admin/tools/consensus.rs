@@ -64,7 +64,7 @@ pub(super) fn answer(node: &Node, job: &mut Job, call: ConsensusCall, timeout: D
         }
         ConsensusCall::Snapshot {} => {
             let state = current_state(node, job, wait)?;
-            let summary = json!({ "revision": state.last(), "keys": state.written().count() });
+            let summary = json!({ "revision": state.last(), "keys": state.lasting_keys() });
             backup::write(state, |part| job.item_with(&json!({}), part))?;
             job.item(&summary)
         }

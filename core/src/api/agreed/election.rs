@@ -23,7 +23,7 @@ use crate::delivery::task::sleep;
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
 use crate::types::NodeState;
-use bruit_proto::crdt::blob::Blob;
+use bruit_proto::blob::Blob;
 use bruit_proto::engine::Claim;
 use bruit_proto::error::{Code, Result};
 use bruit_proto::id::NodeName;

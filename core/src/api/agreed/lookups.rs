@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Instant as Clock;
 
-use super::operation::await_decision;
+use super::operation::await_read;
 use super::{AgreedEntry, AgreedKeys, entry, split_key};
 use crate::delivery::oneshot;
 use crate::delivery::task::{Finally, block_on};
 use crate::node::{Node, Shared};
 use crate::pending::agreements::{Reader, refused};
 use crate::types::Wait;
-use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::error::{Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::wire::agreement::{Answer, Bytes, Contention, Found, Lookup, Refusal};
 
@@ -97,11 +97,7 @@ async fn look_up(node: &Arc<Shared>, lookup: Lookup, until: Option<Clock>) -> Re
     let (result, rx) = oneshot::channel();
     let number = begin(node, lookup, Reader { result, queue: None })?;
     let _forget = Finally(|| forget(node, number));
-    await_decision(node, rx, until).await.map_err(|error| match error.code {
-        Code::NoQuorum => Error::new(error.code, "no majority of the voters (quorum) has answered the read; try again"),
-        Code::Timeout => Error::new(error.code, "the voters did not answer the read in time; try again"),
-        _ => error,
-    })
+    await_read(node, rx, until).await
 }
 
 pub(super) fn begin(node: &Arc<Shared>, lookup: Lookup, reader: Reader) -> Result<u64> {

@@ -53,6 +53,15 @@ pub(super) async fn await_decision<T>(node: &Arc<Shared>, rx: Receiver<T>, until
     }
 }
 
+/// The same for a read, which has no effect that could follow a timeout.
+pub(super) async fn await_read<T>(node: &Arc<Shared>, rx: Receiver<T>, until: Option<Clock>) -> Result<T> {
+    await_decision(node, rx, until).await.map_err(|error| match error.code {
+        Code::NoQuorum => Error::new(error.code, "no majority of the voters (quorum) has answered the read; try again"),
+        Code::Timeout => Error::new(error.code, "the voters did not answer the read in time; try again"),
+        _ => error,
+    })
+}
+
 /// Builds the error for an operation that timed out.
 pub(super) fn timeout_error(node: &Arc<Shared>) -> Error {
     if node.peek(|live| live.engine.lacks_quorum(clock::mono())) == Some(false) {

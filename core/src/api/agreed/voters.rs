@@ -96,6 +96,14 @@ impl Node {
             false => None,
         })
         .await
+        .map_err(|error| match error.code {
+            Code::Timeout | Code::NoQuorum => {
+                let text = "the change of the voters is pending: it completes once all new voters have caught up and a majority is \
+                            reachable. Run `bruit doctor`, or cancel it by setting the present voters again";
+                Error::new(error.code, text)
+            }
+            _ => error,
+        })
     }
 
     /// Disaster recovery: forms a new Raft group from these voters, which must include this node, after a majority of

@@ -11,7 +11,7 @@ use crate::node::replicas::{BEGINNING, OpenCollection, OpenHandle, Position, Rea
 use crate::types::Wait;
 use bruit_os::clock;
 use bruit_os::lock::Mutex;
-use bruit_proto::crdt::blob::Blob;
+use bruit_proto::blob::Blob;
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::crdt::text::order::Edit;
 use bruit_proto::error::Result;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::open_collection::{BEGINNING, CHANGES_MAX, Inner, OpenCollection, Position};
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
-use bruit_proto::crdt::blob::Blob;
+use bruit_proto::blob::Blob;
 use bruit_proto::crdt::replica::Replica;
 use bruit_proto::crdt::text::order::Edit;
 use bruit_proto::error::Result;

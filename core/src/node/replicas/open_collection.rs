@@ -13,7 +13,7 @@ use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
 use bruit_os::clock;
 use bruit_os::lock::{Mutex, MutexGuard};
-use bruit_proto::crdt::blob::Blob;
+use bruit_proto::blob::Blob;
 use bruit_proto::crdt::journal::JournalFile;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::{self, Kind, Replica};

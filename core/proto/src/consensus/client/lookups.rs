@@ -70,6 +70,10 @@ impl Lookups {
         events.extend(numbers.map(|number| Agreed::Found { number, found: None }));
     }
 
+    pub fn reads(&self) -> usize {
+        self.once.len()
+    }
+
     pub fn feeds(&self) -> usize {
         self.feeds.len()
     }

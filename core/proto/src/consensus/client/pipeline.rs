@@ -109,6 +109,10 @@ impl Pipeline {
         self.acts.iter().map(|(&number, act)| (number, act))
     }
 
+    pub fn len(&self) -> usize {
+        self.acts.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.acts.is_empty()
     }

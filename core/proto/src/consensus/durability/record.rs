@@ -16,7 +16,7 @@ use super::super::raft::Saved;
 use super::witness::Witness;
 use crate::id::NodeName;
 use crate::wire::cursor::Writer;
-use crate::wire::quorum::{Configuration, Entry, Index, Position, serialize_whole};
+use crate::wire::quorum::{Configuration, Entry, Index, Position};
 
 pub const FORMAT: u8 = 1;
 
@@ -45,7 +45,7 @@ pub enum Record<'a> {
         last: Position,
         configuration: Configuration,
     },
-    Part(#[serde(serialize_with = "serialize_whole")] &'a [u8]),
+    Part(#[serde(serialize_with = "crate::wire::whole::serialize")] &'a [u8]),
     SnapshotEnd,
     Batch(Cow<'a, Batch>),
 }

@@ -143,14 +143,16 @@ impl VoterStore {
     }
 
     fn append(&mut self, flush: Flush) -> Stored<()> {
-        let current = self.current.as_mut().filter(|current| current.file.has_name(FILE));
+        let seals = |current: &Appender| flush.is_idle || current.records.is_multiple_of(SEAL_EVERY);
+        // After a stat, Linux gives the next write a fresh timestamp, and the fsync can then cost another block.
+        let current = self.current.as_mut().filter(|current| !seals(current) || current.file.has_name(FILE));
         let current =
             current.ok_or_else(|| StoreError(format!("{}/{FILE} was removed or replaced", self.files.location())))?;
         if current.allocated == 0 {
             current.file.cut()?;
             // A crash may have interrupted a compaction.
             self.files.remove(NEW_FILE)?;
-        } else if flush.is_idle || current.records % SEAL_EVERY == 0 {
+        } else if seals(current) {
             current.seal()?;
         }
         let record = Record::Batch(Cow::Borrowed(&flush.batch));

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use crate::blob::Blob;
 use crate::id::{NodeName, RunId};
 use crate::sorted::{CowMap, SortedMap};
 use crate::wire::agreement::Bytes;
@@ -22,9 +23,9 @@ pub type Place = (Reverse<u32>, u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Keyspace {
-    items: CowMap<Bytes, Item>,
+    items: CowMap<Blob, Item>,
     /// Keys by their versions, deleted ones included.
-    changes: CowMap<u64, Bytes>,
+    changes: CowMap<u64, Blob>,
     /// The versions of deleted keys.
     tombstones: CowMap<u64, ()>,
     claimed: CowMap<Bytes, ()>,
@@ -100,8 +101,8 @@ impl Usage {
 
 impl Keyspace {
     /// Changes or creates an item, and updates the indexes. `change` must leave it with a version that no other has.
-    pub fn update<T>(&mut self, key: &Bytes, change: impl FnOnce(&mut Item) -> T) -> T {
-        let (key, item) = self.items.get_or_insert_with(key, Item::default);
+    pub fn update<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Item) -> T) -> T {
+        let (key, item) = self.items.get_or_insert_with(&Blob::new(key), Item::default);
         let mut old = Usage::default();
         if item.version > 0 {
             old = item.usage(key);
@@ -113,8 +114,8 @@ impl Keyspace {
         self.usage.replace(old, new);
         item.claims.take_if(|_| new.claims == 0);
         match (old.claims, new.claims) {
-            (0, 1..) => _ = self.claimed.insert(key.clone(), ()),
-            (1.., 0) => _ = self.claimed.remove(key),
+            (0, 1..) => _ = self.claimed.insert(key[..].into(), ()),
+            (1.., 0) => _ = self.claimed.remove(&key[..].into()),
             _ => {}
         }
         self.changes.insert(item.version, key.clone());
@@ -144,7 +145,7 @@ impl Keyspace {
     }
 
     /// The items from the key `first` on, tombstones included.
-    pub fn iter_from<'a>(&'a self, first: &[u8]) -> impl Iterator<Item = &'a (Bytes, Item)> + use<'a> {
+    pub fn iter_from<'a>(&'a self, first: &[u8]) -> impl Iterator<Item = &'a (Blob, Item)> + use<'a> {
         self.items.iter_from(first)
     }
 
@@ -158,14 +159,14 @@ impl Keyspace {
     }
 
     /// The keys under a prefix with versions in `after + 1..=last`, oldest first. `last` is the highest version.
-    pub fn changed<'a>(&'a self, prefix: &'a [u8], after: u64, last: u64) -> Box<dyn Iterator<Item = &'a Bytes> + 'a> {
+    pub fn changed<'a>(&'a self, prefix: &'a [u8], after: u64, last: u64) -> Box<dyn Iterator<Item = &'a Blob> + 'a> {
         let under = || self.iter_from(prefix).take_while(|(key, _)| key.starts_with(prefix));
         // A few changes are read faster than the prefix is found.
         if last - after <= 8 || under().nth((last - after).min(SCAN_MAX as u64) as usize).is_some() {
             let keys = self.changes.iter_from(&(after + 1)).map(|(_, key)| key);
             return Box::new(keys.filter(move |key| key.starts_with(prefix)));
         }
-        let mut found: Vec<&(Bytes, Item)> = under().filter(|(_, item)| item.version > after).collect();
+        let mut found: Vec<&(Blob, Item)> = under().filter(|(_, item)| item.version > after).collect();
         crate::sorted::sort_by_key(&mut found, |(_, item)| item.version);
         Box::new(found.into_iter().map(|(key, _)| key))
     }

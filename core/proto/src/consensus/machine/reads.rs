@@ -90,7 +90,7 @@ impl Machine {
 
     /// The key as clients see it, or `None` if it has neither a value nor claims.
     pub fn get(&self, key: &[u8]) -> Option<Entry> {
-        self.keys.get(key).filter(|item| !item.is_gone()).map(|item| self.entry(&key.into(), item))
+        self.keys.get(key).filter(|item| !item.is_gone()).map(|item| self.entry(key, item))
     }
 
     /// The keys that members hold.
@@ -104,14 +104,19 @@ impl Machine {
         self.written_from(&[])
     }
 
+    /// The number of those that are not ephemeral.
+    pub fn lasting_keys(&self) -> usize {
+        self.written().count().saturating_sub(self.lifetimes.ephemerals())
+    }
+
     pub fn written_from<'a>(&'a self, first: &[u8]) -> impl Iterator<Item = Entry> + use<'a> {
         let written = self.keys.iter_from(first).filter(|(key, item)| item.value.is_some() && **key != *VOTERS_KEY);
         written.map(|(key, item)| self.entry(key, item))
     }
 
-    fn entry(&self, key: &Bytes, item: &Item) -> Entry {
+    fn entry(&self, key: &[u8], item: &Item) -> Entry {
         let name = |run: &RunId| self.clients[run].name.clone();
         let holders = item.holders().take(LIST_MAX).map(|((run, _), fence)| (name(&run), fence)).collect();
-        Entry { key: key.clone(), version: item.version, value: item.value.clone(), is_old: item.is_old, holders }
+        Entry { key: key.into(), version: item.version, value: item.value.clone(), is_old: item.is_old, holders }
     }
 }

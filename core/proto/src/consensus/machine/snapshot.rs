@@ -13,12 +13,14 @@ use super::history::{Extent, JUMPS_MAX};
 use super::keyspace::{Claim, Item};
 use super::lifetimes::{End, Subject};
 use super::{Client, Machine, SESSIONS_MAX, UNSETTLED_MAX, snapshot_v1};
+use crate::blob::Blob;
 use crate::id::{COUNTER_MAX, NodeName, RunId};
 use crate::sorted::CowMap;
 use crate::time::Duration;
 use crate::wire::agreement::{Answer, Bytes, Commit, KEY_MAX, Settings, WRITE_MAX};
 use crate::wire::cursor::{Malformed, Read, Writer};
 use crate::wire::quorum::PART_MAX;
+use crate::wire::whole;
 
 const FORMAT: u8 = 2;
 
@@ -47,9 +49,10 @@ enum Record<'a> {
         answers: Vec<(u64, Answer)>,
     },
     Key {
+        #[serde(serialize_with = "whole::serialize")]
         key: &'a [u8],
         version: u64,
-        #[serde(borrow)]
+        #[serde(borrow, serialize_with = "whole::written::serialize")]
         value: Option<(NodeName, &'a [u8])>,
         is_old: bool,
         permits: u32,
@@ -74,7 +77,7 @@ pub struct Encoder {
 }
 
 enum Next {
-    Key(Bytes),
+    Key(Blob),
     Lifetime(Subject),
     /// Lock delays and the history, which are drained from the clone.
     Rest,
@@ -109,7 +112,7 @@ impl Encoder {
             let Client { ticket, settled, lease, .. } = *client;
             w.value(&Record::Session { run, ticket, name: client.name.clone(), lease_ms: ms(lease), settled, answers });
         }
-        Encoder { rest: Some((machine, Next::Key(Bytes::default()))), buf }
+        Encoder { rest: Some((machine, Next::Key(Blob::default()))), buf }
     }
 
     /// A snapshot for a voter of protocol 2, or `None` if the machine has outgrown that.
@@ -228,7 +231,7 @@ impl Decoder {
                 for (claim, priority, since) in queue {
                     item.claims_mut().queue.insert((Reverse(priority), since), claim);
                 }
-                machine.load_key(&key.into(), item)?;
+                machine.load_key(key, item)?;
             }
             (Record::Lifetime(subject, end), Some(machine)) if subject.key().len() <= KEY_MAX => {
                 machine.lifetimes.set(subject, Some(end))
@@ -251,7 +254,7 @@ impl Machine {
         if is_sound && is_new { Ok(()) } else { Err(Malformed) }
     }
 
-    pub(super) fn load_key(&mut self, key: &Bytes, item: Item) -> Read<()> {
+    pub(super) fn load_key(&mut self, key: &[u8], item: Item) -> Read<()> {
         let is_sound = key.len() <= KEY_MAX
             && item.usage(key).bytes <= WRITE_MAX
             && (1..=self.last).contains(&item.version)
@@ -260,7 +263,7 @@ impl Machine {
             return Err(Malformed);
         }
         for (run, number) in item.holders().map(|(claim, _)| claim).chain(item.queue().map(|(_, claim)| claim)) {
-            if self.clients.get_mut(&run).ok_or(Malformed)?.claims.insert(number, key.clone()).is_some() {
+            if self.clients.get_mut(&run).ok_or(Malformed)?.claims.insert(number, key.into()).is_some() {
                 return Err(Malformed);
             }
         }

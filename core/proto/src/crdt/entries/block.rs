@@ -5,8 +5,8 @@
 
 use alloc::vec::Vec;
 
-use super::super::blob::Blob;
 use super::store::{Place, Store};
+use crate::blob::Blob;
 
 #[derive(Debug, Default)]
 pub struct Block {

@@ -6,9 +6,9 @@ use core::ops::Bound::{Included, Unbounded};
 use core::ops::{Index, IndexMut};
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use super::super::blob::Blob;
 use super::block::Block;
 use super::store::Store;
+use crate::blob::Blob;
 
 /// How many entries a block has at most. Half of a full block moves when it splits.
 pub const BLOCK_MAX: usize = 128;

@@ -8,7 +8,7 @@
 //! A record has its kind (1 byte), the time of writing in milliseconds since 1970 (8 bytes), a length (2 bytes) and that many bytes,
 //! and then the message as replicas send it. Those bytes are the last key of the previous page, or the name of the delta's writer.
 
-use crate::crdt::blob::Blob;
+use crate::blob::Blob;
 use crate::crdt::messages::{Delta, Message, Page, Stored};
 use crate::crdt::replica::{Outcome, Replica, sibling};
 use crate::id::NodeName;

@@ -14,7 +14,7 @@ use super::format1::Format1;
 use super::mutants::{Mutant, Rules};
 use super::record::{Item, Record};
 use super::{Journal, Stage};
-use crate::crdt::blob::Blob;
+use crate::blob::Blob;
 use crate::crdt::entries::{Entry, Sibling};
 use crate::crdt::replica::{Kind, Replica, sibling};
 use crate::replication::version_vector::Dot;

@@ -9,7 +9,7 @@ use core::ops::Range;
 
 use super::order::{Edit, Text};
 use super::span::{Anchor, Content, Head, SPAN_MAX};
-use crate::crdt::blob::Blob;
+use crate::blob::Blob;
 use crate::crdt::entries::{ENTRY_WEIGHT, Entry, FOREVER, Replaced, Value};
 use crate::crdt::replica::{Kind, Outcome, Replica};
 use crate::error::{Code, Error, Result};

@@ -24,7 +24,7 @@ use core::ops::Range;
 
 use super::sequence::{Part, Piece, Sequence};
 use super::span::{Anchor, Content, Head, Side, SpanId};
-use crate::crdt::blob::Blob;
+use crate::blob::Blob;
 use crate::replication::version_vector::Writer;
 
 /// How many pieces without text are looked at, to find the end of an own span there.

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use super::ReplicaId;
-use crate::crdt::blob::Blob;
+use crate::blob::Blob;
 use crate::crdt::text::order::Edit;
 use crate::session::News;
 

@@ -89,6 +89,12 @@ impl Engine {
         self.find_holders(now.mono);
         if roster != before && is_unrelated && before.group.exists() {
             self.agreement.client.on_other_group(now.mono, roster.group.number, events);
+            if verdict.new_rivals == 0 {
+                self.counters.quorum_recoveries += 1;
+                let text = "the voters have started a new group without the previous one's log, so its locks and agreed keys are lost. \
+                            Unless they were restored from a snapshot, check that each has a persistent data_dir";
+                self.views.warn(now, Warning::Recovered, || text.into(), out);
+            }
         }
         verdict.rivals.into_iter().for_each(|rivals| self.agreement.client.on_rivals(now.mono, rivals, events));
         (self.agreement.groups.role, self.agreement.groups.is_any_working) =

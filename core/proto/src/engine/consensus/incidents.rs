@@ -1,5 +1,9 @@
 //! Turns the incidents of this member's voter into warnings and metrics.
 
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::option::names;
 use crate::consensus::group::Incident;
 use crate::engine::Engine;
 use crate::engine::application::view::Warning;
@@ -17,8 +21,14 @@ impl Engine {
                     (Warning::Recovered, text)
                 }
                 Incident::Outgrown => {
-                    let text = "a voter runs a release that cannot hold the present agreed keys and locks, so it has no vote: upgrade it";
-                    (Warning::Outgrown, text)
+                    let text = || {
+                        let names = names(&Vec::from_iter(self.agreement.old_voters().cloned()));
+                        format!(
+                            "{names} cannot vote: its release cannot hold the present agreed keys and locks. Upgrade it, or set other voters"
+                        )
+                    };
+                    self.views.warn(now, Warning::Outgrown, text, out);
+                    continue;
                 }
                 Incident::RolledBack => {
                     self.counters.quorum_stores_rejected += 1;

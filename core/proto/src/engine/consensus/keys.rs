@@ -44,7 +44,15 @@ impl Engine {
             return Err(Error::new(Code::Busy, text));
         }
         self.must_agree(&keys)?;
-        Ok(self.agree(now, out, |agreement, cx, _| agreement.client.transact(cx.now, conditions, writes)))
+        let number = self.agreement.client.transact(now.mono, conditions, writes);
+        self.flush_client(now, out);
+        Ok(number)
+    }
+
+    fn flush_client(&mut self, now: Now, out: &mut Outbox) {
+        if !self.agreement.client.is_coalescing() {
+            self.agree(now, out, |_, _, _| ());
+        }
     }
 
     fn check_write_size(&self, conditions: &[Condition], writes: &[Write]) -> Result<()> {
@@ -78,7 +86,9 @@ impl Engine {
             let text = format!("this node has {FEEDS_MAX} watches from a revision already; close some of them");
             return Err(Error::new(Code::Limit, text));
         }
-        Ok(self.agree(now, out, |agreement, cx, _| agreement.client.look_up(cx.now, lookup)))
+        let number = self.agreement.client.look_up(now.mono, lookup);
+        self.flush_client(now, out);
+        Ok(number)
     }
 
     pub fn forget_lookup(&mut self, number: u64) {

@@ -11,6 +11,7 @@
 //! | `incidents` | warnings about this member's voter |
 //! | `keys` | writes, reads and watches |
 //! | `option` | an option `quorum` that differs from the voters |
+//! | `reconnect` | finding the voters again after they have restarted |
 //! | `sequencers` | the locks and cuts of logs in total order |
 //! | `store` | the driver's interface to a durable voter |
 //! | `voters` | the Raft configuration, and how the application changes it |
@@ -20,6 +21,7 @@ mod groups;
 mod incidents;
 mod keys;
 mod option;
+mod reconnect;
 mod sequencers;
 mod store;
 mod voters;
@@ -32,6 +34,7 @@ use core::net::SocketAddr;
 
 use self::groups::Groups;
 use self::option::QuorumOption;
+use self::reconnect::Outage;
 use self::sequencers::Sequencers;
 use self::voters::Reset;
 use super::application::view::Warning;
@@ -70,6 +73,7 @@ pub(super) struct Agreement {
     groups: Groups,
     option: QuorumOption,
     reset: Reset,
+    outage: Option<Outage>,
     /// Only if this node has a seat, had one, or is about to get one.
     pub group: Option<Box<Group>>,
     pub client: Client,
@@ -125,6 +129,7 @@ impl Agreement {
             groups: Groups::default(),
             option: QuorumOption::new(config),
             reset: Reset::default(),
+            outage: None,
             group: None,
             client: Client::new(me.run, me.name.clone(), Rules::default()),
             sequencers: Sequencers::default(),
@@ -189,12 +194,24 @@ impl Agreement {
     fn next(&self, config: &Config) -> Option<Instant> {
         let timing = timing(config);
         let group = self.group.as_ref().map(|group| group.deadline(timing));
-        earliest([group, self.client.deadline(timing.heartbeat), self.arbiter.deadline(), self.reset.deadline()])
+        let reconnect = self.outage.map(|outage| outage.next_attempt);
+        earliest([
+            group,
+            reconnect,
+            self.client.deadline(timing.heartbeat),
+            self.arbiter.deadline(),
+            self.reset.deadline(),
+        ])
     }
 
     /// Whether a seat is held by a member of protocol 2.
     fn has_old_voter(&self) -> bool {
-        self.holders.iter().any(|(voter, _)| voter.version < LARGE_STORE)
+        self.old_voters().any(|seat| self.arbiter.roster().seats.contains(seat))
+    }
+
+    /// The present and proposed voters that speak protocol 2.
+    fn old_voters(&self) -> impl Iterator<Item = &NodeName> {
+        self.holders.iter().filter(|(voter, _)| voter.version < LARGE_STORE).map(|(voter, _)| &voter.seat)
     }
 
     pub fn address(&self, run: RunId) -> Option<SocketAddr> {
@@ -447,6 +464,7 @@ impl Engine {
         self.find_voters(now, &mut events, out);
         self.witness_sessions(&mut events);
         self.report_incidents(now, out);
+        self.reconnect_voters(now, out);
         if self.agreement.group.as_mut().is_some_and(|group| group.announce_flush()) {
             events.push(Agreed::Flush);
         }
@@ -486,7 +504,7 @@ impl Engine {
     fn tell_voter(&self, to: RunId, say: Say, out: &mut Outbox) {
         let is_new = matches!(say, Say::Raft(Message { call: Call::Exited { .. }, .. }));
         let Some(to) = self.whereabouts(to).filter(|_| !is_new || self.published_status(to).is_some()) else { return };
-        let mut body = Vec::new();
+        let mut body = Vec::with_capacity(512);
         let w = &mut Writer(&mut body);
         match say {
             Say::Raft(message) => {

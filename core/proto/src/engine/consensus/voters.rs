@@ -112,6 +112,13 @@ impl Engine {
         self.agreement.arbiter.roster()
     }
 
+    /// The voters of a change that is committed but not complete. Only a voter knows them.
+    pub fn proposed_voters(&self) -> Option<Vec<NodeName>> {
+        let group = self.agreement.group.as_ref().filter(|group| group.raft().group() == self.roster().group)?;
+        let (change, seats) = group.machine().wanted_voters()?;
+        (change > self.roster().change).then_some(seats)
+    }
+
     fn seats(&self, names: &[&str]) -> Result<Vec<NodeName>> {
         let mut seats: Vec<NodeName> = Vec::new();
         for name in names {

@@ -14,7 +14,7 @@ pub const FEEDS_MAX: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lookup {
     Revision,
-    Key(Bytes),
+    Key(#[serde(with = "crate::wire::whole")] Bytes),
     /// The next claimed keys. An empty page ends them.
     Claims {
         after: Bytes,
