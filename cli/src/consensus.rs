@@ -2,6 +2,7 @@
 
 pub mod agreed;
 pub mod claims;
+pub mod diagnosis;
 pub mod snapshot;
 pub mod voters;
 

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::args::Args;
 use crate::connection::{Program, ping_by_datagram, usual_datagram};
+use crate::consensus::diagnosis;
 use crate::members::{is_live, status};
 use crate::settings::Settings;
 use crate::{NO, Result, WELL, output};
@@ -57,7 +58,7 @@ pub fn doctor(args: &Args) -> Result<u8> {
     }));
     look_at_way(&program, &mut problems);
     compare(&findings, &mut problems);
-    problems.extend(mixed_voters(findings.iter().filter_map(|finding| finding.info.as_ref())));
+    problems.extend(diagnosis::problems(&Vec::from_iter(findings.iter().filter_map(|finding| finding.info.as_ref()))));
     look_at_keys(&mut program, &mut problems)?;
     look_at_names(&program.ask_one(&Request::Options {})?, &mut problems);
     let notes = look_at_counters(&program.ask_one(&Request::Stats {})?, &output::text(&info, "name"));
@@ -251,23 +252,6 @@ fn look_at_names(options: &Value, problems: &mut Vec<String>) {
     }
 }
 
-/// Durable and volatile voters together can lose acknowledged writes.
-fn mixed_voters<'a>(infos: impl Iterator<Item = &'a Value> + Clone) -> Option<String> {
-    let names = |is_durable: bool| -> Vec<String> {
-        infos
-            .clone()
-            .filter(|info| info["durable_voter"] == is_durable)
-            .map(|info| output::text(info, "name"))
-            .collect()
-    };
-    let (durable, volatile) = (names(true).join(", "), names(false).join(", "));
-    (!durable.is_empty() && !volatile.is_empty()).then(|| {
-        format!(
-            "only some voters are durable ({durable}), so restarts can lose agreed keys; set data_dir on {volatile}"
-        )
-    })
-}
-
 fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
     let mut notes = Vec::new();
     for (counter, what) in [
@@ -298,14 +282,6 @@ fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_mix_of_durable_and_volatile_voters_is_reported() {
-        let infos = [("a", Some(true)), ("client", None), ("b", Some(false))]
-            .map(|(name, is)| json!({ "name": name, "durable_voter": is }));
-        assert!(mixed_voters(infos.iter()).unwrap().ends_with("set data_dir on b"));
-        assert_eq!((mixed_voters(infos[..2].iter()), mixed_voters(infos[1..].iter())), (None, None));
-    }
 
     #[test]
     fn a_slow_response_is_not_clock_skew() {

@@ -109,7 +109,7 @@ pub fn follow(args: &Args, request: &Request, text: impl Fn(&Piece) -> String) -
             // This marks the end of the existing entries.
             Next::Piece(piece) if piece.value["ready"] == true => {}
             Next::Piece(piece) => {
-                seen += 1;
+                seen += usize::from(piece.value["gap"] != true);
                 if is_json { output::json_line(&with_value(piece))? } else { output::line(&text(&piece))? }
             }
             Next::End => return Ok(()),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bruit_core::runtime::tools::{ConsensusCall, Request};
 use serde_json::{Value, json};
 
+use super::diagnosis::{NO_LEADER, pending_change};
 use crate::args::Args;
 use crate::connection::Program;
 use crate::settings::Settings;
@@ -50,10 +51,9 @@ fn list(args: &Args) -> Result<u8> {
         let mut rows = vec![["NAME", "ADDRESS", "LEADER", "READY", "DURABLE"].map(str::to_owned).to_vec()];
         rows.extend(voters.iter().map(row));
         output::line(&output::columns(&rows))?;
+        pending_change(latest.as_slice()).iter().try_for_each(|text| output::line(&format!("note: {text}")))?;
     }
-    let text =
-        "no voter reports a Raft leader; start the missing voters, or if a majority is lost, run `bruit voters reset`";
-    leader.map(|_| WELL).ok_or_else(|| Failure::new(NO, text))
+    leader.map(|_| WELL).ok_or_else(|| Failure::new(NO, NO_LEADER))
 }
 
 fn row(voter: &Value) -> Vec<String> {
@@ -76,6 +76,6 @@ fn change(args: &Args, call: fn(Vec<String>) -> ConsensusCall) -> Result<u8> {
     }
     let timeout_ms = args.time("timeout")?.unwrap_or(CHANGE).as_millis() as u64;
     Program::reach(&Settings::new(args)?)?.ask(&Request::Consensus { call: call(voters.clone()), timeout_ms })?;
-    let text = format!("the voters have changed; set quorum = {} in each member's configuration", voters.join(","));
+    let text = format!("the voters are in place; set quorum = {} in each member's configuration", voters.join(","));
     output::done(args, &json!({ "voters": voters }), &text)
 }

@@ -26,6 +26,7 @@ fn voters_are_listed_replaced_and_reset() {
 
     drop(a);
     eventually("the leader is gone", || b.fails("voters --timeout 300ms").1.contains("no voter reports a Raft leader"));
+    assert!(String::from_utf8_lossy(&b.output("doctor").stdout).contains("no voter reports a Raft leader"));
     eventually("reads fail", || b.fails("agreed get config k --timeout 100ms").1.contains("E_NO_QUORUM"));
     b.run("voters reset b");
     let key = b.json("agreed get config k");
