@@ -24,6 +24,7 @@ pub mod snapshot;
 mod snapshot_v1;
 mod values;
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use self::history::History;
@@ -70,7 +71,7 @@ pub struct Machine {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Client {
     ticket: u64,
-    name: NodeName,
+    name: Arc<NodeName>,
     /// Fixed for the session, so that its client and all leaders agree on it.
     lease: Duration,
     /// The client has acknowledged all answers below this number.
@@ -178,8 +179,14 @@ impl Machine {
             self.end(session.run, effects);
         }
         let (answers, claims) = Default::default();
-        let client =
-            Client { ticket: session.ticket, name: name.clone(), lease: self.lease, settled: 0, answers, claims };
+        let client = Client {
+            ticket: session.ticket,
+            name: Arc::new(name.clone()),
+            lease: self.lease,
+            settled: 0,
+            answers,
+            claims,
+        };
         self.clients.insert(session.run, client);
         // Make the next ticket distinct.
         self.last += 1;

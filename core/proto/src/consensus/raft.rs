@@ -48,8 +48,8 @@ use crate::wire::quorum::{
     Call, Configuration, Entry, Generation, Index, Memory, Message, Payload, Position, Roster, Term, Voter,
 };
 
-/// The bytes of applied entries kept for lagging followers: a quarter of the state, within these bounds. A follower must be able to
-/// continue after the time that a snapshot takes. Not derived.
+/// The bytes of applied entries kept for lagging followers: an eighth of the state, within these bounds. For a follower that
+/// is catching up, the leader keeps up to the maximum. Not derived.
 pub const KEPT_MIN: usize = 512 << 10;
 const KEPT_MAX: usize = 64 << 20;
 
@@ -303,7 +303,7 @@ impl Raft {
 
     /// Scales the log to a state of this many bytes.
     pub fn set_state_size(&mut self, size: usize) {
-        self.kept = (size / 4).clamp(KEPT_MIN, KEPT_MAX);
+        self.kept = (size / 8).clamp(KEPT_MIN, KEPT_MAX);
     }
 
     /// Sets the current seat holders. For each seat, the highest epoch wins.

@@ -115,7 +115,7 @@ impl Machine {
         }
         let key = self.clients[&claim.0].claims.get(&claim.1).expect("it holds a key").clone();
         let successor =
-            self.keys.get(&key).into_iter().flat_map(Item::queue).find(|(_, (run, _))| self.clients[run].name == *to);
+            self.keys.get(&key).into_iter().flat_map(Item::queue).find(|(_, (run, _))| *self.clients[run].name == *to);
         let Some((place, successor)) = successor else {
             return Answer::Refused(Refusal::NoCandidate);
         };

@@ -1,6 +1,7 @@
 //! The keys of the state machine, their indexes, and the space that they use.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
@@ -38,7 +39,8 @@ pub struct Keyspace {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Item {
     pub version: u64,
-    pub value: Option<(NodeName, Bytes)>,
+    /// With its writer, whose name many items share.
+    pub value: Option<(Arc<NodeName>, Bytes)>,
     pub is_old: bool,
     pub permits: u32,
     pub claims: Option<Box<Claims>>,

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::keyspace::Item;
 use super::{Machine, VOTERS_KEY};
-use crate::id::RunId;
+use crate::id::{NodeName, RunId};
 use crate::wire::agreement::{Bytes, Contention, DELEGATION_KEY, Entry, Found, LIST_MAX, Lookup, News, Watch};
 
 /// The number of a key's waiters that are listed by name.
@@ -44,7 +44,7 @@ impl Machine {
             let item = self.keys.get(key).unwrap_or(&none);
             let entry = Entry { value: None, ..self.entry(key, item) };
             let waiters: Vec<_> =
-                item.queue().take(WAITERS_MAX).map(|(_, (run, _))| self.clients[&run].name.clone()).collect();
+                item.queue().take(WAITERS_MAX).map(|(_, (run, _))| NodeName::clone(&self.clients[&run].name)).collect();
             *budget = budget.saturating_sub(entry.weight() + waiters.iter().map(|name| 2 + name.len()).sum::<usize>());
             let (waiting, delayed) = (item.queue().count() as u32, self.lifetimes.blocked(key) as u32);
             page.push(Contention {
@@ -115,8 +115,9 @@ impl Machine {
     }
 
     fn entry(&self, key: &[u8], item: &Item) -> Entry {
-        let name = |run: &RunId| self.clients[run].name.clone();
+        let name = |run: &RunId| NodeName::clone(&self.clients[run].name);
         let holders = item.holders().take(LIST_MAX).map(|((run, _), fence)| (name(&run), fence)).collect();
-        Entry { key: key.into(), version: item.version, value: item.value.clone(), is_old: item.is_old, holders }
+        let value = item.value.as_ref().map(|(writer, value)| (NodeName::clone(writer), value.clone()));
+        Entry { key: key.into(), version: item.version, value, is_old: item.is_old, holders }
     }
 }

@@ -3,6 +3,7 @@
 //! A snapshot is a byte stream: the format, then [`Record`]s in postcard. It is encoded from a copy-on-write clone and decoded as it
 //! arrives, so it is never in memory as a whole. Voters of protocol 2 use [format 1](super::snapshot_v1).
 
+use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -89,6 +90,7 @@ pub struct Decoder {
     format: Option<u8>,
     buf: Vec<u8>,
     machine: Option<Machine>,
+    writers: CowMap<NodeName, Arc<NodeName>>,
     has_ended: bool,
 }
 
@@ -110,7 +112,14 @@ impl Encoder {
         for (&run, client) in &machine.clients {
             let answers = client.answers.iter().map(|(&number, &answer)| (number, answer)).collect();
             let Client { ticket, settled, lease, .. } = *client;
-            w.value(&Record::Session { run, ticket, name: client.name.clone(), lease_ms: ms(lease), settled, answers });
+            w.value(&Record::Session {
+                run,
+                ticket,
+                name: NodeName::clone(&client.name),
+                lease_ms: ms(lease),
+                settled,
+                answers,
+            });
         }
         Encoder { rest: Some((machine, Next::Key(Blob::default()))), buf }
     }
@@ -144,7 +153,7 @@ fn write_keys(buf: &mut Vec<u8>, machine: &Machine, first: &[u8]) -> Next {
         Writer(buf).value(&Record::Key {
             key,
             version: item.version,
-            value: item.value.as_ref().map(|(name, value)| (name.clone(), &**value)),
+            value: item.value.as_ref().map(|(name, value)| (NodeName::clone(name), &**value)),
             is_old: item.is_old,
             permits: item.permits,
             holders: item.holders().collect(),
@@ -221,11 +230,15 @@ impl Decoder {
             }
             (Record::Session { run, ticket, name, lease_ms, settled, answers }, Some(machine)) => {
                 let (answers, lease) = (answers.into_iter().collect(), duration(lease_ms));
-                machine
-                    .load_session(run, Client { ticket, name, lease, settled, answers, claims: CowMap::default() })?;
+                machine.load_session(
+                    run,
+                    Client { ticket, name: name.into(), lease, settled, answers, claims: CowMap::default() },
+                )?;
             }
             (Record::Key { key, version, value, is_old, permits, holders, queue }, Some(machine)) => {
-                let value = value.map(|(name, value)| (name, value.into()));
+                let mut intern =
+                    |name: NodeName| self.writers.get_or_insert_with(&name, || Arc::new(name.clone())).1.clone();
+                let value = value.map(|(name, value)| (intern(name), value.into()));
                 let mut item = Item { version, value, is_old, permits, claims: None };
                 holders.into_iter().for_each(|(claim, fence)| _ = item.claims_mut().holders.insert(claim, fence));
                 for (claim, priority, since) in queue {

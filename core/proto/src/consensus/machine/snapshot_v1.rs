@@ -64,7 +64,7 @@ pub fn read(bytes: &[u8]) -> Read<Machine> {
     machine.lease = Duration::from_millis(r.short()?.into());
     (machine.ended, machine.keys.horizon) = (r.counter()?, r.counter()?);
     for _ in 0..r.varint()? {
-        let (run, name) = (r.run()?, NodeName::new(r.text()?).map_err(|_| Malformed)?);
+        let (run, name) = (r.run()?, NodeName::new(r.text()?).map_err(|_| Malformed)?.into());
         let (ticket, settled, count) = (r.counter()?, r.counter()?, r.varint()?);
         let mut answers = SortedMap::new();
         for _ in 0..count {
@@ -80,7 +80,7 @@ pub fn read(bytes: &[u8]) -> Read<Machine> {
         let (version, flags) = (r.counter()?, r.byte()?);
         let mut item = Item { version, is_old: flags & 2 != 0, ..Item::default() };
         if flags & 1 != 0 {
-            item.value = Some((NodeName::new(r.text()?).map_err(|_| Malformed)?, r.bytes()?.into()));
+            item.value = Some((NodeName::new(r.text()?).map_err(|_| Malformed)?.into(), r.bytes()?.into()));
         }
         item.permits = r.short()?;
         for _ in 0..r.varint()? {

@@ -42,7 +42,7 @@ impl Machine {
                 changes.push(Change { version: self.last, key: key.clone(), value: value.clone() });
             }
         }
-        self.record(name, changes);
+        self.record(&name, changes);
         Answer::Written(self.last)
     }
 
@@ -85,13 +85,13 @@ impl Machine {
             item.value.take()
         });
         if let Some((writer, _)) = old {
-            self.record(writer, vec![Change { version: self.last, key, value: None }]);
+            self.record(&writer, vec![Change { version: self.last, key, value: None }]);
         }
     }
 
-    fn record(&mut self, writer: NodeName, changes: Vec<Change>) {
+    fn record(&mut self, writer: &NodeName, changes: Vec<Change>) {
         if let Some(settings) = self.settings {
-            self.history.push(Commit { writer, changes: changes.into() });
+            self.history.push(Commit { writer: writer.clone(), changes: changes.into() });
             self.history.compact(settings.max_history);
         }
     }

@@ -155,6 +155,15 @@ impl Raft {
         leader.followers.values().map(|follower| follower.version).fold(self.me.version, u32::min)
     }
 
+    /// The lowest index from which a responsive follower will continue with the log.
+    pub(super) fn slowest_follower(&self) -> Option<Index> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let reached =
+            |follower: &Follower| follower.transfer.as_ref().map_or(follower.matched, |transfer| transfer.last.index);
+        let responsive = leader.followers.values().filter(|follower| !follower.is_probed);
+        responsive.map(reached).filter(|&index| index >= self.log.base().index).min()
+    }
+
     /// Starts confirming this server's leadership. Returns the round that [`Raft::confirmed`] must reach.
     pub fn confirm(&mut self) -> Option<u64> {
         let Role::Leader(leader) = &mut self.role else { return None };

@@ -180,9 +180,10 @@ impl Raft {
         }
     }
 
-    /// The log keeps entries for a slow disk, up to its limit.
+    /// The log keeps entries for a slow disk and for followers that are catching up, up to its limit.
     pub(super) fn compactable(&self, applied: Index) -> Index {
-        let waits = !self.needs_snapshot() && self.log.weight() < KEPT_MAX;
-        self.stable.filter(|_| waits).map_or(applied, |stable| stable.submitted.min(applied))
+        let stored = self.stable.filter(|_| !self.needs_snapshot()).map(|stable| stable.submitted);
+        let needed = stored.into_iter().chain(self.slowest_follower());
+        needed.filter(|_| self.log.weight() < KEPT_MAX).fold(applied, Index::min)
     }
 }
