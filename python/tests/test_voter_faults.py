@@ -127,7 +127,7 @@ def test_a_holder_finds_a_restarted_voter_that_knows_no_member(script: Callable[
         # Other tests use other addresses, so the port stays free during the restart.
         group.start("a", bind="127.0.41.1:0", **options)
         with client.lock("job", timeout=TIMEOUT) as lock:
-            address = client.members()["a"].address
+            address = client.member("a").address
             group.kill("a")
             group.start("a", bind=address, seeds=[], **options)
             assert client.agreed("keys").put("k", "v", while_holding=lock, timeout=TIMEOUT) > lock.fence

@@ -76,6 +76,8 @@ pub enum Incident {
     Outgrown,
     /// A peer has seen a later state of this voter's store.
     RolledBack,
+    /// A write to the store does not end.
+    StoreHangs,
 }
 
 /// Calls Raft with a context borrowed from this turn's.
@@ -421,6 +423,9 @@ impl Group {
                 flusher.gate((cx.now, cx.timing), &self.raft, self.rules, message, &mut self.outgoing);
             }
             flusher.schedule(cx.now, cx.timing, &self.raft, &self.peers.witness);
+            if flusher.detect_hang(cx.now, &self.raft) {
+                self.report(Incident::StoreHangs);
+            }
         }
         let store = self.store();
         for (to, mut message) in self.outgoing.drain(..) {

@@ -148,6 +148,7 @@ fn a_holder_keeps_its_lock_while_all_disks_stall() -> Check {
     let write = cluster.put(CLIENT, &[(KEY, b"")]).unwrap();
     cluster.world.run_for(LEASE * 3);
     assert_eq!(cluster.world.fence(CLIENT, claim), Some(fence));
+    assert!(cluster.has_warned(0, "hangs") && !cluster.are_voters_ready());
     cluster.answer(CLIENT, write).map(drop)
 }
 

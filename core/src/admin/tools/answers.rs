@@ -81,6 +81,7 @@ fn info(node: &Node) -> Result<Value> {
         "tools": config.get("tools")?,
         "voters": names(&node.voters().unwrap_or_default()),
         "proposed_voters": shared.peek(|live| live.engine.proposed_voters()).flatten().as_deref().map(names),
+        "voter_store_failing": shared.peek(|live| live.engine.is_voter_store_failing()),
         "ready_voter": node.is_ready_voter().unwrap_or(false),
         "durable_voter": shared.peek(|live| live.engine.is_durable_voter()).flatten(),
         "leader": voting.as_ref().and_then(|voting| voting.leader.as_deref()),

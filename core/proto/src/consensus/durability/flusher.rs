@@ -31,6 +31,9 @@ const HELD_MAX: usize = 32;
 /// The pause after a failed write. Not derived.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// A write that takes this long counts as failing. Not derived.
+const HANG: Duration = Duration::from_secs(10);
+
 type Addressed = (RunId, Message);
 
 #[derive(Debug, Default)]
@@ -45,6 +48,8 @@ pub struct Flusher {
     lazy: Option<(Progress, Witness)>,
     wants_image: bool,
     is_failing: bool,
+    /// Since when the next flush has been awaited.
+    awaited: Option<Instant>,
     held: VecDeque<Addressed>,
     /// An acknowledgement of entries that are not durable yet, and since when the leader has had no answer.
     deferred: Option<(Addressed, Instant)>,
@@ -105,6 +110,12 @@ impl Flusher {
         };
     }
 
+    /// Returns `true` once when a write hangs. Storing a whole snapshot may take any time.
+    pub fn detect_hang(&mut self, now: Instant, raft: &Raft) -> bool {
+        let is_awaited = matches!(self.stage, Stage::Due { .. } | Stage::Writing { .. }) && raft.durable() > Index(0);
+        is_awaited && *self.awaited.get_or_insert(now) + HANG <= now && !core::mem::replace(&mut self.is_failing, true)
+    }
+
     fn is_urgent(&self, raft: &Raft) -> bool {
         self.durable != Some(raft.hard_state()) || raft.has_unsubmitted()
     }
@@ -144,7 +155,7 @@ impl Flusher {
     /// Handles the end of a flush, which has failed if there is no `result`. Released messages go to `cx.out`.
     pub fn on_flushed(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, result: Option<Flushed>) {
         let Stage::Writing { hard, writes } = self.stage else { return };
-        self.is_failing = result.is_none();
+        (self.is_failing, self.awaited) = (result.is_none(), None);
         let Some(Flushed { wants_image }) = result else {
             self.stage = Stage::Failed { until: cx.now + RETRY };
             return raft.on_store_failed();
@@ -198,7 +209,7 @@ impl Flusher {
         StoreMark { id: raft.run(), opened: self.opened, writes: self.writes }
     }
 
-    /// Whether the last flush has failed.
+    /// Whether the last flush has failed, or this one hangs.
     pub fn is_failing(&self) -> bool {
         self.is_failing
     }

@@ -36,6 +36,13 @@ impl Engine {
                                 data_dir was restored or cloned, or its disk loses synced writes";
                     (Warning::RolledBack, text)
                 }
+                Incident::StoreHangs => {
+                    self.counters.quorum_flush_failures += 1;
+                    (
+                        Warning::VoterStore,
+                        "a write to this voter's Raft log hangs, so it acknowledges nothing: check the disk",
+                    )
+                }
                 Incident::NeedsReset => {
                     let text = "a majority of the voters has restarted without its state, and quorum_recovery is manual: locks and \
                                 agreed keys are unavailable. Make sure that the old processes are down, then call reset_voters";

@@ -319,7 +319,7 @@ impl Engine {
     /// Whether this node has a seat, is a voter by the agreement of the others, and has their state. A rolling deployment waits for
     /// it before it restarts the next one.
     pub fn is_ready_voter(&self) -> bool {
-        self.agreement.group.as_ref().is_some_and(|group| group.raft().is_ready())
+        self.agreement.group.as_ref().is_some_and(|group| group.raft().is_ready() && !group.is_store_failing())
     }
 
     pub(super) fn must_be_able_to_agree(&self) -> Result<()> {
