@@ -259,6 +259,11 @@ fn durable_voters_lose_nothing() {
 }
 
 #[test]
+fn seeds_that_once_failed() -> Check {
+    [14885, 25528].into_iter().try_for_each(|seed| run(seed, None))
+}
+
+#[test]
 fn the_swarm_notices_early_acknowledgements_and_reordered_writes() {
     catches(Mutant::AcksUnsynced, "is lost", run);
     catches(Mutant::CountsUnsynced, "is lost", run);

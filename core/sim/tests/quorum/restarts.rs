@@ -211,6 +211,19 @@ fn a_lone_voter_with_an_unreadable_store_does_not_start_empty_by_itself() -> Che
 }
 
 #[test]
+fn a_lone_voter_survives_a_failure_of_any_write_followed_by_a_crash() -> Check {
+    (0..60).try_for_each(|seed| {
+        let mut cluster = Cluster::with_disks(seed, 1, &config("n0"), 1, None)?;
+        cluster.write(0, KEY.as_bytes(), None)?;
+        cluster.disks[0].fail_after(seed % 4);
+        cluster.world.run_for(Duration::from_millis(500));
+        cluster.world.kill(0);
+        cluster.restart(0);
+        ensure(cluster.read(0, "k/")?.get(KEY).is_some_and(|entry| !entry.is_old), "the key is lost")
+    })
+}
+
+#[test]
 fn tokens_grow_across_quick_restarts_without_a_disk() {
     needs_rule(Mutant::ReusesSeconds, |mutant| {
         let mut cluster = Cluster::with_disks(11, 1, &config_with("n0", "quorum_lease", "100ms"), 0, mutant)?;

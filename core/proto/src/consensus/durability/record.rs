@@ -69,6 +69,16 @@ impl Header {
         [&[self.format][..], &self.salt.to_le_bytes(), &self.synced.to_le_bytes()].concat()
     }
 
+    /// Replaces a torn header, if these bytes are the record that follows it.
+    pub fn infer(bytes: &[u8]) -> Option<Header> {
+        let salt = u32::from_le_bytes(*bytes.first_chunk()?);
+        matches!(Record::read(bytes, salt), Some((1, Ok(Record::Base { .. })))).then_some(Header {
+            format: FORMAT,
+            salt,
+            synced: 0,
+        })
+    }
+
     pub fn read(bytes: &[u8]) -> Option<Header> {
         let (&format, rest) = bytes.split_first()?;
         let (salt, synced) = rest.split_first_chunk()?;

@@ -2,6 +2,8 @@
 //!
 //! Each batch is synced before the next is written, so a crash can tear only the last record, which was never acknowledged. A gap in
 //! the numbers, or fewer records than the header promises, is damage. The records before it are still a valid, older state.
+//!
+//! The header is rewritten in place, so a failed write can tear it too. It holds no state, and its loss alone is not damage.
 
 use alloc::boxed::Box;
 
@@ -61,6 +63,7 @@ impl Replay {
     }
 
     fn replay(&mut self, bytes: &[u8]) -> Option<()> {
+        self.header = self.header.or_else(|| Header::infer(bytes));
         let Some(header) = self.header else {
             self.header = Header::read(bytes);
             return self.header.filter(|header| header.format == FORMAT).map(drop);
