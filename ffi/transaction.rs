@@ -256,6 +256,14 @@ fn compare_of(compare: u32) -> Result<Compare> {
 /// # Safety
 /// As for `agreed_write_of`.
 unsafe fn write_with_lifetime<'a>(write: &bruit_write) -> Result<AgreedWrite<'a>> {
+    if write.flags & crate::data::BRUIT_WRITE_PREFIX != 0 {
+        return Err(invalid(
+            "flags has BRUIT_WRITE_PREFIX: expected single keys, because agreed keys cannot be deleted by prefix",
+        ));
+    }
+    if (write.ttl_ms as i64).is_negative() {
+        return Err(invalid(format!("ttl_ms is {}: expected 0 or more", write.ttl_ms as i64)));
+    }
     check_flags!(write.flags, BRUIT_WRITE_DELETE | BRUIT_WRITE_IF | BRUIT_WRITE_EPHEMERAL)?;
     let lifetime = match (write.flags & BRUIT_WRITE_EPHEMERAL != 0, write.ttl_ms) {
         (false, 0) => Lifetime::Forever,
