@@ -102,6 +102,8 @@ pub struct Client {
     /// Since when a reply has been outstanding, and the number of timeouts.
     asked: Option<Instant>,
     tries: u32,
+    /// Of the last two confirmed requests.
+    round_trips: [Duration; 2],
     /// The number of unanswered requests since the last timeout.
     in_flight: u32,
     /// When to send the next request with new content.
@@ -184,6 +186,7 @@ impl Client {
             heard: None,
             asked: None,
             tries: 0,
+            round_trips: [Duration::ZERO; 2],
             in_flight: 0,
             news: None,
             renewed: Instant::ZERO,
@@ -525,6 +528,9 @@ impl Client {
                 self.gateway = Some(reply.leader);
             }
             (self.heard, self.leader) = (self.heard.max(Some(stamp)), Some(reply.leader));
+            if self.heard == Some(stamp) {
+                self.round_trips = [self.round_trips[1], now.since(stamp)];
+            }
             // Later requests may still be answered.
             (self.asked, self.tries) = ((stamp < self.sent).then_some(now), 0);
             if core::mem::take(&mut self.is_reviving) && !self.acts.is_empty() {
@@ -755,8 +761,11 @@ impl Client {
         !self.lingering.is_empty() || self.claims.values().any(|holding| now < holding.delegated)
     }
 
+    /// Grows with the round-trip time, so that retries do not add to an overload. One slow reply does not count, and the lease
+    /// always leaves time to try another voter.
     fn retry_timeout(&self, heartbeat: Duration) -> Duration {
-        heartbeat * (1 << self.tries)
+        let [older, newer] = self.round_trips;
+        (heartbeat * (1 << self.tries)).max((older.min(newer) * 2).min(self.lease / 4))
     }
 
     fn request(&mut self, now: Instant, heartbeat: Duration) -> Request {

@@ -351,6 +351,17 @@ fn an_old_learner_that_cannot_hold_the_state_does_not_stop_its_timers() -> Check
     world.until("it votes once the state fits", Duration::from_secs(20), |w| w.roster.change > 0 && w.all_are_ready())
 }
 
+#[test]
+fn slow_replies_cause_no_retries() -> Check {
+    let (mut world, members) = settled(3, 1, None)?;
+    lock(&mut world, members[0])?;
+    world.slow = Some((members[0], Duration::from_millis(300)));
+    world.run_for(LEASE * 2)?;
+    assert!(world.until("it retries", LEASE * 5, |w| w.nodes[&members[0]].client.is_unanswered()).is_err());
+    assert!(world.fence(members[0], LOCK).is_some());
+    Ok(())
+}
+
 /// A renewal lists the claims that are still wanted, and may leave together with the release of another one.
 #[test]
 fn a_release_says_that_it_has_ended_its_claim() {
