@@ -120,7 +120,7 @@ impl Replica {
                 continue;
             }
             let dot = Dot { writer, seq: write.seq };
-            let new = write.stored.map(|stored| sibling(dot, &stored, self.settings.window, now.mono));
+            let new = write.stored.map(|stored| sibling(dot, &self.aged(now, stored), self.settings.window, now.mono));
             if self.orphans.are_expected() {
                 self.merge_among_orphans(now, write.key, &write.replaced, new, out);
                 continue;

@@ -4,7 +4,7 @@
 //! wall clock, and above every stamp that its writer had seen. Only the writer sets it, and others store it unchanged.
 
 use crate::id::COUNTER_MAX;
-use crate::time::Wall;
+use crate::time::{Duration, Wall};
 
 /// Bits below the milliseconds, for writes within one.
 const BELOW: u32 = 16;
@@ -18,6 +18,11 @@ const AHEAD_MAX: u64 = 60_000;
 pub struct Stamp(pub u64);
 
 impl Stamp {
+    /// The time since the write, if the clocks agree.
+    pub fn age(self, wall: Wall) -> Duration {
+        Duration::from_millis(wall.0.saturating_sub(self.0 >> BELOW))
+    }
+
     /// Whether a clock should not follow it, because its writer's clock seems to be wrong.
     pub fn is_far_ahead(self, wall: Wall) -> bool {
         self.0 >> BELOW > wall.0.saturating_add(AHEAD_MAX)

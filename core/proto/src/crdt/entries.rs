@@ -30,6 +30,9 @@ pub const ENTRY_WEIGHT: usize = 160;
 /// stalls. Then the list is dropped, and the journal starts a new file.
 const CHANGES_BEYOND_ENTRIES: usize = 1 << 20;
 
+/// The end of a value whose expiry the replica has handled.
+pub const EXPIRED: Instant = Instant::ZERO;
+
 /// Never ends.
 pub const FOREVER: Instant = Instant::from_nanos(u64::MAX);
 
@@ -97,6 +100,15 @@ impl Entry {
     /// Whether any of its values has a lifetime. Without one, [`Entry::newest`] needs no clock.
     pub fn expires(&self) -> bool {
         self.first.until < FOREVER || self.others.is_some() && self.siblings().any(|sibling| sibling.until < FOREVER)
+    }
+
+    /// Whether the key only waits for its deletion.
+    pub fn is_expired(&self) -> bool {
+        self.first.until == EXPIRED && self.siblings().all(|sibling| sibling.until == EXPIRED)
+    }
+
+    fn values(&self) -> usize {
+        1 + self.others.as_ref().map_or(0, |others| others.siblings.len())
     }
 
     /// The sum of all parts of a counter.
@@ -173,6 +185,9 @@ pub struct Entries {
     store: Store,
     blocks: Blocks,
     bytes: usize,
+    values: usize,
+    /// The number of entries that are [expired](Entry::is_expired).
+    expired: usize,
     /// The replica's own writer, and the memory of its values.
     own: Option<Writer>,
     own_bytes: usize,
@@ -204,6 +219,31 @@ impl Entries {
     /// The same for the values of the replica's own writer, each with its key.
     pub fn own_bytes(&self) -> usize {
         self.own_bytes
+    }
+
+    /// The size of all keys and values.
+    pub fn payload(&self) -> usize {
+        self.bytes - ENTRY_WEIGHT * self.len()
+    }
+
+    /// The number of values, siblings included.
+    pub fn values(&self) -> usize {
+        self.values
+    }
+
+    pub fn expired(&self) -> usize {
+        self.expired
+    }
+
+    /// Moves the end of a value that has expired to [`EXPIRED`].
+    pub(super) fn mark_expired(&mut self, key: &[u8], dot: Dot) {
+        let Some((number, at)) = self.find(key) else { return };
+        let entry = &mut self.store[self.blocks[number].places()[at]];
+        self.expired -= usize::from(entry.is_expired());
+        let siblings =
+            iter::once(&mut entry.first).chain(entry.others.iter_mut().flat_map(|others| &mut others.siblings));
+        siblings.filter(|sibling| sibling.dot == dot).for_each(|sibling| sibling.until = EXPIRED);
+        self.expired += usize::from(entry.is_expired());
     }
 
     /// Of all dots.
@@ -245,6 +285,8 @@ impl Entries {
             Ok(at) => {
                 let entry = &mut self.store[block.places()[at]];
                 let shared = entry.key.clone();
+                self.values -= entry.values();
+                self.expired -= usize::from(entry.is_expired());
                 let mut is_gone = |sibling: &Sibling| {
                     let is_gone = replaced.has(sibling.dot);
                     if is_gone {
@@ -282,6 +324,10 @@ impl Entries {
                         }
                     },
                 }
+                if emptied.is_none() {
+                    self.values += entry.values();
+                    self.expired += usize::from(entry.is_expired());
+                }
                 shared
             }
             Err(at) => {
@@ -289,6 +335,8 @@ impl Entries {
                 fingerprint = first.dot.mark();
                 added = key.len() + first.value.size() + ENTRY_WEIGHT;
                 self.own_bytes += own_weight(&first);
+                self.values += 1;
+                self.expired += usize::from(first.until == EXPIRED);
                 let shared = Blob::new(key);
                 let place = self.store.push(Entry { key: shared.clone(), first, others: None });
                 block.insert(at, place, &self.store);
@@ -360,6 +408,7 @@ impl Entries {
         if self.changes.is_some() {
             self.insert_change(self.store[place].key.clone());
         }
+        self.expired -= usize::from(self.store[place].is_expired());
         let first = &mut self.store[place].first;
         let before = first.value.size();
         change(first);
@@ -367,6 +416,7 @@ impl Entries {
         if Some(first.dot.writer) == self.own {
             self.own_bytes = self.own_bytes + first.value.size() - before;
         }
+        self.expired += usize::from(self.store[place].is_expired());
     }
 
     /// The entries after a key; `None`: all.
@@ -376,7 +426,13 @@ impl Entries {
 
     /// The entries whose keys begin with a prefix.
     pub fn with_prefix<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
-        self.walk(prefix, move |key| key < prefix).take_while(move |entry| entry.key.starts_with(prefix))
+        self.scan(prefix, None)
+    }
+
+    /// The same, after a key.
+    pub fn scan<'a>(&'a self, prefix: &'a [u8], after: Option<&'a [u8]>) -> impl Iterator<Item = &'a Entry> {
+        self.walk(prefix.max(after.unwrap_or_default()), move |key| key < prefix || Some(key) <= after)
+            .take_while(move |entry| entry.key.starts_with(prefix))
     }
 
     fn walk(&self, start: &[u8], is_before: impl Fn(&[u8]) -> bool) -> impl Iterator<Item = &Entry> {
@@ -458,7 +514,7 @@ mod tests {
     fn check(entries: &Entries) {
         let all: Vec<&Entry> = entries.after(None).collect();
         assert!(all.is_sorted_by(|a, b| a.key < b.key));
-        assert_eq!(all.len(), entries.len());
+        assert_eq!((all.len(), all.iter().flat_map(|e| e.siblings()).count()), (entries.len(), entries.values()));
         let fingerprint = all.iter().fold(0u64, |sum, e| sum.wrapping_add(e.fingerprint()));
         assert_eq!((entries.fingerprint(), entries.fingerprint_of(None, None)), (fingerprint, fingerprint));
         let bytes = |e: &&Entry| ENTRY_WEIGHT + e.key.len() + e.siblings().map(|s| s.value.size()).sum::<usize>();

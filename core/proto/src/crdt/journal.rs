@@ -15,12 +15,14 @@
 //!
 //! | file | |
 //! |---|---|
-//! | `file` | flushes, compaction and disk errors |
+//! | `file` | flushes, rewrites and disk errors |
+//! | `compaction` | when a file is rewritten |
 //! | `record` | the bytes of a record |
 //! | `load` | rebuilds a replica, also from a damaged journal |
 //! | `format1` | reads the files of format 1 |
 //! | `mutants` | mutants, which show that the tests notice a broken journal |
 
+mod compaction;
 mod file;
 mod format1;
 mod load;
@@ -41,7 +43,7 @@ use super::replica::{Replica, stored};
 use crate::blob::Blob;
 use crate::replication::version_vector::Writer;
 use crate::sorted::SortedSet;
-use crate::time::Now;
+use crate::time::{Duration, Now};
 
 /// Writes the records of one file.
 #[derive(Debug, Default)]
@@ -55,6 +57,8 @@ pub struct Journal {
     attachment: Vec<u8>,
     /// Writers of journaled values whose names the replica did not know then.
     nameless: SortedSet<Writer>,
+    /// The age of the first deletion in the file, when that was loaded or written.
+    deletion: Option<Duration>,
     rules: Rules,
 }
 
@@ -170,6 +174,9 @@ impl Journal {
             let entry = replica.entries.get(&key);
             if entry.is_some() || !self.rules.lack(Mutant::SkipsDeletions) {
                 self.write_entry(replica, now, &key, entry, records);
+            }
+            if entry.is_none() {
+                self.deletion.get_or_insert_default();
             }
             count += 1;
             let left = replica.entries.changes().unwrap_or(0);

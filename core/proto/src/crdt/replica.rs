@@ -142,6 +142,7 @@ pub struct Replica {
     pub(super) waiting_bytes: usize,
     /// When values expire, or are looked at again because their writer should have deleted them.
     pub(super) lifetimes: Lifetimes,
+    pub(super) stall: Duration,
     pub(super) names: SortedMap<Writer, NodeName>,
     pub(crate) peers: Peers,
     pub(super) repair: Repair,
@@ -168,6 +169,7 @@ impl Replica {
             waiting: SortedMap::new(),
             waiting_bytes: 0,
             lifetimes: Lifetimes::new(),
+            stall: Duration::ZERO,
             names,
             peers: Peers::new(settings.id, settings.writer, settings.patience),
             repair: Repair::new(settings.writer),

@@ -6,15 +6,65 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::entries::{FOREVER, Replaced, Sibling};
-use super::replica::{Outcome, Replica};
+use super::entries::{EXPIRED, FOREVER, Replaced, Sibling};
+use super::messages::Stored;
+use super::quota::Growth;
+use super::replica::{Kind, Outcome, Replica};
 use crate::blob::Blob;
+use crate::error::{Code, Error, Result};
 use crate::replication::version_vector::{Dot, Writer};
-use crate::time::{Instant, Now};
+use crate::time::{Duration, Instant, Now};
 
 pub(super) type Lifetimes = BTreeMap<(Instant, Dot), Blob>;
 
+/// The number of expiries in one tick, so that many at once do not stall the worker. Not derived.
+const EXPIRIES_PER_TICK: usize = 1024;
+
 impl Replica {
+    /// The time until a value expires, or `None` if it never does. `E_NOT_FOUND`; `E_UNSUPPORTED` unless this is a map or a set.
+    pub fn ttl(&self, now: Instant, key: &[u8]) -> Result<Option<Duration>> {
+        self.shown_value(now, key).map(|shown| (shown.until < FOREVER).then(|| shown.until.since(now)))
+    }
+
+    /// Writes a key's value again with another lifetime. The errors are those of [`Replica::ttl`] and [`Replica::put`].
+    pub fn touch(&mut self, now: Now, key: &[u8], life: Option<Duration>) -> Result<u64> {
+        let value = self.shown_value(now.mono, key)?.value.clone();
+        self.must_fit(key, value.size(), Growth::default())?;
+        Ok(self.put_value(now, key, life, || value))
+    }
+
+    fn shown_value(&self, now: Instant, key: &[u8]) -> Result<&Sibling> {
+        if !matches!(self.settings.kind, Kind::Map | Kind::Set) {
+            return Err(Error::new(Code::Unsupported, "only a map value or a set element has a TTL; nothing changed"));
+        }
+        let shown = self.entries.get(key).and_then(|entry| entry.newest(now));
+        shown.ok_or_else(|| Error::new(Code::NotFound, "the key does not exist here, or has expired; nothing changed"))
+    }
+
+    /// The number of keys that readers see. The clock is read only if a value has a lifetime.
+    pub fn visible_len(&self, now: impl FnOnce() -> Instant) -> usize {
+        let now = if self.lifetimes.is_empty() { Instant::ZERO } else { now() };
+        let due = self.lifetimes.iter().take_while(|((at, _), _)| *at <= now);
+        // A key vanishes with the last of its values.
+        let has_vanished = |&(&end, key): &(&(Instant, Dot), &Blob)| {
+            let entry = self.entries.get(key).filter(|entry| !entry.is_expired());
+            entry.and_then(|entry| entry.siblings().map(|sibling| (sibling.until, sibling.dot)).max()) == Some(end)
+        };
+        self.entries.len() - self.entries.expired() - due.filter(has_vanished).count()
+    }
+
+    /// This process has just been paused for up to `time`, so the next messages may be that old. Zero ends that.
+    pub fn set_stall(&mut self, time: Duration) {
+        self.stall = time;
+    }
+
+    /// Shortens the lifetime in a delta that has waited in the socket. Its stamp tells for how long, unless that exceeds the
+    /// stall: then the clocks disagree.
+    pub(super) fn aged<'a>(&self, now: Now, stored: Stored<'a>) -> Stored<'a> {
+        let age = || Some(stored.stamp.age(now.wall)).filter(|&age| age <= self.stall).unwrap_or_default();
+        Stored { left: stored.left.map(|left| left.saturating_sub(age())), ..stored }
+    }
+
     pub(super) fn expires(&mut self, until: Instant, dot: Dot, key: &[u8]) {
         if until < FOREVER {
             self.lifetimes.insert((until, dot), Blob::new(key));
@@ -23,12 +73,14 @@ impl Replica {
 
     /// Expired values are hidden at once. Their writer deletes them, or the first replica if the writer is gone.
     pub(super) fn expire(&mut self, now: Now, out: &mut Outcome) {
-        while let Some((&(at, dot), _)) = self.lifetimes.first_key_value().filter(|((at, _), _)| *at <= now.mono) {
-            let key = self.lifetimes.remove(&(at, dot)).expect("it was found above");
+        for _ in 0..EXPIRIES_PER_TICK {
+            let Some(due) = self.lifetimes.first_entry().filter(|first| first.key().0 <= now.mono) else { return };
+            let ((_, dot), key) = due.remove_entry();
             let sibling = self.entries.get(&key).and_then(|entry| entry.siblings().find(|s| s.dot == dot));
             // It was replaced, or lives longer by now.
             let Some(until) = sibling.map(|sibling| sibling.until).filter(|&until| until <= now.mono) else { continue };
-            if until == at {
+            if until != EXPIRED {
+                self.entries.mark_expired(&key, dot);
                 out.changed.push(key.clone());
             }
             if dot.writer != self.settings.writer && !self.peers.acks.replicas.has_peers() {

@@ -110,6 +110,7 @@ pub struct Engine {
     life: Life,
     /// When the node was paused. A paused node initiates nothing.
     paused: Option<Instant>,
+    stall: replication::stall::StallDetector,
     counters: Counters,
 
     members: Members,
@@ -190,6 +191,7 @@ impl Engine {
         let mut engine = Engine {
             life: Life::New,
             paused: None,
+            stall: Default::default(),
             counters: Counters::default(),
             entry_frames: EntryFrames::new(now.mono),
             lifetimes: Default::default(),
@@ -331,6 +333,11 @@ impl Engine {
         self.detection.stalls.on_own_stall(lost);
         self.give_back(lost);
         self.detection.probe.worsen_health(1, &self.config);
+    }
+
+    /// How long the messages that arrive now may have waited in the sockets because of a stall.
+    pub fn recent_stall(&self, now: Instant) -> crate::time::Duration {
+        self.stall.delay(now, &self.config)
     }
 
     /// Extends deadlines by `lost`, during which this node could not have received replies.

@@ -22,6 +22,7 @@ impl Engine {
             return self.farewell(now, out);
         }
         self.report_own_stall(now);
+        self.stall.on_tick(now.mono, &self.config, self.paused.is_none() && self.members.live_len() > 1);
         while let Some(peer) = self.detection.probe.on_deadline(cx!(self, now, out), &self.members) {
             self.on_silence(now, peer, out);
         }

@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::message::Delivery;
 use crate::session::batching::Dispatch;
 use crate::session::{Actions, Input, Session};
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 
 /// The session of a collection behind its lock, and its journal.
 pub trait CollectionLock: SessionLock {
@@ -34,20 +34,26 @@ pub fn dispatch(host: &impl Host, collection: &(impl CollectionLock + ?Sized), d
 
 /// Passes member changes, messages and the time to all collections. Only one caller may run it at a time.
 pub fn work(host: &impl Host, arrived: &[Delivery]) {
-    let open = host.collections();
+    visit(host, &host.collections(), arrived);
+}
+
+/// The same for a host that knows which collections have something to do. `open` is in the order of their ids.
+pub fn visit<H: Host>(host: &H, open: &[H::Collection], arrived: &[Delivery]) {
     let mut outgoing = Vec::new();
-    for (collection, members) in member_updates(host, &open) {
-        handle(host, &**collection, members, &mut outgoing);
+    for (collection, members) in member_updates(host, open) {
+        handle(host, &**collection, members, Duration::ZERO, &mut outgoing);
     }
     send(host, &core::mem::take(&mut outgoing));
+    let stall =
+        arrived.first().and_then(|_| host.peek(|engine| engine.recent_stall(host.now().mono))).unwrap_or_default();
     for delivery in arrived {
         let id = messages::collection(delivery.body.data());
-        let Some(collection) = open.iter().find(|collection| Some(collection.id()) == id) else { continue };
+        let Ok(collection) = open.binary_search_by_key(&id, |one| Some(one.id())).map(|at| &open[at]) else { continue };
         // A replica with unsent writes answers no comparison.
         if messages::is_comparison(delivery.body.data()) {
             send_writes(host, &**collection);
         }
-        handle(host, &**collection, Input::Message(delivery), &mut outgoing);
+        handle(host, &**collection, Input::Message(delivery), stall, &mut outgoing);
     }
     for collection in open.iter().map(|collection| &**collection) {
         let now = host.now().mono;
@@ -57,7 +63,7 @@ pub fn work(host: &impl Host, arrived: &[Delivery]) {
             send_writes(host, collection);
         }
         if is_tick_due {
-            handle(host, collection, Input::Tick, &mut outgoing);
+            handle(host, collection, Input::Tick, Duration::ZERO, &mut outgoing);
             // Expiry writes deletions.
             send_writes(host, collection);
         }
@@ -77,10 +83,12 @@ fn handle(
     host: &impl Host,
     collection: &(impl CollectionLock + ?Sized),
     input: Input<'_>,
+    stall: Duration,
     outgoing: &mut Vec<Outgoing>,
 ) {
     let mut actions = Actions::default();
     collection.lock(|session| {
+        session.replica.set_stall(stall);
         session.handle(host.now(), input, &mut actions);
         session.complete(core::mem::take(&mut actions.confirmed));
     });
@@ -103,7 +111,7 @@ pub fn flush(host: &impl Host, collection: &(impl CollectionLock + ?Sized), is_l
         let source =
             Source { lock: &|step| collection.lock(|session| step(&mut session.replica)), clock: &|| host.now() };
         let failure = journal.flush(&source, is_last);
-        collection.lock(|session| session.end_flush(host.now().mono, journal.is_failing()));
+        collection.lock(|session| session.end_flush(host.now().mono, journal.is_failing(), journal.deadline()));
         slot.take_if(|_| is_last);
         Some((growth, failure))
     });

@@ -235,9 +235,9 @@ fn member_updates<'a, S: Deref<Target: SessionLock>>(host: &impl Host, open: &'a
     }
     let updates = host.peek(|engine| {
         let (version, census) = (engine.replicas_version()?, engine.census(host.now()));
-        let update =
-            |one: &'a S| (one, Input::Members { version, census: census.clone(), peers: engine.replicas(one.id()) });
-        Some(stale.into_iter().map(update).collect())
+        let peers = engine.replicas_of_each(&Vec::from_iter(stale.iter().map(|one| one.id())));
+        let update = |peers| Input::Members { version, census: census.clone(), peers };
+        Some(stale.into_iter().zip(peers.into_iter().map(update)).collect())
     });
     updates.flatten().unwrap_or_default()
 }

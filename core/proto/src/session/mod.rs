@@ -408,11 +408,11 @@ impl<R: Replicated + ?Sized> Session<R> {
         self.acks().replicas.unstored_growth()
     }
 
-    /// `is_unsaved`: there is no file to append to, so the journal must retry.
-    pub fn end_flush(&mut self, now: Instant, is_unsaved: bool) {
+    /// `is_unsaved`: there is no file to append to, so the journal must retry. `again`: when it has other work.
+    pub fn end_flush(&mut self, now: Instant, is_unsaved: bool, again: Option<Instant>) {
         self.is_unsaved = is_unsaved;
-        if is_unsaved {
-            self.news.flush_at = self.flush_by(now + FLUSH_DELAY);
+        if let Some(at) = if is_unsaved { Some(now) } else { again } {
+            self.news.flush_at = self.flush_by(at.max(now + FLUSH_DELAY));
         }
     }
 

@@ -100,6 +100,12 @@ impl RecordFile {
         self.file.sync()
     }
 
+    /// Whether the file begins like a record or with a zeroed sector. Otherwise a file without intact records is not bruit's.
+    pub fn has_remains(&self) -> bool {
+        let mut first = [0; MAGIC.len()];
+        self.file.read_at(0, &mut first).is_ok_and(|read| read == first.len()) && (first == MAGIC || first == [0; 4])
+    }
+
     /// False if the file was removed or replaced.
     pub fn has_name(&self, name: &str) -> bool {
         self.file.has_name(name)

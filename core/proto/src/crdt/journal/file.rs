@@ -1,6 +1,6 @@
 //! The file of a collection: a header, then the records of its [`Journal`].
 //!
-//! A flush appends one transaction and syncs it. Once the file has outgrown its snapshot, the flush writes a new file while the
+//! A flush appends one transaction and syncs it. When [compaction](super::compaction) is due, the flush writes a new file while the
 //! collection stays in use, and renames it over the old one. After a disk error the collection continues in memory, and later
 //! flushes retry with a new file.
 
@@ -10,6 +10,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::compaction::{Compaction, live_size};
 use super::{FORMAT, Journal, Loaded, Loader, Mutant, Progress, Rules};
 use crate::crdt::replica::Replica;
 use crate::error::{Code, Error, Result};
@@ -26,9 +27,6 @@ const HEAD: u8 = 1;
 const RETRY: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// A file is compacted when it has grown to this multiple of its first size, and by at least `growth_min` bytes.
-const GROWTH: u64 = 3;
-
 /// How much of a damaged file is copied at once.
 const COPY_CHUNK: usize = 64 << 10;
 
@@ -36,12 +34,10 @@ pub struct JournalFile {
     files: Arc<dyn Files>,
     stem: String,
     head: Vec<u8>,
-    growth_min: u64,
+    compaction: Compaction,
     journal: Journal,
     /// `None` if nothing can be appended, so a new file must replace it.
     file: Option<RecordFile>,
-    /// The size of the file when it was created or opened.
-    first_len: u64,
     /// The replica has handed out changes that are not synced yet.
     has_unsynced: bool,
     /// Something was written since the collection was opened.
@@ -79,29 +75,32 @@ impl JournalFile {
         name: &str,
         replica: &mut Replica,
         now: Now,
-        (growth_min, rules): (u64, Rules),
+        (slack, rules): (u64, Rules),
     ) -> Result<(JournalFile, Option<String>)> {
         let kind = replica.settings.kind;
         let mut opened = JournalFile {
             files,
             stem: journal_stem(kind.name(), name),
             head: [&[HEAD, FORMAT, kind as u8], name.as_bytes()].concat(),
-            growth_min,
+            compaction: Compaction::new(slack),
             journal: Journal { rules, ..Journal::default() },
             file: None,
-            first_len: 0,
             has_unsynced: false,
             has_written: false,
             retry: None,
         };
         let problem = opened.load(replica, now)?.map(|problem| format!("{}: {problem}", opened.path()));
-        opened.first_len = opened.file.as_ref().map_or(0, RecordFile::size);
         Ok((opened, problem))
     }
 
     /// Whether the replica's changes cannot be appended at present.
     pub fn is_failing(&self) -> bool {
         self.file.is_none()
+    }
+
+    /// When to flush even if nothing changes.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.retry.map(|(at, _)| at).or(self.compaction.purge_at)
     }
 
     /// Writes and syncs the replica's changes. Drop the file after the call with `is_last`.
@@ -145,14 +144,35 @@ impl JournalFile {
         if self.file.as_ref().is_some_and(|file| matters(file) && !file.has_name(&self.name())) {
             (self.file, self.has_unsynced) = (None, true);
         }
-        let limit = (self.first_len * GROWTH).max(self.first_len + self.growth_min);
+        let (now, live) = ((source.clock)().mono, self.measure(source));
+        let is_due = self
+            .file
+            .as_ref()
+            .is_none_or(|file| self.compaction.is_due(now, file.size(), live, is_last) && self.files.exists());
+        self.retry.take_if(|_| !is_due);
         let may_back_off = !is_last || self.journal.rules.lack(Mutant::BacksOffAtStop);
-        let is_backing_off = may_back_off && self.retry.is_some_and(|(at, _)| (source.clock)().mono < at);
-        if is_backing_off || self.file.as_ref().is_some_and(|file| file.size() < limit) {
+        if !is_due || may_back_off && self.retry.is_some_and(|(at, _)| now < at) {
             return Ok(());
         }
         let new_name = format!("{}.new", self.stem);
-        self.rewrite(source, &new_name).inspect_err(|_| _ = self.files.remove(&new_name))
+        self.rewrite(source, &new_name).inspect_err(|_| _ = self.files.remove(&new_name))?;
+        self.compaction.on_rewritten(self.file.as_ref().map_or(0, RecordFile::size), live);
+        Ok(())
+    }
+
+    /// Updates the inputs of compaction, and returns the estimated size of a snapshot.
+    fn measure(&mut self, source: &Source<'_>) -> u64 {
+        self.journal
+            .deletion
+            .take()
+            .into_iter()
+            .for_each(|age| self.compaction.on_deletion((source.clock)().mono, age));
+        let mut live = 0;
+        (source.lock)(&mut |replica| {
+            live = live_size(replica);
+            self.compaction.on_live_size(live, replica.orphans.are_expected());
+        });
+        live
     }
 
     /// Appends one transaction, if there is a file and the replica has changed.
@@ -213,7 +233,7 @@ impl JournalFile {
         file.sync()?;
         self.file = None;
         self.files.rename(new_name, &self.name())?;
-        (self.journal, self.first_len, self.file) = (journal, file.size(), Some(file));
+        (self.journal, self.file) = (journal, Some(file));
         (self.has_unsynced, self.has_written, self.retry) = (false, true, None);
         Ok(())
     }
@@ -222,9 +242,14 @@ impl JournalFile {
     fn load(&mut self, replica: &mut Replica, now: Now) -> Result<Option<String>> {
         let (path, rules) = (self.path(), self.journal.rules);
         let new_loader = |format| Loader::under(format, rules);
-        let mut loader = None;
+        let (mut loader, mut lacks_header) = (None, false);
         let opened = RecordFile::open(&*self.files, &self.name(), |record| match &mut loader {
-            None => loader = Some(format_of(record, &self.head).map(new_loader)),
+            None => {
+                let inferred = Loader::format_of(record);
+                let first = loader.insert(inferred.map_or_else(|| format_of(record, &self.head), Ok).map(new_loader));
+                lacks_header = inferred.is_some();
+                first.iter_mut().filter(|_| lacks_header).for_each(|loader| loader.read(replica, now, record));
+            }
             Some(Ok(loader)) => loader.read(replica, now, record),
             Some(Err(_)) => {}
         });
@@ -234,11 +259,13 @@ impl JournalFile {
         };
         // A file gets its name only after its first commit.
         let is_empty = loader.is_none();
-        let loader = loader.unwrap_or_else(|| if cut == 0 { Ok(new_loader(FORMAT)) } else { Err(not_ours()) });
+        lacks_header |= is_empty && file.has_remains();
+        let loader =
+            loader.unwrap_or_else(|| if cut == 0 || lacks_header { Ok(new_loader(FORMAT)) } else { Err(not_ours()) });
         let loader = loader.map_err(|error| Error::new(error.code, format!("{path}: {}", error.text)))?;
         let Loaded { journal, can_append, is_damaged } = loader.finish(replica);
         self.journal = journal;
-        if is_damaged || skipped > 0 {
+        if is_damaged || lacks_header || skipped > 0 {
             let copy = match self.keep_copy(&file) {
                 Ok(name) => format!("A copy is in {}/{name}", self.files.location()),
                 Err(error) => format!("No copy could be kept: {error}"),

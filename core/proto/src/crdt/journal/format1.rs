@@ -32,13 +32,27 @@ pub(super) struct Format1 {
     uncovered: SortedMap<Dot, u64>,
 }
 
+/// A record's kind, time, key or name, and message.
+fn split(record: &[u8]) -> Option<(u8, u64, &[u8], &[u8])> {
+    let (&kind, rest) = record.split_first()?;
+    let (wall, rest) = rest.split_first_chunk()?;
+    let (len, rest) = rest.split_first_chunk()?;
+    let (about, message) = rest.split_at_checked(u16::from_le_bytes(*len).into())?;
+    Some((kind, u64::from_le_bytes(*wall), about, message))
+}
+
 impl Format1 {
+    pub fn recognizes(record: &[u8]) -> bool {
+        let Some((kind, .., message)) = split(record) else { return false };
+        matches!(
+            (kind, Message::read(message)),
+            (PAGE, Ok(Some(Message::Page(_)))) | (DELTA, Ok(Some(Message::Delta(_))))
+        )
+    }
+
     pub fn read(&mut self, replica: &mut Replica, now: Now, record: &[u8]) {
-        let Some((&kind, rest)) = record.split_first() else { return };
-        let Some((wall, rest)) = rest.split_first_chunk::<8>() else { return };
-        let Some((len, rest)) = rest.split_first_chunk::<2>() else { return };
-        let Some((about, message)) = rest.split_at_checked(u16::from_le_bytes(*len).into()) else { return };
-        let age = Duration::from_millis(now.wall.0.saturating_sub(u64::from_le_bytes(*wall)));
+        let Some((kind, wall, about, message)) = split(record) else { return };
+        let age = Duration::from_millis(now.wall.0.saturating_sub(wall));
         let grow_older = |stored: &mut Stored<'_>| stored.left = stored.left.map(|left| left.saturating_sub(age));
         match (kind, Message::read(message)) {
             (PAGE, Ok(Some(Message::Page(mut page)))) => {

@@ -12,7 +12,7 @@ use core::mem::take;
 
 use super::format1::Format1;
 use super::mutants::{Mutant, Rules};
-use super::record::{Item, Record};
+use super::record::{FORMAT, Item, Record};
 use super::{Journal, Stage};
 use crate::blob::Blob;
 use crate::crdt::entries::{Entry, Sibling};
@@ -35,6 +35,7 @@ pub struct Loader {
     /// The version vectors of the current transaction.
     known: Vec<Dot>,
     ranges: Vec<(Option<Blob>, Vec<Dot>)>,
+    deletion: Option<Duration>,
     rules: Rules,
 }
 
@@ -49,13 +50,18 @@ pub struct Loaded {
 }
 
 impl Loader {
-    /// For a file of this format, from 1 to [`FORMAT`](super::FORMAT).
+    /// For a file of this format, from 1 to [`FORMAT`].
     pub fn new(format: u8) -> Loader {
         Loader::under(format, Rules::default())
     }
 
     pub(super) fn under(format: u8, rules: Rules) -> Loader {
         Loader { format1: (format == 1).then(Format1::default), rules, ..Loader::default() }
+    }
+
+    /// Infers the format from a record, for a file whose header is damaged.
+    pub(super) fn format_of(record: &[u8]) -> Option<u8> {
+        Format1::recognizes(record).then_some(1).or_else(|| Record::read(record).map(|_| FORMAT))
     }
 
     pub fn read(&mut self, replica: &mut Replica, now: Now, bytes: &[u8]) {
@@ -92,6 +98,7 @@ impl Loader {
             named: replica.names.keys().copied().filter(|&writer| writer != own).collect(),
             known: replica.known.clone(),
             attachment: replica.attachment.clone(),
+            deletion: self.deletion,
             rules: self.rules,
         };
         Loaded { journal, can_append: self.has_commit && !is_damaged && self.uncommitted.is_empty(), is_damaged }
@@ -137,6 +144,7 @@ impl Loader {
                 Item::Attachment(bytes) => replica.attachment = bytes.0.to_vec(),
             }
             if let Some((key, _, values)) = self.entry.take_if(|(_, count, values)| values.len() as u64 == *count) {
+                self.deletion = self.deletion.or(values.is_empty().then_some(age));
                 self.replace_entry(replica, now, &key, values);
             }
         }

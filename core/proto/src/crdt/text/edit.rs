@@ -57,6 +57,29 @@ impl Replica {
         Ok(self.text.anchor(at))
     }
 
+    /// The position of an anchor. `E_NOT_FOUND` if its character has not arrived.
+    pub fn resolve(&self, anchor: Anchor) -> Result<usize> {
+        let text = "the anchor refers to an edit that has not reached this replica yet; nothing changed";
+        self.text()?.position(anchor).ok_or_else(|| Error::new(Code::NotFound, text))
+    }
+
+    /// The `count` characters that end with the anchored one. If that is deleted, the range is empty for one character, and
+    /// `E_CHANGED` for more. `E_INVALID` if there are too few.
+    pub fn range_before(&self, anchor: Anchor, count: usize) -> Result<Range<usize>> {
+        let end = self.resolve(anchor)?;
+        match (self.text.anchor(end) == anchor, end.checked_sub(count)) {
+            (true, Some(start)) => Ok(start..end),
+            (true, None) => {
+                let text = format!(
+                    "count is {count}: expected at most {end}, the characters before the anchor; nothing changed"
+                );
+                Err(Error::new(Code::Invalid, text))
+            }
+            (false, _) if count <= 1 => Ok(end..end),
+            (false, _) => Err(Error::new(Code::Changed, "the anchored character was deleted; nothing changed")),
+        }
+    }
+
     fn must_reach(&self, end: usize, what: &str) -> Result<()> {
         let len = self.text.len();
         if end <= len {

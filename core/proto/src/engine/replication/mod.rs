@@ -5,6 +5,7 @@
 //! when the member is forgotten.
 
 mod census;
+pub(super) mod stall;
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -85,15 +86,31 @@ impl Engine {
 
     /// The other members that have a collection open, dead ones included, in the order of their names.
     pub fn replicas(&self, id: CollectionId) -> Vec<ReplicaPeer> {
+        self.replicas_of_each(&[id]).swap_remove(0)
+    }
+
+    /// The same for several collections, in one pass over the members. `ids` is sorted.
+    pub fn replicas_of_each(&self, ids: &[CollectionId]) -> Vec<Vec<ReplicaPeer>> {
+        debug_assert!(ids.is_sorted());
         let me = self.members.local().run;
         let others = self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.run != me && !entry.has_left());
-        let open = others.filter_map(|entry| {
-            let (_, writer) = entry.metadata.collections().find(|(open, _)| *open == id)?;
-            Some(ReplicaPeer { name: entry.name.clone(), run: entry.run, writer, is_live: entry.is_live() })
-        });
-        let mut peers: Vec<ReplicaPeer> = open.collect();
-        sort_by(&mut peers, |a, b| a.name.cmp(&b.name));
-        peers
+        let mut all: Vec<Vec<ReplicaPeer>> = alloc::vec![Vec::new(); ids.len()];
+        for entry in others {
+            for (id, writer) in entry.metadata.collections() {
+                if let Ok(at) = ids.binary_search(&id)
+                    && all[at].last().is_none_or(|last| last.run != entry.run)
+                {
+                    all[at].push(ReplicaPeer {
+                        name: entry.name.clone(),
+                        run: entry.run,
+                        writer,
+                        is_live: entry.is_live(),
+                    });
+                }
+            }
+        }
+        all.iter_mut().for_each(|peers| sort_by(peers, |a, b| a.name.cmp(&b.name)));
+        all
     }
 
     /// Broadcasts writes to all replicas. `E_BUSY` as in `broadcast`: nothing was sent.

@@ -147,8 +147,13 @@ impl Trial<'_> {
     }
 
     pub(super) fn check_entries(&self, i: NodeIndex, object: Object) -> Checked {
-        let replica = self.world.replica(i, self.ids[object]);
-        replica.map_or(Ok(()), |replica| self.entries.check(i, object, replica, self.has_damage()))
+        let Some(replica) = self.world.replica(i, self.ids[object]) else { return Ok(()) };
+        let now = self.world.now().mono;
+        let (counted, listed) = (replica.visible_len(|| now), replica.list(now, &[]).count());
+        if counted != listed {
+            return Err(format!("n{i} counts {counted} keys in object {object}, but lists {listed}"));
+        }
+        self.entries.check(i, object, replica, self.has_damage())
     }
 
     pub(super) fn check_converged(&self, i: NodeIndex) -> Checked {
