@@ -17,6 +17,7 @@
 //! | `spawn` | starting and identifying threads |
 //! | `fork` | fork detection, and cleanup in the child |
 //! | `process` | proof that another process has exited |
+//! | `heap` | returning free memory to the system |
 //! | `random` | random bytes |
 //! | `durable` | directories and renames that survive a power failure |
 //! | `file_lock` | an exclusive lock on a directory |
@@ -40,6 +41,8 @@ pub mod event_count;
 pub mod file_lock;
 #[allow(unsafe_code)]
 pub mod fork;
+#[allow(unsafe_code)]
+pub mod heap;
 #[allow(unsafe_code)]
 pub mod interfaces;
 pub mod lock;

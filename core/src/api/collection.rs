@@ -12,7 +12,6 @@ use crate::node::replicas::{Caller, HandleId, OpenCollection, OpenHandle, check_
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_os::clock;
-use bruit_proto::blob::Blob;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::batch::{Operation, Write};
 use bruit_proto::crdt::exchange::Exchange;
@@ -166,7 +165,7 @@ impl Collection {
     /// - `E_LIMIT`: the write would exceed `collection_bytes` or `collection_own_bytes`.
     /// - `E_STATE`: the node is not running.
     pub fn put(&self, key: &[u8], value: &[u8], life: Option<Duration>) -> Result<u64> {
-        self.write([key], |replica, _| replica.put(clock::now(), key, value, life))
+        self.write(key, |replica| replica.put(clock::now(), key, value, life))
     }
 
     /// Writes a value if the key still has `version` (0 for an absent key), and returns `E_CHANGED` otherwise.
@@ -180,18 +179,18 @@ impl Collection {
 
     /// Adds an element to a set, with the TTL `life`. Fails like [`Collection::put`].
     pub fn insert(&self, element: &[u8], life: Option<Duration>) -> Result<u64> {
-        self.write([element], |replica, _| replica.insert(clock::now(), element, life))
+        self.write(element, |replica| replica.insert(clock::now(), element, life))
     }
 
     /// Adds to a counter. Returns `E_LIMIT` if the sum of this member's additions would overflow 64 bits.
     pub fn add(&self, key: &[u8], number: i64) -> Result<u64> {
-        self.write([key], |replica, _| replica.add(clock::now(), key, number))
+        self.write(key, |replica| replica.add(clock::now(), key, number))
     }
 
     /// Deletes a map key or a set element. A concurrent write by another member survives. Returns `None` if there was
     /// nothing to delete, and `E_UNSUPPORTED` for a counter.
     pub fn delete(&self, key: &[u8]) -> Result<Option<u64>> {
-        self.write([key], |replica, _| replica.delete(clock::now(), key))
+        self.write(key, |replica| replica.delete(clock::now(), key))
     }
 
     /// Applies a batch of writes, all or none. Local readers see the batch atomically; readers on other members may
@@ -203,18 +202,17 @@ impl Collection {
     /// Returns `E_CHANGED` if a key does not have its expected version, and otherwise fails like the individual writes.
     /// A failed call changes nothing.
     pub fn write_all(&self, writes: &[Write<'_>]) -> Result<u64> {
-        // The replica finds the keys that begin with a prefix.
-        let keys = writes.iter().filter(|write| write.operation != Operation::DeleteAll).map(|write| write.key);
-        self.write(keys, |replica, gone| replica.write_all(clock::now(), writes, gone))
+        self.0.write(|opened, node| opened.write_all(node, writes))
     }
 
-    /// `f` adds keys that it has changed besides `keys`.
-    fn write<'a, T>(
-        &self,
-        keys: impl IntoIterator<Item = &'a [u8]>,
-        f: impl FnOnce(&mut Replica, &mut Vec<Blob>) -> Result<T>,
-    ) -> Result<T> {
-        self.0.write(|opened, node| opened.write(node, keys, f))
+    /// Replaces the TTL of a map value or set element; `None` removes it. This writes the current value again, so it competes
+    /// with concurrent writes like any other. Fails like [`Collection::ttl`] and [`Collection::put`].
+    pub fn touch(&self, key: &[u8], life: Option<Duration>) -> Result<u64> {
+        self.write(key, |replica| replica.touch(clock::now(), key, life))
+    }
+
+    fn write<T>(&self, key: &[u8], f: impl FnOnce(&mut Replica) -> Result<T>) -> Result<T> {
+        self.0.write(|opened, node| opened.write(node, key, f))
     }
 
     /// Waits until `copies` members have `write`, and every earlier write since the collection was opened. Pass 0 for
@@ -310,15 +308,38 @@ impl Collection {
 
     /// Like [`Collection::list`], without copying. `f` runs under the collection's lock, so it must be short and must
     /// not use the collection.
-    pub fn read_all<T>(&self, prefix: &[u8], mut f: impl FnMut(EntryView<'_>) -> T) -> Result<Vec<T>> {
+    pub fn read_all<T>(&self, prefix: &[u8], f: impl FnMut(EntryView<'_>) -> T) -> Result<Vec<T>> {
+        self.read_page(prefix, None, usize::MAX, f)
+    }
+
+    /// Returns up to `limit` of the entries whose keys start with `prefix` and follow `after`, in key order. Pass a page's last
+    /// key to get the next. Pages are not one snapshot, but a key that exists throughout appears exactly once.
+    pub fn scan(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<DataEntry>> {
+        self.read_page(prefix, after, limit, |view| view.into())
+    }
+
+    fn read_page<T>(
+        &self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+        f: impl FnMut(EntryView<'_>) -> T,
+    ) -> Result<Vec<T>> {
         let Handle { node, opened, .. } = &*self.0;
         node.check()?;
         self.kind().check_keys()?;
         let now = clock::mono();
-        Ok(opened.read(|replica| {
-            let entries = replica.entries().with_prefix(prefix);
-            entries.filter_map(|entry| replica.view(entry, || now).map(&mut f)).collect()
+        Ok(opened.read_range(node, prefix, limit, |replica| {
+            let entries = replica.entries().scan(prefix, after);
+            entries.filter_map(|entry| replica.view(entry, || now)).take(limit).map(f).collect()
         }))
+    }
+
+    /// Returns the time until a map value or set element expires, or `None` if it never does. Fails with `E_NOT_FOUND` if
+    /// there is no such key, and with `E_UNSUPPORTED` for other kinds.
+    pub fn ttl(&self, key: &[u8]) -> Result<Option<Duration>> {
+        self.0.node.check()?;
+        self.0.opened.read(|replica| replica.ttl(clock::mono(), key))
     }
 
     /// Returns all concurrently written values of a key, newest first. [`Collection::get`] returns the first of them.
@@ -330,9 +351,9 @@ impl Collection {
         Ok(opened.read(|replica| replica.siblings(now, key).into_iter().map(|item| replica.data_entry(item)).collect()))
     }
 
-    /// Returns the number of keys, which may include keys that have just expired.
+    /// Returns the number of keys.
     pub fn len(&self) -> usize {
-        self.0.opened.read(Replica::len)
+        self.0.opened.read(|replica| replica.visible_len(clock::mono))
     }
 
     pub fn is_empty(&self) -> bool {

@@ -100,8 +100,15 @@ impl WatchQueue {
 
     /// Closes the queue: nothing more is added.
     pub fn close(&self) {
-        *self.state.lock() = State { is_closed: true, ..State::default() };
+        // Many notes take long to free, so that happens after the lock.
+        let _unread = std::mem::replace(&mut *self.state.lock(), State { is_closed: true, ..State::default() });
         self.announce();
+    }
+
+    /// Whether the reader has taken every note.
+    pub fn is_drained(&self) -> bool {
+        let state = self.state.lock();
+        state.notes.is_empty() && !state.is_closed
     }
 
     pub fn is_closed(&self) -> bool {

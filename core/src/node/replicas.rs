@@ -2,16 +2,21 @@
 //!
 //! | file | |
 //! |---|---|
-//! | `collections`, `open_collection`, `edits` | the list of collections and their worker; one collection's lock and watches |
+//! | `collections`, `open_collection` | the list of collections and their worker; one collection's lock and watches |
+//! | `agenda`, `gate` | which collections the worker must visit, and which it must not |
+//! | `changes`, `edits` | the history from which watches resume |
 //! | `flusher` | the thread that writes their journals |
 //! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
 //! | `waiters` | the callers that wait for acknowledgements and exchanges |
 //!
 //! Order of locks: the engine's lock and a session's lock are never held together, and storage runs without either.
 
+mod agenda;
+mod changes;
 mod collections;
 mod edits;
 mod flusher;
+mod gate;
 mod logs;
 mod open_collection;
 mod open_log;

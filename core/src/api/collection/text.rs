@@ -10,7 +10,7 @@ use crate::types::Wait;
 use bruit_os::clock;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::replica::{Kind, Replica};
-use bruit_proto::crdt::text::order::{Edit, Text};
+use bruit_proto::crdt::text::order::Text;
 use bruit_proto::crdt::text::span::Anchor;
 use bruit_proto::error::Result;
 use bruit_proto::replication::peers::Copies;
@@ -70,19 +70,38 @@ impl SharedText {
     /// - `E_LIMIT`: the write would exceed `collection_bytes` or `collection_own_bytes`.
     /// - `E_STATE`: the node is not running.
     pub fn insert(&self, at: usize, text: &str) -> Result<u64> {
-        let insert = |replica: &mut Replica| replica.insert_text(clock::now(), at, text);
-        self.edit(insert, || Edit::new(at, 0, text.into()))
+        self.edit(text, |replica| Ok((replica.insert_text(clock::now(), at, text)?, at..at)))
     }
 
     /// Deletes a range. Concurrent insertions within it survive. Fails like [`SharedText::insert`].
     pub fn delete(&self, range: Range<usize>) -> Result<u64> {
-        let edit = Edit::new(range.start, range.len(), String::new());
-        self.edit(|replica| replica.delete_text(clock::now(), range), || edit)
+        self.edit("", |replica| Ok((replica.delete_text(clock::now(), range.clone())?, range)))
     }
 
-    fn edit(&self, f: impl FnOnce(&mut Replica) -> Result<u64>, edit: impl FnOnce() -> Edit) -> Result<u64> {
+    /// Inserts `text` at an anchor, so that a remote edit cannot move the target. Returns the write's sequence number, and the
+    /// anchor at the end of the insertion. Fails like [`SharedText::insert`], or with `E_NOT_FOUND` if the anchored character
+    /// has not reached this replica.
+    pub fn insert_at(&self, anchor: Anchor, text: &str) -> Result<(u64, Anchor)> {
+        self.edit(text, |replica| {
+            let at = replica.resolve(anchor)?;
+            let write = replica.insert_text(clock::now(), at, text)?;
+            let end = if text.is_empty() { anchor } else { replica.anchor(at + text.chars().count())? };
+            Ok(((write, end), at..at))
+        })
+    }
+
+    /// Deletes the `count` characters before an anchor, like the backspace key. If the anchored character is already deleted,
+    /// nothing changes, and a `count` above 1 gives `E_CHANGED`. Otherwise fails like [`SharedText::insert_at`].
+    pub fn delete_at(&self, anchor: Anchor, count: usize) -> Result<u64> {
+        self.edit("", |replica| {
+            let range = replica.range_before(anchor, count)?;
+            Ok((replica.delete_text(clock::now(), range.clone())?, range))
+        })
+    }
+
+    fn edit<T>(&self, inserted: &str, f: impl FnOnce(&mut Replica) -> Result<(T, Range<usize>)>) -> Result<T> {
         let Collection(handle) = &self.0;
-        handle.write(|opened, node| opened.edit(node, f, edit))
+        handle.write(|opened, node| opened.edit(node, inserted, f))
     }
 
     /// See [`Collection::wait`].

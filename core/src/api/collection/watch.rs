@@ -7,12 +7,12 @@ use super::{Collection, DataEntry, Handle};
 use crate::api::handlers::WatchHandler;
 use crate::delivery::subscription::{Source, Subscription};
 use crate::delivery::watch::{Note, WatchQueue};
+use crate::node::Shared;
 use crate::node::replicas::{BEGINNING, OpenCollection, OpenHandle, Position, Reading, Step};
 use crate::types::Wait;
-use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_proto::blob::Blob;
-use bruit_proto::crdt::replica::{Kind, Replica};
+use bruit_proto::crdt::replica::Kind;
 use bruit_proto::crdt::text::order::Edit;
 use bruit_proto::error::Result;
 
@@ -44,14 +44,14 @@ impl Collection {
         self.0.check()?;
         Ok(Watch(Subscription::new(self.0.node.clone(), |ready| {
             let reader = WatchReader::new(&self.0.opened, Arc::new(WatchQueue::new(prefix, ready)), from);
-            reader.begin(from);
+            reader.begin(&self.0.node, from);
             let position = AtomicU64::new(from.map_or(BEGINNING, |from| from.0));
             Changes { _collection: self.clone(), reader, position }
         })))
     }
 
-    /// Like [`Collection::watch`], but calls a handler with each change and the position to resume from. A resumed
-    /// watch may repeat the last change. [`Node::unsubscribe`](crate::Node::unsubscribe) and [`Collection::close`] end the watch.
+    /// Like [`Collection::watch`], but calls a handler with each change and the position to resume from.
+    /// [`Node::unsubscribe`](crate::Node::unsubscribe) and [`Collection::close`] end the watch.
     pub fn on_change(&self, prefix: &[u8], from: Option<Position>, mut f: ChangeFn) -> Result<u64> {
         let Handle { node, opened, .. } = &*self.0;
         self.0.check()?;
@@ -62,7 +62,7 @@ impl Collection {
         let own = reader.clone();
         let next = move || own.next().into_iter().for_each(|(change, position)| f(change, position));
         let id = handler.register(self.0.id().0, &queue, Box::new(next))?;
-        reader.begin(from);
+        reader.begin(node, from);
         if let Err(e) = self.0.check() {
             // A thread that closed the handle in the meantime may have looked for watches before this one was
             // registered.
@@ -109,7 +109,7 @@ impl Watch {
         self.0.next_async()
     }
 
-    /// Returns the position from which a later watch can resume; that watch may repeat the last change. It is 0, which
+    /// Returns the position from which a later watch can resume. That watch repeats nothing if this one had caught up. It is 0, which
     /// restarts from the beginning, until you have read the whole initial snapshot.
     pub fn position(&self) -> Position {
         Position(self.0.source.position.load(Acquire))
@@ -171,10 +171,10 @@ impl WatchReader {
         WatchReader { opened: opened.clone(), queue, reading }
     }
 
-    fn begin(&self, from: Option<Position>) {
+    fn begin(&self, node: &Arc<Shared>, from: Option<Position>) {
         let is_ready = match self.opened.kind {
             Kind::Text => self.opened.add_text_watch(&self.queue),
-            _ => self.opened.add_watch(&self.queue, from),
+            _ => self.opened.add_watch(node, &self.queue, from),
         };
         if is_ready {
             self.queue.announce();
@@ -218,11 +218,8 @@ impl WatchReader {
             Note::Gap => Change::Gap,
             Note::News => unreachable!("this queue gets keys"),
             Note::Key(key) => {
-                let read = |replica: &Replica| {
-                    let entry = replica.entries().get(&key)?;
-                    replica.view(entry, clock::mono).map(DataEntry::from)
-                };
-                self.opened.read(read).map_or(Change::Gone(key.clone()), Change::Put)
+                let (entry, position) = self.opened.read_change(&self.queue, &key, position);
+                return Some((entry.map_or(Change::Gone(key), Change::Put), position));
             }
         };
         Some((change, Position(position)))

@@ -7,14 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::time::Instant as Clock;
 
+use super::agenda::Agenda;
 use super::flusher::Flusher;
 use super::{Member, OpenCollection, check_opening, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
+use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_proto::config::Config;
-use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::crdt::messages::{self, CollectionId};
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::engine::Engine;
 use bruit_proto::error::Result;
@@ -24,7 +26,7 @@ use bruit_proto::executor::{Open, SessionLock, closing};
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::session::Phase;
-use bruit_proto::sorted::SortedMap;
+use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::Instant;
 
 #[derive(Default)]
@@ -34,6 +36,10 @@ pub(crate) struct Collections {
     pub(super) opening: Mutex<()>,
     is_any: AtomicBool,
     arrived: Mutex<Vec<Delivery>>,
+    agenda: Arc<Agenda>,
+    /// Collections that the worker must visit even without a message or a deadline.
+    pending: Mutex<SortedSet<CollectionId>>,
+    has_new_members: AtomicBool,
     is_wanted: AtomicBool,
     pub(super) is_working: AtomicBool,
     /// The I/O driver runs the worker after it has served its sockets.
@@ -84,13 +90,13 @@ impl Collections {
         let (session, journal) =
             open_collection(&host, (kind, window), &opening, flusher.as_ref().map(|one| one.files()))?;
         drop(ownership);
-        let collection = Arc::new(OpenCollection::new(name, session, journal.zip(flusher), opening.random[2]));
+        let collection =
+            Arc::new(OpenCollection::new(name, session, journal.zip(flusher), self.agenda.clone(), opening.random[2]));
         self.open.lock().insert(id, collection.clone());
         // Delivers the request for the first flush, now that the flusher finds the collection.
         collection.lock(|_| ());
         self.is_any.store(true, Release);
-        self.is_wanted.store(true, SeqCst);
-        self.work(node);
+        self.visit_soon(node, id);
         Ok(collection)
     }
 
@@ -168,7 +174,11 @@ impl Collections {
             out.data.clear();
             return false;
         }
-        let has_work = has_new_members(engine, &self.version) || !out.data.is_empty() || out.wake;
+        let is_stale = has_new_members(engine, &self.version);
+        if is_stale {
+            self.has_new_members.store(true, SeqCst);
+        }
+        let has_work = is_stale || !out.data.is_empty() || out.wake;
         if out.wake {
             *self.armed.lock() = None;
         }
@@ -195,11 +205,44 @@ impl Collections {
     pub fn work(&self, node: &Arc<Shared>) {
         while self.is_wanted.load(SeqCst) && !self.is_working.swap(true, SeqCst) {
             while self.is_wanted.swap(false, SeqCst) {
-                let arrived = std::mem::take(&mut *self.arrived.lock());
-                collections::work(&Member(node), &arrived);
+                self.work_once(node);
             }
             self.is_working.store(false, SeqCst);
         }
+    }
+
+    pub(super) fn visit_soon(&self, node: &Arc<Shared>, id: CollectionId) {
+        self.pending.lock().insert(id);
+        self.is_wanted.store(true, SeqCst);
+        self.work(node);
+    }
+
+    fn work_once(&self, node: &Arc<Shared>) {
+        let mut arrived = std::mem::take(&mut *self.arrived.lock());
+        let mut open = self.with_work(&arrived);
+        open.retain(|collection| {
+            let Some(backlog) = collection.gate.enter() else {
+                for delivery in arrived.extract_if(.., |delivery| addressee(delivery) == Some(collection.id())) {
+                    node.tally.collection_deltas_dropped.fetch_add((!collection.gate.defer(delivery)).into(), Relaxed);
+                }
+                return false;
+            };
+            arrived.splice(..0, backlog);
+            true
+        });
+        collections::visit(&Member(node), &open, &arrived);
+        open.iter().for_each(|collection| collection.gate.leave());
+    }
+
+    /// The collections that have something to do, in the order of their ids.
+    fn with_work(&self, arrived: &[Delivery]) -> Vec<Arc<OpenCollection>> {
+        let mut ids = std::mem::take(&mut *self.pending.lock());
+        if self.has_new_members.swap(false, SeqCst) {
+            return self.all();
+        }
+        ids.extend(arrived.iter().filter_map(addressee).chain(self.agenda.due(clock::mono())));
+        let open = self.open.lock();
+        ids.iter().filter_map(|id| open.get(id).cloned()).collect()
     }
 
     /// Sets the engine's timer to the earliest deadline of a session.
@@ -208,7 +251,7 @@ impl Collections {
     /// again after a change, and the engine takes the value that is wanted when it is called.
     pub(super) fn rearm(&self, node: &Arc<Shared>) {
         loop {
-            let next = collections::deadline(&Member(node));
+            let next = self.agenda.deadline();
             if std::mem::replace(&mut *self.armed.lock(), next) == next {
                 return;
             }
@@ -217,6 +260,10 @@ impl Collections {
             }
         }
     }
+}
+
+fn addressee(delivery: &Delivery) -> Option<CollectionId> {
+    messages::collection(delivery.body.data())
 }
 
 /// Whether the member table has changed since the last call. `seen` changes only under the engine's lock.

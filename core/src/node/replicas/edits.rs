@@ -1,9 +1,11 @@
 //! The last edits of a text, from which each watch reads at its own pace.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
-use super::open_collection::{BEGINNING, CHANGES_MAX, Inner, OpenCollection, Position};
+use super::changes::CHANGES_MAX;
+use super::open_collection::{BEGINNING, Inner, OpenCollection, Position};
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
 use bruit_proto::blob::Blob;
@@ -69,22 +71,21 @@ impl Inner {
 }
 
 impl OpenCollection {
-    /// Applies an edit of the application.
-    pub fn edit(
+    /// Applies an edit of the application. `f` returns its result, and the range that it has replaced with `inserted`.
+    pub fn edit<T>(
         &self,
         node: &Arc<Shared>,
-        f: impl FnOnce(&mut Replica) -> Result<u64>,
-        edit: impl FnOnce() -> Edit,
-    ) -> Result<u64> {
-        let (mut ready, mut inner) = (Vec::new(), self.inner.lock());
-        inner.session.check_open()?;
-        let written = f(&mut inner.session.replica)?;
-        if inner.edits.is_read {
-            let changes = |edit: &Edit| edit.deleted > 0 || !edit.inserted.is_empty();
-            inner.note_edits(Some(edit()).filter(changes), &mut ready);
-        }
-        self.end_write(node, inner, &ready);
-        Ok(written)
+        inserted: &str,
+        f: impl FnOnce(&mut Replica) -> Result<(T, Range<usize>)>,
+    ) -> Result<T> {
+        let edit = |inner: &mut Inner, ready: &mut _| {
+            let (written, deleted) = f(&mut inner.session.replica)?;
+            if inner.edits.is_read && !(deleted.is_empty() && inserted.is_empty()) {
+                inner.note_edits([Edit::new(deleted.start, deleted.len(), inserted.into())], ready);
+            }
+            Ok(written)
+        };
+        self.mutate(node, |_| false, edit)
     }
 
     /// The position after the last edit.

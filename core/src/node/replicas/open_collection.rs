@@ -1,19 +1,24 @@
 //! One open collection: the lock around its session, and its watches.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use super::Member;
+use super::agenda::{Agenda, EVERY_RUN, Entries};
+use super::changes::Changes;
 use super::edits::Edits;
 use super::flusher::Flusher;
+use super::gate::Gate;
 use super::waiters::Waiters;
+use crate::delivery::task::Finally;
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
-use bruit_os::clock;
 use bruit_os::lock::{Mutex, MutexGuard};
+use bruit_os::{clock, heap};
 use bruit_proto::blob::Blob;
+use bruit_proto::crdt::batch::{Operation, Write};
+use bruit_proto::crdt::entry_view::DataEntry;
 use bruit_proto::crdt::journal::JournalFile;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::{self, Kind, Replica};
@@ -21,11 +26,14 @@ use bruit_proto::error::Result;
 use bruit_proto::executor::SessionLock;
 use bruit_proto::executor::collections::{self, CollectionLock};
 use bruit_proto::session::batching::{BURST_GAP, Dispatch};
-use bruit_proto::session::{News, Phase, Replicated, Session};
+use bruit_proto::session::{News, Phase, Replicated, Session, Wrote};
 use bruit_proto::time::{Duration, Instant};
 
-/// How many of the latest changes are kept for watches that resume.
-pub(super) const CHANGES_MAX: usize = 4096;
+/// An operation on at least this many keys goes through the [`Gate`]. Not derived.
+const BULK_MIN: usize = 2048;
+
+/// The heap is trimmed when a collection has shrunk by this many bytes, and by an eighth. Not derived.
+const TRIM_MIN: usize = 2 << 20;
 
 /// The position of entries that existed when a watch began. A watch that resumes from it starts over, because its reader has not
 /// seen all of them.
@@ -46,12 +54,17 @@ pub(crate) struct OpenCollection {
     pub(super) handles: AtomicUsize,
     pub(super) inner: Mutex<Inner>,
     pub(super) waiters: Waiters,
+    pub(super) gate: Gate,
+    agenda: Arc<Agenda>,
     /// Locked before `inner`.
     journal: Option<(Mutex<Option<JournalFile>>, Arc<Flusher>)>,
 }
 
 pub(super) struct Inner {
     pub session: Session<Replica>,
+    scheduled: Entries,
+    /// The most memory that the entries have taken since the heap was trimmed.
+    peak_bytes: usize,
     changes: Changes,
     /// Used only by a text.
     pub edits: Edits,
@@ -74,37 +87,35 @@ impl From<u64> for Position {
     }
 }
 
-/// The last changes, in order. Positions start at a random number for each opening, so a position of another opening or
-/// another node is recognized.
-struct Changes {
-    first: u64,
-    keys: VecDeque<Blob>,
-}
-
-impl Changes {
-    fn push(&mut self, key: &Blob) {
-        if self.keys.back() != Some(key) {
-            if self.keys.len() == CHANGES_MAX {
-                self.keys.pop_front();
-                self.first += 1;
-            }
-            self.keys.push_back(key.clone());
-        }
-    }
-
-    fn next(&self) -> u64 {
-        self.first + self.keys.len() as u64
-    }
-
-    /// The keys that changed after `position`, each with the position that follows it; `None` if that is not known any
-    /// more. The last key is included again, because it may have changed once more.
-    fn since(&self, position: Position) -> Option<impl Iterator<Item = (u64, &Blob)>> {
-        let at = position.0.checked_sub(self.first).filter(|&at| at <= self.keys.len() as u64)?;
-        Some((self.first + 1..).zip(&self.keys).skip((at as usize).saturating_sub(1)))
-    }
-}
-
 impl Inner {
+    fn add_watch(&mut self, queue: &Arc<WatchQueue>, from: Option<Position>) -> bool {
+        let mut is_ready = false;
+        let mut push = |position, note| is_ready |= queue.push(position, note);
+        match from.map(|from| self.changes.since(from.0)) {
+            Some(Some(keys)) => {
+                let keys = keys.filter(|(_, key)| key.starts_with(queue.prefix()));
+                keys.for_each(|(position, key)| push(*position, Note::Key(key.clone())));
+            }
+            gap_or_new => {
+                if gap_or_new.is_some() {
+                    push(BEGINNING, Note::Gap);
+                }
+                let all = self.session.replica.entries().with_prefix(queue.prefix());
+                all.for_each(|entry| push(BEGINNING, Note::Key(entry.key.clone())));
+            }
+        }
+        if self.session.replica.is_complete() {
+            push(self.changes.next(), Note::Ready);
+        }
+        self.watches.push(queue.clone());
+        is_ready
+    }
+
+    fn note_own(&mut self, key: &[u8], ready: &mut Vec<Arc<WatchQueue>>) {
+        let key = self.session.replica.entries().get(key).map_or_else(|| Blob::new(key), |entry| entry.key.clone());
+        self.note(&key, ready);
+    }
+
     /// Records the change of a key. Adds the watches whose readers have to be called.
     pub fn note(&mut self, key: &Blob, ready: &mut Vec<Arc<WatchQueue>>) {
         self.changes.push(key);
@@ -123,18 +134,28 @@ impl OpenCollection {
         name: &str,
         session: Session<Replica>,
         journal: Option<(JournalFile, Arc<Flusher>)>,
+        agenda: Arc<Agenda>,
         random: u64,
     ) -> OpenCollection {
         let &replica::Settings { id, kind, window, .. } = session.replica.settings();
-        let changes = Changes { first: random >> 1, keys: VecDeque::new() };
+        let changes = Changes::new(random >> 1);
         OpenCollection {
             id,
             kind,
             name: name.into(),
             window,
             handles: AtomicUsize::new(1),
-            inner: Mutex::new(Inner { session, changes, edits: Edits::new(random >> 1), watches: Vec::new() }),
+            inner: Mutex::new(Inner {
+                session,
+                scheduled: Entries::default(),
+                peak_bytes: 0,
+                changes,
+                edits: Edits::new(random >> 1),
+                watches: Vec::new(),
+            }),
             waiters: Waiters::default(),
+            gate: Gate::default(),
+            agenda,
             journal: journal.map(|(journal, flusher)| (Mutex::new(Some(journal)), flusher)),
         }
     }
@@ -143,36 +164,106 @@ impl OpenCollection {
         f(&self.inner.lock().session.replica)
     }
 
+    /// Runs `f` under the lock, on up to `limit` keys with that prefix. If they are many, the network thread does not wait for it.
+    pub fn read_range<T>(&self, node: &Arc<Shared>, prefix: &[u8], limit: usize, f: impl FnOnce(&Replica) -> T) -> T {
+        self.locked(node, |replica| limit >= BULK_MIN && has_many(replica, prefix), |inner| f(&inner.session.replica))
+    }
+
+    /// `f` gets the lock, and must run no callback of the application.
+    fn locked<T>(
+        &self,
+        node: &Arc<Shared>,
+        is_bulk: impl FnOnce(&Replica) -> bool,
+        f: impl FnOnce(&mut Inner) -> T,
+    ) -> T {
+        let mut inner = self.inner.lock();
+        if !is_bulk(&inner.session.replica) {
+            return f(&mut inner);
+        }
+        drop(inner);
+        self.gate.begin_bulk();
+        let _end = Finally(|| self.end_bulk(node));
+        let mut inner = self.inner.lock();
+        // An expired timer would keep waking the worker.
+        self.agenda.update(self.id, &mut inner.scheduled, Entries::default());
+        f(&mut inner)
+    }
+
+    fn end_bulk(&self, node: &Arc<Shared>) {
+        self.review(&mut self.inner.lock());
+        let collections = &node.services.replicas.collections;
+        if self.gate.end_bulk() { collections.visit_soon(node, self.id) } else { collections.rearm(node) }
+    }
+
+    /// Publishes the session's deadline, and returns freed memory. Call it before releasing the lock.
+    fn review(&self, inner: &mut Inner) {
+        let Inner { session, scheduled, peak_bytes, .. } = inner;
+        let is_overdue = session.phase() != Phase::Ended && session.has_due_writes(EVERY_RUN);
+        let timer = session.deadline().map(|at| at.max(EVERY_RUN + Duration::from_nanos(1)));
+        self.agenda.update(self.id, scheduled, [timer, is_overdue.then_some(EVERY_RUN)]);
+        let bytes = session.replica.bytes();
+        *peak_bytes = bytes.max(*peak_bytes);
+        // Unsent deletions still take memory.
+        if *peak_bytes - bytes >= TRIM_MIN.max(bytes / 8) && !session.replica.has_unsent() {
+            *peak_bytes = bytes;
+            heap::trim_soon();
+        }
+    }
+
     pub(super) fn is_lingering(&self) -> bool {
         self.inner.lock().session.phase() == Phase::Lingering
     }
 
-    /// Applies the application's writes to `keys`. `f` adds any other keys that it has changed.
-    pub fn write<'a, T>(
+    /// Applies the application's write to one key.
+    pub fn write<T>(&self, node: &Arc<Shared>, key: &[u8], f: impl FnOnce(&mut Replica) -> Result<T>) -> Result<T> {
+        self.mutate(
+            node,
+            |_| false,
+            |inner, ready| f(&mut inner.session.replica).inspect(|_| inner.note_own(key, ready)),
+        )
+    }
+
+    pub fn write_all(&self, node: &Arc<Shared>, writes: &[Write<'_>]) -> Result<u64> {
+        let is_prefix = |write: &&Write<'_>| write.operation == Operation::DeleteAll;
+        let is_bulk = |replica: &Replica| {
+            writes.len() >= BULK_MIN || writes.iter().filter(is_prefix).any(|write| has_many(replica, write.key))
+        };
+        self.mutate(node, is_bulk, |inner, ready| {
+            let mut gone = Vec::new();
+            let last = inner.session.replica.write_all(clock::now(), writes, &mut gone)?;
+            writes.iter().filter(|write| !is_prefix(write)).for_each(|write| inner.note_own(write.key, ready));
+            gone.iter().for_each(|key| inner.note(key, ready));
+            Ok(last)
+        })
+    }
+
+    /// Runs a local write under the lock. `f` lists the watches to wake.
+    pub(super) fn mutate<T>(
         &self,
         node: &Arc<Shared>,
-        keys: impl IntoIterator<Item = &'a [u8]>,
-        f: impl FnOnce(&mut Replica, &mut Vec<Blob>) -> Result<T>,
+        is_bulk: impl FnOnce(&Replica) -> bool,
+        f: impl FnOnce(&mut Inner, &mut Vec<Arc<WatchQueue>>) -> Result<T>,
     ) -> Result<T> {
-        let (mut ready, mut further) = (Vec::new(), Vec::new());
-        let mut inner = self.inner.lock();
-        inner.session.check_open()?;
-        let written = f(&mut inner.session.replica, &mut further)?;
-        for key in keys {
-            let key =
-                inner.session.replica.entries().get(key).map_or_else(|| Blob::new(key), |entry| entry.key.clone());
-            inner.note(&key, &mut ready);
-        }
-        further.iter().for_each(|key| inner.note(key, &mut ready));
-        self.end_write(node, inner, &ready);
+        let mut ready = Vec::new();
+        let (written, wrote) = self.locked(node, is_bulk, |inner| {
+            inner.session.check_open()?;
+            f(inner, &mut ready).map(|written| (written, self.on_write(inner)))
+        })?;
+        self.end_write(node, wrote, &ready);
         Ok(written)
     }
 
-    /// Releases the lock after a local write, wakes the `ready` watches, and sends the write now or soon.
-    pub(super) fn end_write(&self, node: &Arc<Shared>, mut inner: MutexGuard<'_, Inner>, ready: &[Arc<WatchQueue>]) {
+    fn on_write(&self, inner: &mut Inner) -> Wrote {
         let now = clock::mono();
         let wrote = inner.session.on_write(now, now < WROTE.replace(now) + BURST_GAP);
-        drop(inner);
+        if wrote.dispatch == Dispatch::Scheduled {
+            self.review(inner);
+        }
+        wrote
+    }
+
+    /// After the lock: wakes the `ready` watches, and sends the write now or soon.
+    fn end_write(&self, node: &Arc<Shared>, wrote: Wrote, ready: &[Arc<WatchQueue>]) {
         self.schedule_flush(wrote.flush_at);
         ready.iter().for_each(|watch| watch.announce());
         if wrote.dispatch != Dispatch::Joined {
@@ -192,6 +283,7 @@ impl OpenCollection {
 
     /// Queues the changes for the watches, releases the lock, and wakes their readers and the waiting callers.
     fn deliver(&self, mut inner: MutexGuard<'_, Inner>) {
+        self.review(&mut inner);
         let Some(News { changed, edits, confirmed, exchanged, flush_at, is_complete, is_closed, .. }) =
             inner.session.take_news()
         else {
@@ -222,33 +314,24 @@ impl OpenCollection {
     }
 
     /// Adds a watch. Returns whether there is something to read at once.
-    pub fn add_watch(&self, queue: &Arc<WatchQueue>, from: Option<Position>) -> bool {
-        let mut inner = self.inner.lock();
-        let mut is_ready = false;
-        let mut push = |position, note| is_ready |= queue.push(position, note);
-        match from.map(|from| inner.changes.since(from)) {
-            Some(Some(keys)) => {
-                let keys = keys.filter(|(_, key)| key.starts_with(queue.prefix()));
-                keys.for_each(|(position, key)| push(position, Note::Key(key.clone())));
-            }
-            gap_or_new => {
-                if gap_or_new.is_some() {
-                    push(BEGINNING, Note::Gap);
-                }
-                let all = inner.session.replica.entries().with_prefix(queue.prefix());
-                all.for_each(|entry| push(BEGINNING, Note::Key(entry.key.clone())));
-            }
-        }
-        if inner.session.replica.is_complete() {
-            push(inner.changes.next(), Note::Ready);
-        }
-        inner.watches.push(queue.clone());
-        is_ready
+    pub fn add_watch(&self, node: &Arc<Shared>, queue: &Arc<WatchQueue>, from: Option<Position>) -> bool {
+        self.locked(node, |replica| has_many(replica, queue.prefix()), |inner| inner.add_watch(queue, from))
+    }
+
+    /// Reads a key that a watch has taken from its queue at `position`. If no other change waits, the watch is up to date.
+    pub fn read_change(&self, queue: &WatchQueue, key: &[u8], position: u64) -> (Option<DataEntry>, Position) {
+        let Inner { session: Session { replica, .. }, changes, .. } = &*self.inner.lock();
+        let entry = replica.entries().get(key).and_then(|entry| replica.view(entry, clock::mono)).map(DataEntry::from);
+        (entry, Position(if position != BEGINNING && queue.is_drained() { changes.next() } else { position }))
     }
 
     pub fn remove_watch(&self, queue: &Arc<WatchQueue>) {
         self.inner.lock().watches.retain(|watch| !Arc::ptr_eq(watch, queue));
     }
+}
+
+fn has_many(replica: &Replica, prefix: &[u8]) -> bool {
+    replica.len() > BULK_MIN && replica.entries().with_prefix(prefix).nth(BULK_MIN).is_some()
 }
 
 impl SessionLock for OpenCollection {

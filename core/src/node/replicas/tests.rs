@@ -9,15 +9,38 @@ use bruit_proto::time::Duration;
 
 const LONG: Wait = Wait::For(Duration::from_secs(20));
 
-#[test]
-fn a_collection_that_is_opened_while_the_worker_runs_learns_the_members() {
+fn start(name: &str) -> Node {
     let mut config = Config::new();
-    for (key, value) in [("name", "a"), ("bind", "127.0.0.1:0"), ("profile", "local")] {
+    for (key, value) in [("name", name), ("bind", "127.0.0.1:0"), ("profile", "local")] {
         config.set(key, value).unwrap();
     }
     let node = Node::new(&config, None).unwrap();
     node.start().unwrap();
     node.settled(LONG).unwrap();
+    node
+}
+
+#[test]
+fn a_listing_delays_only_its_own_collection() {
+    let (a, b) = (start("a"), start("b"));
+    b.join(&[&a.address().unwrap().to_string()], LONG).unwrap();
+    let open = |name| [&a, &b].map(|node| node.collection(Kind::Map, name).unwrap());
+    let ([listed, large], [_replica, small]) = (open("large"), open("small"));
+    (0..3_000u32).for_each(|key| _ = large.put(&key.to_be_bytes(), b"", None).unwrap());
+    large.wait(0, Copies::Others(1), LONG).unwrap();
+
+    let mut once = Some(|| {
+        large.put(b"late", b"", None).unwrap();
+        assert!(large.wait(0, Copies::Others(1), Wait::For(Duration::from_millis(50))).is_err());
+        small.wait(small.put(b"key", b"", None).unwrap(), Copies::Others(1), LONG).expect("the node still works");
+    });
+    listed.read_all(b"", |_| once.take().map(|during| during())).unwrap();
+    large.wait(0, Copies::Others(1), LONG).expect("the backlog is applied");
+}
+
+#[test]
+fn a_collection_that_is_opened_while_the_worker_runs_learns_the_members() {
+    let node = start("a");
     let _first = node.collection(Kind::Map, "first").unwrap();
 
     // This thread plays the worker, which has listed the open collections just before another one is opened.

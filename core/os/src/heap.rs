@@ -1,0 +1,35 @@
+//! Returns free heap memory to the operating system.
+
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use crate::{fork, spawn};
+
+/// The number of unserved requests in the lower half, and their process's fork generation in the upper.
+static REQUESTS: AtomicU64 = AtomicU64::new(0);
+
+/// Call it after freeing many small allocations, which glibc would keep. A short-lived thread does the work, because it takes
+/// time in proportion to the whole heap.
+pub fn trim_soon() {
+    if !cfg!(all(target_os = "linux", target_env = "gnu")) {
+        return;
+    }
+    let idle = u64::from(fork::generation()) << 32;
+    let (Ok(before) | Err(before)) = REQUESTS.fetch_update(SeqCst, SeqCst, |requests| Some(requests.max(idle) + 1));
+    let serve = move || {
+        loop {
+            let served = REQUESTS.load(SeqCst);
+            #[cfg(all(target_os = "linux", target_env = "gnu"))]
+            // SAFETY: it is thread-safe, and takes no pointer.
+            unsafe {
+                libc::malloc_trim(0);
+            }
+            if REQUESTS.compare_exchange(served, idle, SeqCst, SeqCst).is_ok() {
+                return;
+            }
+        }
+    };
+    // Without a thread, the memory merely stays available to this process.
+    if before <= idle && spawn::spawn("bruit-trim", serve).is_err() {
+        REQUESTS.store(idle, SeqCst);
+    }
+}
