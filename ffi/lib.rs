@@ -97,6 +97,8 @@ mod events;
 
 mod data;
 
+mod keyspace;
+
 // # Collaborative text
 //
 // A sequence CRDT, opened as BRUIT_DATA_TEXT. Text is UTF-8. Offsets and counts are in Unicode code points

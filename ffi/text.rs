@@ -67,10 +67,7 @@ pub unsafe extern "C" fn bruit_text_insert(data: *mut bruit_data, at: usize, tex
     guard(|| {
         let shared = text_of(data)?;
         // SAFETY: NULL, or that many bytes, or a string, as the caller promises.
-        let text = str::from_utf8(unsafe { bytes_or_text("text", text, len) }?).map_err(|e| {
-            let valid = e.valid_up_to();
-            invalid(format!("text is not UTF-8: expected a valid byte sequence at offset {valid}; nothing changed"))
-        })?;
+        let text = utf8(unsafe { bytes_or_text("text", text, len) }?)?;
         shared.insert(at, text).map(|_| 0)
     })
 }
@@ -167,12 +164,47 @@ pub unsafe extern "C" fn bruit_text_position(
     guard(|| {
         // SAFETY: NULL or valid, as the caller promises.
         let (anchor, at) = unsafe { (anchor.as_ref(), Out::new("at", at)?) };
-        let &bruit_anchor { writer, number, offset } =
-            anchor.ok_or_else(|| invalid("anchor is NULL: expected an anchor from bruit_text_anchor()"))?;
-        let found = text_of(data)?.position(Anchor::from_numbers((writer, number, offset)))?;
+        let anchor = anchor_of(anchor)?;
+        let found = text_of(data)?.position(anchor)?;
         at.put(found.ok_or_else(|| Error::new(Code::NotFound, "the anchored text has not reached this replica yet"))?);
         Ok(0)
     })
+}
+
+/// Inserts text at an anchor, so that a remote edit cannot move the target.
+///
+/// \param anchor the target. On success, it moves to the end of the insertion, like a cursor.
+/// \param text, len as for bruit_text_insert().
+/// \return as for bruit_text_insert() and bruit_text_position().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_text_insert_at(
+    data: *mut bruit_data,
+    anchor: *mut bruit_anchor,
+    text: *const c_void,
+    len: usize,
+) -> c_int {
+    guard(|| {
+        let shared = text_of(data)?;
+        // SAFETY: NULL or valid, and NULL, or that many bytes, or a string, as the caller promises.
+        let (cursor, text) = unsafe { (anchor.as_mut(), utf8(bytes_or_text("text", text, len)?)?) };
+        let (writer, number, offset) = shared.insert_at(anchor_of(cursor.as_deref())?, text)?.1.numbers();
+        cursor.into_iter().for_each(|cursor| *cursor = bruit_anchor { writer, number, offset });
+        Ok(0)
+    })
+}
+
+/// Deletes the `count` characters before an anchor, like the backspace key. If the anchored character is already
+/// deleted, nothing changes.
+///
+/// \return as for bruit_text_insert_at(), or BRUIT_E_CHANGED if that character is deleted and `count` exceeds 1.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_text_delete_at(
+    data: *mut bruit_data,
+    anchor: *const bruit_anchor,
+    count: usize,
+) -> c_int {
+    // SAFETY: NULL or valid, as the caller promises.
+    guard(|| text_of(data)?.delete_at(anchor_of(unsafe { anchor.as_ref() })?, count).map(|_| 0))
 }
 
 /// Watches a text. It reports the current contents as one insertion, then BRUIT_ENTRY_READY once it has what other
@@ -233,4 +265,17 @@ pub unsafe extern "C" fn bruit_text_on_edit(
 
 fn text_of(data: *const bruit_data) -> Result<SharedText> {
     with_gossiped(data, "characters", |collection| SharedText::try_from(collection.clone()))
+}
+
+fn anchor_of(anchor: Option<&bruit_anchor>) -> Result<Anchor> {
+    let &bruit_anchor { writer, number, offset } =
+        anchor.ok_or_else(|| invalid("anchor is NULL: expected an anchor from bruit_text_anchor()"))?;
+    Ok(Anchor::from_numbers((writer, number, offset)))
+}
+
+fn utf8(bytes: &[u8]) -> Result<&str> {
+    str::from_utf8(bytes).map_err(|e| {
+        let valid = e.valid_up_to();
+        invalid(format!("text is not UTF-8: expected a valid byte sequence at offset {valid}; nothing changed"))
+    })
 }

@@ -2940,8 +2940,8 @@ int bruit_data_siblings(const bruit_data *data, const void *key, size_t key_len,
  *             printf("%s is gone\n", (const char *)entry->key);
  *     }
  *
- * To resume, pass an entry's `position` as `from`. Only later changes are reported, although the last one before
- * them may repeat. A position is valid for the last 4,096 changes, while the collection stays open on this node;
+ * To resume, pass an entry's `position` as `from`. Only later changes are reported, and none repeats if the
+ * callback had caught up. A position is valid for the last 4,096 changes, while the collection stays open on this node;
  * otherwise the first entry is BRUIT_ENTRY_GAP. In a log, a position is valid while the store retains the event
  * before it, even across restarts, but only on this member. For BRUIT_DATA_AGREED, `from` must be 0; resume with
  * bruit_data_watch_since().
@@ -2961,6 +2961,46 @@ int bruit_data_on_entry(bruit_data *data,
                         void *user,
                         bruit_free_fn free_fn,
                         uint64_t *subscription);
+
+/**
+ * Lists one page of the entries whose keys start with a prefix, in bytewise order. Its cost depends on `limit`, not on
+ * the size of the collection. Pages are not one snapshot, but a key that exists throughout appears exactly once.
+ *
+ * \param prefix, prefix_len as for bruit_data_list().
+ * \param after the last key of the previous page, or NULL for the first page.
+ * \param after_len the length of `after` in bytes, or BRUIT_TEXT.
+ * \param limit the maximum number of entries. A shorter page is the last.
+ * \param out receives the entries. Free them with bruit_entries_free().
+ * \return BRUIT_OK, or BRUIT_E_UNSUPPORTED for a text, a log or BRUIT_DATA_AGREED.
+ */
+int bruit_data_scan(const bruit_data *data,
+                    const void *prefix,
+                    size_t prefix_len,
+                    const void *after,
+                    size_t after_len,
+                    size_t limit,
+                    bruit_entries **out);
+
+/**
+ * Gets the time until a map value or set element expires.
+ *
+ * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+ * \param ttl_ms receives the time, rounded up, or 0 if the value never expires.
+ * \return BRUIT_OK, or:
+ *         - BRUIT_E_NOT_FOUND: the local replica does not have the key.
+ *         - BRUIT_E_UNSUPPORTED: the collection is neither a map nor a set.
+ */
+int bruit_data_ttl(const bruit_data *data, const void *key, size_t key_len, uint64_t *ttl_ms);
+
+/**
+ * Replaces the TTL of a map value or set element. It writes the current value again, so it competes with concurrent
+ * writes like any other.
+ *
+ * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+ * \param ttl_ms the new TTL. 0 never expires.
+ * \return as for bruit_data_ttl() and bruit_data_put().
+ */
+int bruit_data_touch(bruit_data *data, const void *key, size_t key_len, uint64_t ttl_ms);
 
 /* ==================================================================================================================
  * 13. Collaborative text
@@ -3071,6 +3111,23 @@ int bruit_text_anchor(const bruit_data *data, size_t at, bruit_anchor *anchor);
  *         - BRUIT_E_UNSUPPORTED: the collection is not a text.
  */
 int bruit_text_position(const bruit_data *data, const bruit_anchor *anchor, size_t *at);
+
+/**
+ * Inserts text at an anchor, so that a remote edit cannot move the target.
+ *
+ * \param anchor the target. On success, it moves to the end of the insertion, like a cursor.
+ * \param text, len as for bruit_text_insert().
+ * \return as for bruit_text_insert() and bruit_text_position().
+ */
+int bruit_text_insert_at(bruit_data *data, bruit_anchor *anchor, const void *text, size_t len);
+
+/**
+ * Deletes the `count` characters before an anchor, like the backspace key. If the anchored character is already
+ * deleted, nothing changes.
+ *
+ * \return as for bruit_text_insert_at(), or BRUIT_E_CHANGED if that character is deleted and `count` exceeds 1.
+ */
+int bruit_text_delete_at(bruit_data *data, const bruit_anchor *anchor, size_t count);
 
 /**
  * Watches a text. It reports the current contents as one insertion, then BRUIT_ENTRY_READY once it has what other

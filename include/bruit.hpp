@@ -2183,6 +2183,24 @@ public:
         detail::check(bruit_data_list(raw_, prefix.data(), prefix.size(), &all));
         return entries(all);
     }
+    /// Returns up to `limit` of those entries that follow the key `after`. Pass a page's last key to get the next.
+    entries scan(std::string_view prefix, std::optional<std::string_view> after, std::size_t limit) const {
+        bruit_entries *page = nullptr;
+        const char *last = !after ? nullptr : after->empty() ? "" : after->data();
+        detail::check(bruit_data_scan(raw_, prefix.data(), prefix.size(), last, after ? after->size() : 0, limit, &page));
+        return entries(page);
+    }
+    /// Returns the time until a map value or set element expires, or zero if it never does. Throws BRUIT_E_NOT_FOUND.
+    std::chrono::milliseconds ttl(std::string_view key) const {
+        std::uint64_t left = 0;
+        detail::check(bruit_data_ttl(raw_, key.data(), key.size(), &left));
+        return std::chrono::milliseconds(static_cast<std::chrono::milliseconds::rep>(left));
+    }
+    /// Writes the key's value again with a new TTL; zero never expires. Throws BRUIT_E_NOT_FOUND.
+    void touch(std::string_view key, std::chrono::milliseconds time) {
+        const std::uint64_t left = time.count() < 0 ? 1 : static_cast<std::uint64_t>(time.count());
+        detail::check(bruit_data_touch(raw_, key.data(), key.size(), left));
+    }
     /// Returns the key's concurrent values, latest first. For a counter, returns each member's contribution.
     entries siblings(std::string_view key) const {
         bruit_entries *all = nullptr;
@@ -2822,6 +2840,13 @@ public:
         detail::check(bruit_text_anchor(raw_, at, &named));
         return named;
     }
+    /// Inserts at an anchor, which no remote edit can move. Returns the anchor at the end of the insertion.
+    bruit_anchor insert_at(bruit_anchor cursor, std::string_view characters) {
+        detail::check(bruit_text_insert_at(raw_, &cursor, characters.data(), characters.size()));
+        return cursor;
+    }
+    /// Erases the `count` characters before an anchor. See bruit_text_delete_at().
+    void erase_at(const bruit_anchor &cursor, std::size_t count = 1) { detail::check(bruit_text_delete_at(raw_, &cursor, count)); }
     std::size_t position(const bruit_anchor &anchor) const {
         std::size_t at = 0;
         detail::check(bruit_text_position(raw_, &anchor, &at));

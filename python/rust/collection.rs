@@ -125,10 +125,17 @@ impl Collection {
         ))
     }
 
-    fn list(&self, py: Python<'_>, prefix: &Bound<'_, PyAny>) -> PyResult<Vec<DataEntry>> {
+    fn scan(
+        &self,
+        py: Python<'_>,
+        prefix: &Bound<'_, PyAny>,
+        after: Option<&Bound<'_, PyAny>>,
+        limit: usize,
+    ) -> PyResult<Vec<DataEntry>> {
         let (prefix, collection) = (self.key(prefix)?, self.0.collection()?);
-        let prefix = prefix.as_bytes();
-        py.detach(|| collection.list(prefix)).or_raise()
+        let after = after.map(|after| self.key(after)).transpose()?;
+        let (prefix, after) = (prefix.as_bytes(), after.as_ref().map(|after| after.as_bytes()));
+        py.detach(|| collection.scan(prefix, after, limit)).or_raise()
     }
 }
 
@@ -180,15 +187,28 @@ impl Collection {
 
     /// Returns the keys that start with `prefix`, in byte order.
     fn _keys<'py>(&self, py: Python<'py>, prefix: &Bound<'_, PyAny>) -> PyResult<Bound<'py, PyList>> {
-        let keys: PyResult<Vec<_>> =
-            self.list(py, prefix)?.iter().map(|entry| key_text(py, &entry.key[self.1.len()..])).collect();
+        let keys: PyResult<Vec<_>> = self
+            .scan(py, prefix, None, usize::MAX)?
+            .iter()
+            .map(|entry| key_text(py, &entry.key[self.1.len()..]))
+            .collect();
         PyList::new(py, keys?)
     }
 
     /// Returns the keys that start with `prefix`, and their values.
     fn _items<'py>(&self, py: Python<'py>, prefix: &Bound<'_, PyAny>) -> PyResult<Bound<'py, PyDict>> {
+        self._scan(py, prefix, None, usize::MAX)
+    }
+
+    fn _scan<'py>(
+        &self,
+        py: Python<'py>,
+        prefix: &Bound<'_, PyAny>,
+        after: Option<&Bound<'_, PyAny>>,
+        limit: usize,
+    ) -> PyResult<Bound<'py, PyDict>> {
         let (items, kind) = (PyDict::new(py), self.kind());
-        for entry in self.list(py, prefix)? {
+        for entry in self.scan(py, prefix, after, limit)? {
             items.set_item(key_text(py, &entry.key[self.1.len()..])?, shown(py, kind, &entry))?;
         }
         Ok(items)
@@ -226,6 +246,14 @@ impl Collection {
     fn _insert(&self, element: &Bound<'_, PyAny>, ttl: Option<f64>) -> PyResult<u64> {
         let (element, life) = (self.key(element)?, seconds(ttl)?);
         self.0.collection()?.insert(element.as_bytes(), life).or_raise()
+    }
+
+    fn _ttl(&self, key: &Bound<'_, PyAny>) -> PyResult<Option<f64>> {
+        Ok(self.0.collection()?.ttl(self.key(key)?.as_bytes()).or_raise()?.map(|left| left.as_secs_f64()))
+    }
+
+    fn _touch(&self, key: &Bound<'_, PyAny>, ttl: Option<f64>) -> PyResult<u64> {
+        self.0.collection()?.touch(self.key(key)?.as_bytes(), seconds(ttl)?).or_raise()
     }
 
     fn _add(&self, key: &Bound<'_, PyAny>, number: i64) -> PyResult<u64> {

@@ -13,7 +13,7 @@ use crate::errors::{OrRaise, error};
 ///
 /// An event counts for at least the window, and at most a tenth longer. Other members' events count as soon as they reach this
 /// node. Members' clocks do not need to be synchronized.
-#[pyclass(frozen, module = "bruit")]
+#[pyclass(frozen, subclass, module = "bruit")]
 pub struct Rate(Py<Collection>);
 
 #[pymethods]
@@ -21,6 +21,16 @@ impl Rate {
     #[new]
     fn new(counter: Py<Collection>) -> Rate {
         Rate(counter)
+    }
+
+    /// Block until the other members' events have arrived, and return `self`. Until then, a new member counts too few.
+    ///
+    /// Raises `TimeoutError` if that takes longer than `timeout`. With `bruit.aio`, await the call.
+    #[pyo3(signature = (timeout = None))]
+    fn settled<'py>(this: Bound<'py, Self>, timeout: Option<Bound<'py, PyAny>>) -> PyResult<Bound<'py, Self>> {
+        let seconds = this.py().import("bruit._convert")?.call_method1("seconds", (timeout, "timeout"))?;
+        this.get().0.bind(this.py()).call_method1("_settled", (seconds,))?.call_method0("wait_result")?;
+        Ok(this)
     }
 
     /// Record events, and return the count in the current window, including them.

@@ -38,6 +38,17 @@ impl Text {
         this.py().detach(|| shared.delete(at..at.saturating_add(count))).or_raise()
     }
 
+    fn _insert_after(this: &Bound<'_, Self>, anchor: (u64, u32, u32), text: &str) -> PyResult<(u64, (u64, u32, u32))> {
+        let shared = shared(this)?;
+        let (write, end) = this.py().detach(|| shared.insert_at(Anchor::from_numbers(anchor), text)).or_raise()?;
+        Ok((write, end.numbers()))
+    }
+
+    fn _delete_before(this: &Bound<'_, Self>, anchor: (u64, u32, u32), count: usize) -> PyResult<u64> {
+        let shared = shared(this)?;
+        this.py().detach(|| shared.delete_at(Anchor::from_numbers(anchor), count)).or_raise()
+    }
+
     fn _read(this: &Bound<'_, Self>, start: usize, end: usize) -> PyResult<String> {
         let shared = shared(this)?;
         this.py().detach(|| shared.read(start..end)).or_raise()

@@ -617,9 +617,14 @@ static void call_about_data(bruit_node *node) {
     case 9:
         take_entry(R(bruit_data_get(*data, key, key_len, &one)), &one);
         break;
-    case 10:
+    case 10: {
+        uint64_t ttl_ms = 0;
         take_entries(R(bruit_data_list(*data, key, key_len, &all)), &all);
+        take_entries(R(bruit_data_scan(*data, NULL, 0, key, key_len, 3, &all)), &all);
+        R(bruit_data_ttl(*data, key, key_len, &ttl_ms));
+        R(bruit_data_touch(*data, key, key_len, ttl_ms));
         break;
+    }
     case 11:
         take_entries(R(bruit_data_siblings(*data, key, key_len, &all)), &all);
         bruit_entries_at(entries, bruit_entries_len(entries));
@@ -657,6 +662,8 @@ static void call_about_data(bruit_node *node) {
         size_t place;
         R(bruit_text_anchor(*data, (size_t)number(), &anchor));
         R(bruit_text_position(*data, &anchor, &place));
+        R(bruit_text_insert_at(*data, &anchor, "ab", 2));
+        R(bruit_text_delete_at(*data, &anchor, 1));
         R(bruit_text_len(*data, &place));
         take_entry(R(bruit_text_read(*data, (size_t)number(), (size_t)number(), &one)), &one);
         break;

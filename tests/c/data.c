@@ -204,6 +204,16 @@ void test_siblings(void) {
     EQ(bruit_entries_len(all), 1);
     bruit_entries_free(all);
     EVENTUALLY(has(data[1], "ann", "bread, milk"));
+    uint64_t ttl_ms = 0;
+    OK(bruit_data_touch(data[1], "ann", T, 600000));
+    OK(bruit_data_ttl(data[1], "ann", T, &ttl_ms));
+    CHECK(ttl_ms > 0 && ttl_ms <= 600000);
+    EQ(bruit_data_touch(data[1], "nobody", T, 1), BRUIT_E_NOT_FOUND);
+    OK(bruit_data_put(data[1], "bob", T, "tea", T));
+    OK(bruit_data_scan(data[1], NULL, 0, "ann", T, 5, &all));
+    EQ(bruit_entries_len(all), 1);
+    STREQ(bruit_entries_at(all, 0)->key, "bob");
+    bruit_entries_free(all);
     OK(bruit_data_siblings(data[1], "nobody", T, &all));
     EQ(bruit_entries_len(all), 0);
     bruit_entries_free(all);

@@ -384,6 +384,15 @@ void test_null_pointers(void) {
     ROW(bruit_data_list(NULL, "k", 1, &entries), BRUIT_E_HANDLE);
     ROW(bruit_data_list(data, NULL, 1, &entries), BRUIT_E_INVALID);
     ROW(bruit_data_list(data, "k", 1, NULL), BRUIT_E_INVALID);
+    uint64_t ttl_ms = 0;
+    ROW(bruit_data_scan(NULL, "k", 1, NULL, 0, 1, &entries), BRUIT_E_HANDLE);
+    ROW(bruit_data_scan(data, NULL, 1, NULL, 0, 1, &entries), BRUIT_E_INVALID);
+    ROW(bruit_data_scan(data, "k", 1, NULL, 0, 1, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_ttl(NULL, "k", 1, &ttl_ms), BRUIT_E_HANDLE);
+    ROW(bruit_data_ttl(data, NULL, 1, &ttl_ms), BRUIT_E_INVALID);
+    ROW(bruit_data_ttl(data, "k", 1, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_touch(NULL, "k", 1, 0), BRUIT_E_HANDLE);
+    ROW(bruit_data_touch(data, NULL, 1, 0), BRUIT_E_INVALID);
     ROW(bruit_data_siblings(NULL, "k", 1, &entries), BRUIT_E_HANDLE);
     ROW(bruit_data_siblings(data, NULL, 1, &entries), BRUIT_E_INVALID);
     ROW(bruit_data_siblings(data, "k", 1, NULL), BRUIT_E_INVALID);
@@ -762,6 +771,11 @@ void test_null_pointers(void) {
     ROW(bruit_text_anchor(NULL, 0, &anchor), BRUIT_E_HANDLE);
     ROW(bruit_text_anchor(notes, 0, NULL), BRUIT_E_INVALID);
     OK(bruit_text_anchor(notes, 0, &anchor));
+    ROW(bruit_text_insert_at(NULL, &anchor, "x", 1), BRUIT_E_HANDLE);
+    ROW(bruit_text_insert_at(notes, NULL, "x", 1), BRUIT_E_INVALID);
+    ROW(bruit_text_insert_at(notes, &anchor, NULL, 1), BRUIT_E_INVALID);
+    ROW(bruit_text_delete_at(NULL, &anchor, 1), BRUIT_E_HANDLE);
+    ROW(bruit_text_delete_at(notes, NULL, 1), BRUIT_E_INVALID);
     ROW(bruit_text_position(NULL, &anchor, &place), BRUIT_E_HANDLE);
     ROW(bruit_text_position(notes, NULL, &place), BRUIT_E_INVALID);
     ROW(bruit_text_position(notes, &anchor, NULL), BRUIT_E_INVALID);

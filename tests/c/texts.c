@@ -116,6 +116,16 @@ void test_shared_texts(void) {
     CHECK(at == 5 || at == 0);
     EVENTUALLY(is(one, "No. 5!"));
 
+    /* An edit at an anchor moves the cursor, and deletes a character only once. */
+    OK(bruit_text_anchor(two, 5, &anchor));
+    OK(bruit_text_insert_at(two, &anchor, "67", T));
+    CHECK(is(two, "No. 567!"));
+    OK(bruit_text_delete_at(two, &anchor, 2));
+    OK(bruit_text_delete_at(two, &anchor, 1));
+    EQ(bruit_text_delete_at(two, &anchor, 2), BRUIT_E_CHANGED);
+    OK(bruit_data_wait(two, 0, 1, PATIENCE_MS));
+    CHECK(is(one, "No. 5!"));
+
     /* A copy that follows the edits is the same text. */
     static copy first = {PTHREAD_MUTEX_INITIALIZER, "", 0, 0, 0, 0}, later = {PTHREAD_MUTEX_INITIALIZER, "", 0, 0, 0, 0};
     uint64_t subscription = 0;

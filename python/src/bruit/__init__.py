@@ -53,7 +53,7 @@ from bruit._native import HybridClock, Member, Members, Message, Rate, Ring, Run
 from bruit._node import Node
 from bruit._same_machine import SameMachine
 from bruit._states import MemberState, NodeState
-from bruit._text import Edit, Text, TextWatch
+from bruit._text import Edit, Insertion, Text, TextWatch
 from bruit._transactions import Comparison, Delete, Operand, Put
 from bruit.errors import (
     AddressError,
@@ -175,6 +175,7 @@ __all__ = [
     "Group",
     "HandleError",
     "HybridClock",
+    "Insertion",
     "InvalidError",
     "IoError",
     "JoinDone",

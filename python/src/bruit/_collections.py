@@ -9,6 +9,7 @@ resolves conflicts.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, MutableMapping, MutableSet, ValuesView
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Literal, Optional, TypeVar, Union, overload
@@ -16,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Optional, TypeVar, Unio
 from bruit import _native
 from bruit._convert import Duration, seconds
 from bruit._iterators import Stream
-from bruit.errors import ChangedError, InvalidError
+from bruit.errors import ChangedError, InvalidError, NotFoundError
 
 if TYPE_CHECKING:
     from bruit._exchange import Exchange
@@ -83,8 +84,8 @@ class Watch(Stream[Entry[V]]):
     def position(self) -> Optional[int]:
         """A position from which another watch can resume: ``flags.watch(position=watch.position)``.
 
-        The position advances only when all pending changes have been read, so the resumed watch misses nothing but may repeat
-        changes. None until all the initial keys have been read.
+        The position advances only when all pending changes have been read, so the resumed watch misses nothing. It repeats
+        only what you have read since. None until all the initial keys have been read.
         """
         return self._native.position
 
@@ -220,7 +221,34 @@ class Waits(Shared[V, Write]):
         return exchange_of(self._opened._exchange(member, seconds(timeout, "timeout")))
 
 
-class MapBase(_native.Map, Shared[bytes, W], MutableMapping[str, bytes]):
+class Expiring(Shared[V, W]):
+    """The TTL methods of maps and sets."""
+
+    def ttl(self, key: Key) -> Optional[float]:
+        """Return the seconds until a key expires, or None if it never does. Raises `KeyError` if the key does not exist."""
+        try:
+            return self._opened._ttl(key)
+        except NotFoundError:
+            raise KeyError(key) from None
+
+    def touch(self, key: Key, ttl: Optional[Duration]) -> W:
+        """Replace a key's TTL, or remove it with None. Raises `KeyError` if the key does not exist.
+
+        This writes the current value again, so it competes with other members' concurrent writes like any other.
+        """
+        try:
+            return self._wrote(self._opened._touch(key, lifetime(ttl)))
+        except NotFoundError:
+            raise KeyError(key) from None
+
+
+def page_size(limit: int) -> int:
+    if isinstance(limit, bool) or not isinstance(limit, int) or limit < 1:
+        raise InvalidError(f"limit = {limit!r}: expected 1 or more")
+    return min(limit, sys.maxsize)
+
+
+class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
     """The base class of `bruit.Map` and `bruit.aio.Map`."""
 
     def __iter__(self) -> Iterator[str]:
@@ -229,6 +257,17 @@ class MapBase(_native.Map, Shared[bytes, W], MutableMapping[str, bytes]):
     def snapshot(self, prefix: Key = "") -> dict[str, bytes]:
         """Return the keys that start with `prefix` and their values, in byte order of the keys."""
         return self._items(prefix)
+
+    def scan(self, prefix: Key = "", *, after: Optional[Key] = None, limit: int = 1000) -> dict[str, bytes]:
+        """Return one page of `snapshot`: up to `limit` keys that follow `after`. Its cost does not depend on the size of the map.
+
+            key = None
+            while page := users.scan("user/", after=key):
+                for key, value in page.items(): ...
+
+        Pages are not one snapshot, but a key that exists throughout appears exactly once.
+        """
+        return self._scan(prefix, after, page_size(limit))
 
     # The default `Mapping` views look up each key lazily, by which time another member may have deleted it.
 
@@ -289,7 +328,8 @@ class MapBase(_native.Map, Shared[bytes, W], MutableMapping[str, bytes]):
 
     def popitem(self) -> tuple[str, bytes]:
         """Delete an arbitrary key and return it with its value. Raises `KeyError` if the map is empty."""
-        for key, value in self.snapshot().items():
+        while page := self.scan(limit=1):
+            key, value = page.popitem()
             if self._delete(key) is not None:
                 return key, value
         raise KeyError("popitem(): the map is empty")
@@ -343,7 +383,7 @@ class Map(MapBase[Write], Waits[bytes]):
     """
 
 
-class SetBase(_native.Collection, Shared[bool, W], MutableSet[str]):
+class SetBase(_native.Collection, Expiring[bool, W], MutableSet[str]):
     """The base class of `bruit.Set` and `bruit.aio.Set`."""
 
     @classmethod
@@ -357,6 +397,10 @@ class SetBase(_native.Collection, Shared[bool, W], MutableSet[str]):
     def snapshot(self, prefix: Key = "") -> set[str]:
         """Return the elements that start with `prefix`."""
         return set(self._keys(prefix))
+
+    def scan(self, prefix: Key = "", *, after: Optional[Key] = None, limit: int = 1000) -> list[str]:
+        """Return one page of the elements, like `Map.scan`."""
+        return list(self._scan(prefix, after, page_size(limit)))
 
     def add(self, value: Key, *, ttl: Optional[Duration] = None) -> W:  # type: ignore[override]
         """Add an element, and return a `Write` that can `wait` for acknowledgements. Errors are as for `Map.put`.
@@ -379,7 +423,8 @@ class SetBase(_native.Collection, Shared[bool, W], MutableSet[str]):
 
     def pop(self) -> str:
         """Remove and return an arbitrary element. Raises `KeyError` if the set is empty."""
-        for value in self:
+        while page := self.scan(limit=1):
+            value = page.pop()
             if self._delete(value) is not None:
                 return value
         raise KeyError("pop(): the set is empty")
@@ -416,6 +461,10 @@ class CounterBase(_native.Counters, Shared[int, W], Mapping[str, int]):
     def snapshot(self, prefix: Key = "") -> dict[str, int]:
         """Return the keys that start with `prefix` and their counts, in byte order of the keys."""
         return self._items(prefix)
+
+    def scan(self, prefix: Key = "", *, after: Optional[Key] = None, limit: int = 1000) -> dict[str, int]:
+        """Return one page of the keys and counts, like `Map.scan`."""
+        return self._scan(prefix, after, page_size(limit))
 
     def keys(self) -> KeysView[str]:
         """Return a snapshot of the keys."""

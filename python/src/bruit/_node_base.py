@@ -685,11 +685,14 @@ class NodeBase:
         Rates with the same name and different windows are independent. In other languages, a rate is a counter with the
         ``window`` option. Errors are as for `map`.
         """
+        return self._rate(name, window, Rate)
+
+    def _rate(self, name: str, window: Duration, kind: type[Rate]) -> Rate:
         span = seconds(window, "window")
         if not span:
             raise InvalidError(f"window = {window!r}: expected more than 0")
         opened = self._collection(_collections.COUNTER, name, span)
-        return self._rates.get((name, span)) or self._rates.setdefault((name, span), Rate(opened))
+        return self._rates.get((name, span)) or self._rates.setdefault((name, span), kind(opened))
 
     def _event_log(
         self,

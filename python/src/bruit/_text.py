@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import operator
 from dataclasses import dataclass
-from typing import Any, Optional, SupportsIndex, Union
+from typing import Any, Generic, Optional, SupportsIndex, Union
 
 from bruit import _native
-from bruit._collections import Shared, W, Waits, Watch, Write
+from bruit._collections import Others, Shared, W, Waits, Watch, Write
 from bruit._convert import Duration
 from bruit.errors import InvalidError, NotFoundError
 
@@ -50,6 +50,20 @@ def number(given: SupportsIndex, what: str) -> int:
     return found
 
 
+@dataclass(frozen=True)
+class Insertion(Generic[W]):
+    """The result of `Text.insert_at`."""
+
+    write: W
+    anchor: Anchor
+    """The anchor at the end of the inserted text."""
+
+    def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> Any:
+        """See `Write.wait`. With `bruit.aio`, await the result."""
+        write: Any = self.write
+        return write.wait(others, timeout)
+
+
 class TextBase(_native.Text, Shared[str, W]):
     """The base class of `bruit.Text` and `bruit.aio.Text`."""
 
@@ -83,6 +97,19 @@ class TextBase(_native.Text, Shared[str, W]):
         Concurrent insertions within the range survive. Errors are as for `insert`.
         """
         return self._wrote(self._delete_at(number(at, "at"), number(count, "count")))
+
+    def insert_at(self, anchor: Anchor, text: str) -> Insertion[W]:
+        """Insert `text` at an anchor, so that a remote edit cannot move the target. Errors are as for `insert` and `position`."""
+        write, end = self._insert_after(anchor, text)
+        return Insertion(self._wrote(write), end)
+
+    def delete_at(self, anchor: Anchor, count: SupportsIndex = 1) -> W:
+        """Delete the `count` characters before an anchor, like the backspace key, and return the `Write`.
+
+        If the anchored character is already deleted, nothing changes, and a `count` above 1 raises `ChangedError`. Other errors
+        are as for `insert_at`.
+        """
+        return self._wrote(self._delete_before(anchor, number(count, "count")))
 
     def anchor(self, at: SupportsIndex) -> Anchor:
         """Return a stable reference to index `at`, for example for a cursor. `position` resolves it after later edits."""

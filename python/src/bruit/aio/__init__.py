@@ -24,7 +24,7 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Iterable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, overload
+from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, cast, overload
 
 from bruit import _convert, _keys, _logging, _loop_waker, _message, _text
 from bruit._callbacks import Handler
@@ -44,7 +44,7 @@ from bruit._node_base import NodeBase
 from bruit._wait_for import Want, check_want, ended, is_satisfied, not_in_time
 from bruit.aio._agreement import AgreedKeys, Election, Lock, only_one
 from bruit.aio._bytestream import ByteStream
-from bruit.aio._collections import Counter, Flag, Map, Register, Set, Text, Write
+from bruit.aio._collections import Counter, Flag, Map, Rate, Register, Set, Text, Write
 from bruit.aio._eventlog import Appended, EventLog
 from bruit.aio._groups import Group, MemberChanges
 from bruit.aio._handlers import (
@@ -75,6 +75,7 @@ __all__ = [
     "MapOf",
     "MessageStream",
     "Node",
+    "Rate",
     "Register",
     "Set",
     "Subscription",
@@ -512,6 +513,10 @@ class Node(NodeBase):
             return Set(self._collection(SET, key), self)
         self._set_option(key, value)
         return None
+
+    def rate(self, name: str, window: Duration = 1.0) -> Rate:
+        """See `bruit.Node.rate`."""
+        return cast(Rate, self._rate(name, window, Rate))
 
     def counter(self, name: str) -> Counter:
         """See `bruit.Node.counter`."""

@@ -132,3 +132,15 @@ class Flag(FlagBase[Write], Waits[bool]):
 
 class Text(TextBase[Write], Waits[str]):
     """The asyncio version of `bruit.Text`. Await only the calls that wait: ``await notes.insert(0, "hello").wait()``."""
+
+
+class Rate(_native.Rate):
+    """The asyncio version of `bruit.Rate`."""
+
+    def __init__(self, counter: _native.Collection) -> None:
+        self._counter = counter
+
+    async def settled(self, timeout: Optional[Duration] = None) -> Rate:  # type: ignore[override]
+        """See `bruit.Rate.settled`."""
+        await finished(self._counter._settled(seconds(timeout, "timeout")))
+        return self
