@@ -43,7 +43,8 @@ class Group:
         self._script, self._directory = script, directory
 
     def start(self, name: str, **options: Any) -> None:
-        options = {**OPTIONS, "bind": "127.0.0.1:0", "seeds": [self.client.address], "data_dir": str(self._directory / name), **options}
+        defaults = {"bind": "127.0.0.1:0", "seeds": [self.client.address], "data_dir": str(self._directory / name)}
+        options = {**OPTIONS, **defaults, **options}
         self.members[name] = self._script(MEMBER, name, json.dumps(options))
         self.members[name].expect("up", TIMEOUT)
 
