@@ -130,7 +130,8 @@ def test_run_once(example):
         seeds = [workers[0].expect("a at ")] if not seeds else seeds
     for worker in workers:
         worker.type("2026-01-01")
-    results = [worker.expect("report of 2026-01-01, number ") for worker in workers]
+    # A new group grants nothing for a lease.
+    results = [worker.expect("report of 2026-01-01, number ", 50) for worker in workers]
     assert len(set(results)) == 1, "one worker ran it, and the others have its result"
     for worker in workers:
         worker.process.stdin.close()

@@ -284,7 +284,8 @@ def test_thousands_of_handlers_take_no_descriptor_each(script):
 
         asyncio.run(main())
     """
-    assert script(program).succeed(50) == "0\n"
+    # A late probe can open a connection meanwhile.
+    assert int(script(program).succeed(50)) < 10
 
 
 def test_a_registration_without_a_descriptor_raises(script):

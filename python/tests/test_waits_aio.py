@@ -102,8 +102,8 @@ def test_a_thousand_waiters_need_no_thread_and_end_with_their_node(kind: str) ->
             # Appends finish in order, so no earlier one is in progress after this.
             await nodes.a.log("orders").append(b"")
             assert [repr(task.exception()) for task in waiters if task.done()] == []
-            # The nodes may start a few of their own meanwhile.
-            assert count("task") < threads + 5 and count("fd") < descriptors + 5
+            # The nodes may start a few of their own meanwhile, and the voters try to reconnect.
+            assert count("task") < threads + 5 and count("fd") < descriptors + 20
             await asyncio.gather(nodes.a.stop(), nodes.newcomer.stop())
             ends = await asyncio.gather(*waiters, return_exceptions=True)
             assert kind == "keys" or all(isinstance(end, (bruit.CanceledError, bruit.StateError)) for end in ends), ends[0]
