@@ -461,8 +461,8 @@ pub unsafe extern "C" fn bruit_data_siblings(
 ///             printf("%s is gone\n", (const char *)entry->key);
 ///     }
 ///
-/// To resume, pass an entry's `position` as `from`. Only later changes are reported, and none repeats if the
-/// callback had caught up. A position is valid for the last 4,096 changes, while the collection stays open on this node;
+/// To resume, pass an entry's `position` as `from`. Only later changes are reported, although the last one before
+/// them may repeat. A position is valid for the last 4,096 changes, while the collection stays open on this node;
 /// otherwise the first entry is BRUIT_ENTRY_GAP. In a log, a position is valid while the store retains the event
 /// before it, even across restarts, but only on this member. For BRUIT_DATA_AGREED, `from` must be 0; resume with
 /// bruit_data_watch_since().

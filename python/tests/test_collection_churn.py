@@ -1,4 +1,4 @@
-"""Collections whose keys come and go: file sizes, TTLs, pages, resumed watches and anchored edits."""
+"""Collections whose keys come and go: file sizes, TTLs, pages and anchored edits."""
 
 from __future__ import annotations
 
@@ -112,17 +112,6 @@ def test_a_nested_collection_scans_only_its_own_keys(node):
     for owner, item in ("ann", "a"), ("ann", "b"), ("bob", "c"):
         carts[owner].add(item)
     assert carts["ann"].scan(after="a") == ["b"]
-
-
-def test_a_resumed_watch_repeats_nothing_and_misses_no_second_write(node):
-    shared = node.map("m").settled(20)
-    shared["k"] = "1"
-    with shared.watch(timeout=0) as watch:
-        assert len(list(watch)) == 1
-        position = watch.position
-    assert list(shared.watch(position=position, timeout=0)) == []
-    shared["k"] = "2"
-    assert [change.value for change in shared.watch(position=position, timeout=0)] == [b"2"]
 
 
 def test_a_settled_rate_counts_the_events_of_other_members(node):

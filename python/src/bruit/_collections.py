@@ -84,8 +84,8 @@ class Watch(Stream[Entry[V]]):
     def position(self) -> Optional[int]:
         """A position from which another watch can resume: ``flags.watch(position=watch.position)``.
 
-        The position advances only when all pending changes have been read, so the resumed watch misses nothing. It repeats
-        only what you have read since. None until all the initial keys have been read.
+        The position advances only when all pending changes have been read, so the resumed watch misses nothing but may repeat
+        changes. None until all the initial keys have been read.
         """
         return self._native.position
 

@@ -18,7 +18,6 @@ use bruit_os::lock::{Mutex, MutexGuard};
 use bruit_os::{clock, heap};
 use bruit_proto::blob::Blob;
 use bruit_proto::crdt::batch::{Operation, Write};
-use bruit_proto::crdt::entry_view::DataEntry;
 use bruit_proto::crdt::journal::JournalFile;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::{self, Kind, Replica};
@@ -94,7 +93,7 @@ impl Inner {
         match from.map(|from| self.changes.since(from.0)) {
             Some(Some(keys)) => {
                 let keys = keys.filter(|(_, key)| key.starts_with(queue.prefix()));
-                keys.for_each(|(position, key)| push(*position, Note::Key(key.clone())));
+                keys.for_each(|(position, key)| push(position, Note::Key(key.clone())));
             }
             gap_or_new => {
                 if gap_or_new.is_some() {
@@ -316,13 +315,6 @@ impl OpenCollection {
     /// Adds a watch. Returns whether there is something to read at once.
     pub fn add_watch(&self, node: &Arc<Shared>, queue: &Arc<WatchQueue>, from: Option<Position>) -> bool {
         self.locked(node, |replica| has_many(replica, queue.prefix()), |inner| inner.add_watch(queue, from))
-    }
-
-    /// Reads a key that a watch has taken from its queue at `position`. If no other change waits, the watch is up to date.
-    pub fn read_change(&self, queue: &WatchQueue, key: &[u8], position: u64) -> (Option<DataEntry>, Position) {
-        let Inner { session: Session { replica, .. }, changes, .. } = &*self.inner.lock();
-        let entry = replica.entries().get(key).and_then(|entry| replica.view(entry, clock::mono)).map(DataEntry::from);
-        (entry, Position(if position != BEGINNING && queue.is_drained() { changes.next() } else { position }))
     }
 
     pub fn remove_watch(&self, queue: &Arc<WatchQueue>) {
