@@ -226,6 +226,27 @@ pub unsafe extern "C" fn bruit_data_wait_async(
     })
 }
 
+/// Like bruit_data_wait_durable(), without blocking.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_wait_durable_async(
+    data: *mut bruit_data,
+    ticket: u64,
+    copies: c_int,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
+        let (collection, copies) = (shared.gossiped("separate durable wait")?.clone(), shared.copies(copies)?);
+        let completion = register(callback, user, free_fn, |done| collection.completion(done))?;
+        run(completion, async move { collection.wait_task(ticket, copies, true, wait).await.map(|()| 0) })
+    })
+}
+
 /// Like bruit_data_exchange(), without blocking. The callback's `result` is bruit_exchange.received.
 ///
 /// \return as described at bruit_done_fn.
@@ -627,7 +648,7 @@ fn completion_of(shared: &Shared, done: DoneFn) -> Result<Completion> {
 
 async fn wait_task(shared: &Shared, ticket: u64, copies: Copies, wait: Wait) -> Result<()> {
     match shared {
-        Shared::Gossiped(collection) => collection.wait_task(ticket, copies, wait).await,
+        Shared::Gossiped(collection) => collection.wait_task(ticket, copies, false, wait).await,
         Shared::Log(log) => log.wait_task(ticket, copies, wait).await,
         Shared::Agreed(keys) => keys.refresh_task(wait).await,
     }

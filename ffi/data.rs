@@ -53,7 +53,12 @@ pub const BRUIT_WRITE_IF: u32 = 2;
 pub const BRUIT_WRITE_IF_LOCAL: u32 = 4;
 /// bruit_write.flags, for bruit_data_transact(): delete the value when this member leaves, exits or loses its lease.
 /// Closing the handle does not delete it.
+///
+/// In a map or a set, without a TTL: the value lasts while this member is alive and has the collection open. No other
+/// member can replace or delete it.
 pub const BRUIT_WRITE_EPHEMERAL: u32 = 16;
+/// bruit_write.flags, with BRUIT_WRITE_DELETE: like BRUIT_WRITE_PREFIX, for exactly this key. It resets one counter.
+pub const BRUIT_WRITE_CLEAR: u32 = 32;
 
 /// bruit_data_wait(): wait for a majority of the replica set, counting this node.
 pub const BRUIT_MAJORITY: c_int = -1;
@@ -462,7 +467,8 @@ pub unsafe extern "C" fn bruit_data_siblings(
 ///     }
 ///
 /// To resume, pass an entry's `position` as `from`. Only later changes are reported, although the last one before
-/// them may repeat. A position is valid for the last 4,096 changes, while the collection stays open on this node;
+/// them repeats unless the option "exact_resume" is set.
+/// A position is valid for the last 4,096 changes, while the collection stays open on this node;
 /// otherwise the first entry is BRUIT_ENTRY_GAP. In a log, a position is valid while the store retains the event
 /// before it, even across restarts, but only on this member. For BRUIT_DATA_AGREED, `from` must be 0; resume with
 /// bruit_data_watch_since().
@@ -673,7 +679,10 @@ pub(crate) unsafe fn write_of<'a>(kind: CollectionKind, write: &bruit_write) -> 
         let text = "BRUIT_WRITE_IF needs consensus: expected a BRUIT_DATA_AGREED collection, or BRUIT_WRITE_IF_LOCAL";
         return Err(Error::new(Code::Unsupported, text));
     }
-    check_flags!(flags, BRUIT_WRITE_DELETE | BRUIT_WRITE_PREFIX | BRUIT_WRITE_IF_LOCAL)?;
+    check_flags!(
+        flags,
+        BRUIT_WRITE_DELETE | BRUIT_WRITE_PREFIX | BRUIT_WRITE_IF_LOCAL | BRUIT_WRITE_EPHEMERAL | BRUIT_WRITE_CLEAR
+    )?;
     // SAFETY: as promised.
     let (key, value) =
         unsafe { (bytes_or_text("key", write.key, write.key_len)?, bytes_or_text("value", write.value, write.len)?) };
@@ -683,6 +692,12 @@ pub(crate) unsafe fn write_of<'a>(kind: CollectionKind, write: &bruit_write) -> 
                 return Err(invalid("flags has BRUIT_WRITE_PREFIX: expected BRUIT_WRITE_DELETE as well"));
             }
             Operation::DeleteAll
+        }
+        _ if flags & BRUIT_WRITE_CLEAR != 0 => {
+            if flags & BRUIT_WRITE_DELETE == 0 {
+                return Err(invalid("flags has BRUIT_WRITE_CLEAR: expected BRUIT_WRITE_DELETE as well"));
+            }
+            Operation::Clear
         }
         _ if flags & BRUIT_WRITE_DELETE != 0 => Operation::Delete,
         CollectionKind::Set if value.is_empty() => Operation::Insert,
@@ -703,6 +718,7 @@ pub(crate) unsafe fn write_of<'a>(kind: CollectionKind, write: &bruit_write) -> 
     let mut converted = Write::new(key, operation);
     converted.life = (ttl_ms > 0).then(|| Duration::from_millis(ttl_ms));
     converted.if_version = is_conditional.then_some(version);
+    converted.is_ephemeral = flags & BRUIT_WRITE_EPHEMERAL != 0;
     Ok(converted)
 }
 

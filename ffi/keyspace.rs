@@ -1,9 +1,9 @@
-//! Paged scans and TTLs of maps, sets and counters.
+//! Paged scans, TTLs and durable waits of maps, sets and counters.
 
 use std::ffi::{c_int, c_void};
 use std::time::Duration;
 
-use crate::convert::{Out, bytes_or_text};
+use crate::convert::{Out, bytes_or_text, wait};
 use crate::data::{bruit_data, shared_of};
 use crate::entry::{Entry, bruit_entries};
 use crate::error::guard;
@@ -36,6 +36,53 @@ pub unsafe extern "C" fn bruit_data_scan(
         let page = shared.gossiped("pages")?.scan(prefix, after, limit)?;
         out.put(bruit_entries::give(page.iter().map(|entry| Entry::put(&entry.view())).collect()));
         Ok(0)
+    })
+}
+
+/// Like bruit_data_scan(), for the keys from `first` up to `end`. For the next page, append a zero byte to the last key.
+///
+/// \param end the first key that is not wanted, or NULL for no end.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_range(
+    data: *const bruit_data,
+    first: *const c_void,
+    first_len: usize,
+    end: *const c_void,
+    end_len: usize,
+    limit: usize,
+    out: *mut *mut bruit_entries,
+) -> c_int {
+    guard(|| {
+        let shared = shared_of(data)?;
+        // SAFETY: NULL, or that many bytes, or a string, and NULL or valid, as the caller promises.
+        let (first, out) = unsafe { (bytes_or_text("first", first, first_len)?, Out::new("out", out)?) };
+        // SAFETY: that many bytes, or a string, as the caller promises.
+        let end = (!end.is_null()).then(|| unsafe { bytes_or_text("end", end, end_len) }).transpose()?;
+        let page = shared.gossiped("ranges")?.range(first, end, limit)?;
+        out.put(bruit_entries::give(page.iter().map(|entry| Entry::put(&entry.view())).collect()));
+        Ok(0)
+    })
+}
+
+/// Like bruit_data_wait(), but counts only members that have fsynced the write, and also waits for this node's own fsync
+/// if it has a "data_dir". A `copies` of 0 waits for that alone.
+///
+/// \return as for bruit_data_wait(), or:
+///         - BRUIT_E_STATE: `copies` is 0, and this node has no "data_dir".
+///         - BRUIT_E_UNSUPPORTED: a log or BRUIT_DATA_AGREED, whose stored copies are always fsynced first.
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_data_wait_durable(
+    data: *mut bruit_data,
+    ticket: u64,
+    copies: c_int,
+    timeout_ms: c_int,
+) -> c_int {
+    guard(|| {
+        let shared = shared_of(data)?;
+        shared
+            .gossiped("separate durable wait")?
+            .wait_durable(ticket, shared.copies(copies)?, wait(timeout_ms)?)
+            .map(|()| 0)
     })
 }
 

@@ -2605,8 +2605,14 @@ int bruit_identity_certify(const char *authority_file,
 /**
  * bruit_write.flags, for bruit_data_transact(): delete the value when this member leaves, exits or loses its lease.
  * Closing the handle does not delete it.
+ *
+ * In a map or a set, without a TTL: the value lasts while this member is alive and has the collection open. No other
+ * member can replace or delete it.
  */
 #define BRUIT_WRITE_EPHEMERAL 16
+
+/** bruit_write.flags, with BRUIT_WRITE_DELETE: like BRUIT_WRITE_PREFIX, for exactly this key. It resets one counter. */
+#define BRUIT_WRITE_CLEAR 32
 
 /** bruit_data_wait(): wait for a majority of the replica set, counting this node. */
 #define BRUIT_MAJORITY (-1)
@@ -2941,7 +2947,8 @@ int bruit_data_siblings(const bruit_data *data, const void *key, size_t key_len,
  *     }
  *
  * To resume, pass an entry's `position` as `from`. Only later changes are reported, although the last one before
- * them may repeat. A position is valid for the last 4,096 changes, while the collection stays open on this node;
+ * them repeats unless the option "exact_resume" is set.
+ * A position is valid for the last 4,096 changes, while the collection stays open on this node;
  * otherwise the first entry is BRUIT_ENTRY_GAP. In a log, a position is valid while the store retains the event
  * before it, even across restarts, but only on this member. For BRUIT_DATA_AGREED, `from` must be 0; resume with
  * bruit_data_watch_since().
@@ -2980,6 +2987,29 @@ int bruit_data_scan(const bruit_data *data,
                     size_t after_len,
                     size_t limit,
                     bruit_entries **out);
+
+/**
+ * Like bruit_data_scan(), for the keys from `first` up to `end`. For the next page, append a zero byte to the last key.
+ *
+ * \param end the first key that is not wanted, or NULL for no end.
+ */
+int bruit_data_range(const bruit_data *data,
+                     const void *first,
+                     size_t first_len,
+                     const void *end,
+                     size_t end_len,
+                     size_t limit,
+                     bruit_entries **out);
+
+/**
+ * Like bruit_data_wait(), but counts only members that have fsynced the write, and also waits for this node's own fsync
+ * if it has a "data_dir". A `copies` of 0 waits for that alone.
+ *
+ * \return as for bruit_data_wait(), or:
+ *         - BRUIT_E_STATE: `copies` is 0, and this node has no "data_dir".
+ *         - BRUIT_E_UNSUPPORTED: a log or BRUIT_DATA_AGREED, whose stored copies are always fsynced first.
+ */
+int bruit_data_wait_durable(bruit_data *data, uint64_t ticket, int copies, int timeout_ms);
 
 /**
  * Gets the time until a map value or set element expires.
@@ -4030,6 +4060,19 @@ int bruit_data_wait_async(bruit_data *data,
                           bruit_done_fn callback,
                           void *user,
                           bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_wait_durable(), without blocking.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_wait_durable_async(bruit_data *data,
+                                  uint64_t ticket,
+                                  int copies,
+                                  int timeout_ms,
+                                  bruit_done_fn callback,
+                                  void *user,
+                                  bruit_free_fn free_fn);
 
 /**
  * Like bruit_data_exchange(), without blocking. The callback's `result` is bruit_exchange.received.

@@ -2106,7 +2106,8 @@ public:
         raw_.ttl_ms = static_cast<std::uint64_t>(time.count());
         return *this;
     }
-    /// For agreed::transact(): deletes the value when this member leaves, exits or loses its lease.
+    /// For agreed::transact(): deletes the value when this member leaves, exits or loses its lease. In a map or
+    /// a set, the value lasts while this member is alive and has the collection open.
     change &ephemeral() noexcept {
         raw_.flags |= BRUIT_WRITE_EPHEMERAL;
         return *this;
@@ -2190,6 +2191,13 @@ public:
         detail::check(bruit_data_scan(raw_, prefix.data(), prefix.size(), last, after ? after->size() : 0, limit, &page));
         return entries(page);
     }
+    /// Returns up to `limit` entries from the key `first` up to `end`, which is excluded.
+    entries range(std::string_view first, std::optional<std::string_view> end, std::size_t limit) const {
+        bruit_entries *page = nullptr;
+        const char *bound = !end ? nullptr : end->empty() ? "" : end->data();
+        detail::check(bruit_data_range(raw_, first.data(), first.size(), bound, end ? end->size() : 0, limit, &page));
+        return entries(page);
+    }
     /// Returns the time until a map value or set element expires, or zero if it never does. Throws BRUIT_E_NOT_FOUND.
     std::chrono::milliseconds ttl(std::string_view key) const {
         std::uint64_t left = 0;
@@ -2223,6 +2231,16 @@ public:
     void wait_async(int copies, std::chrono::milliseconds timeout, done_function done, std::uint64_t ticket = 0) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_data_wait_async(raw_, ticket, copies, rest...);
+        });
+    }
+    /// Like wait(), but counts only fsynced copies. See bruit_data_wait_durable().
+    void wait_durable(int copies, std::chrono::milliseconds timeout, std::uint64_t ticket = 0) {
+        detail::check(bruit_data_wait_durable(raw_, ticket, copies, detail::milliseconds(timeout)));
+    }
+    /// Like wait_durable(), without blocking.
+    void wait_durable_async(int copies, std::chrono::milliseconds timeout, done_function done, std::uint64_t ticket = 0) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_data_wait_durable_async(raw_, ticket, copies, rest...);
         });
     }
     /// Like write(), without blocking. `done` gets the ticket once `copies` members have the changes, as in wait().
@@ -2370,6 +2388,15 @@ public:
         : collection(at, BRUIT_DATA_COUNTER, name, options) {}
     void add(std::string_view key, std::int64_t number = 1) {
         detail::check(bruit_data_add(raw_, key.data(), key.size(), number));
+    }
+    /// Removes what this replica has seen of a key. A member that adds concurrently keeps its whole contribution.
+    void clear(std::string_view key) {
+        bruit_write reset{};
+        reset.size = sizeof reset;
+        reset.flags = BRUIT_WRITE_DELETE | BRUIT_WRITE_CLEAR;
+        reset.key = key.data();
+        reset.key_len = key.size();
+        detail::check(bruit_data_write(raw_, &reset, 1, nullptr));
     }
     /// Returns the sum over all members, or 0 for an unknown key.
     std::int64_t operator[](std::string_view key) const {

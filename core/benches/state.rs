@@ -10,6 +10,7 @@ mod nodes;
 #[path = "report/mod.rs"]
 mod report;
 
+use std::hash::{BuildHasher, RandomState};
 use std::hint::black_box;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
@@ -26,12 +27,13 @@ type Measurement = (&'static str, fn(&'static str));
 fn main() {
     let only = std::env::args().skip(1).find(|arg| !arg.starts_with("--")).unwrap_or_default();
     println!("shared collections: nodes of one process, loopback, sealed\n");
-    let rows: [Measurement; 5] = [
+    let rows: [Measurement; 6] = [
         ("map, local read: ns", read),
         ("rate, local addition: ns", add_to_rate),
         ("rate, local read: ns", read_rate),
         ("map, 10,000 keys of 100 B to all of ten", spread),
         ("map, a million keys put and removed: memory left", churn),
+        ("map, scaling from 100,000 to a million keys", scale),
     ];
     for (what, measure) in rows.into_iter().filter(|(what, _)| what.contains(&only)) {
         measure(what);
@@ -180,6 +182,70 @@ fn churn(what: &'static str) {
     let detail =
         format!("{before:.1} MB of the heap are in use before, {full:.0} MB with the keys, {after:.1} MB after");
     print(what, 100.0 * after / before - 100.0, "% more", 5.0, detail, "");
+}
+
+fn scale(_: &'static str) {
+    let median = |keys| {
+        let runs: Vec<_> = (0..5).map(|_| at_scale(keys)).collect();
+        std::array::from_fn::<_, 6, _>(|row| {
+            let mut values: Vec<f64> = runs.iter().map(|run| run[row]).collect();
+            values.sort_by(f64::total_cmp);
+            values[values.len() / 2]
+        })
+    };
+    let (small, large) = (median(100_000), median(1_000_000));
+    let rows = [
+        "map, growth of puts in order",
+        "map, growth of random puts",
+        "map, growth of a prefix scan",
+        "map, growth of a catch-up",
+        "map, growth of a restart",
+    ];
+    for (what, (small, large)) in rows.into_iter().zip(small.into_iter().zip(large)) {
+        print(what, large / small, "times", 15.0, format!("{small:.1} ms, then {large:.1} ms"), "");
+    }
+    print("map, memory of a small entry", large[5], "bytes", 120.0, "of a million".into(), "");
+}
+
+/// The milliseconds for the rows of [`scale`], and the bytes per entry.
+fn at_scale(keys: u64) -> [f64; 6] {
+    let time = |work: &mut dyn FnMut()| {
+        let start = Instant::now();
+        work();
+        start.elapsed().as_secs_f64() * 1e3
+    };
+    let open = |node: &Node| {
+        let map = node.collection(CollectionKind::Map, "bench").unwrap();
+        map.watch(b"none", None).unwrap().next(LONG).unwrap();
+        map
+    };
+    let fill = |map: &Collection, order: &[u64]| {
+        time(&mut || {
+            order
+                .iter()
+                .for_each(|n| _ = map.put(format!("{}/{:07}", n * 10 / keys, n).as_bytes(), b"value", None).unwrap())
+        })
+    };
+    let mut order: Vec<u64> = (0..keys).collect();
+    let in_order = fill(&Cluster::new(1, CollectionKind::Map).open[0], &order);
+    order.sort_by_cached_key(|n| RandomState::new().hash_one(n));
+    let (source, before) =
+        (nodes::node("source", None, None, &[("broadcast_window", "64KiB"), ("park_bytes", "0")]), in_use());
+    let map = open(&source);
+    let random = fill(&map, &order);
+    let scan = time(&mut || assert_eq!(map.list(b"3/").unwrap().len() as u64, keys / 10));
+    let directory = std::env::temp_dir().join(format!("bruit-bench-state-{}", std::process::id()));
+    let newcomer = nodes::node("copy", Some(&source), Some(&directory), &[]);
+    newcomer.settled(LONG).unwrap();
+    let (bytes, mut copy) = ((in_use() - before) * 1e6 / keys as f64, Vec::new());
+    let catch_up = time(&mut || copy.push(open(&newcomer)));
+    [newcomer, source].iter().for_each(|node| node.stop(LONG).unwrap());
+    let restarted = nodes::node("copy", None, Some(&directory), &[]);
+    let restart = time(&mut || copy.push(restarted.collection(CollectionKind::Map, "bench").unwrap()));
+    assert!(copy.iter().all(|copy| copy.len() as u64 == keys));
+    restarted.stop(LONG).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+    [in_order, random, scan, catch_up, restart, bytes]
 }
 
 /// The memory that was allocated and not freed, in MB.

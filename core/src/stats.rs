@@ -122,6 +122,7 @@ runtime_counters! {
     collections_unsaved: "collections that cannot now be written to data_dir",
     collection_disk_errors: "failed collection writes to data_dir",
     collection_files_damaged: "collection files opened with torn or corrupt records",
+    collections_parked: "collections that this node now keeps because their last replica has left",
 }
 
 /// A snapshot of a node's counters.

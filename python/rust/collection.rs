@@ -11,7 +11,7 @@ use bruit_core::Config;
 use bruit_core::crdt::messages::KEY_MAX;
 use bruit_core::crdt::nested;
 use bruit_core::error::{Code, Error};
-use bruit_core::runtime::{self, Change, CollectionKind, Copies, DataEntry, EntryView, Operation, Wait, Write};
+use bruit_core::runtime::{self, Blob, Change, CollectionKind, Copies, DataEntry, EntryView, Operation, Wait, Write};
 use pyo3::exceptions::{PyKeyError, PyTypeError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyInt, PyList, PyMemoryView, PyString, PyTuple};
@@ -72,6 +72,25 @@ pub struct Map;
 #[pyclass(frozen, subclass, mapping, extends = Collection, module = "bruit._native")]
 pub struct Counters;
 
+/// An iterator over a snapshot of the keys.
+#[pyclass(module = "bruit._native")]
+pub struct KeyIterator {
+    keys: Box<dyn Iterator<Item = Blob> + Send + Sync>,
+    of: Collection,
+}
+
+#[pymethods]
+impl KeyIterator {
+    fn __iter__(this: PyRef<'_, Self>) -> PyRef<'_, Self> {
+        this
+    }
+
+    fn __next__<'py>(&mut self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyString>>> {
+        self.of.0.owner.check()?;
+        self.keys.next().map(|key| key_text(py, &key[self.of.1.len()..])).transpose()
+    }
+}
+
 impl Collection {
     /// Returns the collection, for calls that do not check for a fork themselves.
     pub fn checked(&self) -> PyResult<&runtime::Collection> {
@@ -123,6 +142,14 @@ impl Collection {
             Arc::new(Opened { collection, is_closed: AtomicBool::new(false), owner: owner.clone() }),
             Inside::default(),
         ))
+    }
+
+    fn dict<'py>(&self, py: Python<'py>, entries: &[DataEntry]) -> PyResult<Bound<'py, PyDict>> {
+        let (items, kind) = (PyDict::new(py), self.kind());
+        for entry in entries {
+            items.set_item(key_text(py, &entry.key[self.1.len()..])?, shown(py, kind, entry))?;
+        }
+        Ok(items)
     }
 
     fn scan(
@@ -207,11 +234,24 @@ impl Collection {
         after: Option<&Bound<'_, PyAny>>,
         limit: usize,
     ) -> PyResult<Bound<'py, PyDict>> {
-        let (items, kind) = (PyDict::new(py), self.kind());
-        for entry in self.scan(py, prefix, after, limit)? {
-            items.set_item(key_text(py, &entry.key[self.1.len()..])?, shown(py, kind, &entry))?;
-        }
-        Ok(items)
+        self.dict(py, &self.scan(py, prefix, after, limit)?)
+    }
+
+    fn _range<'py>(
+        &self,
+        first: &Bound<'py, PyAny>,
+        end: Option<&Bound<'py, PyAny>>,
+        limit: usize,
+    ) -> PyResult<Bound<'py, PyDict>> {
+        let (first, end) = (self.key(first)?, end.map(|end| self.key(end)).transpose()?);
+        let mut page =
+            self.0.collection()?.range(first.as_bytes(), end.as_ref().map(|end| end.as_bytes()), limit).or_raise()?;
+        page.retain(|entry| entry.key.starts_with(&self.1));
+        self.dict(first.py(), &page)
+    }
+
+    fn _iter(&self) -> PyResult<KeyIterator> {
+        Ok(KeyIterator { keys: Box::new(self.0.collection()?.keys(&self.1).or_raise()?), of: self.same() })
     }
 
     fn _entry<'py>(&self, py: Python<'py>, key: &Bound<'_, PyAny>) -> PyResult<Option<RawEntry<'py>>> {
@@ -248,6 +288,26 @@ impl Collection {
         self.0.collection()?.insert(element.as_bytes(), life).or_raise()
     }
 
+    /// For a set, `value` is ignored.
+    fn _put_ephemeral(
+        &self,
+        key: &Bound<'_, PyAny>,
+        value: &Bound<'_, PyAny>,
+        ttl: Option<f64>,
+        if_local_version: Option<u64>,
+    ) -> PyResult<u64> {
+        let (key, value) = (self.key(key)?, written(value)?);
+        let operation =
+            if self.kind() == CollectionKind::Set { Operation::Insert } else { Operation::Put(value.as_bytes()) };
+        let mut write = Write::new(key.as_bytes(), operation);
+        (write.is_ephemeral, write.life, write.if_version) = (true, seconds(ttl)?, if_local_version);
+        self.0.collection()?.write_all(&[write]).or_raise()
+    }
+
+    fn _clear(&self, key: &Bound<'_, PyAny>) -> PyResult<u64> {
+        self.0.collection()?.write_all(&[Write::new(self.key(key)?.as_bytes(), Operation::Clear)]).or_raise()
+    }
+
     fn _ttl(&self, key: &Bound<'_, PyAny>) -> PyResult<Option<f64>> {
         Ok(self.0.collection()?.ttl(self.key(key)?.as_bytes()).or_raise()?.map(|left| left.as_secs_f64()))
     }
@@ -270,10 +330,13 @@ impl Collection {
     /// Deletes all of this object's keys in one write. Returns None if there was nothing to delete.
     fn _delete_all(&self, py: Python<'_>) -> PyResult<Option<u64>> {
         let collection = self.0.collection()?;
-        if self.__len__()? == 0 {
+        let is_empty = self.__len__()? == 0;
+        if is_empty && collection.is_complete() {
             return Ok(None);
         }
-        py.detach(|| collection.write_all(&[Write::new(&self.1, Operation::DeleteAll)])).map(Some).or_raise()
+        py.detach(|| collection.write_all(&[Write::new(&self.1, Operation::DeleteAll)]))
+            .map(|write| (!is_empty).then_some(write))
+            .or_raise()
     }
 
     /// Returns the nested collection under `outer`.
@@ -294,10 +357,11 @@ impl Collection {
     }
 
     /// Waits for `others` members to acknowledge a write: a count, -1 for a majority, or -2 for all.
-    fn _wait(&self, py: Python<'_>, write: u64, others: i64, timeout: Option<f64>) -> PyResult<()> {
+    fn _wait(&self, py: Python<'_>, write: u64, others: i64, durable: bool, timeout: Option<f64>) -> PyResult<()> {
         let (others, collection) = (copies(others), self.0.collection()?);
-        let begin = |f| collection.wait_start(write, others, f);
-        let check = || collection.wait(write, others, Wait::Now);
+        let begin = |f| wait_start(collection, write, others, durable, f);
+        let wait = if durable { runtime::Collection::wait_durable } else { runtime::Collection::wait };
+        let check = || wait(collection, write, others, Wait::Now);
         acknowledgement(py, &self.0.owner, timeout, begin, |id| collection.stop_waiting(id), check)
     }
 
@@ -308,12 +372,13 @@ impl Collection {
         py: Python<'_>,
         write: u64,
         others: i64,
+        durable: bool,
         waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<Option<u64>> {
         let (others, collection) = (copies(others), self.0.collection()?);
         let mut waiter = Waiter::new(waker.get(), token);
-        py.detach(|| collection.wait_start(write, others, move || waiter.end(None))).or_raise()
+        py.detach(|| wait_start(collection, write, others, durable, move || waiter.end(None))).or_raise()
     }
 
     fn _stop_waiting(&self, wait: u64) {
@@ -379,6 +444,16 @@ impl Collection {
         let watch = py.detach(|| collection.watch(prefix, position.map(runtime::Position::from))).or_raise()?;
         Ok(Subscription::new(Watch::new(watch, collection.kind(), self.1.len(), position)?, &self.0.owner))
     }
+}
+
+fn wait_start(
+    of: &runtime::Collection,
+    write: u64,
+    others: Copies,
+    is_durable: bool,
+    f: impl FnOnce() + Send + 'static,
+) -> Result<Option<u64>, Error> {
+    if is_durable { of.wait_durable_start(write, others, f) } else { of.wait_start(write, others, f) }
 }
 
 /// An event loop that waits for acknowledgements. It is notified exactly once: on success, or when this is dropped.

@@ -64,6 +64,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<loop_waker::LoopWaker>()?;
     module.add_class::<collection::Collection>()?;
     module.add_class::<collection::Counters>()?;
+    module.add_class::<collection::KeyIterator>()?;
     module.add_class::<collection::Map>()?;
     module.add_class::<dialing::Dials>()?;
     module.add_class::<finding::Searches>()?;

@@ -1,4 +1,4 @@
-"""Collections whose keys come and go: file sizes, TTLs, pages and anchored edits."""
+"""Collections whose keys come and go: file sizes, TTLs, pages, resumed watches and anchored edits."""
 
 from __future__ import annotations
 
@@ -114,6 +114,17 @@ def test_a_nested_collection_scans_only_its_own_keys(node):
     assert carts["ann"].scan(after="a") == ["b"]
 
 
+def test_a_resumed_watch_repeats_nothing_and_misses_no_second_write(node):
+    shared = node.map("m").settled(20)
+    shared["k"] = "1"
+    with shared.watch(timeout=0) as watch:
+        assert len(list(watch)) == 1
+        position = watch.position
+    assert list(shared.watch(position=position, timeout=0)) == []
+    shared["k"] = "2"
+    assert [change.value for change in shared.watch(position=position, timeout=0)] == [b"2"]
+
+
 def test_a_settled_rate_counts_the_events_of_other_members(node):
     async def count() -> int:
         async with bruit.aio.Node("c", bind="127.0.0.1:0", seeds=[node.address]) as new:
@@ -138,3 +149,23 @@ def test_a_remote_edit_does_not_move_an_anchored_edit(bruit_cluster):
         a.delete_at(typed.anchor, 2)
     with pytest.raises(bruit.InvalidError, match="at most 1,"):
         a.delete_at(a.anchor(1), 2)
+
+
+def test_iteration_is_a_snapshot_and_a_range_spans_pages(node):
+    shared, keys = node.map("m"), [f"{number:04}" for number in range(1000)]
+    shared.update(dict.fromkeys(keys, "v"))
+    assert list(shared.range("0100", "0900")) == [(key, b"v") for key in keys[100:900]]
+    iterator = iter(shared)
+    shared.clear()
+    shared["later"] = "v"
+    assert list(iterator) == keys
+
+
+def test_clearing_a_counter_key_leaves_longer_keys(node):
+    hits = node.counter("hits")
+    hits.add(5, key="page/7")
+    hits.add(1, key="page/70")
+    hits.clear("page/7")
+    assert hits.snapshot() == {"page/70": 1}
+    hits.add(key="page/7")
+    assert hits["page/7"] == 1

@@ -621,6 +621,8 @@ static void call_about_data(bruit_node *node) {
         uint64_t ttl_ms = 0;
         take_entries(R(bruit_data_list(*data, key, key_len, &all)), &all);
         take_entries(R(bruit_data_scan(*data, NULL, 0, key, key_len, 3, &all)), &all);
+        take_entries(R(bruit_data_range(*data, NULL, 0, key, key_len, 3, &all)), &all);
+        R(bruit_data_wait_durable(*data, 0, 1, 0));
         R(bruit_data_ttl(*data, key, key_len, &ttl_ms));
         R(bruit_data_touch(*data, key, key_len, ttl_ms));
         break;

@@ -166,6 +166,24 @@ void test_sets_and_counters(void) {
     EQ(part->number, is_own ? 2500 : 2450 - 4951);
     bruit_entries_free(parts);
 
+    bruit_write reset = value("page", NULL), present = value("ann", NULL);
+    reset.flags = BRUIT_WRITE_DELETE | BRUIT_WRITE_CLEAR;
+    OK(bruit_data_add(hits[1], "pages", T, 1));
+    OK(bruit_data_write(hits[1], &reset, 1, NULL));
+    OK(bruit_data_wait(hits[1], 0, 1, PATIENCE_MS));
+    OK(bruit_data_range(hits[0], "page", T, "q", T, 5, &parts));
+    EQ(bruit_entries_len(parts), 1);
+    STREQ(bruit_entries_at(parts, 0)->key, "pages");
+    bruit_entries_free(parts);
+    EQ(bruit_data_wait_durable(hits[1], 0, 0, 0), BRUIT_E_STATE);
+
+    present.flags = BRUIT_WRITE_EPHEMERAL;
+    OK(bruit_data_write(bans[0], &present, 1, NULL));
+    EVENTUALLY(count(bans[1], "ann") == 1);
+    OK(bruit_data_close(bans[0]));
+    EVENTUALLY(count(bans[1], "ann") == 0);
+    bans[0] = opened(nodes[0], BRUIT_DATA_SET, "bans");
+
     for (int n = 0; n < 2; n++) {
         OK(bruit_data_close(bans[n]));
         OK(bruit_data_close(hits[n]));

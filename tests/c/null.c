@@ -391,6 +391,10 @@ void test_null_pointers(void) {
     ROW(bruit_data_ttl(NULL, "k", 1, &ttl_ms), BRUIT_E_HANDLE);
     ROW(bruit_data_ttl(data, NULL, 1, &ttl_ms), BRUIT_E_INVALID);
     ROW(bruit_data_ttl(data, "k", 1, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_range(NULL, "k", 1, NULL, 0, 1, &entries), BRUIT_E_HANDLE);
+    ROW(bruit_data_range(data, NULL, 1, NULL, 0, 1, &entries), BRUIT_E_INVALID);
+    ROW(bruit_data_range(data, "k", 1, NULL, 0, 1, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_wait_durable(NULL, 0, 1, 0), BRUIT_E_HANDLE);
     ROW(bruit_data_touch(NULL, "k", 1, 0), BRUIT_E_HANDLE);
     ROW(bruit_data_touch(data, NULL, 1, 0), BRUIT_E_INVALID);
     ROW(bruit_data_siblings(NULL, "k", 1, &entries), BRUIT_E_HANDLE);
@@ -438,7 +442,9 @@ void test_null_pointers(void) {
     ROW(bruit_data_write_async(data, NULL, 0, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_write_async(data, NULL, 1, 0, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_wait_async(NULL, 0, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_wait_durable_async(NULL, 0, 0, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_wait_async(data, 0, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_wait_durable_async(data, 0, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_set_voters_async(NULL, "a", -1, null_done, NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_node_set_voters_async(node, NULL, -1, null_done, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_set_voters_async(node, "a", -1, NULL, NULL, NULL), BRUIT_E_INVALID);

@@ -20,6 +20,7 @@ Members write:
     log_attempt   id, size, writer            a batch of events, and the thread that appends it
     map_written, log_written   id             the local call returned
     map_acked, log_acked       id, others     wait(others) returned
+    count_attempt, count_written, count_acked   the same for an addition of 1; `others` may be "durable"
     leave_attempt                             leave() is about to be called
     left          call                        leave() returned without an error
     opened        entries                     the map directly after opening
@@ -36,7 +37,7 @@ The controller writes:
     loss          of, since, disk             what that member held in memory since `since` is gone; with `disk`, its files too
     majority_lost                             a majority of the voters' runs is about to end
     era           era                         from now on members use fresh agreed keys
-    checkpoint    call, members               every member had everything that was acknowledged before `call`
+    checkpoint    call, members, runs         every member had everything that was acknowledged before `call`
 """
 
 from __future__ import annotations

@@ -48,7 +48,7 @@ class Member:
         return [member.name for member in self._node.members().alive]
 
     def contents(self) -> dict[str, object]:
-        return {"entries": self._workloads.entries(), "events": self._workloads.events()}
+        return {"entries": self._workloads.entries(), "events": self._workloads.events(), **self._workloads.churn.contents()}
 
     def begin_era(self, era: int) -> None:
         self._workloads.era = era

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from typing import Callable
 
-from .checks import logs, maps
+from .checks import churn, logs, maps
 from .checks.durability import Durability
 from .cluster import Cluster, Refused
 from .history import Finding, Violation
@@ -38,7 +38,9 @@ def recover(cluster: Cluster) -> None:
 
     call = time.monotonic()
     eventually(cluster, lambda: losses(cluster, call))
-    cluster.record("checkpoint", call=call, members=[member.name for member in cluster.members if member.is_trusted])
+    trusted = [member.name for member in cluster.members if member.is_trusted]
+    runs = {opened["member"]: opened["run"] for opened in cluster.history["opened"] if opened["member"] in trusted}
+    cluster.record("checkpoint", call=call, members=trusted, runs=runs)
 
 
 def eventually(cluster: Cluster, check: Callable[[], list[Finding]]) -> None:
@@ -83,6 +85,8 @@ def losses(cluster: Cluster, call: float) -> list[Finding]:
     findings = [
         *maps.check_replicas(history, durability, call, {name: copy["entries"] for name, copy in contents.items()}),
         *logs.check_replicas(history, durability, call, {name: copy["events"] for name, copy in contents.items()}),
+        *churn.check_counts(history, durability, call, contents),
+        *(churn.check_runs(history, contents) if cluster.has_transactions else ()),
     ]
     if findings:
         (cluster.directory / "replicas.json").write_text(json.dumps(contents))

@@ -12,6 +12,7 @@ from typing import Any, Callable, Literal
 
 import bruit
 
+from .churn import Churn
 from .history import Recorder, Stage
 
 # Errors that faults cause. Any other error is a finding.
@@ -52,13 +53,14 @@ class Workloads:
         self.opened_with = self.entries()
         self._log = node.log("log")
         self._feed = node.log("feed", keep_events=FEED_KEEPS)
+        self.churn = Churn(node, record, run, has_transactions)
 
     def all(self) -> list[Callable[[], None]]:
         """The loops, one for each thread."""
         loops = [self.write_map, self.append_log, self.read_feed, self.use_keys, self.hold_briefly, self.hold_for_leases]
         if self._has_transactions:
             loops += [self.write_rows, self.read_rows, self.write_bursts, self.write_guarded, self.watch_changes]
-        return loops
+        return [*loops, self.count]
 
     def entries(self) -> dict[str, int]:
         """The stage of each key in this member's copy of the map."""
@@ -246,6 +248,10 @@ class Workloads:
                 wait(others, CALL_TIMEOUT)
                 self._record(kind, id=name, others=others)
 
+    def count(self) -> None:
+        for _ in self._paced(LOG_PAUSE):
+            self.churn.add_and_wait(self._random, CALL_TIMEOUT)
+
     # The logs
 
     def append_log(self) -> None:
@@ -288,6 +294,7 @@ class Workloads:
         """All that a script does before it exits: it writes, and waits for nothing."""
         self._write_entry(self._unique(), Stage.CREATED, wait=False)
         self._append_batch(2, wait=False)
+        self.churn.add()
 
     def _unique(self) -> str:
         return f"{self._run}/{next(self._numbers)}"

@@ -25,6 +25,12 @@ pub fn wall() -> Wall {
     millis(libc::CLOCK_REALTIME)
 }
 
+/// The wall clock minus [`mono`] in nanoseconds. It changes only when the wall clock steps.
+pub fn wall_offset() -> Option<u64> {
+    // Being preempted between the two readings makes a sample too low.
+    (0..3).filter_map(|_| Some(read(libc::CLOCK_REALTIME)?.wrapping_sub(mono().as_nanos()))).max()
+}
+
 fn millis(clock: libc::clockid_t) -> Wall {
     Wall(read(clock).unwrap_or(0) / 1_000_000)
 }

@@ -17,6 +17,7 @@
 //! | `spawn` | starting and identifying threads |
 //! | `fork` | fork detection, and cleanup in the child |
 //! | `process` | proof that another process has exited |
+//! | `locker` | shared memory that keeps a writer id across a crash |
 //! | `heap` | returning free memory to the system |
 //! | `random` | random bytes |
 //! | `durable` | directories and renames that survive a power failure |
@@ -46,6 +47,8 @@ pub mod heap;
 #[allow(unsafe_code)]
 pub mod interfaces;
 pub mod lock;
+#[allow(unsafe_code)]
+pub mod locker;
 #[allow(unsafe_code)]
 pub mod poll;
 #[allow(unsafe_code)]

@@ -10,6 +10,7 @@ mod builder;
 mod file;
 #[doc(hidden)]
 pub mod line;
+pub mod open_list;
 mod options;
 #[doc(hidden)]
 pub mod proxy;

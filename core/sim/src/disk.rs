@@ -112,12 +112,21 @@ impl Disk {
 
     /// A new disk with a snapshot of all files.
     pub fn back_up(&self, seed: u64) -> Disk {
+        self.copy(seed, |file| &file.seen)
+    }
+
+    /// The same with only what is synced.
+    pub fn synced(&self) -> Disk {
+        self.copy(0, |file| &file.safe)
+    }
+
+    fn copy(&self, seed: u64, bytes: fn(&Bytes) -> &Vec<u8>) -> Disk {
         let (backup, content) = (Disk::new(seed), self.content());
         for (name, &id) in &content.names {
-            let Bytes { seen, grows, .. } = &content.files[id];
+            let (seen, grows) = (bytes(&content.files[id]), content.files[id].grows);
             let mut copy = backup.content();
             let id = copy.files.len();
-            copy.files.push(Bytes { seen: seen.clone(), safe: seen.clone(), grows: *grows, ..Bytes::default() });
+            copy.files.push(Bytes { seen: seen.clone(), safe: seen.clone(), grows, ..Bytes::default() });
             copy.names.insert(name.clone(), id);
         }
         backup

@@ -34,7 +34,7 @@ use self::machine::{Machine, Node};
 use self::packets::Parcel;
 pub use self::packets::PendingPacket;
 use self::prefetch::Prefetcher;
-pub use self::replicas::{FlushHook, Told, small_sizes};
+pub use self::replicas::{FlushHook, Inheritance, Lockers, Told, small_sizes};
 pub use self::seen::{Fates, KINDS, Traffic};
 use crate::faulty_network::{Loss, Network, Paths};
 use crate::queue::Queue;

@@ -33,6 +33,7 @@ const GAUGES: &[&str] = &[
     "collection_keys",
     "collections",
     "collections_unsaved",
+    "collections_parked",
     "replica_sets_unknown",
     "replicas_missing",
     "event_log_bytes",

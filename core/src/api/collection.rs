@@ -1,5 +1,6 @@
 //! The public handle of a collection: a CRDT map, set or counter that members share by name.
 
+mod keys;
 mod text;
 mod watch;
 
@@ -18,7 +19,7 @@ use bruit_proto::crdt::exchange::Exchange;
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::replication::partners::Choice;
-use bruit_proto::replication::peers::Copies;
+use bruit_proto::replication::peers::{Copies, Demand};
 use bruit_proto::time::Duration;
 
 pub use self::text::SharedText;
@@ -188,7 +189,9 @@ impl Collection {
     }
 
     /// Deletes a map key or a set element. A concurrent write by another member survives. Returns `None` if there was
-    /// nothing to delete, and `E_UNSUPPORTED` for a counter.
+    /// nothing to delete, and `E_UNSUPPORTED` for a counter, which has [`Operation::Clear`].
+    ///
+    /// Before the first sync it also deletes the older values that have not arrived yet, even if it returns `None`.
     pub fn delete(&self, key: &[u8]) -> Result<Option<u64>> {
         self.write(key, |replica| replica.delete(clock::now(), key))
     }
@@ -224,12 +227,28 @@ impl Collection {
     /// - `E_CANCELED`: the node or the collection was closed during the call.
     /// - `E_INVALID`: there is no such write.
     pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
-        self.0.caller().wait(write, copies, wait)
+        self.0.caller().wait(write, copies.into(), wait)
+    }
+
+    /// Like [`Collection::wait`], but counts only members that have fsynced the write, and also waits for this node's own fsync if
+    /// it has a `data_dir`. `Copies::Others(0)` waits for that alone, and returns `E_STATE` without a `data_dir`.
+    pub fn wait_durable(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
+        self.0.caller().wait(write, Demand { copies, is_durable: true }, wait)
+    }
+
+    /// Non-blocking form of [`Collection::wait_durable`]. See [`Collection::wait_start`].
+    pub fn wait_durable_start(
+        &self,
+        write: u64,
+        copies: Copies,
+        f: impl FnOnce() + Send + 'static,
+    ) -> Result<Option<u64>> {
+        self.0.caller().wait_start(write, Demand { copies, is_durable: true }, Box::new(f))
     }
 
     #[doc(hidden)]
-    pub async fn wait_task(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
-        self.0.caller().wait_task(write, copies, wait).await
+    pub async fn wait_task(&self, write: u64, copies: Copies, is_durable: bool, wait: Wait) -> Result<()> {
+        self.0.caller().wait_task(write, Demand { copies, is_durable }, wait).await
     }
 
     #[doc(hidden)]
@@ -243,7 +262,7 @@ impl Collection {
     /// Returns an ID for [`Collection::stop_waiting`], or `None` without calling `f` if the members already have the
     /// write.
     pub fn wait_start(&self, write: u64, copies: Copies, f: impl FnOnce() + Send + 'static) -> Result<Option<u64>> {
-        self.0.caller().wait_start(write, copies, Box::new(f))
+        self.0.caller().wait_start(write, copies.into(), Box::new(f))
     }
 
     /// Cancels a [`Collection::wait_start`], dropping its callback if it has not run yet.

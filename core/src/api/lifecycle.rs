@@ -14,7 +14,13 @@ impl Node {
     /// if another process is using the `data_dir`.
     pub fn start(&self) -> Result<()> {
         let shared = self.shared();
-        shared.services.admin.start(shared, &|| shared.start())
+        shared.services.admin.start(shared, &|| shared.start())?;
+        shared.services.replicas.open_configured(shared).map_err(|mut error| {
+            // The first error is the one to report.
+            let _ = self.stop(Wait::Now);
+            error.text = format!("option open: {}; the node has stopped", error.text);
+            error
+        })
     }
 
     /// Stops the node immediately, without notifying the cluster. You can call it more than once.

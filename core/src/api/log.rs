@@ -190,12 +190,12 @@ impl EventLog {
     /// events, including those from before the log was reopened. Fails like
     /// [`Collection::wait`](crate::runtime::Collection::wait).
     pub fn wait(&self, event: u64, copies: Copies, wait: Wait) -> Result<()> {
-        self.0.caller().wait(event, copies, wait)
+        self.0.caller().wait(event, copies.into(), wait)
     }
 
     #[doc(hidden)]
     pub async fn wait_task(&self, event: u64, copies: Copies, wait: Wait) -> Result<()> {
-        self.0.caller().wait_task(event, copies, wait).await
+        self.0.caller().wait_task(event, copies.into(), wait).await
     }
 
     #[doc(hidden)]
@@ -209,7 +209,7 @@ impl EventLog {
     /// Returns an ID for [`EventLog::stop_waiting`], or `None` without calling `f` if the members already have the
     /// event.
     pub fn wait_start(&self, event: u64, copies: Copies, f: impl FnOnce() + Send + 'static) -> Result<Option<u64>> {
-        self.0.caller().wait_start(event, copies, Box::new(f))
+        self.0.caller().wait_start(event, copies.into(), Box::new(f))
     }
 
     /// Cancels an [`EventLog::wait_start`], dropping its callback if it has not run yet.

@@ -105,6 +105,12 @@ impl WatchQueue {
         self.announce();
     }
 
+    /// Whether the reader has taken every note.
+    pub fn is_drained(&self) -> bool {
+        let state = self.state.lock();
+        state.notes.is_empty() && !state.is_closed
+    }
+
     pub fn is_closed(&self) -> bool {
         self.state.lock().is_closed
     }

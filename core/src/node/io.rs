@@ -86,8 +86,8 @@ impl Shared {
         }
     }
 
-    /// Lets voters on this machine prove that this process has exited. A node without the option `quorum` does not know at its start
-    /// that it will hold locks.
+    /// Lets voters and replicas on this machine prove that this process has exited. A node without the option `quorum` does not know at its start
+    /// that it will hold locks or data.
     pub fn mark_process(self: &Arc<Self>) {
         if let Some((sockets, run)) = self.peek(|live| (live.sockets.clone(), live.engine.local().run))
             && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))

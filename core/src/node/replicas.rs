@@ -36,7 +36,9 @@ use bruit_os::event_count::EventCount;
 use bruit_os::lock::Mutex;
 use bruit_os::{clock, spawn};
 use bruit_proto::Config;
+use bruit_proto::config::open_list::{self, Opened};
 use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::crdt::replica::Kind;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::Result;
 use bruit_proto::executor::closing::{self, HandOvers};
@@ -82,11 +84,33 @@ impl Replicas {
         self.collections.note_turn(&live.engine, out)
     }
 
-    /// Returns whether this node has written to a collection or log that it keeps only in memory.
+    /// Returns whether this node has written to a collection or log that it keeps only in memory, or has parked one.
     pub fn has_volatile_writes(&self, node: &Arc<Shared>) -> bool {
-        let is_volatile =
-            |open: &Replicated| open.session(|session| session.home() == Home::Memory && session.has_written());
+        let is_volatile = |open: &Replicated| {
+            open.session(|session| session.home() == Home::Memory && session.has_written() || session.is_parked())
+        };
         executor::all(&Member(node)).iter().any(is_volatile)
+    }
+
+    /// Opens what the option `open` names. Nothing closes these handles.
+    pub fn open_configured(&self, node: &Arc<Shared>) -> Result<()> {
+        let config = node.config.lock().clone();
+        open_list::items(&config).try_for_each(|(kind, name)| {
+            let mut options = Config::new();
+            (options.collection_bytes, options.collection_own_bytes) =
+                (config.collection_bytes, config.collection_own_bytes);
+            let kind = match kind {
+                Opened::Log => return self.logs.open(node, name, Default::default(), None, None).map(drop),
+                Opened::Map => Kind::Map,
+                Opened::Set => Kind::Set,
+                Opened::Text => Kind::Text,
+                Opened::Counter(window) => {
+                    options.window = window;
+                    Kind::Counter
+                }
+            };
+            self.collections.open(node, kind, name, Some(&options)).map(drop)
+        })
     }
 
     pub fn on_state_change(&self) {
@@ -161,17 +185,19 @@ impl Replicas {
         self.collections.join(deadline) && self.logs.join(deadline)
     }
 
-    /// The thread that removes lingering sessions. It ends when none is left, or when the node leaves or stops.
+    /// The thread that parks collections and removes lingering sessions. It ends when nothing is left, or when the node leaves or stops.
     fn run_reaper(&self, node: &Arc<Shared>) {
         let host = Member(node);
         self.progress.wait(None, || {
             if node.state() != NodeState::Running {
                 return true;
             }
+            self.collections.park_requested(node);
             let Some(finished) = closing::finished(&host) else {
                 self.has_reaper.store(false, SeqCst);
                 // A close may have counted on this thread just now.
-                return closing::finished(&host).is_none() || self.has_reaper.swap(true, SeqCst);
+                return closing::finished(&host).is_none() && !self.collections.has_requests()
+                    || self.has_reaper.swap(true, SeqCst);
             };
             for closed in &finished {
                 let _opening = match closed {
@@ -298,16 +324,24 @@ pub(crate) fn check_running(node: &Shared) -> Result<()> {
 }
 
 /// `what`: "collection" or "log".
-fn check_opening(node: &Shared, what: &str, name: &str) -> Result<()> {
+fn check_opening(node: &Arc<Shared>, what: &str, name: &str) -> Result<()> {
     node.check()?;
     check_name(what, name)?;
-    check_running(node)
+    check_running(node).inspect(|()| node.mark_process())
 }
 
 fn opening<'a>(node: &Shared, name: &'a str, config: &'a Config, options: Option<&'a Config>) -> Result<Opening<'a>> {
     let random = || bruit_os::random::random().map(u64::from_le_bytes);
     let (options, random) = (options.unwrap_or(config), [random()?, random()?, random()?]);
-    Ok(Opening { name, member: node.name(), config, options, random, tuning: Tuning::default() })
+    Ok(Opening {
+        name,
+        member: node.name(),
+        config,
+        options,
+        random,
+        clock_offset: clock::wall_offset(),
+        tuning: Tuning::default(),
+    })
 }
 
 #[cfg(test)]

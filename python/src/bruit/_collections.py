@@ -84,8 +84,8 @@ class Watch(Stream[Entry[V]]):
     def position(self) -> Optional[int]:
         """A position from which another watch can resume: ``flags.watch(position=watch.position)``.
 
-        The position advances only when all pending changes have been read, so the resumed watch misses nothing but may repeat
-        changes. None until all the initial keys have been read.
+        The position advances only when all pending changes have been read, so the resumed watch misses nothing. It repeats
+        only what you have read since. None until all the initial keys have been read.
         """
         return self._native.position
 
@@ -110,12 +110,13 @@ class Write:
         self._opened = opened
         self._number = number
 
-    def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
+    def wait(self, others: Others = "majority", timeout: Optional[Duration] = None, *, durable: bool = False) -> None:
         """Block until other members acknowledge this write and all of this node's earlier writes to the collection.
 
         others: ``"majority"`` waits until more than half of the replica set, counting this node, has the write. ``"all"`` waits
             for the whole set. A number waits for at least that many other members.
         timeout: None waits forever.
+        durable: count only members that have fsynced the write, and also wait for this node's own fsync if it has a `data_dir`.
 
         The replica set consists of the members that have opened the collection. A member that is down stays in it until it is
         forgotten, and a node does not know the set until its seeds have answered.
@@ -123,7 +124,7 @@ class Write:
         Raises `TimeoutError`, naming the missing members, if too few acknowledge in time; the write is not undone and keeps
         replicating. Raises `CanceledError` if the node is stopped or the collection is closed during the wait.
         """
-        self._opened._wait(self._number, others_number(others), seconds(timeout, "timeout"))
+        self._opened._wait(self._number, others_number(others), durable, seconds(timeout, "timeout"))
 
 
 def lifetime(ttl: Optional[Duration]) -> Optional[float]:
@@ -248,11 +249,17 @@ def page_size(limit: int) -> int:
     return min(limit, sys.maxsize)
 
 
+def items_between(opened: _native.Collection, start: Key, stop: Optional[Key]) -> Iterator[tuple[str, Any]]:
+    while page := opened._range(start, stop, 256):
+        yield from page.items()
+        start = next(reversed(page)) + "\0"
+
+
 class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
     """The base class of `bruit.Map` and `bruit.aio.Map`."""
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._keys(""))
+        return self._iter()
 
     def snapshot(self, prefix: Key = "") -> dict[str, bytes]:
         """Return the keys that start with `prefix` and their values, in byte order of the keys."""
@@ -268,6 +275,10 @@ class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
         Pages are not one snapshot, but a key that exists throughout appears exactly once.
         """
         return self._scan(prefix, after, page_size(limit))
+
+    def range(self, start: Key = "", stop: Optional[Key] = None) -> Iterator[tuple[str, bytes]]:
+        """Iterate over the keys and values from `start` up to `stop`, which is excluded. It reads pages, like `scan`."""
+        return items_between(self, start, stop)
 
     # The default `Mapping` views look up each key lazily, by which time another member may have deleted it.
 
@@ -289,13 +300,21 @@ class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
         return None if found is None else Entry(*found)
 
     def put(
-        self, key: Key, value: Value, *, ttl: Optional[Duration] = None, if_local_version: Optional[int] = None
+        self,
+        key: Key,
+        value: Value,
+        *,
+        ttl: Optional[Duration] = None,
+        if_local_version: Optional[int] = None,
+        ephemeral: bool = False,
     ) -> W:
         """Write a value, like ``map[key] = value``, and return a `Write` that can `wait` for acknowledgements.
 
         ttl: the key expires on all members after this time. None never expires.
         if_local_version: write only if the key still has this `Entry.version`; 0 requires that it does not exist. This checks the
             local replica only. If another member writes concurrently, the last writer wins.
+        ephemeral: the value lasts while this node is alive and has the map open. No other member can replace or delete it. It
+            cannot have a `ttl`.
 
         Nothing changes if the call raises:
 
@@ -304,7 +323,8 @@ class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
         - `LimitError`: the `collection_bytes` or `collection_own_bytes` limit is reached.
         - `StateError`: the node or the collection is closed.
         """
-        return self._wrote(self._put(key, value, lifetime(ttl), if_local_version))
+        put = self._put_ephemeral if ephemeral else self._put
+        return self._wrote(put(key, value, lifetime(ttl), if_local_version))
 
     def delete(self, key: Key) -> W:
         """Delete a key, like ``del map[key]``, and return the `Write`. Raises `KeyError` if the key does not exist."""
@@ -319,8 +339,9 @@ class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
     def pop(self, key: Key, default: Union[bytes, T]) -> Union[bytes, T]: ...
     def pop(self, key: Key, default: Any = _MISSING) -> Any:
         """Delete a key and return its value. Two members that pop concurrently may both get the value."""
-        value = self.get(key)
-        if value is not None and self._delete(key) is not None:
+        # Before the first sync, even the deletion of a missing key has an effect.
+        was_complete, value = self._is_complete, self.get(key)
+        if (value is not None or not was_complete) and self._delete(key) is not None and value is not None:
             return value
         if default is _MISSING:
             raise KeyError(key)
@@ -328,7 +349,8 @@ class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
 
     def popitem(self) -> tuple[str, bytes]:
         """Delete an arbitrary key and return it with its value. Raises `KeyError` if the map is empty."""
-        while page := self.scan(limit=1):
+        key = None
+        while page := self.scan(after=key, limit=1):
             key, value = page.popitem()
             if self._delete(key) is not None:
                 return key, value
@@ -379,7 +401,8 @@ class Map(MapBase[Write], Waits[bytes]):
     Concurrent writes to a key are resolved by the writers' clocks: the last writer wins. A write always replaces the value that
     its member has seen, regardless of clocks. A delete removes only what its member has seen, so a concurrent write survives it.
 
-    Iteration, `keys`, `values`, `items` and `snapshot` all read a snapshot, in byte order of the keys.
+    Iteration, `keys`, `values`, `items` and `snapshot` all read a snapshot, in byte order of the keys. Iteration and
+    `range` start in constant time.
     """
 
 
@@ -392,7 +415,7 @@ class SetBase(_native.Collection, Expiring[bool, W], MutableSet[str]):
         return set(it)
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._keys(""))
+        return self._iter()
 
     def snapshot(self, prefix: Key = "") -> set[str]:
         """Return the elements that start with `prefix`."""
@@ -402,11 +425,18 @@ class SetBase(_native.Collection, Expiring[bool, W], MutableSet[str]):
         """Return one page of the elements, like `Map.scan`."""
         return list(self._scan(prefix, after, page_size(limit)))
 
-    def add(self, value: Key, *, ttl: Optional[Duration] = None) -> W:  # type: ignore[override]
+    def range(self, start: Key = "", stop: Optional[Key] = None) -> Iterator[str]:
+        """Iterate over the elements from `start` up to `stop`, like `Map.range`."""
+        return (element for element, _ in items_between(self, start, stop))
+
+    def add(self, value: Key, *, ttl: Optional[Duration] = None, ephemeral: bool = False) -> W:  # type: ignore[override]
         """Add an element, and return a `Write` that can `wait` for acknowledgements. Errors are as for `Map.put`.
 
         ttl: the element expires on all members after this time. None never expires. Adding an element again replaces its TTL.
+        ephemeral: as for `Map.put`. An element that several members have added this way stays until the last of them is gone.
         """
+        if ephemeral:
+            return self._wrote(self._put_ephemeral(value, b"", lifetime(ttl), None))
         return self._wrote(self._insert(value, lifetime(ttl)))
 
     def discard(self, value: Key) -> Optional[W]:  # type: ignore[override]
@@ -423,7 +453,8 @@ class SetBase(_native.Collection, Expiring[bool, W], MutableSet[str]):
 
     def pop(self) -> str:
         """Remove and return an arbitrary element. Raises `KeyError` if the set is empty."""
-        while page := self.scan(limit=1):
+        value = None
+        while page := self.scan(after=value, limit=1):
             value = page.pop()
             if self._delete(value) is not None:
                 return value
@@ -456,7 +487,7 @@ class CounterBase(_native.Counters, Shared[int, W], Mapping[str, int]):
     """The base class of `bruit.Counter` and `bruit.aio.Counter`."""
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._keys(""))
+        return self._iter()
 
     def snapshot(self, prefix: Key = "") -> dict[str, int]:
         """Return the keys that start with `prefix` and their counts, in byte order of the keys."""
@@ -490,6 +521,17 @@ class CounterBase(_native.Counters, Shared[int, W], Mapping[str, int]):
         """
         return self._wrote(self._add(key, number))
 
+    def clear(self, key: Key = ONLY) -> W:
+        """Reset one key, by removing the additions that this node has seen. Without a key, reset `value`.
+
+        A member that adds to the key concurrently keeps its whole contribution, because that is stored as one number.
+        """
+        return self._wrote(self._clear(key))
+
+    def range(self, start: Key = "", stop: Optional[Key] = None) -> Iterator[tuple[str, int]]:
+        """Iterate over the keys and counts from `start` up to `stop`, like `Map.range`."""
+        return items_between(self, start, stop)
+
     def watch(
         self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None
     ) -> Watch[int]:
@@ -508,7 +550,7 @@ class Counter(CounterBase[Write], Waits[int]):
         print(pages["/index"], max(pages, key=pages.get))
 
     The count is the sum of all members' additions, including those of members that are gone. Each addition counts exactly once,
-    even across a partition. An unused key reads as 0. Keys cannot be deleted.
+    even across a partition. An unused key reads as 0.
     """
 
 

@@ -26,6 +26,7 @@ class Options(TypedDict, total=False):
     derive_rate: Union[int, str]
     detector: str
     dns_server: str
+    exact_resume: Union[bool, str]
     flap_half_life: Duration
     forget_dead: Duration
     forget_left: Duration
@@ -76,6 +77,9 @@ class Options(TypedDict, total=False):
     meta_max: Union[int, str]
     nacks: Union[bool, str]
     one_order: Union[bool, str]
+    open: str
+    park_bytes: Union[int, str]
+    park_time: Duration
     passive_view: Union[int, str]
     phi_first_interval: Duration
     phi_max_interval: Duration

@@ -31,6 +31,7 @@ def count(history: History) -> dict[str, int]:
         "watch gaps": changes.count(None),
         "map acknowledgements": len(history["map_acked"]),
         "log acknowledgements": len(history["log_acked"]),
+        "counted additions": len(history["count_acked"]),
         "graceful exits": len(history["left"]),
         "events followed": sum(last - first + 1 for _, first, last, _ in spans),
         "reported gaps": sum(missing != 0 for *_, missing in spans),

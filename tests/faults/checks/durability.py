@@ -7,6 +7,7 @@ if at least that many members lost their copies before the next checkpoint found
     wait("majority")           a majority of the members that have not left since the last checkpoint
     wait("all")                all of those
     leave() without an error   one, at another member
+    wait(1, durable=True)      one, on another member's disk
     append() with a data_dir   one, on the writer's disk
 
 A map's copy is in memory, and `kill -9` loses it unless it has been there for `SAVE_DELAY`. A log's copy is lost only with its
@@ -26,7 +27,7 @@ from ..history import History, Record
 # A map is saved after 200 ms. This allows for an overloaded disk. Chosen.
 SAVE_DELAY = 10.0
 
-Kind = Literal["map", "log"]
+Kind = Literal["map", "log", "count"]
 
 
 @dataclass(frozen=True)
@@ -82,19 +83,20 @@ class Durability:
             return True
         index = bisect.bisect_right(self._checkpoint_calls, promise.t)
         checkpoint = self._checkpoints[index] if index < len(self._checkpoints) else None
+        is_in_memory = kind != "log" and promise.by != "durable"
         lost = {
             loss["of"]
             for loss in self._losses(promise.attempt["t"], checkpoint["t"] if checkpoint else math.inf)
-            if loss["since"] < promise.t and (loss["disk"] or kind == "map")
+            if loss["since"] < promise.t and (loss["disk"] or is_in_memory)
         }
         writer = promise.attempt["member"]
         if promise.by == "append":
             is_void = writer in lost
-        elif promise.by == "leave":
+        elif promise.by in ("leave", "durable"):
             is_void = bool(lost - {writer})
         else:
             is_void = bool(lost) and len(lost) >= self._copies(promise)
-        if is_void or kind == "log" or checkpoint is None:
+        if is_void or not is_in_memory or checkpoint is None:
             return is_void
         # From the checkpoint on all members have it, but perhaps not on disk.
         return {loss["of"] for loss in self._losses(checkpoint["t"], checkpoint["t"] + SAVE_DELAY)} >= set(checkpoint["members"])

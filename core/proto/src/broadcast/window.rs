@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Bound::{Included, Unbounded};
 
 use crate::id::RunId;
-use crate::message::Body;
+use crate::message::{Body, DATA_TOPIC};
 use crate::time::{Duration, Instant};
 use crate::wire::history::Place;
 
@@ -16,6 +16,11 @@ const OVERHEAD: usize = size_of::<Option<KeptBroadcast>>() + size_of::<(Instant,
 
 /// No slots are reserved for a longer gap. Everything before the gap is dropped instead.
 const GAP_MAX: u64 = 65_536;
+
+/// Bulk writes to collections and logs are emptied after this time, so that they do not occupy the window and the memory. A
+/// replica that has missed one by then fetches its entries by anti-entropy. Both chosen.
+pub const BULK_KEEP: Duration = Duration::from_secs(5);
+const BULK_MIN: usize = 2 << 10;
 
 #[derive(Clone, Debug)]
 pub struct KeptBroadcast {
@@ -47,6 +52,8 @@ pub struct Window {
     by_origin: BTreeMap<RunId, OriginWindow>,
     /// In arrival order.
     order: VecDeque<(Instant, RunId, u64)>,
+    /// The same for the bulk writes that still have their data.
+    bulk: VecDeque<(Instant, RunId, u64)>,
     bytes: usize,
 }
 
@@ -149,6 +156,9 @@ impl Window {
         }
         if origin_window.places[at].is_none() {
             self.bytes += cost(&kept) - size_of::<Option<KeptBroadcast>>();
+            if kept.body.len() >= BULK_MIN && kept.body.is_under(DATA_TOPIC) {
+                self.bulk.push_back((now, origin, seq));
+            }
             origin_window.places[at] = Some(kept);
             self.order.push_back((now, origin, seq));
         }
@@ -156,6 +166,13 @@ impl Window {
 
     /// Drops expired broadcasts, then the oldest ones until at most `most` bytes remain.
     pub fn trim(&mut self, now: Instant, most: usize, keep: Duration) {
+        while let Some(&(_, origin, seq)) = self.bulk.front().filter(|(since, ..)| *since + BULK_KEEP <= now) {
+            self.bulk.pop_front();
+            let Some(kept) = self.get_mut(origin, seq) else { continue };
+            let before = cost(kept);
+            kept.body = Body::read(DATA_TOPIC, &[]);
+            self.bytes -= before - cost(kept);
+        }
         while let Some(&(since, origin, seq)) = self.order.front() {
             if self.bytes <= most && now.since(since) <= keep {
                 return;
@@ -186,7 +203,8 @@ impl Window {
 
     /// When the oldest broadcast expires.
     pub fn deadline(&self, keep: Duration) -> Option<Instant> {
-        self.order.front().map(|&(since, ..)| since + keep)
+        let bulk = self.bulk.front().map(|&(since, ..)| since + BULK_KEEP);
+        self.order.front().map(|&(since, ..)| since + keep).into_iter().chain(bulk).min()
     }
 
     /// Drops all broadcasts of that origin.

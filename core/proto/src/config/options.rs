@@ -10,6 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::file::Exposure;
+use super::open_list::OpenList;
 use super::proxy::ProxyUrl;
 use super::text::{
     Advertised, Bool, Codec, Count, HttpAddress, Listen, Name, NameServer, Names, Number, Path, Ratio, Size, Time,
@@ -360,6 +361,14 @@ group "Shared collections" {
     collection_bytes: usize as Size = "1GiB", in "1MiB" to "1024GiB", from "heuristic: about 4 million 100-byte values";
     /// The quota for values that this node has written since opening the collection, so that one member cannot fill it. Beyond it, writes fail with E_LIMIT. 0 means no separate quota.
     collection_own_bytes: usize as Size = "0", in "0" to "1024GiB", from "one member often writes almost everything";
+    /// The collections and logs that a node opens when it starts and keeps open, with the node's options: `map:flags, log:orders, rate:1s:api`. The start fails if one cannot be opened.
+    open: String as OpenList = "", from "most programs open what they use";
+    /// Whether a watch callback that resumes from a position skips the change at that position. Watches that you iterate always do.
+    exact_resume: bool as Bool = false, from "earlier releases repeat that change";
+    /// The memory in which this node parks collections whose last replica leaves. 0 disables parking, also of this node's own collections.
+    park_bytes: usize as Size = "256MiB", in "0" to "1024GiB", from "heuristic: a million small values";
+    /// How long a parked collection waits for a member to open it.
+    park_time: Duration as Time = "1h", in "1s" to "8784h", from "as `forget_dead`";
     /// A counter's sliding window; 0 means additions never expire. Pass it when opening a counter, not to the node. Members share a counter only if their windows match.
     window: Duration as Time = "0", in "0" to "8784h", from "most counters keep their totals";
 }

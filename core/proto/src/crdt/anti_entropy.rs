@@ -14,12 +14,18 @@
 //! A page replaces what its range had: an entry that is missing there and that its sender knows was deleted. The keys up to
 //! the end of the page then keep its sender's vector (`knowledge`).
 
+mod fragments;
+mod serving;
+
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+pub use self::fragments::Fragment;
+use self::fragments::{Assembly, Inbound, Outbound};
 use super::entries::{Range, Sibling};
-use super::messages::{self, Compare, Outline, Page, PageWriter, Pull, RECENT_MAX, Stored, Wants};
-use super::replica::{Outcome, Outgoing, Replica, sibling, stored};
+use super::messages::{self, Compare, Message, Outline, Page, Pull, RECENT_MAX, Stored, Wants};
+use super::replica::{Kind, Outcome, Outgoing, Replica, Settings, sibling, stored};
+use super::tenure::{self, Tenure};
 use crate::blob::Blob;
 use crate::id::{NodeName, RunId};
 use crate::replication::acks::Heard;
@@ -38,7 +44,13 @@ const RANGES_IN_ALL: usize = 4096;
 /// How often a page is asked for before another replica is.
 const TRIES_MAX: u32 = 3;
 
-#[derive(Debug, Default)]
+/// A page is fragmented beyond this many times its usual size. By default that leaves room for one value of the largest size.
+const PAGES_PER_FRAGMENT: usize = 8;
+
+/// The size of a fragmented page, unless `collection_bytes` is larger. Chosen.
+const ASSEMBLED_MAX: usize = 1 << 30;
+
+#[derive(Debug)]
 pub struct Repair {
     compare_at: Option<Instant>,
     stage: Stage,
@@ -46,7 +58,17 @@ pub struct Repair {
     ahead: VersionVector,
     /// The entries of a complete replica or of all others have come once, or there was no other replica.
     is_complete: bool,
+    has_synced: bool,
+    /// A pull has made it complete, or would have.
+    has_fetched: bool,
+    /// The first pull follows the claim of a writer id.
+    follows_claim: bool,
     newcomers: Newcomers,
+    /// The replicas that did not answer while deletions were waiting for the first sync.
+    skipped: Vec<RunId>,
+    /// Requests that wait until the own writes have left.
+    deferred: Vec<(RunId, Vec<u8>)>,
+    outbound: Outbound,
     /// If no other replica is heard of until then, nobody has more than this one.
     alone_until: Option<Instant>,
     /// The writers that wrote last, the newest at the end.
@@ -55,9 +77,8 @@ pub struct Repair {
     pulls: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 enum Stage {
-    #[default]
     Idle,
     /// That replica knows writes which are missing here, or `is_equal`: it knows the same, and has other entries.
     Behind {
@@ -87,11 +108,31 @@ struct Pulling {
     /// Since when, and how many new entries have come.
     began: Instant,
     received: u64,
+    inbound: Inbound,
 }
 
 impl Repair {
-    pub fn new(writer: Writer) -> Repair {
-        Repair { pulls: writer.request_base(), ..Repair::default() }
+    pub fn new(settings: &Settings) -> Repair {
+        Repair {
+            compare_at: None,
+            stage: Stage::Idle,
+            ahead: VersionVector::default(),
+            is_complete: false,
+            has_synced: false,
+            has_fetched: false,
+            follows_claim: false,
+            newcomers: Newcomers::default(),
+            skipped: Vec::new(),
+            deferred: Vec::new(),
+            outbound: Outbound::new(settings.id, settings.page * PAGES_PER_FRAGMENT),
+            alone_until: None,
+            recent: VecDeque::new(),
+            pulls: settings.writer.request_base(),
+        }
+    }
+
+    pub fn has_deferred_pulls(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
     pub fn note_recent(&mut self, writer: Writer) {
@@ -115,7 +156,7 @@ impl Repair {
             Stage::Idle => None,
             Stage::Behind { until, .. } | Stage::Pulling(Pulling { until, .. }) => Some(*until),
         };
-        stage.into_iter().chain(self.compare_at).chain(self.alone_until).min()
+        stage.into_iter().chain(self.compare_at).chain(self.alone_until).chain(self.outbound.deadline()).min()
     }
 }
 
@@ -125,13 +166,34 @@ impl Replica {
         self.repair.is_complete
     }
 
+    /// Whether it is complete, and not merely because the other replicas were out of reach.
+    pub fn has_synced(&self) -> bool {
+        self.repair.has_synced
+    }
+
+    /// A replica that became complete by being alone still owes its early writes a pull.
+    pub(super) fn lacks_first_pull(&self) -> bool {
+        !self.repair.is_complete || self.early.is_active() && !self.repair.has_fetched && !self.has_synced()
+    }
+
+    pub(super) fn pull_after_claim(&mut self, now: Now, out: &mut Outcome) {
+        if self.repair.follows_claim {
+            self.meet_others(now, out);
+        }
+    }
+
     /// Nobody else was known to have the collection open until now, or nobody has it open any more.
     pub(super) fn meet_others(&mut self, now: Now, out: &mut Outcome) {
+        // A text that is complete must be ready for its first edit.
+        self.repair.follows_claim = self.settings.kind == Kind::Text && self.claim_id(now, out);
+        if self.repair.follows_claim {
+            return;
+        }
         match self.draw() {
             None if self.repair.is_complete => {}
             // News of another one may be on its way.
             None => _ = self.repair.alone_until.get_or_insert(now.mono + self.settings.patience * 2),
-            Some(from) if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) => {
+            Some(from) if self.lacks_first_pull() && matches!(self.repair.stage, Stage::Idle) => {
                 self.start_pull(now, from, None, out);
             }
             Some(_) => self.repair.expect_news(now.mono),
@@ -147,7 +209,13 @@ impl Replica {
         if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
             self.repair.alone_until = None;
             self.repair.is_complete |= self.peers.is_surely_alone();
+            self.repair.has_synced |= self.peers.is_surely_alone() && self.peers.acks.replicas.is_all_in_reach();
         }
+        self.repair.outbound.tick(now.mono);
+        if !self.has_unsent() {
+            self.serve_deferred_pulls(now, out);
+        }
+        self.skip_silent_source(now, out);
         match &mut self.repair.stage {
             Stage::Behind { until, .. } if *until <= now.mono => {
                 let stage = core::mem::replace(&mut self.repair.stage, Stage::Idle);
@@ -181,7 +249,7 @@ impl Replica {
         // Not all replicas at the same time.
         let pause = every * 3 / 4 + Duration::from_nanos(self.rng.below(crate::time::nanos(every) / 2));
         self.repair.expect_news(now.mono + pause);
-        if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) {
+        if self.lacks_first_pull() && matches!(self.repair.stage, Stage::Idle) {
             let from = self.repair.newcomers.after_pause(&self.peers, &mut self.rng).unwrap_or(to);
             return self.start_pull(now, from, None, out);
         }
@@ -190,6 +258,20 @@ impl Replica {
         }
         let known = Outline::short(self.known.common());
         self.send_compare(to, known, Wants::Recent, out);
+    }
+
+    /// Acknowledgements wait for the first sync, so it tries each replica once before it insists on any.
+    fn skip_silent_source(&mut self, now: Now, out: &mut Outcome) {
+        if let Stage::Pulling(Pulling { from, after: None, until, .. }) = self.repair.stage
+            && until <= now.mono
+            && self.peers.acks.lacks_floor()
+            && !self.repair.skipped.contains(&from)
+        {
+            self.repair.skipped.push(from);
+            if let Some(next) = self.peers.draw(&mut self.rng, &self.repair.skipped) {
+                self.start_pull(now, next, None, out);
+            }
+        }
     }
 
     /// Acts on what the acknowledgements have concluded. `from`: the replica whose message they took, if any.
@@ -222,6 +304,7 @@ impl Replica {
             let is_behind = !self.known.common().covers_all(theirs);
             if !is_behind && is_same && theirs == self.known.common() {
                 self.repair.ahead = VersionVector::default();
+                self.repair.has_synced |= self.repair.is_complete && self.peers.acks.replicas.is_all_in_reach();
                 return;
             }
             if is_behind && is_same {
@@ -272,7 +355,7 @@ impl Replica {
 
     /// How many writes other replicas are known to have, and this one does not have yet.
     pub fn behind(&self) -> u64 {
-        self.known.common().lacks(&self.repair.ahead)
+        tenure::lag(self.known.common(), &self.repair.ahead)
     }
 
     // --- pulling ---
@@ -294,6 +377,7 @@ impl Replica {
             tries: 0,
             began,
             received,
+            inbound: Inbound::default(),
         };
         self.repair.stage = Stage::Pulling(pulling);
         self.describe(true);
@@ -316,9 +400,33 @@ impl Replica {
         pulling.until = now.mono + self.settings.patience * 4 * (1 << pulling.tries);
         let ranges = pulling.ranges.iter().map(|range| (range.upto.as_deref(), range.fingerprint)).collect();
         let Pulling { number, wants_whole, .. } = *pulling;
-        let pull = Pull { number, after: pulling.after.as_deref(), wants_whole, ranges };
+        let pull = Pull { number, after: pulling.after.as_deref(), wants_whole, takes_fragments: true, ranges };
         let bytes = messages::pull(self.settings.id, &pull);
         out.outgoing.push(Outgoing { to: pulling.from, bytes, may_be_lost: false });
+    }
+
+    pub(super) fn on_fragment(&mut self, now: Now, from: RunId, fragment: Fragment, out: &mut Outcome) {
+        let pulling = match &mut self.repair.stage {
+            _ if fragment.is_request() => return self.serve_fragment(now, from, fragment, out),
+            Stage::Pulling(pulling) if (pulling.from, pulling.number) == (from, fragment.number) => pulling,
+            _ => return self.counts.pages_late += 1,
+        };
+        match pulling.inbound.add(fragment) {
+            Assembly::Ignored => self.counts.pages_late += 1,
+            Assembly::Next(_) if pulling.inbound.len() > self.settings.bytes_max.max(ASSEMBLED_MAX) => {
+                pulling.inbound = Inbound::default();
+                self.counts.malformed += 1;
+            }
+            Assembly::Next(request) => {
+                pulling.until = now.mono + self.settings.patience * 4 * (1 << pulling.tries);
+                let bytes = messages::fragment(self.settings.id, &request);
+                out.outgoing.push(Outgoing { to: from, bytes, may_be_lost: false });
+            }
+            Assembly::Whole(bytes) => match Message::read(&bytes) {
+                Ok(Some(Message::Page(page))) => self.on_page(now, from, &page, out),
+                _ => self.counts.malformed += 1,
+            },
+        }
     }
 
     pub(super) fn on_page(&mut self, now: Now, from: RunId, page: &Page<'_>, out: &mut Outcome) {
@@ -377,23 +485,23 @@ impl Replica {
 
     /// All entries of that replica have come.
     fn end_pull(&mut self, now: Now, from: RunId, is_newcomer: bool, out: &mut Outcome) {
-        let next = match is_newcomer && !self.repair.is_complete {
+        let next = match is_newcomer && self.lacks_first_pull() {
             true => self.repair.newcomers.after(from, &self.peers, &self.settings.name, &mut self.rng),
             false => Next::Complete,
         };
         match next {
-            Next::Complete => (self.repair.is_complete, self.repair.newcomers) = (true, Newcomers::default()),
+            Next::Complete => {
+                (self.repair.is_complete, self.repair.newcomers) = (true, Newcomers::default());
+                self.repair.has_fetched = true;
+                self.repair.has_synced |= !is_newcomer || self.peers.acks.replicas.is_all_in_reach();
+            }
             Next::Ask(next) => self.start_pull(now, next, None, out),
             Next::Pause => self.repair.expect_news(now.mono + self.settings.patience),
         }
     }
 
-    pub(super) fn learn_names(&mut self, names: &[(Writer, &str)]) {
-        for &(writer, name) in names {
-            if let (false, Ok(name)) = (self.names.contains_key(&writer), NodeName::new(name)) {
-                self.names.insert(writer, name);
-            }
-        }
+    pub(super) fn learn_names(&mut self, names: &[(Tenure, &str)]) {
+        names.iter().for_each(|&(tenure, name)| self.names.learn(tenure, name));
     }
 
     /// Returns up to which key everything is done, and why the page ended there.
@@ -476,56 +584,30 @@ impl Replica {
         }
     }
 
-    // --- serving ---
-
-    pub(super) fn on_pull(&mut self, now: Now, from: RunId, pull: &Pull<'_>, out: &mut Outcome) {
-        if self.has_unsent() {
-            // A page would show values that may be replaced before their delta leaves. It is asked for again.
-            return;
-        }
-        // A page says one vector for all of its keys.
-        let (known, bound) = self.known.after(pull.after);
-        let all = [(None, 0)];
-        let ranges = if pull.ranges.is_empty() { &all[..] } else { &pull.ranges[..] };
-        let (mut page, mut after, mut end) = (PageWriter::default(), pull.after, bound.map(|bound| &**bound));
-        let (mut count, theirs) = (0, self.peers.known_by(from));
-        'ranges: for (number, &(upto, fingerprint)) in ranges.iter().enumerate() {
-            let is_whole = bound.is_none_or(|bound| upto.is_some_and(|upto| *upto <= **bound));
-            if is_whole && !pull.ranges.is_empty() && self.entries.fingerprint_of(after, upto) == fingerprint {
-                page.same.push(number as u64);
-            } else {
-                let is_in = |key: &[u8]| upto.is_none_or(|upto| *key <= *upto) && bound.is_none_or(|b| *key <= **b);
-                for entry in self.entries.after(after).take_while(|entry| is_in(&entry.key)) {
-                    let mut siblings: Vec<&Sibling> = entry.siblings().collect();
-                    sort_by_key(&mut siblings, |sibling| sibling.dot);
-                    let is_new = |sibling: &&&Sibling| theirs.is_none_or(|theirs| !theirs.covers(sibling.dot));
-                    count += siblings.iter().filter(is_new).count() as u64;
-                    for sibling in siblings {
-                        page.write(&entry.key, sibling.dot, &stored(sibling, now.mono));
-                    }
-                    if page.bytes() >= self.settings.page {
-                        end = Some(&entry.key);
-                        break 'ranges;
-                    }
-                }
+    /// Takes everything from another opening on this node, which ends.
+    pub fn absorb(&mut self, now: Now, other: &mut Replica) {
+        self.succeed(other);
+        other.names.iter().for_each(|(tenure, name)| self.names.learn(tenure, name));
+        let (mut after, mut out) = (None, Outcome::default());
+        loop {
+            let (known, upto) = other.known.after(after);
+            let entries = other.entries.after(after).take_while(|entry| upto.is_none_or(|upto| entry.key <= *upto));
+            let mut values = Vec::new();
+            for entry in entries {
+                let first = values.len();
+                values.extend(entry.siblings().map(|value| (&*entry.key, value.dot, stored(value, now.mono))));
+                sort_by_key(&mut values[first..], |&(_, dot, _)| dot);
             }
-            if !is_whole {
-                end = bound.map(|bound| &**bound);
+            let upto = upto.map(|upto| &**upto);
+            self.take_range(now, (after, upto), &values, known, &mut out);
+            self.learn_range(after, upto, known);
+            after = upto;
+            if after.is_none() {
                 break;
             }
-            (after, end) = (upto, upto);
         }
-        let is_common = known == self.known.common();
-        let known = match pull.wants_whole || !is_common {
-            true => Outline::whole(known),
-            false => Outline::recent(known, self.repair.recent.iter().rev().copied()),
-        };
-        let name = |writer: Writer| self.names.get(&writer).map_or("", |name| &**name);
-        page.is_of_newcomer = !self.repair.is_complete;
-        let bytes = page.finish((self.settings.id, pull.number), end, &known, name);
-        let is_last = end.is_none();
-        out.outgoing.push(Outgoing { to: from, bytes, may_be_lost: false });
-        self.peers.has_served(now, from, count, is_last, &mut out.exchanged);
+        self.known.settle();
+        self.end_step(now, None, &mut out);
     }
 
     // --- exchanges with a result ---

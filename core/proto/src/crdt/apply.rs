@@ -6,6 +6,7 @@ use super::entries::{FOREVER, Replaced, Sibling};
 use super::journal::Mutant;
 use super::messages::{Delta, Message};
 use super::replica::{Outcome, Replica, sibling};
+use super::tenure::Tenure;
 use super::ttl::forget_lifetime;
 use crate::blob::Blob;
 use crate::id::NodeName;
@@ -91,8 +92,8 @@ impl Replica {
     /// Applies a delta whole, or returns what it has to wait for.
     pub(super) fn apply(&mut self, now: Now, from: &NodeName, delta: &Delta<'_>, out: &mut Outcome) -> Option<Dot> {
         let writer = delta.writer;
-        let known = self.known.get(writer);
-        if writer == self.settings.writer || delta.last <= known {
+        let (known, tenure) = (self.known.get(writer), Tenure::of(Dot { writer, seq: delta.last }));
+        if tenure == self.tenure || delta.last <= known {
             self.counts.deltas_known += 1;
             return None;
         }
@@ -134,9 +135,7 @@ impl Replica {
             self.expires(until, dot, write.key);
             write.stored.into_iter().for_each(|stored| self.clock.see(stored.stamp, now.wall));
         }
-        if known == 0 {
-            self.names.insert(writer, from.clone());
-        }
+        self.names.learn(tenure, from);
         self.learn(Dot { writer, seq: delta.last });
         self.peers.acks.answer(Dot { writer, seq: delta.last }, &mut out.outgoing);
         self.repair.expect_news(now.mono + self.settings.compare_soon);

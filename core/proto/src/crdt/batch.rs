@@ -6,6 +6,7 @@
 use alloc::format;
 use alloc::vec::Vec;
 
+use super::early::Scope;
 use super::entries::Value;
 use super::quota::Growth;
 use super::replica::{Kind, Replica};
@@ -25,6 +26,9 @@ pub struct Write<'a> {
     pub life: Option<Duration>,
     /// Write only if the key has this version in the local replica; 0 requires that it has no value. For maps and sets.
     pub if_version: Option<u64>,
+    /// The value lasts while this node is alive and has the collection open. It replaces only this node's values, and no other
+    /// member can replace or delete it. For [`Operation::Put`] and [`Operation::Insert`] without a TTL.
+    pub is_ephemeral: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,11 +45,13 @@ pub enum Operation<'a> {
     /// Deletes all keys with this prefix, also in counters. Values and additions that this replica has not seen
     /// survive. If a member adds to a counter's key concurrently, all of that member's additions to the key survive.
     DeleteAll,
+    /// The same for exactly this key.
+    Clear,
 }
 
 impl<'a> Write<'a> {
     pub fn new(key: &'a [u8], operation: Operation<'a>) -> Write<'a> {
-        Write { key, operation, life: None, if_version: None }
+        Write { key, operation, life: None, if_version: None, is_ephemeral: false }
     }
 }
 
@@ -73,20 +79,27 @@ impl Replica {
                 _ => Error { text: format!("writes[{n}]: {}", e.text), ..e },
             })?;
         }
-        for Write { key, operation, life, .. } in writes {
+        for Write { key, operation, life, is_ephemeral, .. } in writes {
             match operation {
+                Operation::Put(value) if *is_ephemeral => self.put_ephemeral(now, key, Value::Bytes(Blob::new(value))),
+                Operation::Insert if *is_ephemeral => self.put_ephemeral(now, key, Value::Number(0)),
                 Operation::Put(value) => self.put_value(now, key, *life, || Value::Bytes(Blob::new(value))),
                 Operation::Insert => self.put_value(now, key, *life, || Value::Number(0)),
                 Operation::Add(number) => {
                     let (own, before) = self.own_part(now.mono, key);
-                    // Within 64 bits, because the sums were planned.
-                    self.set_own_part(now, key, own, before + number)
+                    // The sums were checked, though without the batch's deletions.
+                    self.set_own_part(now, key, own, before.wrapping_add(*number))
                 }
-                Operation::Delete => self.remove(now, key),
+                Operation::Delete | Operation::Clear => {
+                    let seq = self.remove(now, key);
+                    self.on_deletion(now, Scope::Key, key);
+                    seq
+                }
                 Operation::DeleteAll => {
                     let first = gone.len();
                     gone.extend(self.entries.with_prefix(key).map(|entry| entry.key.clone()));
                     gone[first..].iter().for_each(|key| _ = self.remove(now, key));
+                    self.on_deletion(now, Scope::Prefix, key);
                     self.last_write()
                 }
             };
@@ -95,7 +108,7 @@ impl Replica {
     }
 
     fn check_write<'a>(&self, now: Now, write: &Write<'a>, planned: &mut Planned<'a>) -> Result<()> {
-        let &Write { key, operation, life, if_version } = write;
+        let &Write { key, operation, life, if_version, is_ephemeral } = write;
         let value = match operation {
             Operation::Put(value) => {
                 self.must_be(Kind::Map, "a value")?;
@@ -119,9 +132,16 @@ impl Replica {
                 let text = "a version check needs a single key, not a prefix; nothing changed";
                 return Err(Error::new(Code::Unsupported, text));
             }
-            Operation::DeleteAll => 0,
+            Operation::DeleteAll | Operation::Clear => self.settings.kind.check_keys().map(|()| 0)?,
         };
-        let is_deletion = matches!(operation, Operation::Delete | Operation::DeleteAll);
+        let is_deletion = matches!(operation, Operation::Delete | Operation::DeleteAll | Operation::Clear);
+        if is_deletion {
+            self.check_intent(key)?;
+        }
+        if is_ephemeral && (life.is_some() || !matches!(operation, Operation::Put(_) | Operation::Insert)) {
+            let text = "only a map value or a set element without a TTL can be ephemeral; nothing changed";
+            return Err(Error::new(Code::Unsupported, text));
+        }
         if life.is_some() && (is_deletion || matches!(operation, Operation::Add(_))) {
             let text = "only a map value or a set element can have a lifetime (TTL); nothing changed";
             return Err(Error::new(Code::Unsupported, text));

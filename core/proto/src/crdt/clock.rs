@@ -4,7 +4,7 @@
 //! wall clock, and above every stamp that its writer had seen. Only the writer sets it, and others store it unchanged.
 
 use crate::id::COUNTER_MAX;
-use crate::time::{Duration, Wall};
+use crate::time::{Duration, Now, Wall};
 
 /// Bits below the milliseconds, for writes within one.
 const BELOW: u32 = 16;
@@ -13,11 +13,20 @@ const BELOW: u32 = 16;
 /// must not set the clocks of all.
 const AHEAD_MAX: u64 = 60_000;
 
+/// How far the coarse clock behind [`Now::wall`] may lag, in milliseconds: two ticks of a 100 Hz kernel.
+const COARSE_LAG: u64 = 20;
+
+const NANOS_PER_MILLI: u64 = 1_000_000;
+
 /// Orders the values of a key: the highest is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Stamp(pub u64);
 
 impl Stamp {
+    pub fn of(wall: Wall) -> Stamp {
+        Stamp(wall.0.saturating_mul(1 << BELOW))
+    }
+
     /// The time since the write, if the clocks agree.
     pub fn age(self, wall: Wall) -> Duration {
         Duration::from_millis(wall.0.saturating_sub(self.0 >> BELOW))
@@ -32,17 +41,34 @@ impl Stamp {
 #[derive(Debug, Default)]
 pub struct HybridClock {
     last: Stamp,
+    /// The wall clock minus the monotonic clock in nanoseconds, if the driver knows it.
+    pub offset: Option<u64>,
 }
 
 impl HybridClock {
     /// A clock that has made this stamp.
     pub fn at(last: Stamp) -> HybridClock {
-        HybridClock { last }
+        HybridClock { last, offset: None }
+    }
+
+    /// The wall time, finer than a millisecond if possible: on one machine, many round trips fit into a tick of the coarse clock.
+    #[inline]
+    pub fn physical(&self, now: Now) -> Stamp {
+        let fine = self.offset.map(|offset| now.mono.as_nanos().wrapping_add(offset));
+        // The offset is wrong once the wall clock has stepped.
+        let Some(fine) = fine.filter(|fine| (fine / NANOS_PER_MILLI).wrapping_sub(now.wall.0) <= COARSE_LAG) else {
+            return Stamp::of(now.wall);
+        };
+        Stamp(((fine / NANOS_PER_MILLI) << BELOW) + ((fine % NANOS_PER_MILLI) << BELOW) / NANOS_PER_MILLI)
     }
 
     /// The stamp of a write, above all before it and above the stamps that it replaces.
     pub fn stamp(&mut self, wall: Wall, replaced: Stamp) -> Stamp {
-        let physical = wall.0.saturating_mul(1 << BELOW);
+        self.stamp_from(Stamp::of(wall), replaced)
+    }
+
+    /// The same for a [physical](HybridClock::physical) time.
+    pub fn stamp_from(&mut self, Stamp(physical): Stamp, replaced: Stamp) -> Stamp {
         // Only this value is that high, if somebody made such a stamp up. The clock does not follow it.
         let above = physical.max(self.last.0.saturating_add(1)).min(COUNTER_MAX);
         self.last = Stamp(above);

@@ -8,20 +8,25 @@
 
 mod block;
 mod block_index;
+mod owner;
+mod snapshots;
 mod store;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::iter;
 
 use block_index::Blocks;
+pub use owner::{Owner, end_of, is_timed};
+pub use snapshots::KeySnapshot;
 use store::{Place, Store};
 
 use super::clock::Stamp;
+use super::tenure::Tenure;
 use crate::blob::Blob;
-use crate::replication::version_vector::{Dot, Writer};
-use crate::time::Instant;
+use crate::replication::version_vector::Dot;
+use crate::time::{Duration, Instant};
 
 /// The memory of an entry besides its key and value, if both are too long to lie in the entry itself.
 pub const ENTRY_WEIGHT: usize = 160;
@@ -52,7 +57,7 @@ impl Value {
         }
     }
 
-    fn number(&self) -> i64 {
+    pub(super) fn number(&self) -> i64 {
         match self {
             Value::Bytes(_) => 0,
             Value::Number(number) => *number,
@@ -65,9 +70,25 @@ impl Value {
 pub struct Sibling {
     pub dot: Dot,
     pub stamp: Stamp,
-    /// It is hidden from then on.
+    /// It is hidden from then on. For an ephemeral value, this encodes its [`Owner`].
     pub until: Instant,
     pub value: Value,
+}
+
+impl Sibling {
+    #[inline]
+    pub fn is_shown(&self, now: Instant) -> bool {
+        self.until > now && !owner::is_hidden(self.until)
+    }
+
+    #[inline]
+    pub fn owner(&self) -> Option<Owner> {
+        Owner::of(self.until)
+    }
+
+    pub fn ttl(&self, now: Instant) -> Option<Duration> {
+        is_timed(self.until).then(|| self.until.since(now))
+    }
 }
 
 #[derive(Debug)]
@@ -92,9 +113,9 @@ impl Entry {
     /// The value that is shown: the highest stamp among those that have not expired.
     pub fn newest(&self, now: Instant) -> Option<&Sibling> {
         if self.others.is_none() {
-            return Some(&self.first).filter(|sibling| sibling.until > now);
+            return Some(&self.first).filter(|sibling| sibling.is_shown(now));
         }
-        self.siblings().filter(|sibling| sibling.until > now).max_by_key(|sibling| (sibling.stamp, sibling.dot))
+        self.siblings().filter(|sibling| sibling.is_shown(now)).max_by_key(|sibling| (sibling.stamp, sibling.dot))
     }
 
     /// Whether any of its values has a lifetime. Without one, [`Entry::newest`] needs no clock.
@@ -102,9 +123,9 @@ impl Entry {
         self.first.until < FOREVER || self.others.is_some() && self.siblings().any(|sibling| sibling.until < FOREVER)
     }
 
-    /// Whether the key only waits for its deletion.
+    /// Whether the key only waits for its deletion, or for a dead owner.
     pub fn is_expired(&self) -> bool {
-        self.first.until == EXPIRED && self.siblings().all(|sibling| sibling.until == EXPIRED)
+        !self.first.is_shown(EXPIRED) && self.siblings().all(|sibling| !sibling.is_shown(EXPIRED))
     }
 
     fn values(&self) -> usize {
@@ -118,7 +139,7 @@ impl Entry {
 
     /// The sum of those parts that have not expired, for a counter with a window. It stays within 64 bits.
     pub fn number_at(&self, now: Instant) -> i64 {
-        let live = self.siblings().filter(|sibling| sibling.until > now);
+        let live = self.siblings().filter(|sibling| sibling.is_shown(now));
         let sum: i128 = live.map(|sibling| i128::from(sibling.value.number())).sum();
         sum.clamp(i64::MIN.into(), i64::MAX.into()) as i64
     }
@@ -163,14 +184,19 @@ pub struct Range {
 #[derive(Clone, Copy, Debug)]
 pub enum Replaced<'a> {
     All,
+    /// All but the ephemeral values of other owners.
+    AllFor(Owner),
+    Of(Tenure),
     These(&'a [Dot]),
 }
 
 impl Replaced<'_> {
-    fn has(self, dot: Dot) -> bool {
+    pub(super) fn has(self, value: &Sibling) -> bool {
         match self {
             Replaced::All => true,
-            Replaced::These(dots) => dots.contains(&dot),
+            Replaced::AllFor(own) => value.owner().is_none_or(|owner| owner == own),
+            Replaced::Of(tenure) => tenure.has(value.dot),
+            Replaced::These(dots) => dots.contains(&value.dot),
         }
     }
 
@@ -188,18 +214,55 @@ pub struct Entries {
     values: usize,
     /// The number of entries that are [expired](Entry::is_expired).
     expired: usize,
-    /// The replica's own writer, and the memory of its values.
-    own: Option<Writer>,
-    own_bytes: usize,
+    authors: Authors,
+    snapshots: Vec<snapshots::Snapshot>,
     fingerprint: u64,
     /// The keys that have changed since the journal took them. `None`: changes are not tracked.
     changes: Option<BTreeSet<Blob>>,
 }
 
+/// Who has written the values.
+#[derive(Debug, Default)]
+struct Authors {
+    /// The replica's own tenure, and the memory of its values.
+    own: Option<Tenure>,
+    own_bytes: usize,
+    /// The number of values of each other inherited tenure.
+    heirs: BTreeMap<Tenure, usize>,
+}
+
+impl Authors {
+    /// `sign`: 1 for a value that is added, -1 for one that is removed.
+    #[inline]
+    fn count(&mut self, key: &[u8], value: &Sibling, sign: isize) {
+        let tenure = Tenure::of(value.dot);
+        if Some(tenure) == self.own {
+            let weight = ENTRY_WEIGHT + key.len() + value.value.size();
+            self.own_bytes = self.own_bytes.wrapping_add_signed(sign * weight as isize);
+        } else if tenure.is_inherited() {
+            let count = self.heirs.entry(tenure).or_default();
+            *count = count.wrapping_add_signed(sign);
+            if *count == 0 {
+                self.heirs.remove(&tenure);
+            }
+        }
+    }
+}
+
 impl Entries {
-    /// The entries of the replica with that writer.
-    pub fn of(own: Writer) -> Entries {
-        Entries { own: Some(own), ..Entries::default() }
+    /// The entries of the replica with that tenure.
+    pub fn of(own: Tenure) -> Entries {
+        Entries { authors: Authors { own: Some(own), ..Authors::default() }, ..Entries::default() }
+    }
+
+    /// The replica begins a tenure that has no values yet.
+    pub(super) fn set_own(&mut self, own: Tenure) {
+        (self.authors.own, self.authors.own_bytes) = (Some(own), 0);
+    }
+
+    /// For an inherited tenure of another opening.
+    pub(super) fn has_values_of(&self, tenure: Tenure) -> bool {
+        self.authors.heirs.contains_key(&tenure)
     }
 
     /// How many keys there are.
@@ -218,7 +281,7 @@ impl Entries {
 
     /// The same for the values of the replica's own writer, each with its key.
     pub fn own_bytes(&self) -> usize {
-        self.own_bytes
+        self.authors.own_bytes
     }
 
     /// The size of all keys and values.
@@ -235,14 +298,15 @@ impl Entries {
         self.expired
     }
 
-    /// Moves the end of a value that has expired to [`EXPIRED`].
-    pub(super) fn mark_expired(&mut self, key: &[u8], dot: Dot) {
+    /// Hides or shows a value in this replica alone.
+    pub(super) fn set_lifetime(&mut self, key: &[u8], dot: Dot, until: Instant) {
         let Some((number, at)) = self.find(key) else { return };
+        self.preserve(key);
         let entry = &mut self.store[self.blocks[number].places()[at]];
         self.expired -= usize::from(entry.is_expired());
         let siblings =
             iter::once(&mut entry.first).chain(entry.others.iter_mut().flat_map(|others| &mut others.siblings));
-        siblings.filter(|sibling| sibling.dot == dot).for_each(|sibling| sibling.until = EXPIRED);
+        siblings.filter(|sibling| sibling.dot == dot).for_each(|sibling| sibling.until = until);
         self.expired += usize::from(entry.is_expired());
     }
 
@@ -273,14 +337,11 @@ impl Entries {
         mut on_gone: impl FnMut(&Sibling),
         new: impl FnOnce(Stamp) -> Option<Sibling>,
     ) -> Option<Blob> {
+        self.preserve(key);
         let number = self.blocks.of_or_first(key);
         let block = &mut self.blocks[number];
         let (mut fingerprint, mut removed, mut highest) = (0u64, 0, Stamp::default());
         let (mut added, mut emptied) = (0, None);
-        let own_weight = |sibling: &Sibling| match Some(sibling.dot.writer) == self.own {
-            true => ENTRY_WEIGHT + key.len() + sibling.value.size(),
-            false => 0,
-        };
         let shared = match block.find(key, &self.store) {
             Ok(at) => {
                 let entry = &mut self.store[block.places()[at]];
@@ -288,12 +349,12 @@ impl Entries {
                 self.values -= entry.values();
                 self.expired -= usize::from(entry.is_expired());
                 let mut is_gone = |sibling: &Sibling| {
-                    let is_gone = replaced.has(sibling.dot);
+                    let is_gone = replaced.has(sibling);
                     if is_gone {
                         on_gone(sibling);
                         fingerprint = fingerprint.wrapping_sub(sibling.dot.mark());
                         removed += sibling.value.size();
-                        self.own_bytes -= own_weight(sibling);
+                        self.authors.count(key, sibling, -1);
                         highest = highest.max(sibling.stamp);
                     }
                     is_gone
@@ -310,7 +371,7 @@ impl Entries {
                 if let Some(new) = &new {
                     fingerprint = fingerprint.wrapping_add(new.dot.mark());
                     added = new.value.size();
-                    self.own_bytes += own_weight(new);
+                    self.authors.count(key, new, 1);
                 }
                 match (first_is_gone, new) {
                     (false, None) => {}
@@ -331,10 +392,13 @@ impl Entries {
                 shared
             }
             Err(at) => {
-                let first = new(highest)?;
+                let Some(first) = new(highest) else {
+                    self.on_absent(key);
+                    return None;
+                };
                 fingerprint = first.dot.mark();
                 added = key.len() + first.value.size() + ENTRY_WEIGHT;
-                self.own_bytes += own_weight(&first);
+                self.authors.count(key, &first, 1);
                 self.values += 1;
                 self.expired += usize::from(first.until == EXPIRED);
                 let shared = Blob::new(key);
@@ -348,7 +412,10 @@ impl Entries {
         self.bytes = self.bytes + added - removed;
         self.store.reserve_heap(self.bytes);
         match emptied {
-            Some(at) => self.remove(number, at),
+            Some(at) => {
+                self.remove(number, at);
+                self.on_absent(key);
+            }
             None => self.blocks.grew(number, &self.store),
         }
         self.note_change(&shared);
@@ -404,6 +471,7 @@ impl Entries {
     /// Changes the value that this replica wrote last, where nobody else has seen it: it keeps its dot.
     pub fn change_first(&mut self, key: &[u8], change: impl FnOnce(&mut Sibling)) {
         let Some((number, at)) = self.find(key) else { return };
+        self.preserve(key);
         let place = self.blocks[number].places()[at];
         if self.changes.is_some() {
             self.insert_change(self.store[place].key.clone());
@@ -411,17 +479,20 @@ impl Entries {
         self.expired -= usize::from(self.store[place].is_expired());
         let first = &mut self.store[place].first;
         let before = first.value.size();
+        self.authors.count(key, first, -1);
         change(first);
+        self.authors.count(key, first, 1);
         self.bytes = self.bytes + first.value.size() - before;
-        if Some(first.dot.writer) == self.own {
-            self.own_bytes = self.own_bytes + first.value.size() - before;
-        }
         self.expired += usize::from(self.store[place].is_expired());
     }
 
     /// The entries after a key; `None`: all.
     pub fn after<'a>(&'a self, after: Option<&'a [u8]>) -> impl Iterator<Item = &'a Entry> {
         self.walk(after.unwrap_or_default(), move |key| Some(key) <= after)
+    }
+
+    pub fn starting_at<'a>(&'a self, first: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
+        self.walk(first, move |key| key < first)
     }
 
     /// The entries whose keys begin with a prefix.
@@ -496,9 +567,8 @@ impl Entries {
 
 #[cfg(test)]
 mod tests {
-    use alloc::collections::BTreeMap;
-
     use super::*;
+    use crate::replication::version_vector::Writer;
     use crate::rng::Rng;
 
     fn sibling(writer: u64, seq: u64, number: i64) -> Sibling {
@@ -519,8 +589,9 @@ mod tests {
         assert_eq!((entries.fingerprint(), entries.fingerprint_of(None, None)), (fingerprint, fingerprint));
         let bytes = |e: &&Entry| ENTRY_WEIGHT + e.key.len() + e.siblings().map(|s| s.value.size()).sum::<usize>();
         assert_eq!(entries.bytes(), all.iter().map(bytes).sum::<usize>());
-        let own =
-            all.iter().flat_map(|e| e.siblings().filter(|s| Some(s.dot.writer) == entries.own).map(|s| (&e.key, s)));
+        let own = all
+            .iter()
+            .flat_map(|e| e.siblings().filter(|s| Some(Tenure::of(s.dot)) == entries.authors.own).map(|s| (&e.key, s)));
         assert_eq!(entries.own_bytes(), own.map(|(key, s)| ENTRY_WEIGHT + key.len() + s.value.size()).sum::<usize>());
         for (start, block) in entries.blocks.onward(b"") {
             assert!(
@@ -534,7 +605,8 @@ mod tests {
 
     #[test]
     fn any_history_of_writes_and_removals_leaves_what_a_plain_map_would_have() {
-        let (mut rng, mut entries, mut plain) = (Rng::new(3), Entries::of(Writer::new(1).unwrap()), BTreeMap::new());
+        let (mut rng, mut entries, mut plain) =
+            (Rng::new(3), Entries::of(Tenure::first(Writer::new(1).unwrap())), BTreeMap::new());
         for seq in 1..20_000 {
             let number = rng.below(3_000);
             // Short keys, and long ones that begin alike.

@@ -1,7 +1,10 @@
 //! The entries of a collection as applications see them.
 
-use super::entries::{Entry, Value};
+use alloc::vec::Vec;
+
+use super::entries::{Entry, KeySnapshot, Value};
 use super::replica::{Item, Kind, Replica};
+use super::tenure::Tenure;
 use crate::blob::Blob;
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
@@ -62,21 +65,30 @@ impl Replica {
         let now = if entry.expires() { now() } else { Instant::ZERO };
         let newest = entry.newest(now)?;
         let value = if let Value::Bytes(bytes) = &newest.value { Some(bytes) } else { None };
-        let writer = newest.dot.writer;
-        let (member, is_own) = (self.name(writer), writer == self.writer());
+        let (member, is_own) = (self.name(newest.dot), Tenure::of(newest.dot) == self.tenure);
         let number = if now > Instant::ZERO { entry.number_at(now) } else { entry.number() };
         Some(EntryView { key: &entry.key, value, number, version: newest.stamp.0, member, is_own })
     }
 
+    /// Begins a snapshot of the keys with that prefix, in constant time.
+    pub fn snapshot(&mut self, now: Instant, prefix: &[u8]) -> KeySnapshot {
+        self.entries.snapshot(now, prefix)
+    }
+
+    /// The next page of a snapshot, which may be empty. `None` at its end.
+    pub fn next_keys(&mut self, snapshot: &KeySnapshot, limit: usize) -> Option<Vec<Blob>> {
+        self.entries.next_keys(snapshot, limit)
+    }
+
     /// Describes one of the [siblings](Replica::siblings) of a key.
     pub fn data_entry(&self, item: Item) -> DataEntry {
-        let Item { key, value, stamp, writer } = item;
+        let Item { key, value, stamp, dot } = item;
         let (value, number) = match value {
             Value::Bytes(bytes) => (Some(bytes), 0),
             Value::Number(number) => (None, number),
         };
-        let member = self.name(writer).cloned();
-        DataEntry { key, value, number, version: stamp.0, member, is_own: writer == self.writer() }
+        let member = self.name(dot).cloned();
+        DataEntry { key, value, number, version: stamp.0, member, is_own: Tenure::of(dot) == self.tenure }
     }
 }
 

@@ -40,8 +40,8 @@ use record::{Bytes, Item, RecordWriter};
 use super::entries::Entry;
 use super::knowledge::Knowledge;
 use super::replica::{Replica, stored};
+use super::tenure::Tenure;
 use crate::blob::Blob;
-use crate::replication::version_vector::Writer;
 use crate::sorted::SortedSet;
 use crate::time::{Duration, Now};
 
@@ -52,11 +52,13 @@ pub struct Journal {
     /// The number of the next record.
     next: u64,
     /// What the file has already: the names of these writers, these version vectors and this attachment.
-    named: SortedSet<Writer>,
+    named: SortedSet<Tenure>,
     known: Knowledge,
     attachment: Vec<u8>,
+    /// The version of the intents that it has.
+    intents: u64,
     /// Writers of journaled values whose names the replica did not know then.
-    nameless: SortedSet<Writer>,
+    nameless: SortedSet<Tenure>,
     /// The age of the first deletion in the file, when that was loaded or written.
     deletion: Option<Duration>,
     rules: Rules,
@@ -113,7 +115,8 @@ impl Journal {
             || replica.sealed < replica.next
             || replica.known != self.known
             || replica.attachment != self.attachment
-            || self.nameless.iter().any(|&writer| replica.name(writer).is_some())
+            || self.nameless.iter().any(|&tenure| replica.names.get(tenure).is_some())
+            || replica.early.version() != self.intents
     }
 
     /// Adds the next records to `out`: about a page of them, or more for a commit. Append all of them to the file, in order.
@@ -184,7 +187,8 @@ impl Journal {
                 return Stage::Changes { budget, goal: left + count / 2 };
             }
         }
-        core::mem::take(&mut self.nameless).into_iter().for_each(|writer| self.write_name(replica, writer, records));
+        core::mem::take(&mut self.nameless).into_iter().for_each(|tenure| self.write_name(replica, tenure, records));
+        self.write_intents(replica, records);
         self.write_knowledge(&replica.known, records);
         if replica.attachment != self.attachment {
             self.attachment.clone_from(&replica.attachment);
@@ -202,17 +206,29 @@ impl Journal {
         records: &mut RecordWriter<'_>,
     ) {
         let siblings = || entry.into_iter().flat_map(Entry::siblings);
-        siblings().for_each(|sibling| self.write_name(replica, sibling.dot.writer, records));
+        siblings().for_each(|sibling| self.write_name(replica, Tenure::of(sibling.dot), records));
         replica.orphans.tombstones(key).iter().for_each(|&dot| records.push(&Item::Tombstone(Bytes(key), dot)));
         records.push(&Item::Entry { key: Bytes(key), values: siblings().count() as u64 });
         siblings().for_each(|sibling| records.push(&Item::value(sibling.dot, &stored(sibling, now.mono))));
     }
 
-    fn write_name(&mut self, replica: &Replica, writer: Writer, records: &mut RecordWriter<'_>) {
-        match replica.name(writer) {
-            Some(name) if self.named.insert(writer) => records.push(&Item::Name(writer, name)),
-            Some(_) => {}
-            None => _ = self.nameless.insert(writer),
+    fn write_name(&mut self, replica: &Replica, tenure: Tenure, records: &mut RecordWriter<'_>) {
+        match replica.names.get(tenure) {
+            Some(_) if !self.named.insert(tenure) => {}
+            Some(name) if tenure.is_inherited() => records.push(&Item::HeirName(tenure, name)),
+            Some(name) => records.push(&Item::Name(tenure.writer(), name)),
+            None => _ = self.nameless.insert(tenure),
+        }
+    }
+
+    fn write_intents(&mut self, replica: &Replica, records: &mut RecordWriter<'_>) {
+        let saved = core::mem::replace(&mut self.intents, replica.early.version());
+        if self.intents < saved {
+            records.push(&Item::IntentsEnd);
+        } else if self.intents > saved {
+            for (scope, key, intent) in replica.early.iter().filter(|(.., intent)| intent.version > saved) {
+                records.push(&Item::Intent(scope, Bytes(key), intent.stamp.0));
+            }
         }
     }
 

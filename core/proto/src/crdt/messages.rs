@@ -12,6 +12,9 @@
 //! | 6 | HAVE | answers ASK | up to which number the replica has them |
 //! | 32 | LIST | to any member | asks which replicas its member table lists |
 //! | 33 | LISTED | answers LIST | those replicas, dead ones included |
+//! | 34 | SUCCESSION | to one replica | claims, grants or deposits a writer id (`succession`) |
+//! | 35 | FRAGMENT | answers PULL | a piece of a large PAGE, or the request for the next piece |
+//! | 36 | PARK | to any member | asks it to open the collection, because its last replica is leaving (`parking`) |
 //!
 //! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST and LISTED
 //! as well, and have further messages of their own (`log::messages`).
@@ -21,7 +24,12 @@
 
 use alloc::vec::Vec;
 
+use super::anti_entropy::Fragment;
 use super::clock::Stamp;
+use super::entries::Owner;
+use super::succession::Notice;
+use super::tenure::Tenure;
+use crate::replication::ack_messages;
 use crate::replication::messages::{ASK, AckMessage, HAVE, LIST, LISTED};
 pub use crate::replication::messages::{CollectionId, ask, have, list_replicas, listed};
 pub(crate) use crate::replication::messages::{start, write_dot, write_writer};
@@ -43,6 +51,9 @@ const DELTA: u8 = 1;
 const COMPARE: u8 = 2;
 const PULL: u8 = 3;
 const PAGE: u8 = 4;
+const SUCCESSION: u8 = 34;
+const FRAGMENT: u8 = 35;
+pub(crate) const PARK: u8 = 36;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {
@@ -54,6 +65,8 @@ pub enum Message<'a> {
     Ask(Dot, &'a [u8]),
     Have(Dot, &'a [u8]),
     Listed(&'a [u8]),
+    Succession(Notice),
+    Fragment(Fragment),
 }
 
 /// The writes from `first` to `last` of one writer. What is missing between them left nothing: it was replaced since.
@@ -81,6 +94,8 @@ pub struct Stored<'a> {
     /// How much longer it lives. A date would depend on clocks.
     pub left: Option<Duration>,
     pub value: Raw<'a>,
+    /// An earlier release skips this, and takes an ephemeral value for a plain one.
+    pub owner: Option<Owner>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +133,8 @@ pub struct Pull<'a> {
     pub number: u64,
     pub after: Option<&'a [u8]>,
     pub wants_whole: bool,
+    /// False for an earlier release.
+    pub takes_fragments: bool,
     /// Where each range ends (`None`: at the end), and its fingerprint. Without ranges all entries are wanted.
     pub ranges: Vec<(Option<&'a [u8]>, u64)>,
 }
@@ -134,7 +151,7 @@ pub struct Page<'a> {
     /// In the order of their keys.
     pub values: Vec<(&'a [u8], Dot, Stored<'a>)>,
     /// The names of the members that wrote them.
-    pub names: Vec<(Writer, &'a str)>,
+    pub names: Vec<(Tenure, &'a str)>,
     /// Its sender is not complete yet: see [`newcomers`](crate::replication::newcomers).
     pub is_of_newcomer: bool,
 }
@@ -230,16 +247,20 @@ fn write_bound(w: &mut Bytes<'_>, bound: Option<&[u8]>) {
 impl<'a> Stored<'a> {
     const IS_NUMBER: u8 = 1;
     const EXPIRES: u8 = 2;
+    const IS_EPHEMERAL: u8 = 4;
 
     fn write(&self, w: &mut Bytes<'_>) {
         let is_number = matches!(self.value, Raw::Number(_));
-        w.byte(u8::from(is_number) * Self::IS_NUMBER + u8::from(self.left.is_some()) * Self::EXPIRES);
+        let lifetime =
+            u8::from(self.left.is_some()) * Self::EXPIRES + u8::from(self.owner.is_some()) * Self::IS_EPHEMERAL;
+        w.byte(u8::from(is_number) * Self::IS_NUMBER + lifetime);
         w.varint(self.stamp.0);
         self.left.into_iter().for_each(|left| w.varint(u64::try_from(left.as_millis()).unwrap_or(u64::MAX)));
         match self.value {
             Raw::Bytes(bytes) => w.bytes(bytes),
             Raw::Number(number) => w.varint(zigzag(number)),
         }
+        self.owner.into_iter().for_each(|owner| w.varint(owner.get()));
     }
 
     fn read(r: &mut Reader<'a>) -> Read<Stored<'a>> {
@@ -249,22 +270,23 @@ impl<'a> Stored<'a> {
             0 => Raw::Bytes(r.bytes()?),
             _ => Raw::Number(unzigzag(r.varint()?)),
         };
+        let owner = if flags & Self::IS_EPHEMERAL == 0 { None } else { Some(Owner::new(r.varint()?)) };
         match value {
             Raw::Bytes(bytes) if bytes.len() > VALUE_MAX => Err(Malformed),
-            _ => Ok(Stored { stamp, left, value }),
+            _ => Ok(Stored { stamp, left, value, owner }),
         }
     }
 }
 
-/// Writers are named once in a message, and then by a small number.
+/// Writers are named once in a message, and then by a small number. A page lists a writer once for each tenure, with its name.
 #[derive(Debug, Default)]
 pub struct Table {
-    numbers: SortedMap<Writer, u64>,
-    writers: Vec<Writer>,
+    numbers: SortedMap<Tenure, u64>,
+    writers: Vec<Tenure>,
 }
 
 impl Table {
-    fn number(&mut self, writer: Writer) -> u64 {
+    fn number(&mut self, writer: Tenure) -> u64 {
         let next = self.writers.len() as u64;
         let number = *self.numbers.entry(writer).or_insert(next);
         if number == next {
@@ -275,7 +297,7 @@ impl Table {
 
     fn write(&self, w: &mut Bytes<'_>) {
         w.varint(self.writers.len() as u64);
-        self.writers.iter().for_each(|&writer| write_writer(w, writer));
+        self.writers.iter().for_each(|tenure| write_writer(w, tenure.writer()));
     }
 }
 
@@ -298,7 +320,7 @@ pub struct DeltaWriter {
 impl DeltaWriter {
     pub fn new(id: CollectionId, writer: Writer, first: u64) -> DeltaWriter {
         let mut table = Table::default();
-        table.number(writer);
+        table.number(Tenure::first(writer));
         DeltaWriter { head: start(id, DELTA), writes: Vec::new(), table, writer, first, last: first - 1 }
     }
 
@@ -315,7 +337,7 @@ impl DeltaWriter {
             w.bytes(key);
             w.varint(replaced.clone().count() as u64);
             for dot in replaced {
-                w.varint(table.number(dot.writer));
+                w.varint(table.number(Tenure::first(dot.writer)));
                 w.varint(dot.seq);
             }
             w.byte(stored.is_some().into());
@@ -336,7 +358,7 @@ impl DeltaWriter {
 
     /// The delta covers all writes up to `last`.
     pub fn finish(mut self, last: u64) -> Vec<u8> {
-        debug_assert!(self.writer == self.table.writers[0] && last >= self.last);
+        debug_assert!(self.writer == self.table.writers[0].writer() && last >= self.last);
         let mut w = Bytes(&mut self.head);
         w.varint(self.first);
         w.varint(last);
@@ -360,7 +382,7 @@ impl PageWriter {
         let table = &mut self.table;
         Bytes(&mut self.values).prefixed(|w| {
             w.bytes(key);
-            w.varint(table.number(dot.writer));
+            w.varint(table.number(Tenure::of(dot)));
             w.varint(dot.seq);
             stored.write(w);
         });
@@ -376,7 +398,7 @@ impl PageWriter {
         (id, number): (CollectionId, u64),
         upto: Option<&[u8]>,
         known: &Outline,
-        name: impl Fn(Writer) -> &'n str,
+        name: impl Fn(Tenure) -> &'n str,
     ) -> Vec<u8> {
         let mut bytes = start(id, PAGE);
         let mut w = Bytes(&mut bytes);
@@ -386,9 +408,9 @@ impl PageWriter {
         w.varint(self.same.len() as u64);
         self.same.iter().for_each(|&range| w.varint(range));
         w.varint(self.table.writers.len() as u64);
-        for &writer in &self.table.writers {
-            write_writer(&mut w, writer);
-            w.text(name(writer));
+        for &tenure in &self.table.writers {
+            write_writer(&mut w, tenure.writer());
+            w.text(name(tenure));
         }
         w.bytes(&self.values);
         if self.is_of_newcomer {
@@ -412,13 +434,21 @@ pub fn pull(id: CollectionId, pull: &Pull<'_>) -> Vec<u8> {
     let mut w = Bytes(&mut bytes);
     w.varint(pull.number);
     write_bound(&mut w, pull.after);
-    w.byte(pull.wants_whole.into());
+    w.byte(u8::from(pull.wants_whole) | u8::from(pull.takes_fragments) << 1);
     w.varint(pull.ranges.len() as u64);
     for &(upto, fingerprint) in &pull.ranges {
         write_bound(&mut w, upto);
         w.0.extend_from_slice(&fingerprint.to_le_bytes());
     }
     bytes
+}
+
+pub fn succession(id: CollectionId, notice: &Notice) -> Vec<u8> {
+    ack_messages::append(start(id, SUCCESSION), notice)
+}
+
+pub fn fragment(id: CollectionId, fragment: &Fragment) -> Vec<u8> {
+    ack_messages::append(start(id, FRAGMENT), fragment)
 }
 
 /// Whether it is a delta.
@@ -428,7 +458,7 @@ pub fn is_delta(bytes: &[u8]) -> bool {
 
 /// Whether replicas compare what they have with it. They can compare only what they have sent.
 pub fn is_comparison(bytes: &[u8]) -> bool {
-    matches!(bytes.get(8), Some(&(COMPARE | PULL | PAGE)))
+    matches!(bytes.get(8), Some(&(COMPARE | PULL | PAGE | FRAGMENT)))
 }
 
 /// The collection that a LIST asks about, and the part that follows; `None` for other messages.
@@ -468,18 +498,26 @@ impl<'a> Message<'a> {
                 Message::Compare(Compare { known, entries, wants })
             }
             PULL => {
-                let (number, after, wants_whole) = (r.varint()?, bound(r)?, r.byte()? & 1 != 0);
+                let (number, after, flags) = (r.varint()?, bound(r)?, r.byte()?);
                 let ranges = list(r, |r| Ok((bound(r)?, fixed(r)?)))?;
                 let ends = ranges.iter().map(|&(upto, _)| upto);
                 if !in_order(after, ends) {
                     return Err(Malformed);
                 }
-                Message::Pull(Pull { number, after, wants_whole, ranges })
+                Message::Pull(Pull {
+                    number,
+                    after,
+                    wants_whole: flags & 1 != 0,
+                    takes_fragments: flags & 2 != 0,
+                    ranges,
+                })
             }
             PAGE => Message::Page(read_page(r)?),
             ASK => Message::Ask(read_dot(r)?, r.rest()),
             HAVE => Message::Have(read_dot(r)?, r.rest()),
             LISTED => Message::Listed(r.rest()),
+            SUCCESSION => return Ok(ack_messages::read(r.rest())?.map(Message::Succession)),
+            FRAGMENT => return Ok(ack_messages::read(r.rest())?.map(Message::Fragment)),
             _ => return Ok(None),
         }))
     }
@@ -523,12 +561,17 @@ fn read_delta<'a>(r: &mut Reader<'a>) -> Read<Delta<'a>> {
 fn read_page<'a>(r: &mut Reader<'a>) -> Read<Page<'a>> {
     let (number, upto, known) = (r.varint()?, bound(r)?, Outline::read(r)?);
     let same = list(r, Reader::varint)?;
-    let names = list(r, |r| Ok((read_writer(r)?, r.text()?)))?;
-    let writers: Vec<Writer> = names.iter().map(|&(writer, _)| writer).collect();
+    let mut names = list(r, |r| Ok((Tenure::first(read_writer(r)?), r.text()?)))?;
     let mut values: Vec<(&[u8], Dot, Stored<'_>)> = Vec::new();
     let mut rest = Reader::new(r.bytes()?);
     while !rest.is_empty() {
-        let value = rest.part(|r| Ok((key(r)?, short_dot(r, &writers)?, Stored::read(r)?)))?;
+        let value = rest.part(|r| {
+            let key = key(r)?;
+            let (tenure, _) = names.get_mut(r.short()? as usize).ok_or(Malformed)?;
+            let dot = Dot { writer: tenure.writer(), seq: r.counter()? };
+            *tenure = Tenure::of(dot);
+            Ok((key, dot, Stored::read(r)?))
+        })?;
         let is_next = values.last().is_none_or(|&(key, dot, _)| (key, dot) < (value.0, value.1));
         if !is_next || upto.is_some_and(|upto| value.0 > upto) {
             return Err(Malformed);
@@ -553,7 +596,12 @@ mod tests {
     }
 
     fn stored(value: Raw<'_>, left: Option<u64>) -> Stored<'_> {
-        Stored { stamp: Stamp(1 << 60), left: left.map(Duration::from_millis), value }
+        Stored {
+            stamp: Stamp(1 << 60),
+            left: left.map(Duration::from_millis),
+            value,
+            owner: left.is_none().then(|| Owner::new(9)),
+        }
     }
 
     fn samples() -> Vec<(Vec<u8>, Message<'static>)> {
@@ -575,8 +623,8 @@ mod tests {
             (&b"l"[..], dot(8, 3), stored(Raw::Number(i64::MIN), None)),
         ]);
         values.iter().for_each(|(key, dot, stored)| page.write(key, *dot, stored));
-        let names = Vec::from([(dot(6, 0).writer, ""), (dot(8, 0).writer, "a")]);
-        let page = page.finish((ID, 4), Some(b"m"), &known, |writer| if writer.get() == 8 { "a" } else { "" });
+        let names = Vec::from([(Tenure::of(dot(6, 0)), ""), (Tenure::of(dot(8, 0)), "a")]);
+        let page = page.finish((ID, 4), Some(b"m"), &known, |tenure| if tenure.writer().get() == 8 { "a" } else { "" });
         let page_read = Page {
             number: 4,
             upto: Some(b"m"),
@@ -587,7 +635,7 @@ mod tests {
             is_of_newcomer: false,
         };
         let ranges = Vec::from([(Some(&b"b"[..]), 5), (None, 6)]);
-        let pulled = Pull { number: 4, after: Some(b"a"), wants_whole: true, ranges };
+        let pulled = Pull { number: 4, after: Some(b"a"), wants_whole: true, takes_fragments: true, ranges };
         let compared = Compare { known, entries: 77, wants: Wants::Recent };
         Vec::from([
             (writer.finish(delta.last), Message::Delta(delta)),

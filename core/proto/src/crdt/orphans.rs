@@ -4,8 +4,9 @@
 //! replicas by comparison, and stop being orphans if some replica has the missing writes. Until then two facts that a vector would
 //! imply are established here, key by key:
 //!
-//! - **A value was replaced by a later one of its writer.** A writer's value always replaces that writer's earlier values at the key,
-//!   except in a counter with a window. So only the highest dot of each writer stays, and no part of a counter counts twice.
+//! - **A value was replaced by a later one of its writer.** A value always replaces its opening's earlier values at the key, and
+//!   a counter's part also those of its predecessors, unless the counter has a window.
+//!   So only the highest dot of each writer stays, and no part of a counter counts twice.
 //! - **A value was deleted.** A deleted orphan leaves a tombstone, until the vector covers it. Pages do not carry tombstones, so a
 //!   replica that is offered a value for which it has one broadcasts the deletion again.
 //!
@@ -16,6 +17,7 @@ use alloc::vec::Vec;
 
 use super::entries::{Entry, Replaced, Sibling};
 use super::replica::{Outcome, Replica};
+use super::tenure::Tenure;
 use super::ttl::forget_lifetime;
 use crate::blob::Blob;
 use crate::replication::version_vector::Dot;
@@ -77,7 +79,7 @@ impl Replica {
     /// Notes that these values are deleted, unless the vector says so.
     pub(super) fn bury(&mut self, key: &[u8], dots: &[Dot]) {
         for &dot in dots {
-            if dot.writer != self.settings.writer && !self.known.of(key).covers(dot) && !self.is_buried(key, dot) {
+            if !self.tenure.has(dot) && !self.known.of(key).covers(dot) && !self.is_buried(key, dot) {
                 let key = Blob::new(key);
                 self.entries.note_change(&key);
                 self.orphans.expect();
@@ -89,7 +91,8 @@ impl Replica {
     /// Another replica has sent a value that its own vector does not cover.
     pub(super) fn on_orphan(&mut self, key: &[u8], dot: Dot) {
         self.orphans.expect();
-        if self.is_buried(key, dot) {
+        if self.is_buried(key, dot) && !self.is_retired() {
+            self.is_send_due = true;
             self.note_unsent(Blob::new(key), Vec::from([dot]));
         }
     }
@@ -116,7 +119,9 @@ impl Replica {
 
     /// Whether `later` is the write `dot`, or must have replaced it. Both wrote a value to the same key.
     fn implies(&self, later: Dot, dot: Dot) -> bool {
-        later == dot || later.writer == dot.writer && later.seq > dot.seq && self.settings.window.is_zero()
+        let is_same_author =
+            Tenure::of(later) == Tenure::of(dot) || self.continues_parts() && later.writer == dot.writer;
+        later == dot || is_same_author && later.seq > dot.seq && self.settings.window.is_zero()
     }
 
     fn dots_at(&self, key: &[u8]) -> impl Iterator<Item = Dot> {

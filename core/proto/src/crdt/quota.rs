@@ -53,7 +53,7 @@ impl Replica {
         for old in self.entries.get(key).into_iter().flat_map(Entry::siblings) {
             let more = value.saturating_sub(old.value.size());
             growth.all = growth.all.min(more);
-            if old.dot.writer == self.settings.writer {
+            if self.tenure.has(old.dot) {
                 growth.own = growth.own.min(more);
             }
         }
@@ -61,7 +61,7 @@ impl Replica {
     }
 
     fn is_within_quota(&self, needed: usize) -> bool {
-        self.entries.bytes() + needed <= self.settings.bytes_max
+        self.bytes() + needed <= self.settings.bytes_max
     }
 
     fn is_within_own_quota(&self, needed: usize) -> bool {
@@ -69,7 +69,7 @@ impl Replica {
     }
 
     fn full(&self) -> Error {
-        let (bytes, max) = (self.entries.bytes(), self.settings.bytes_max);
+        let (bytes, max) = (self.bytes(), self.settings.bytes_max);
         let text = format!("the collection takes {bytes} bytes of {max} (collection_bytes); nothing changed");
         Error::new(Code::Limit, text)
     }

@@ -22,12 +22,17 @@ use alloc::vec::Vec;
 use super::anti_entropy::Repair;
 use super::apply::Waiting;
 use super::clock::{HybridClock, Stamp};
-use super::entries::{Entries, Entry, FOREVER, Sibling, Value};
+use super::early::Early;
+use super::entries::{Entries, Entry, Owner, Sibling, Value, is_timed};
+use super::ephemeral::Ephemerals;
 use super::exchange::Ended;
 use super::journal;
 use super::knowledge::Knowledge;
-use super::messages::{CollectionId, Message, Raw, Stored};
+use super::messages::{self, CollectionId, Message, Raw, Stored};
+use super::mutants::Rules;
 use super::orphans::Orphans;
+use super::succession::Succession;
+use super::tenure::{Names, Tenure};
 use super::text::order::{Edit, Text};
 use super::ttl::Lifetimes;
 use super::window::ends_at;
@@ -37,10 +42,14 @@ use crate::id::{NodeName, RunId};
 use crate::replication::acks::Acks;
 use crate::replication::peers::{Copies, Peers};
 pub use crate::replication::peers::{Outgoing, ReplicaPeer};
-use crate::replication::version_vector::{Dot, Writer};
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::rng::Rng;
 use crate::sorted::{SortedMap, sort_by_key};
-use crate::time::{Duration, Instant, Now};
+use crate::time::{Duration, Instant, Now, earliest};
+
+/// The memory of a key's further value besides its data, and of a past writer in the version vector with its name.
+const SIBLING_WEIGHT: usize = 64;
+const WRITER_WEIGHT: usize = 96;
 
 /// The CRDT type of a collection. The C API uses the same numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -57,7 +66,7 @@ pub enum Kind {
 pub struct Settings {
     pub id: CollectionId,
     pub kind: Kind,
-    /// This opening of the collection.
+    /// Identifies this opening. It is also its writer id, unless it inherits another.
     pub writer: Writer,
     pub name: NodeName,
     /// Counters: how long an addition counts; zero: for ever. See `window`.
@@ -115,7 +124,7 @@ pub struct Item {
     pub value: Value,
     /// Of this value. A later write has a higher stamp.
     pub stamp: Stamp,
-    pub writer: Writer,
+    pub dot: Dot,
 }
 
 #[derive(Debug)]
@@ -127,8 +136,14 @@ pub struct Replica {
     pub(super) text: Text,
     pub(super) known: Knowledge,
     pub(super) orphans: Orphans,
-    pub(super) clock: HybridClock,
-    /// The next own write.
+    pub(crate) clock: HybridClock,
+    pub(super) tenure: Tenure,
+    pub(super) succession: Succession,
+    pub(super) early: Early,
+    pub(super) ephemerals: Ephemerals,
+    /// The replica itself has made or released writes, which no caller will send.
+    pub(super) is_send_due: bool,
+    /// The number of the next own write.
     pub(super) next: u64,
     /// Own writes before this one are in a delta, which may have left. Those from it on may still change.
     pub(super) sealed: u64,
@@ -143,24 +158,33 @@ pub struct Replica {
     /// When values expire, or are looked at again because their writer should have deleted them.
     pub(super) lifetimes: Lifetimes,
     pub(super) stall: Duration,
-    pub(super) names: SortedMap<Writer, NodeName>,
+    pub(super) names: Names,
     pub(crate) peers: Peers,
     pub(super) repair: Repair,
     pub(super) counts: Counts,
     pub(super) attachment: Vec<u8>,
     pub(crate) journal_rules: journal::Rules,
+    pub(crate) rules: Rules,
 }
 
 impl Replica {
     pub fn new(settings: Settings, seed: u64) -> Replica {
-        let names = SortedMap::from_iter([(settings.writer, settings.name.clone())]);
+        let (tenure, mut names) = (Tenure::first(settings.writer), Names::default());
+        names.learn(tenure, &settings.name);
+        let mut peers = Peers::new(settings.id, settings.writer, settings.patience);
+        peers.acks.await_origin();
         Replica {
             rng: Rng::new(seed),
-            entries: Entries::of(settings.writer),
+            entries: Entries::of(tenure),
             text: Text::default(),
             known: Knowledge::default(),
             orphans: Orphans::default(),
             clock: HybridClock::default(),
+            tenure,
+            succession: Succession::new(&settings),
+            early: Early::default(),
+            ephemerals: Ephemerals::default(),
+            is_send_due: false,
             next: 1,
             sealed: 1,
             first_unsent: 1,
@@ -171,11 +195,12 @@ impl Replica {
             lifetimes: Lifetimes::new(),
             stall: Duration::ZERO,
             names,
-            peers: Peers::new(settings.id, settings.writer, settings.patience),
-            repair: Repair::new(settings.writer),
+            peers,
+            repair: Repair::new(&settings),
             counts: Counts::default(),
             attachment: Vec::new(),
             journal_rules: Default::default(),
+            rules: Rules::default(),
             settings,
         }
     }
@@ -194,9 +219,9 @@ impl Replica {
     /// All values that were written to a key at the same time and replaced by none, the newest first.
     pub fn siblings(&self, now: Instant, key: &[u8]) -> Vec<Item> {
         let Some(entry) = self.entries.get(key) else { return Vec::new() };
-        let live = entry.siblings().filter(|sibling| sibling.until > now);
+        let live = entry.siblings().filter(|sibling| sibling.is_shown(now));
         let mut items: Vec<Item> = live.map(|sibling| item(entry, sibling, sibling.value.clone())).collect();
-        sort_by_key(&mut items, |item| core::cmp::Reverse((item.stamp, item.writer)));
+        sort_by_key(&mut items, |item| core::cmp::Reverse((item.stamp, item.dot)));
         items
     }
 
@@ -219,9 +244,11 @@ impl Replica {
         self.len() == 0
     }
 
-    /// The memory that the entries take, about.
+    /// The memory that the entries and past writers take, about.
+    #[inline]
     pub fn bytes(&self) -> usize {
-        self.entries.bytes()
+        let past_writers = self.known.common().len().saturating_sub(self.peers.acks.replicas.peers().len() + 1);
+        self.entries.bytes() + (self.entries.values() - self.len()) * SIBLING_WEIGHT + past_writers * WRITER_WEIGHT
     }
 
     /// All that is there, with what was written at the same time.
@@ -234,9 +261,15 @@ impl Replica {
         &self.known
     }
 
-    /// The name of the member behind this writer number.
-    pub fn name(&self, writer: Writer) -> Option<&NodeName> {
-        self.names.get(&writer)
+    /// The name of the member that made a write.
+    #[inline]
+    pub fn name(&self, dot: Dot) -> Option<&NodeName> {
+        self.names.get(Tenure::of(dot))
+    }
+
+    /// Provisional until the first write has left.
+    pub fn tenure(&self) -> Tenure {
+        self.tenure
     }
 
     pub fn settings(&self) -> &Settings {
@@ -274,7 +307,9 @@ impl Replica {
             Ok(None) => self.counts.unknown += 1,
             Ok(Some(Message::Delta(delta))) => self.on_delta(now, name, bytes, &delta, out),
             Ok(Some(Message::Compare(compare))) => self.on_compare(now, run, &compare, out),
-            Ok(Some(Message::Pull(pull))) => self.on_pull(now, run, &pull, out),
+            Ok(Some(Message::Pull(pull))) => self.on_pull(now, run, bytes, &pull, out),
+            Ok(Some(Message::Fragment(fragment))) => self.on_fragment(now, run, fragment, out),
+            Ok(Some(Message::Succession(notice))) => self.on_notice(run, notice, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, run, &page, out),
             Ok(Some(message @ (Message::Ask(..) | Message::Have(..) | Message::Listed(_)))) => {
                 match self.peers.acks.receive(now, run, message.for_acks(), self.known.common(), &mut out.outgoing) {
@@ -283,10 +318,21 @@ impl Replica {
                 }
             }
         }
-        self.save_replica_set();
+        self.end_step(now, messages::is_delta(bytes).then_some(name), out);
+    }
+
+    /// Draws the consequences of any input. `author`: the member whose delta it was.
+    pub(super) fn end_step(&mut self, now: Now, author: Option<&NodeName>, out: &mut Outcome) {
+        self.admit_ephemerals(now.mono, author);
+        self.restore_ephemerals(now, out);
+        self.apply_intents(now, out);
         if self.settings.kind == Kind::Text {
             self.edit_text(out);
         }
+        self.advance_succession(now, out);
+        self.pull_after_claim(now, out);
+        self.names.prune(&self.entries, self.tenure);
+        self.save_replica_set();
     }
 
     // --- time and members ---
@@ -296,10 +342,11 @@ impl Replica {
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
         let had_live = self.peers.live().next().is_some();
         out.confirmed.extend(self.peers.set_peers(now, peers));
-        self.save_replica_set();
+        self.review_owners(now, out);
         if !had_live || self.peers.live().next().is_none() {
             self.meet_others(now, out);
         }
+        self.end_step(now, None, out);
     }
 
     /// Waits until that many others have the own writes up to `seq`. Its number is in [`Outcome::confirmed`] then. `None`: they
@@ -313,17 +360,27 @@ impl Replica {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        let expires = self.lifetimes.first_key_value().map(|(&(at, _), _)| at);
-        [expires, self.repair.deadline(), self.peers.deadline()].into_iter().flatten().min()
+        let expires = self.lifetimes.first_key_value().map(|(&(at, _), _)| at).filter(|&at| is_timed(at));
+        let own = earliest([self.succession.deadline(), self.ephemerals.deadline(), self.intents_deadline()]);
+        earliest([expires, own, self.repair.deadline(), self.peers.deadline()])
+    }
+
+    /// Whether the driver must send the unsent writes and call [`Replica::tick`] now.
+    pub fn is_due(&self) -> bool {
+        self.is_send_due || self.must_begin_hold() || self.repair.has_deferred_pulls() && !self.has_unsent()
     }
 
     pub fn tick(&mut self, now: Now, out: &mut Outcome) {
+        self.is_send_due = false;
         self.expire(now, out);
+        if self.ephemerals.deadline().is_some_and(|at| at <= now.mono) {
+            self.review_owners(now, out);
+        }
         self.repair_tick(now, out);
         self.exchange_tick(now, out);
         let heard = self.peers.acks.tick(now, &mut out.outgoing);
         self.follow_acks(now, None, heard, out);
-        self.save_replica_set();
+        self.end_step(now, None, out);
     }
 
     // --- the replica set ---
@@ -348,9 +405,14 @@ impl Replica {
         out.confirmed.extend(self.peers.acks.on_set_stored(growth, self.known.common(), &mut out.outgoing));
     }
 
+    /// See [`Acks::on_synced`].
+    pub fn on_synced(&mut self, synced: VersionVector, out: &mut Outcome) {
+        out.confirmed.extend(self.peers.acks.on_synced(synced, self.known.common(), &mut out.outgoing));
+    }
+
     /// The names under which earlier openings and other members have written, as far as they are known.
     pub fn writer_names(&self) -> impl Iterator<Item = &NodeName> {
-        self.names.iter().filter(|(writer, _)| **writer != self.settings.writer).map(|(_, name)| name)
+        self.names.iter().filter(|(tenure, _)| *tenure != self.tenure).map(|(_, name)| name)
     }
 
     /// See [`Acks::forget`]. Returns whether the member was in the replica set.
@@ -361,9 +423,11 @@ impl Replica {
     }
 
     /// See [`Acks::hand_over`].
-    pub fn hand_over(&mut self, now: Now, until: Instant) {
+    pub fn hand_over(&mut self, now: Now, until: Instant, out: &mut Outcome) {
+        self.withdraw_ephemerals(now);
         let own = self.last_write();
         self.peers.acks.hand_over(now, until, own, self.known.common());
+        self.end_step(now, None, out);
     }
 
     fn save_replica_set(&mut self) {
@@ -387,24 +451,24 @@ impl Kind {
     pub(super) fn takes(self, stored: &Stored<'_>) -> bool {
         match self {
             Kind::Map => matches!(stored.value, Raw::Bytes(_)),
-            Kind::Set | Kind::Counter => matches!(stored.value, Raw::Number(_)),
-            Kind::Text => matches!(stored.value, Raw::Bytes(_)) && stored.left.is_none(),
+            Kind::Set => matches!(stored.value, Raw::Number(_)),
+            Kind::Counter => matches!(stored.value, Raw::Number(_)) && stored.owner.is_none(),
+            Kind::Text => matches!(stored.value, Raw::Bytes(_)) && stored.left.is_none() && stored.owner.is_none(),
         }
     }
 }
 
 fn item(entry: &Entry, sibling: &Sibling, value: Value) -> Item {
-    Item { key: entry.key.clone(), value, stamp: sibling.stamp, writer: sibling.dot.writer }
+    Item { key: entry.key.clone(), value, stamp: sibling.stamp, dot: sibling.dot }
 }
 
 /// A value as it travels.
 pub(super) fn stored(sibling: &Sibling, now: Instant) -> Stored<'_> {
-    let left = (sibling.until < FOREVER).then(|| sibling.until.since(now));
     let value = match &sibling.value {
         Value::Bytes(bytes) => Raw::Bytes(bytes),
         Value::Number(number) => Raw::Number(*number),
     };
-    Stored { stamp: sibling.stamp, left, value }
+    Stored { stamp: sibling.stamp, left: sibling.ttl(now), value, owner: sibling.owner() }
 }
 
 /// A value that another replica sent. `window` is that of the collection.
@@ -413,5 +477,10 @@ pub(super) fn sibling(dot: Dot, stored: &Stored<'_>, window: Duration, now: Inst
         Raw::Bytes(bytes) => Value::Bytes(Blob::new(bytes)),
         Raw::Number(number) => Value::Number(number),
     };
-    Sibling { dot, stamp: stored.stamp, until: ends_at(stored.left, window, now), value }
+    Sibling {
+        dot,
+        stamp: stored.stamp,
+        until: stored.owner.map_or_else(|| ends_at(stored.left, window, now), Owner::lifetime),
+        value,
+    }
 }

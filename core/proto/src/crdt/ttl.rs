@@ -6,13 +6,14 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::entries::{EXPIRED, FOREVER, Replaced, Sibling};
+use super::entries::{EXPIRED, FOREVER, Owner, Replaced, Sibling};
 use super::messages::Stored;
 use super::quota::Growth;
 use super::replica::{Kind, Outcome, Replica};
+use super::tenure::Tenure;
 use crate::blob::Blob;
 use crate::error::{Code, Error, Result};
-use crate::replication::version_vector::{Dot, Writer};
+use crate::replication::version_vector::Dot;
 use crate::time::{Duration, Instant, Now};
 
 pub(super) type Lifetimes = BTreeMap<(Instant, Dot), Blob>;
@@ -23,7 +24,7 @@ const EXPIRIES_PER_TICK: usize = 1024;
 impl Replica {
     /// The time until a value expires, or `None` if it never does. `E_NOT_FOUND`; `E_UNSUPPORTED` unless this is a map or a set.
     pub fn ttl(&self, now: Instant, key: &[u8]) -> Result<Option<Duration>> {
-        self.shown_value(now, key).map(|shown| (shown.until < FOREVER).then(|| shown.until.since(now)))
+        self.shown_value(now, key).map(|shown| shown.ttl(now))
     }
 
     /// Writes a key's value again with another lifetime. The errors are those of [`Replica::ttl`] and [`Replica::put`].
@@ -48,7 +49,9 @@ impl Replica {
         // A key vanishes with the last of its values.
         let has_vanished = |&(&end, key): &(&(Instant, Dot), &Blob)| {
             let entry = self.entries.get(key).filter(|entry| !entry.is_expired());
-            entry.and_then(|entry| entry.siblings().map(|sibling| (sibling.until, sibling.dot)).max()) == Some(end)
+            let shown =
+                entry.into_iter().flat_map(|entry| entry.siblings()).filter(|sibling| sibling.is_shown(EXPIRED));
+            shown.map(|sibling| (sibling.until, sibling.dot)).max() == Some(end)
         };
         self.entries.len() - self.entries.expired() - due.filter(has_vanished).count()
     }
@@ -68,6 +71,9 @@ impl Replica {
     pub(super) fn expires(&mut self, until: Instant, dot: Dot, key: &[u8]) {
         if until < FOREVER {
             self.lifetimes.insert((until, dot), Blob::new(key));
+            if let Some(owner) = Owner::of(until).filter(|&owner| owner != self.owner()) {
+                self.ephemerals.on_arrival(owner, dot, key);
+            }
         }
     }
 
@@ -80,14 +86,14 @@ impl Replica {
             // It was replaced, or lives longer by now.
             let Some(until) = sibling.map(|sibling| sibling.until).filter(|&until| until <= now.mono) else { continue };
             if until != EXPIRED {
-                self.entries.mark_expired(&key, dot);
+                self.entries.set_lifetime(&key, dot, EXPIRED);
                 out.changed.push(key.clone());
             }
-            if dot.writer != self.settings.writer && !self.peers.acks.replicas.has_peers() {
+            if !self.tenure.has(dot) && !self.peers.acks.replicas.has_peers() {
                 // A loaded value has aged by the wall clock, which may be wrong. Its writer may be alive and know better.
                 self.lifetimes.insert((now.mono + self.settings.patience, dot), key);
-            } else if self.deletes_for(dot.writer) {
-                self.delete_expired(now, &key, dot.writer);
+            } else if self.deletes_for(dot) && !self.is_retired() {
+                self.delete_expired(now, &key, Tenure::of(dot));
             } else {
                 self.lifetimes.insert((now.mono + self.settings.compare_every, dot), key);
             }
@@ -96,19 +102,24 @@ impl Replica {
 
     /// Only in a counter with a window does a writer have several values at a key. While one of them counts, the others
     /// stay: the writer's next addition deletes them, or the end of the last one. So a key costs few deletions.
-    fn delete_expired(&mut self, now: Now, key: &[u8], writer: Writer) {
+    fn delete_expired(&mut self, now: Now, key: &[u8], tenure: Tenure) {
         let Some(entry) = self.entries.get(key) else { return };
-        let own = || entry.siblings().filter(|sibling| sibling.dot.writer == writer);
+        let own = || entry.siblings().filter(|sibling| Tenure::of(sibling.dot) == tenure);
         if own().all(|sibling| sibling.until <= now.mono) {
             let dots: Vec<Dot> = own().map(|sibling| sibling.dot).collect();
+            self.on_expiry(key);
             self.write(now, key, Replaced::These(&dots), None);
         }
     }
 
-    pub(super) fn deletes_for(&self, writer: Writer) -> bool {
-        let me = self.settings.writer;
-        let mut live = self.peers.live().map(|peer| peer.writer);
-        writer == me || live.all(|other| other != writer && other > me)
+    fn deletes_for(&self, dot: Dot) -> bool {
+        // The member table lists openings, so only its name leads to an heir.
+        let heir = self.name(dot).filter(|_| Tenure::of(dot).is_inherited());
+        let is_first = || {
+            let mut live = self.peers.live();
+            live.all(|peer| peer.writer != dot.writer && Some(&peer.name) != heir && peer.writer > self.settings.writer)
+        };
+        self.tenure.has(dot) || heir == Some(&self.settings.name) || is_first()
     }
 }
 
@@ -116,6 +127,6 @@ impl Replica {
 /// expired.
 pub(super) fn forget_lifetime(lifetimes: &mut Lifetimes, gone: &Sibling) {
     if gone.until < FOREVER {
-        lifetimes.remove(&(gone.until, gone.dot));
+        lifetimes.remove(&(gone.owner().map_or(gone.until, Owner::lifetime), gone.dot));
     }
 }

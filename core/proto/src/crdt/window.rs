@@ -8,7 +8,7 @@
 
 use alloc::vec::Vec;
 
-use super::entries::{Entry, FOREVER};
+use super::entries::{Entry, FOREVER, end_of};
 use super::replica::Replica;
 use crate::replication::version_vector::Dot;
 use crate::time::{Duration, Instant, nanos};
@@ -24,8 +24,7 @@ const SLICE_LEAST: Duration = Duration::from_millis(1);
 pub(super) fn ends_at(left: Option<Duration>, window: Duration, now: Instant) -> Instant {
     match left {
         left if !window.is_zero() => now + left.unwrap_or(Duration::MAX).min(window + slice(window)),
-        Some(left) => now + left,
-        None => FOREVER,
+        left => end_of(now, left),
     }
 }
 
@@ -48,7 +47,7 @@ impl Replica {
     /// The own parts that do not count any more. The first addition of a slice deletes them.
     pub(super) fn own_parts_over(&self, now: Instant, key: &[u8]) -> Vec<Dot> {
         let parts = self.entries.get(key).into_iter().flat_map(Entry::siblings);
-        let over = parts.filter(|part| part.dot.writer == self.settings.writer && part.until <= now);
+        let over = parts.filter(|part| part.dot.writer == self.tenure.writer() && part.until <= now);
         over.map(|part| part.dot).collect()
     }
 }

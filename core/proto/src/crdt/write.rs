@@ -6,10 +6,11 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::entries::{Entries, Entry, FOREVER, Replaced, Sibling, Value};
+use super::early::Scope;
+use super::entries::{Entries, Replaced, Sibling, Value, end_of};
 use super::messages::DeltaWriter;
 use super::quota::Growth;
-use super::replica::{Kind, Outgoing, Replica, Settings, stored};
+use super::replica::{Kind, Outgoing, Replica, stored};
 use super::ttl::forget_lifetime;
 use crate::blob::Blob;
 use crate::error::{Code, Error, Result};
@@ -58,32 +59,38 @@ impl Replica {
         life: Option<Duration>,
         value: impl FnOnce() -> Value,
     ) -> u64 {
-        let until = life.map_or(FOREVER, |life| now.mono + life);
-        let private = self.private(key, |entry| entry.siblings().count() == 1);
+        let until = end_of(now.mono, life);
+        self.early.on_put();
+        self.ephemerals.release(key);
+        let private = self.private(key);
         if let Some((dot, stamp, before)) = private.map(|first| (first.dot, first.stamp, first.until)) {
-            let stamp = self.clock.stamp(now.wall, stamp);
+            let stamp = self.clock.stamp_from(self.clock.physical(now), stamp);
             self.lifetimes.remove(&(before, dot));
             self.entries.change_first(key, |first| {
                 (first.stamp, first.until, first.value) = (stamp, until, value());
             });
             self.expires(until, dot, key);
-            return dot.seq;
+            return self.tenure.number(dot).expect("it is private");
         }
-        let seq = self.write(now, key, Replaced::All, Some((until, value())));
-        self.expires(until, Dot { writer: self.settings.writer, seq }, key);
+        let seq = self.write(now, key, Replaced::AllFor(self.owner()), Some((until, value())));
+        self.expires(until, self.tenure.dot(seq), key);
         seq
     }
 
     /// Deletes what is seen here, and nothing that another member writes at the same time. `None`: there was nothing.
     pub fn delete(&mut self, now: Now, key: &[u8]) -> Result<Option<u64>> {
         self.must_delete()?;
-        let is_there = self.get(now.mono, key).is_some();
+        self.check_intent(key)?;
+        let is_deleted = |value: &Sibling| value.is_shown(now.mono) && Replaced::AllFor(self.owner()).has(value);
+        let is_there = self.entries.get(key).is_some_and(|entry| entry.siblings().any(is_deleted));
         let seq = self.remove(now, key);
+        self.on_deletion(now, Scope::Key, key);
         Ok(is_there.then_some(seq))
     }
 
     pub(super) fn remove(&mut self, now: Now, key: &[u8]) -> u64 {
-        self.write(now, key, Replaced::All, None)
+        self.ephemerals.release(key);
+        self.write(now, key, Replaced::AllFor(self.owner()), None)
     }
 
     /// Adds to a counter. `E_LIMIT` if this member's part would leave the range of 64 bits: nothing changed.
@@ -98,22 +105,22 @@ impl Replica {
 
     /// What this writer has added to a key of a counter, and the dot of that. With a window: in the present slice.
     pub(super) fn own_part(&self, now: Instant, key: &[u8]) -> (Option<Dot>, i64) {
-        let (writer, until) = (self.settings.writer, self.counts_until(now));
-        let is_own = |first: &&Sibling| first.dot.writer == writer && first.until == until;
-        let own = self.entries.get(key).map(Entry::first).filter(is_own);
-        own.map_or((None, 0), |own| (Some(own.dot), if let Value::Number(number) = own.value { number } else { 0 }))
+        let (writer, until) = (self.tenure.writer(), self.counts_until(now));
+        let is_own = |part: &&Sibling| part.dot.writer == writer && part.until == until;
+        let own = self.entries.get(key).and_then(|entry| entry.siblings().find(is_own));
+        own.map_or((None, 0), |own| (Some(own.dot), own.value.number()))
     }
 
     pub(super) fn set_own_part(&mut self, now: Now, key: &[u8], own: Option<Dot>, sum: i64) -> u64 {
-        if let Some(dot) = own.filter(|dot| dot.seq >= self.sealed) {
+        if let Some(seq) = own.and_then(|dot| self.tenure.number(dot)).filter(|&seq| seq >= self.sealed) {
             self.entries.change_first(key, |own| own.value = Value::Number(sum));
-            return dot.seq;
+            return seq;
         }
         let over = if own.is_none() { self.own_parts_over(now.mono, key) } else { Vec::new() };
         let replaced = Replaced::These(if over.is_empty() { own.as_slice() } else { &over });
         let until = self.counts_until(now.mono);
         let seq = self.write(now, key, replaced, Some((until, Value::Number(sum))));
-        self.expires(until, Dot { writer: self.settings.writer, seq }, key);
+        self.expires(until, self.tenure.dot(seq), key);
         seq
     }
 
@@ -136,16 +143,15 @@ impl Replica {
             Kind::Text => return self.must_be(Kind::Map, "a deletion"),
             _ => return Ok(()),
         }
-        let text =
-            "a counter's key cannot be deleted, because additions would be lost; add the negative; nothing changed";
+        let text = "a counter's key cannot be deleted, because additions would be lost; clear it, or add the negative; nothing changed";
         Err(Error::new(Code::Unsupported, text))
     }
 
     /// The value that this replica wrote last at a key, if nobody else can have seen it. It may change and keep its dot.
-    pub(super) fn private(&self, key: &[u8], is_fit: impl Fn(&Entry) -> bool) -> Option<&Sibling> {
+    fn private(&self, key: &[u8]) -> Option<&Sibling> {
         let entry = self.entries.get(key)?;
         let first = entry.first();
-        (first.dot.writer == self.settings.writer && first.dot.seq >= self.sealed && is_fit(entry)).then_some(first)
+        (self.tenure.number(first.dot) >= Some(self.sealed) && entry.siblings().count() == 1).then_some(first)
     }
 
     pub(super) fn write(
@@ -155,25 +161,25 @@ impl Replica {
         replaced: Replaced<'_>,
         value: Option<(Instant, Value)>,
     ) -> u64 {
-        let (writer, seq, sealed) = (self.settings.writer, self.next, self.sealed);
+        let (tenure, seq, sealed) = (self.tenure, self.next, self.sealed);
         let (mut known, clock, is_value) = (Vec::new(), &mut self.clock, value.is_some());
         let on_gone = |gone: &Sibling| {
             forget_lifetime(&mut self.lifetimes, gone);
-            if gone.dot.writer != writer || gone.dot.seq < sealed {
+            if tenure.number(gone.dot) < Some(sealed) {
                 known.push(gone.dot);
             }
         };
         let key = self.entries.replace(key, true, replaced, on_gone, |highest| {
             let (until, value) = value?;
-            Some(Sibling { dot: Dot { writer, seq }, stamp: clock.stamp(now.wall, highest), until, value })
+            Some(Sibling { dot: tenure.dot(seq), stamp: clock.stamp_from(clock.physical(now), highest), until, value })
         });
         if let Some(key) = key.as_ref().filter(|_| self.orphans.are_expected()) {
             self.bury(key, &known);
         }
         // What a write would have replaced that was not sent yet, this one replaces. Otherwise others might get the first one
         // without a value, and never the second.
-        let unsent = known.iter().filter(|dot| dot.writer == writer && dot.seq >= self.first_unsent);
-        let unsent = unsent.filter_map(|dot| self.unsent.binary_search_by_key(&dot.seq, |unsent| unsent.seq).ok());
+        let unsent = known.iter().filter_map(|&dot| tenure.number(dot)).filter(|&seq| seq >= self.first_unsent);
+        let unsent = unsent.filter_map(|seq| self.unsent.binary_search_by_key(&seq, |unsent| unsent.seq).ok());
         for at in unsent.collect::<Vec<_>>() {
             known.append(&mut self.unsent[at].replaced);
         }
@@ -195,8 +201,8 @@ impl Replica {
         self.next += 1;
         if self.unsent.len() >= self.tidy_at {
             // While nothing can be sent, keys that are written again and again must not fill the memory.
-            let (entries, writer) = (&self.entries, self.settings.writer);
-            self.unsent.retain(|u| !u.replaced.is_empty() || has(entries, &u.key, Dot { writer, seq: u.seq }));
+            let (entries, tenure) = (&self.entries, self.tenure);
+            self.unsent.retain(|u| !u.replaced.is_empty() || has(entries, &u.key, tenure.dot(u.seq)));
             self.tidy_at = 1024.max(2 * self.unsent.len());
         }
     }
@@ -212,11 +218,12 @@ impl Replica {
             return None;
         }
         self.seal();
-        let Settings { id, writer, .. } = self.settings;
-        let mut delta = DeltaWriter::new(id, writer, self.first_unsent);
+        let first =
+            if self.first_unsent == 1 { self.inherited().seq + 1 } else { self.tenure.dot(self.first_unsent).seq };
+        let mut delta = DeltaWriter::new(self.settings.id, self.tenure.writer(), first);
         let mut last = self.next - 1;
         for Unsent { seq, key, replaced } in &self.unsent {
-            let dot = Dot { writer, seq: *seq };
+            let dot = self.tenure.dot(*seq);
             let value = self.entries.get(key).and_then(|entry| entry.siblings().find(|s| s.dot == dot));
             if value.is_none() && replaced.is_empty() {
                 continue;
@@ -228,9 +235,9 @@ impl Replica {
                 last = seq - 1;
                 break;
             }
-            delta.write(*seq, key, replaced.iter().copied(), stored);
+            delta.write(dot.seq, key, replaced.iter().copied(), stored);
         }
-        Some((delta.finish(last), last))
+        Some((delta.finish(self.tenure.dot(last).seq), last))
     }
 
     /// Gives all own writes their final values, before they leave in a delta or go to disk.
@@ -238,8 +245,11 @@ impl Replica {
     pub(super) fn seal(&mut self) {
         self.write_text();
         if self.sealed < self.next {
+            self.choose_id();
             self.sealed = self.next;
-            self.learn(Dot { writer: self.settings.writer, seq: self.next - 1 });
+            let last = self.tenure.dot(self.next - 1);
+            self.succession.on_sealed(last);
+            self.learn(last);
         }
     }
 

@@ -33,7 +33,7 @@ use crate::config::Config;
 use crate::crdt::messages;
 use crate::engine::Engine;
 use crate::error::{Code, Error, Result};
-use crate::executor::{Host, closing, collections, logs};
+use crate::executor::{Host, closing, collections, logs, parking};
 use crate::message::Delivery;
 use crate::outbox::Outbox;
 use crate::replication::store_names;
@@ -47,6 +47,11 @@ use crate::view::{Event, EventKind};
 /// Identifies a collection or a log that an endpoint has opened. An endpoint never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId(u64);
+
+impl ReplicaId {
+    /// Of the collections that the application does not know about.
+    const PARKED: ReplicaId = ReplicaId(0);
+}
 
 pub(super) struct Data {
     replicas: Replicas,
@@ -210,6 +215,7 @@ fn work(state: &mut State, host: &Turn<'_>) {
     let has_begun_leave = try_leave(state, host);
     let is_for_log = |delivery: &Delivery| messages::collection(delivery.body.data()).is_some_and(|id| host.is_log(id));
     let (for_logs, for_collections): (Vec<_>, Vec<_>) = state.arrived.drain(..).partition(is_for_log);
+    for_collections.iter().filter(|&one| parking::is_request(one)).for_each(|request| state.park(host, request));
     collections::work(host, &for_collections);
     let next = logs::work(host, for_logs);
     host.pending().work_by(next);

@@ -258,6 +258,7 @@ impl Engine {
     /// Ends every turn: sends gossip that is due, and piggybacks updates on outgoing packets.
     fn finish(&mut self, now: Now, out: &mut Outbox) {
         self.look_for_voters(now, out);
+        self.witness_replicas(out);
         self.continue_closing(now, out);
         self.observe_exchanges(now, out);
         if self.dissemination.anti_entropy.has_changed(&self.members) {

@@ -7,11 +7,11 @@
 //! The caller serializes [`close`], [`make_way`] and [`reap`] with the openings of the same kind.
 
 use alloc::vec::Vec;
-use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use super::collections::{self, CollectionLock};
 use super::logs::{self, LogLock};
-use super::{Host, Open, OpenAt, SessionLock, Wake, all, member_updates, opening, send_writes};
+use super::{Host, Open, OpenAt, SessionLock, Wake, all, member_updates, opening, parking, send_writes};
 use crate::crdt::messages::CollectionId;
 use crate::engine::Engine;
 use crate::error::Result;
@@ -26,7 +26,7 @@ const OWN_WRITES: Duration = Duration::from_secs(5);
 const OTHERS_WRITES: Duration = Duration::from_secs(1);
 
 /// How long a caller waits for a verdict if the session cannot linger, and no write is at stake. Chosen: many round trips.
-const BRIEFLY: Duration = Duration::from_millis(200);
+pub(super) const BRIEFLY: Duration = Duration::from_millis(200);
 
 /// Sessions give up at most this much earlier than a leaving engine, so that their verdicts reach it in time. Chosen.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
@@ -38,6 +38,7 @@ pub struct HandOvers {
     is_awaited: AtomicBool,
     /// `leave` fails. The loss may stem from an earlier `close`.
     has_lost_writes: AtomicBool,
+    pub(super) parked_bytes: AtomicUsize,
 }
 
 impl HandOvers {
@@ -53,7 +54,8 @@ impl HandOvers {
         let until = end - (end.since(host.now().mono) / 10).min(MARGIN_MAX);
         for open in all(host) {
             // A closed session without writes of its own keeps its short deadline.
-            if open.session(|session| session.phase() != Phase::Lingering || session.has_written()) {
+            if !is_lingering(&open) || has_written(&open) || is_parked(&open) || may_be_last(&open) {
+                parking::allow(host, &open, true);
                 hand_over(host, &open, until);
             }
         }
@@ -99,7 +101,7 @@ fn drain(host: &impl Host, open: &impl SessionLock, until: Instant) -> bool {
     host.wait(until.since(host.now().mono), || {
         loop {
             match send_writes(host, open) {
-                Sent::All | Sent::Refused => return true,
+                Sent::All | Sent::Held | Sent::Refused => return true,
                 Sent::Yielded if host.now().mono < until => {}
                 Sent::Yielded | Sent::ByOther | Sent::NoCredit => return false,
             }
@@ -115,7 +117,8 @@ pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
     drain(host, open, host.now().mono + OWN_WRITES);
     // A leave may have begun the hand-over, with a deadline of its own.
     if host.is_in_cluster() && !is_pending(open) {
-        let time = if has_written(open) { OWN_WRITES } else { OTHERS_WRITES };
+        parking::allow(host, open, false);
+        let time = if has_written(open) || may_be_last(open) { OWN_WRITES } else { OTHERS_WRITES };
         hand_over(host, open, host.now().mono + time);
     }
     // The session is still listed, so a concurrent stop waits for this flush.
@@ -144,7 +147,7 @@ fn linger<H: Host>(host: &H, closed: &OpenAt<H>) {
         return remove(host, closed);
     }
     // A session that was opened just now may be about to learn that it is the only replica. Then it need not linger.
-    if host.peek(|engine| engine.replicas_version()).flatten().is_some() {
+    if host.peek(|engine| engine.has_first_view()) == Some(true) {
         host.wait(BRIEFLY, || !is_pending(closed) || has_seen_members());
     }
     if home == Home::Application {
@@ -158,10 +161,11 @@ fn linger<H: Host>(host: &H, closed: &OpenAt<H>) {
 /// `listed`: the sessions of the same kind.
 pub fn make_way<H: Host>(host: &H, id: CollectionId, listed: &[OpenAt<H>]) {
     match listed.iter().find(|open| open.id() == id) {
-        Some(same) if !is_lingering(same) => {}
+        // The new opening takes over what was parked.
+        Some(same) if !is_lingering(same) || same.session(|session| session.parked.is_some()) => {}
         // The new opening loads the same data.
         Some(same) if same.session(|session| session.home() != Home::Memory) && is_pending(same) => remove(host, same),
-        Some(same) => finish(host, same, if has_written(same) { OWN_WRITES } else { BRIEFLY }),
+        Some(same) => finish(host, same, if has_written(same) || may_be_last(same) { OWN_WRITES } else { BRIEFLY }),
         None if all(host).len() < COLLECTIONS_MAX => {}
         None => {
             listed.iter().filter(|&open| is_lingering(open)).take(1).for_each(|open| finish(host, open, OWN_WRITES))
@@ -172,7 +176,7 @@ pub fn make_way<H: Host>(host: &H, id: CollectionId, listed: &[OpenAt<H>]) {
 /// The lingering sessions that have a verdict, for [`reap`]. `None` if no session lingers.
 pub fn finished<H: Host>(host: &H) -> Option<Vec<OpenAt<H>>> {
     let mut lingering = all(host);
-    lingering.retain(is_lingering);
+    lingering.retain(|open| is_lingering(open) && !is_parked(open));
     seek_replicas(host, &lingering);
     (!lingering.is_empty()).then(|| lingering.into_iter().filter(|open| !is_pending(open)).collect())
 }
@@ -186,6 +190,10 @@ pub fn reap<H: Host>(host: &H, closed: &OpenAt<H>) {
 
 /// Waits at most that long for the verdict, reports it, and removes the session.
 fn finish<H: Host>(host: &H, closed: &OpenAt<H>, patience: Duration) {
+    if is_parked(closed) {
+        parking::allow(host, closed, true);
+        hand_over(host, closed, host.now().mono + patience);
+    }
     if !host.wait(patience, || !host.is_in_cluster() || !is_pending(closed)) {
         hand_over(host, closed, host.now().mono);
     }
@@ -196,8 +204,15 @@ fn finish<H: Host>(host: &H, closed: &OpenAt<H>, patience: Duration) {
 
 fn remove<H: Host>(host: &H, closed: &OpenAt<H>) {
     let (key, is_witness) = closed.session(|session| (session.acks().store_key, session.stores_unlisted_replicas()));
-    host.peek(|engine| engine.set_stored(key, is_witness));
-    closed.session(|session| session.end());
+    if closed.session(|session| session.parked.is_none()) {
+        host.peek(|engine| engine.set_stored(key, is_witness));
+    }
+    closed.session(|session| {
+        parking::charge(host, session, 0);
+        session.end();
+    });
+    // It may have held its writes back until now.
+    send_writes(host, closed);
     host.unlist(closed);
     // A node that has stopped need not tell other members; then this fails.
     let _ = match closed {
@@ -207,7 +222,7 @@ fn remove<H: Host>(host: &H, closed: &OpenAt<H>) {
     host.wake(Wake::Waiters);
 }
 
-fn hand_over<H: Host>(host: &H, open: &OpenAt<H>, until: Instant) {
+pub(super) fn hand_over<H: Host>(host: &H, open: &OpenAt<H>, until: Instant) {
     // The worker may lag. With an outdated member table the session would overlook a successor, and end as the last replica.
     if open.session(|session| session.members_version().is_some()) {
         for (_, members) in member_updates(host, &[open]) {
@@ -239,6 +254,18 @@ fn is_pending(open: &impl SessionLock) -> bool {
 
 fn is_lingering(open: &impl SessionLock) -> bool {
     open.session(|session| session.phase() == Phase::Lingering)
+}
+
+fn is_parked(open: &impl SessionLock) -> bool {
+    open.session(|session| session.is_parked())
+}
+
+/// Whether it has data that no other live member is known to have.
+fn may_be_last(open: &impl SessionLock) -> bool {
+    open.session(|session| {
+        let acks = session.acks();
+        acks.parking.as_ref().is_some_and(|parking| acks.replicas.live().all(|peer| parking.has_asked(peer.run)))
+    })
 }
 
 fn has_written(open: &impl SessionLock) -> bool {

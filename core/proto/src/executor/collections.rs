@@ -4,7 +4,8 @@
 
 use alloc::vec::Vec;
 
-use super::{Counter, Host, SessionLock, Wake, member_updates, send, send_writes};
+use super::closing::BRIEFLY;
+use super::{Counter, Host, SessionLock, Wake, member_updates, parking, send, send_writes};
 use crate::crdt::journal::{JournalFile, Source};
 use crate::crdt::messages;
 use crate::crdt::replica::{Outgoing, Replica};
@@ -55,10 +56,10 @@ pub fn visit<H: Host>(host: &H, open: &[H::Collection], arrived: &[Delivery]) {
         }
         handle(host, &**collection, Input::Message(delivery), stall, &mut outgoing);
     }
-    for collection in open.iter().map(|collection| &**collection) {
-        let now = host.now().mono;
-        let (is_tick_due, has_due_writes) =
-            collection.lock(|session| (session.is_tick_due(now), session.has_due_writes(now)));
+    for listed in open {
+        let (collection, now) = (&**listed, host.now().mono);
+        let (is_tick_due, has_due_writes, is_parked) =
+            collection.lock(|session| (session.is_tick_due(now), session.has_due_writes(now), session.is_parked()));
         if is_tick_due || has_due_writes {
             send_writes(host, collection);
         }
@@ -66,6 +67,9 @@ pub fn visit<H: Host>(host: &H, open: &[H::Collection], arrived: &[Delivery]) {
             handle(host, collection, Input::Tick, Duration::ZERO, &mut outgoing);
             // Expiry writes deletions.
             send_writes(host, collection);
+        }
+        if is_parked {
+            parking::review(host, listed, now);
         }
     }
     send(host, &outgoing);
@@ -106,20 +110,23 @@ pub(super) fn execute(host: &impl Host, collection: &(impl CollectionLock + ?Siz
 /// lost, which is not known before that call.
 pub fn flush(host: &impl Host, collection: &(impl CollectionLock + ?Sized), is_last: bool) -> Result<()> {
     let flushed = collection.journal(|slot| {
-        let journal = slot.as_mut()?;
+        let journal = slot.as_mut().filter(|_| is_last || !collection.lock(|session| session.postpone_flush()))?;
         let growth = collection.lock(|session| session.begin_flush());
-        let source =
-            Source { lock: &|step| collection.lock(|session| step(&mut session.replica)), clock: &|| host.now() };
+        let source = Source { lock: &|step| journal_step(host, collection, step), clock: &|| host.now() };
         let failure = journal.flush(&source, is_last);
         collection.lock(|session| session.end_flush(host.now().mono, journal.is_failing(), journal.deadline()));
+        let synced = journal.synced().filter(|_| collection.lock(|session| session.acks().awaits_sync())).cloned();
         slot.take_if(|_| is_last);
-        Some((growth, failure))
+        Some((growth, synced, failure))
     });
-    let Some((growth, failure)) = flushed.flatten() else { return Ok(()) };
-    // Also after a failure: the collection then works in memory, with a warning.
-    if let Some(growth) = growth.filter(|_| !is_last) {
+    let Some((growth, synced, failure)) = flushed.flatten() else { return Ok(()) };
+    if !is_last && (growth.is_some() || synced.is_some()) {
         let mut actions = Actions::default();
-        collection.lock(|session| session.on_set_stored(host.now(), growth, &mut actions));
+        collection.lock(|session| {
+            // Also after a failure: the collection then works in memory, with a warning.
+            growth.into_iter().for_each(|growth| session.on_set_stored(host.now(), growth, &mut actions));
+            synced.into_iter().for_each(|synced| session.on_synced(host.now(), synced, &mut actions));
+        });
         execute(host, collection, actions);
         host.wake(Wake::CollectionTimer);
     }
@@ -131,10 +138,22 @@ pub fn flush(host: &impl Host, collection: &(impl CollectionLock + ?Sized), is_l
     if failure.has_lost_changes { Err(failure.error) } else { Ok(()) }
 }
 
+/// Runs a step of a flush under the lock. Journaled writes cannot change their id, so held ones get a moment to inherit one.
+fn journal_step(host: &impl Host, collection: &(impl CollectionLock + ?Sized), step: &mut dyn FnMut(&mut Replica)) {
+    while collection.lock(|session| (!session.replica.is_holding()).then(|| step(&mut session.replica))).is_none() {
+        host.wake(Wake::CollectionTimer);
+        host.wait(BRIEFLY, || !collection.lock(|session| session.replica.is_holding()));
+        collection.lock(|session| session.replica.choose_id());
+        host.wake(Wake::CollectionTimer);
+    }
+}
+
 /// The node stops: sends what the engine takes at once, and refuses further changes. The last [`flush`] of each collection follows.
 pub fn stop(host: &impl Host) {
     for collection in host.collections() {
+        collection.lock(|session| session.replica.choose_id());
         send_writes(host, &*collection);
+        send(host, &collection.lock(|session| session.replica.retire_abruptly()));
         collection.lock(|session| session.stop());
     }
 }

@@ -12,11 +12,13 @@
 //! | [`collections`] | the worker for collections, and their flushes |
 //! | [`logs`] | the worker for logs, their appends, readers and checkpoints |
 //! | [`closing`] | hand-overs at `close` and `leave` |
+//! | [`parking`] | keeps a collection whose last replica leaves |
 
 pub mod closing;
 pub mod collections;
 pub mod logs;
 pub mod opening;
+pub mod parking;
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -31,7 +33,7 @@ use crate::engine::Engine;
 use crate::error::Result;
 use crate::id::NodeName;
 use crate::outbox::Outbox;
-use crate::replication::peers::Copies;
+use crate::replication::peers::Demand;
 use crate::session::{Actions, Input, Replicated, Report, Sent, Session};
 use crate::time::{Duration, Now};
 
@@ -140,12 +142,12 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
         &self,
         host: &impl Host,
         write: u64,
-        copies: Copies,
+        demand: impl Into<Demand>,
         register: impl FnOnce(u64),
     ) -> Result<Option<u64>> {
         self.send_deltas(host);
         self.step(host, |session, now, actions| {
-            Ok(session.wait(now, write, copies, actions)?.inspect(|&id| register(id)))
+            Ok(session.wait(now, write, demand.into(), actions)?.inspect(|&id| register(id)))
         })
     }
 
@@ -191,6 +193,10 @@ fn send_writes(host: &impl Host, open: &(impl SessionLock + ?Sized)) -> Sent {
         });
         let broadcast = match begun {
             Ok(broadcast) => broadcast,
+            Err(Sent::Held) => {
+                host.wake(Wake::CollectionTimer);
+                return Sent::Held;
+            }
             Err(sent) => return sent,
         };
         let result = host.call(|engine, now, out| {
@@ -224,20 +230,24 @@ fn send(host: &impl Host, outgoing: &[Outgoing]) {
     }
 }
 
-/// The sessions that have not seen the current member table, each with that table. Before the first view is complete there are none,
-/// because a replica could not tell whether it is alone.
+/// The sessions that have not seen the current member table, each with that table. Before the first view is complete a replica
+/// could not tell whether it is alone. Until then only one that holds writes back gets the table, and only with a live peer in it.
 fn member_updates<'a, S: Deref<Target: SessionLock>>(host: &impl Host, open: &'a [S]) -> Vec<(&'a S, Input<'static>)> {
-    let Some(version) = host.peek(|engine| engine.replicas_version()).flatten() else { return Vec::new() };
-    let stale: Vec<&S> =
-        open.iter().filter(|one| one.session(|session| session.members_version() != Some(version))).collect();
+    let view = host.peek(|engine| Some((engine.replicas_version()?, engine.has_first_view())));
+    let Some((version, is_complete)) = view.flatten() else { return Vec::new() };
+    let is_stale = |session: &mut Session<dyn Replicated>| {
+        session.members_version().map_or(is_complete || session.replica.is_holding(), |seen| seen != version)
+    };
+    let stale: Vec<&S> = open.iter().filter(|one| one.session(is_stale)).collect();
     if stale.is_empty() {
         return Vec::new();
     }
     let updates = host.peek(|engine| {
         let (version, census) = (engine.replicas_version()?, engine.census(host.now()));
         let peers = engine.replicas_of_each(&Vec::from_iter(stale.iter().map(|one| one.id())));
-        let update = |peers| Input::Members { version, census: census.clone(), peers };
-        Some(stale.into_iter().zip(peers.into_iter().map(update)).collect())
+        let useful =
+            stale.into_iter().zip(peers).filter(|(_, peers)| is_complete || peers.iter().any(|peer| peer.is_live));
+        Some(useful.map(|(one, peers)| (one, Input::Members { version, census: census.clone(), peers })).collect())
     });
     updates.flatten().unwrap_or_default()
 }

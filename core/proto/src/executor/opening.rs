@@ -13,7 +13,7 @@ use siphasher::sip::SipHasher13;
 
 use super::collections::CollectionLock;
 use super::logs::{LogLock, REPLICA_SET, Storage};
-use super::{Counter, Host, SessionLock};
+use super::{Counter, Host, SessionLock, parking};
 use crate::config::Config;
 use crate::crdt::journal::{self, JournalFile};
 use crate::crdt::messages::CollectionId;
@@ -30,6 +30,7 @@ use crate::replication::store_names;
 use crate::replication::version_vector::Writer;
 use crate::session::batching::Policy;
 use crate::session::log::LogSession;
+use crate::session::parked::Descriptor;
 use crate::session::{Home, Phase, Session};
 use crate::sorted::SortedSet;
 use crate::storage::files::Files;
@@ -53,6 +54,8 @@ pub struct Opening<'a> {
     pub options: &'a Config,
     /// The writer's id, the replica's seed, and the first position of a log.
     pub random: [u64; 3],
+    /// See [`HybridClock::offset`](crate::crdt::clock::HybridClock::offset).
+    pub clock_offset: Option<u64>,
     pub tuning: Tuning,
 }
 
@@ -70,6 +73,7 @@ pub struct Tuning {
     /// How many records a span of a log's index describes.
     pub span: u64,
     pub enrollment_rules: enrollment::Rules,
+    pub replica_rules: crate::crdt::mutants::Rules,
     pub journal_rules: journal::Rules,
     pub log_rules: crate::log::mutants::Rules,
 }
@@ -83,6 +87,7 @@ impl Default for Tuning {
             log_page: 256 << 10,
             span: 4096,
             enrollment_rules: Default::default(),
+            replica_rules: Default::default(),
             journal_rules: Default::default(),
             log_rules: Default::default(),
         }
@@ -134,7 +139,7 @@ pub fn collection_id(kind: Kind, name: &str, window: Duration) -> CollectionId {
 }
 
 /// Counters with different windows are distinct, even under one name. No name has a line break.
-fn full_name(name: &str, window: Duration) -> String {
+pub fn full_name(name: &str, window: Duration) -> String {
     if window.is_zero() { name.into() } else { format!("{name}\n{} ns", nanos(window)) }
 }
 
@@ -185,7 +190,8 @@ pub fn new_collection(
     };
     let mut replica = Replica::new(settings, opening.random[1]);
     replica.acks_mut().replicas.rules = tuning.enrollment_rules;
-    replica.journal_rules = tuning.journal_rules;
+    (replica.journal_rules, replica.rules) = (tuning.journal_rules, tuning.replica_rules);
+    replica.clock.offset = opening.clock_offset;
     let policy = if window.is_zero() { Policy::Bursts } else { Policy::Rate(window) };
     Session::new(format!("{} {name:?}", kind.name()), home, policy, replica)
 }
@@ -209,6 +215,10 @@ pub fn open_collection(
         host.warn(damage);
     }
     replica.acks_mut().store_key = store_names::key(&store_names::journal_stem(kind.name(), &name));
+    let parked = host.collections().into_iter().find(|listed| listed.id() == id);
+    if let Some(parked) = parked.as_ref().filter(|_| replica.attachment().is_empty()) {
+        replica.set_attachment(parked.lock(|session| session.replica.attachment().to_vec()));
+    }
     if !replica.resume_replica_set() {
         warn_of_unreadable_set(host, &label);
     }
@@ -218,7 +228,13 @@ pub fn open_collection(
     }
     if journal.is_some() {
         replica.acks_mut().replicas.store_in_background();
+        replica.acks_mut().expect_syncs();
+        host.peek(|engine| engine.note_store());
     }
+    replica.on_opened(host.now(), host.peek(|engine| engine.alone_since()).flatten());
+    parked.into_iter().for_each(|parked| parking::unpark(host, &parked, replica));
+    session.descriptor =
+        (opening.config.park_bytes > 0).then(|| Descriptor { kind: kind as u32, window, name: opening.name.into() });
     announce_collections(host, Some((id, opening.writer())))?;
     // The first flush creates or migrates the file.
     session.request_flush(host.now().mono);
@@ -307,6 +323,7 @@ pub fn open_log(
     }
     if home != Home::Memory {
         log.peers.acks.replicas.store_before_sending();
+        host.peek(|engine| engine.note_store());
     }
     log.limit_access(access);
     announce_logs(host, Some((log.id(), log.writer())))?;

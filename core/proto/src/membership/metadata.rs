@@ -22,6 +22,7 @@ use crate::sorted::{SortedMap, sort};
 use crate::time::Instant;
 use crate::view::Meta;
 use crate::view::about::BothWays;
+use crate::wire::announcement::Process;
 use crate::wire::frame::{Entries, META_KEYS_MAX, StateEntry, Traits};
 use crate::wire::identity::Signature;
 
@@ -234,9 +235,18 @@ impl Metadata {
     }
 
     /// Publishes the owner's open collections. Fails with `E_LIMIT`, changing nothing, if there are too many.
-    pub fn set_collections(&mut self, now: Instant, open: &[(CollectionId, Writer)]) -> Result<bool> {
-        let value: Vec<u8> =
+    pub fn set_collections(
+        &mut self,
+        now: Instant,
+        open: &[(CollectionId, Writer)],
+        process: Option<(Process, bool)>,
+    ) -> Result<bool> {
+        let mut value: Vec<u8> =
             open.iter().flat_map(|(id, writer)| [id.0, writer.get()]).flat_map(u64::to_le_bytes).collect();
+        // Shorter than an entry of the list, so an earlier release ignores it.
+        if let Some(process) = process {
+            value = postcard::to_extend(&process, value).expect("a vector grows");
+        }
         if open.len() > COLLECTIONS_MAX || self.size() + value.len() > METADATA_MAX {
             let text = alloc::format!("{} collections are open, which is the limit; nothing changed", open.len() - 1);
             return Err(Error::new(Code::Limit, text));
@@ -250,6 +260,11 @@ impl Metadata {
         let number = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
         open.chunks_exact(16)
             .filter_map(move |one| Some((CollectionId(number(&one[..8])), Writer::new(number(&one[8..]))?)))
+    }
+
+    /// Where the member's process is, and whether it stores its data. `None` unless it has something open.
+    pub fn replica_process(&self) -> Option<(Process, bool)> {
+        postcard::from_bytes(self.get(COLLECTIONS_KEY)?.chunks_exact(16).remainder()).ok()
     }
 
     pub fn is_replica(&self) -> bool {

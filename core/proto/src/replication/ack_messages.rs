@@ -30,6 +30,8 @@ pub struct Question {
     pub vector: Option<Frontier>,
     /// Broadcasts have had their time, so the receiver should fetch what it lacks.
     pub is_urgent: bool,
+    /// Only what is fsynced counts.
+    pub is_durable: bool,
 }
 
 /// A version vector as writers and sequence numbers.
@@ -70,6 +72,8 @@ pub struct Answer {
     pub covers: Option<u64>,
     /// It began with data from its store.
     pub is_resumed: bool,
+    /// What it confirms is fsynced.
+    pub is_durable: bool,
 }
 
 /// Follows a LIST.
@@ -89,6 +93,8 @@ pub struct Testimony {
     /// The member has a stored copy that it has not opened, so a replica set exists that it cannot list.
     pub has_closed_store: bool,
     pub set: Vec<Record>,
+    /// The size of a collection that it might park.
+    pub parking_space: u64,
 }
 
 /// What a replica stores with its data.

@@ -7,28 +7,28 @@
 //! ([`Enrollment`]), and are never reached before this replica has learned it. A write that only an [`Audience`] may read needs its
 //! copies within that audience too, because the other replicas store a placeholder.
 
+mod answering;
 mod leaving;
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use self::answering::{Asker, Disk};
 use super::ack_messages::{self, Answer, Frontier, Inquiry, Question, StoreKey, Testimony};
 use super::audience::Audience;
 use super::census::Standing;
 use super::enrollment::{Enrollment, Errand};
 use super::hand_over::{HandOver, Verdict};
 use super::messages::{self, AckMessage, CollectionId};
-use super::peers::Copies;
+use super::parking::Parking;
+use super::peers::{Copies, Demand};
 use super::version_vector::{Dot, VersionVector, Writer};
 use crate::id::{NodeName, RunId};
 use crate::replication::peers::{Outgoing, ReplicaPeer};
 use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now, earliest};
 use crate::wire::cursor::Read;
-
-/// How many questions of others are kept until the write has come. Further ones are asked again.
-const ASKED_MAX: usize = 4096;
 
 /// How many members an error names.
 const NAMED_MAX: usize = 5;
@@ -37,6 +37,13 @@ const NAMED_MAX: usize = 5;
 pub struct Acks {
     id: CollectionId,
     writer: Writer,
+    /// The dot before this opening's first write. `None` while its writer id is undecided.
+    origin: Option<Dot>,
+    /// A wait for any write covers the own writes up to here too. `None` while more may follow, so no write counts as copied.
+    floor: Option<u64>,
+    disk: Option<Disk>,
+    /// Set if a hand-over without another replica may park the data.
+    pub parking: Option<Parking>,
     /// When a question is repeated.
     patience: Duration,
     pub replicas: Enrollment,
@@ -72,12 +79,17 @@ pub struct Goal {
     /// Also those of earlier openings, as far as the store had them.
     pub is_total: bool,
     pub copies: Copies,
+    pub is_durable: bool,
 }
 
 impl Goal {
     /// For the write with that number, where 0 stands for everything that this node has written. `last`: this opening's last write.
-    pub fn new(write: u64, last: u64, copies: Copies) -> Goal {
-        Goal { seq: if write == 0 { last } else { write }, is_total: write == 0, copies }
+    pub fn new(write: u64, last: u64, Demand { copies, is_durable }: Demand) -> Goal {
+        Goal { seq: if write == 0 { last } else { write }, is_total: write == 0, copies, is_durable }
+    }
+
+    fn of_write(seq: u64, copies: Copies) -> Goal {
+        Goal { seq, is_total: false, copies, is_durable: false }
     }
 }
 
@@ -85,19 +97,18 @@ impl Goal {
 #[derive(Clone, Copy, Debug)]
 struct Holder {
     writer: Writer,
-    /// It has this replica's writes up to here.
-    has: u64,
+    in_memory: Held,
+    on_disk: Held,
     is_leaving: bool,
     /// It has confirmed everything that the hand-over asked for, and was not leaving then.
     has_all: bool,
-    has_inherited: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Asker {
-    run: RunId,
-    /// Of its replica set. `None` for an earlier release.
-    digest: Option<u64>,
+#[derive(Clone, Copy, Debug, Default)]
+struct Held {
+    /// This opening's writes up to here.
+    upto: u64,
+    has_inherited: bool,
 }
 
 /// The output of one call, besides its messages.
@@ -116,6 +127,10 @@ impl Acks {
         Acks {
             id,
             writer,
+            origin: Some(Dot { writer, seq: 0 }),
+            floor: Some(0),
+            disk: None,
+            parking: None,
             patience,
             replicas: Enrollment::new(writer, patience),
             store_key: StoreKey::default(),
@@ -136,6 +151,33 @@ impl Acks {
 
     // --- waiting ---
 
+    /// Nobody is asked about own writes before [`Acks::set_origin`].
+    pub fn await_origin(&mut self) {
+        self.origin = None;
+    }
+
+    pub fn set_origin(&mut self, origin: Dot) {
+        self.origin = Some(origin);
+        self.ask_at_once();
+    }
+
+    pub fn set_floor(&mut self, floor: Option<u64>) {
+        if core::mem::replace(&mut self.floor, floor) != floor && floor.is_some() {
+            self.ask_at_once();
+        }
+    }
+
+    pub fn lacks_floor(&self) -> bool {
+        self.floor.is_none()
+    }
+
+    fn ask_at_once(&mut self) {
+        if !self.waits.is_empty() {
+            self.ask_at = Some(Instant::ZERO);
+        }
+        self.hand_over.iter_mut().for_each(|hand_over| hand_over.restart(Instant::ZERO));
+    }
+
     /// Call it after loading, with what the store had.
     pub fn inherit(&mut self, known: &VersionVector) {
         self.inherited = Frontier::of(known);
@@ -143,7 +185,7 @@ impl Acks {
 
     /// Waits until that many others have the own writes up to `seq`. Returns the number of the wait; `None` if they have them already.
     pub fn wait(&mut self, now: Now, seq: u64, copies: Copies, outgoing: &mut Vec<Outgoing>) -> Option<u64> {
-        self.wait_for(now, Goal { seq, is_total: false, copies }, outgoing)
+        self.wait_for(now, Goal::of_write(seq, copies), outgoing)
     }
 
     /// The same for any goal.
@@ -152,7 +194,7 @@ impl Acks {
         if goal.seq == 0 && !goal.is_total {
             return None;
         }
-        self.is_awaited = true;
+        self.is_awaited |= !goal.is_durable;
         if self.is_confirmed(goal) {
             return None;
         }
@@ -160,11 +202,12 @@ impl Acks {
         self.waits.insert(self.last, goal);
         // An earlier question or its answer may have been lost, so every wait needs the retry timer.
         self.ask_at.get_or_insert(now.mono + self.patience);
-        if goal.seq > self.asked_upto {
-            self.ask(now, goal.seq, outgoing);
+        self.disk.iter_mut().filter(|_| goal.is_durable).for_each(Disk::request_sync);
+        if self.extended(goal.seq) > Some(self.asked_upto) || goal.is_durable {
+            self.ask(now, Goal { is_total: false, ..goal }, outgoing);
         }
         if goal.is_total {
-            self.ask_for_inherited(now, outgoing);
+            self.ask(now, Goal { seq: 0, ..goal }, outgoing);
         }
         Some(self.last)
     }
@@ -195,14 +238,14 @@ impl Acks {
     pub fn ask_ahead(&mut self, now: Now, seq: u64, outgoing: &mut Vec<Outgoing>) {
         self.is_asking_ahead |= core::mem::take(&mut self.is_awaited);
         if self.is_asking_ahead {
-            self.ask(now, seq, outgoing);
+            self.ask(now, Goal::of_write(seq, Copies::All), outgoing);
         }
     }
 
     /// The writes up to `seq` have left, with the questions from [`Acks::ask_ahead`]. A wait that began between the two calls added
     /// no question to them.
     pub fn sent(&mut self, seq: u64) {
-        if core::mem::take(&mut self.is_asking_ahead) {
+        if core::mem::take(&mut self.is_asking_ahead) && self.floor.is_some() {
             self.asked_upto = seq;
         }
     }
@@ -240,6 +283,14 @@ impl Acks {
         if self.replicas.unstored_growth().is_some() {
             causes.push("the replica set has grown, and is not on disk yet".into());
         }
+        if self.extended(goal.seq).is_none() {
+            causes.push("a deletion waits for this node's first sync".into());
+        }
+        if self.is_unsynced(goal) {
+            causes.push("this node's own copy is not on disk yet".into());
+        } else if goal.is_durable {
+            causes.push("only upgraded members with a working data_dir confirm a durable write".into());
+        }
         if let Some(audience) = self.own_audiences(goal.seq).find(|&one| !self.has_copies(goal, Some(one))) {
             causes.push(format!("the rules let only {} store some of the events", audience.names().join(", ")));
         }
@@ -265,20 +316,38 @@ impl Acks {
         self.holders.get(&peer.run)
     }
 
-    fn has(&self, peer: &ReplicaPeer, seq: u64) -> bool {
-        self.holder(peer).is_some_and(|holder| holder.has >= seq && !holder.is_leaving)
+    /// The write that stands for `seq` together with its consequences. `None` while those are unknown.
+    fn extended(&self, seq: u64) -> Option<u64> {
+        if seq == 0 { Some(0) } else { self.floor.map(|floor| floor.max(seq)) }
     }
 
-    fn has_inherited(&self, peer: &ReplicaPeer) -> bool {
-        self.inherited.is_empty() || self.holder(peer).is_some_and(|holder| holder.has_inherited)
+    fn has(&self, peer: &ReplicaPeer, seq: u64) -> bool {
+        self.meets(peer, Goal::of_write(seq, Copies::All))
     }
 
     fn meets(&self, peer: &ReplicaPeer, goal: Goal) -> bool {
-        self.has(peer, goal.seq) && (!goal.is_total || self.has_inherited(peer))
+        let holder = self.holder(peer).filter(|holder| !holder.is_leaving);
+        holder
+            .is_some_and(|holder| self.suffices(if goal.is_durable { holder.on_disk } else { holder.in_memory }, goal))
+    }
+
+    fn suffices(&self, held: Held, goal: Goal) -> bool {
+        let has_inherited = !goal.is_total || self.inherited.is_empty() || held.has_inherited;
+        has_inherited && self.extended(goal.seq).is_some_and(|seq| held.upto >= seq)
+    }
+
+    /// Whether a goal waits for this replica's own journal.
+    fn is_unsynced(&self, goal: Goal) -> bool {
+        self.disk.as_ref().filter(|_| goal.is_durable).is_some_and(|Disk { synced, .. }| {
+            let upto = self.origin.map_or(0, |origin| synced.get(origin.writer).saturating_sub(origin.seq));
+            // The journal records an early deletion before its consequences are known.
+            upto < goal.seq || goal.is_total && !self.inherited.is_covered_by(synced)
+        })
     }
 
     fn is_confirmed(&self, goal: Goal) -> bool {
-        self.has_copies(goal, None) && self.own_audiences(goal.seq).all(|one| self.has_copies(goal, Some(one)))
+        let has_copies = |audience| self.has_copies(goal, audience);
+        !self.is_unsynced(goal) && has_copies(None) && self.own_audiences(goal.seq).map(Some).all(has_copies)
     }
 
     /// The audiences of the own writes up to `seq`.
@@ -297,6 +366,7 @@ impl Acks {
         // Otherwise this replica could crash, forget the peers that have confirmed, and restart as a majority by itself.
         let is_set_stored = self.replicas.unstored_growth().is_none();
         let is_set_firm = || self.replicas.others().is_some() && is_set_stored;
+        let lacks_own = usize::from(goal.is_durable && self.disk.is_none());
         match goal.copies {
             Copies::Others(1..) if !is_set_stored => false,
             Copies::Others(wanted) => {
@@ -304,31 +374,38 @@ impl Acks {
                 let is_behind = |audience| self.audiences[audience].is_some_and(|(_, last)| last < goal.seq);
                 count >= wanted || audience.is_some_and(|one| count >= size() && (count > 0 || is_behind(one)))
             }
-            Copies::Majority => count >= size().div_ceil(2) && is_set_firm(),
-            Copies::All => count >= size() && is_set_firm(),
+            Copies::Majority => count >= size().div_ceil(2) + lacks_own && is_set_firm(),
+            Copies::All => count >= size().max(lacks_own) && is_set_firm(),
         }
     }
 
-    fn ask(&mut self, now: Now, seq: u64, outgoing: &mut Vec<Outgoing>) {
+    /// Asks the replicas that are not known to meet a goal.
+    fn ask(&mut self, now: Now, goal: Goal, outgoing: &mut Vec<Outgoing>) {
         self.ask_at.get_or_insert(now.mono + self.patience);
-        let bytes = self.question(seq, Question::default());
-        for peer in self.replicas.live().filter(|peer| !self.has(peer, seq)) {
-            outgoing.push(Outgoing { to: peer.run, bytes: bytes.clone(), may_be_lost: true });
-        }
-    }
-
-    fn ask_for_inherited(&mut self, now: Now, outgoing: &mut Vec<Outgoing>) {
-        self.ask_at.get_or_insert(now.mono + self.patience);
-        // No broadcast will bring these writes.
+        let Some(seq) = self.extended(goal.seq).filter(|&seq| seq == 0 || self.origin.is_some()) else { return };
+        // No broadcast will bring inherited writes.
+        let (vector, is_urgent) = (goal.is_total.then(|| self.inherited.clone()), goal.is_total);
         let bytes =
-            self.question(0, Question { vector: Some(self.inherited.clone()), is_urgent: true, ..Question::default() });
-        for peer in self.replicas.live().filter(|peer| !self.has_inherited(peer)) {
-            outgoing.push(Outgoing { to: peer.run, bytes: bytes.clone(), may_be_lost: false });
+            self.question(seq, Question { vector, is_urgent, is_durable: goal.is_durable, ..Question::default() });
+        for peer in self.replicas.live().filter(|peer| !self.meets(peer, goal)) {
+            outgoing.push(Outgoing { to: peer.run, bytes: bytes.clone(), may_be_lost: !goal.is_total });
+        }
+    }
+
+    fn ask_again(&mut self, now: Now, is_durable: bool, outgoing: &mut Vec<Outgoing>) {
+        let goals = self.waits.values().copied().filter(|goal| goal.is_durable == is_durable);
+        // A replica that has the last of these writes has the earlier ones, too.
+        let (least, most) = (goals.clone().min_by_key(|goal| goal.seq), goals.clone().max_by_key(|goal| goal.seq));
+        let most = most.filter(|most| least.is_some_and(|least| least.seq < most.seq));
+        let inherited = goals.clone().find(|goal| goal.is_total).map(|goal| Goal { seq: 0, ..goal });
+        for goal in least.into_iter().chain(most).map(|goal| Goal { is_total: false, ..goal }).chain(inherited) {
+            self.ask(now, goal, outgoing);
         }
     }
 
     fn question(&self, seq: u64, question: Question) -> Vec<u8> {
-        let ask = messages::ask(self.id, Dot { writer: self.writer, seq });
+        let origin = self.origin.unwrap_or(Dot { writer: self.writer, seq: 0 });
+        let ask = messages::ask(self.id, Dot { seq: if seq == 0 { 0 } else { origin.seq + seq }, ..origin });
         ack_messages::append(ask, &Question { digest: self.replicas.digest(), ..question })
     }
 
@@ -373,15 +450,7 @@ impl Acks {
 
     pub fn tick(&mut self, now: Now, outgoing: &mut Vec<Outgoing>) -> Heard {
         if self.ask_at.take_if(|at| *at <= now.mono).is_some() {
-            // A replica that has the last of these writes has the earlier ones, too.
-            let seqs = self.waits.values().map(|goal| goal.seq);
-            let (least, most) = (seqs.clone().min(), seqs.max());
-            for seq in least.into_iter().chain(most.filter(|_| most != least)) {
-                self.ask(now, seq, outgoing);
-            }
-            if self.waits.values().any(|goal| goal.is_total) {
-                self.ask_for_inherited(now, outgoing);
-            }
+            [false, true].into_iter().for_each(|is_durable| self.ask_again(now, is_durable, outgoing));
         }
         let mut errands = Vec::new();
         self.replicas.tick(now.mono, &mut errands);
@@ -436,6 +505,7 @@ impl Acks {
     fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
         if let Some(hand_over) = self.hand_over.as_mut().filter(|hand_over| hand_over.verdict.is_none()) {
             hand_over.canvassed.insert(from);
+            self.parking.iter_mut().for_each(|parking| parking.on_offer(from, testimony.parking_space));
             self.replicas.merge(now, testimony.set.clone());
         }
         self.replicas.on_testimony(now, from, testimony);
@@ -445,7 +515,12 @@ impl Acks {
         let Some(writer) = self.replicas.peers().iter().find(|peer| peer.run == from).map(|peer| peer.writer) else {
             return;
         };
-        if dot.writer != self.writer || answer.as_ref().is_some_and(|answer| answer.writer != writer.get()) {
+        let upto = match self.origin {
+            Some(origin) if origin.writer == dot.writer => dot.seq.saturating_sub(origin.seq),
+            _ if dot.writer == self.writer => 0,
+            _ => return,
+        };
+        if answer.as_ref().is_some_and(|answer| answer.writer != writer.get()) {
             return;
         }
         let mut errands = Vec::new();
@@ -462,97 +537,31 @@ impl Acks {
         let is_settled = answer.as_ref().is_none_or(|answer| answer.is_settled);
         self.replicas.on_answer(now.mono, from, is_settled, &mut errands);
         self.run(errands, outgoing);
+        let handed = self.hand_over.as_ref().and_then(|hand_over| self.extended(hand_over.own));
         let holder = self.holders.entry(from).or_insert(Holder {
             writer,
-            has: 0,
+            in_memory: Held::default(),
+            on_disk: Held::default(),
             is_leaving: false,
             has_all: false,
-            has_inherited: false,
         });
-        holder.has = holder.has.max(dot.seq);
         holder.is_leaving |= answer.as_ref().is_some_and(|answer| answer.is_leaving);
         // An earlier release cannot be asked about a vector.
         let covers = |vector: &Frontier| {
             answer.as_ref().is_none_or(|answer| answer.covers.is_some_and(|digest| digest == vector.digest()))
         };
-        let is_handed_over = |hand_over: &HandOver| dot.seq >= hand_over.own && covers(&hand_over.vector);
+        let is_handed_over = |hand_over: &HandOver| handed.is_some_and(|own| upto >= own) && covers(&hand_over.vector);
         holder.has_all |= !holder.is_leaving && self.hand_over.as_ref().is_some_and(is_handed_over);
-        holder.has_inherited = holder.has_inherited || covers(&self.inherited);
+        let on_disk = answer.as_ref().is_some_and(|answer| answer.is_durable).then_some(&mut holder.on_disk);
+        for held in on_disk.into_iter().chain([&mut holder.in_memory]) {
+            *held = Held { upto: upto.max(held.upto), has_inherited: held.has_inherited || covers(&self.inherited) };
+        }
         if holder.has_all && self.audiences.keys().all(|audience| self.is_handed_over(Some(audience))) {
-            self.hand_over.iter_mut().for_each(|hand_over| _ = hand_over.verdict.get_or_insert(Verdict::Done));
+            self.hand_over.iter_mut().for_each(|hand_over| {
+                hand_over.is_confirmed = true;
+                hand_over.verdict.get_or_insert(Verdict::Done);
+            });
         }
-    }
-
-    // --- the side that is asked ---
-
-    /// Returns whether to fetch from the asker.
-    fn on_ask(
-        &mut self,
-        now: Now,
-        run: RunId,
-        dot: Dot,
-        question: Option<Question>,
-        known: &VersionVector,
-        outgoing: &mut Vec<Outgoing>,
-    ) -> bool {
-        let asker = Asker { run, digest: question.as_ref().map(|question| question.digest) };
-        let Question { set, vector, is_urgent, .. } = question.unwrap_or_default();
-        set.into_iter().for_each(|set| self.replicas.merge(now.mono, set));
-        let has = Dot { seq: known.get(dot.writer), ..dot };
-        // A replica that crashed now would not remember the asker, and could restart as a majority by itself.
-        let may_confirm = self.replicas.may_confirm_to(run);
-        let confirmed = if may_confirm { has } else { Dot { seq: 0, ..has } };
-        if let Some(vector) = vector {
-            let has_all = has.seq >= dot.seq && vector.is_covered_by(known);
-            outgoing.extend(self.have(asker, confirmed, (has_all && may_confirm).then(|| vector.digest())));
-            return is_urgent && !has_all && !self.is_leaving();
-        }
-        if confirmed.seq >= dot.seq {
-            outgoing.extend(self.have(asker, confirmed, None));
-        } else if self.asked_len < ASKED_MAX {
-            let asked = self.asked.entry(dot.writer).or_default();
-            match asked.iter_mut().find(|(seq, other)| (*seq, other.run) == (dot.seq, run)) {
-                Some((_, other)) => *other = asker,
-                None => {
-                    asked.push((dot.seq, asker));
-                    self.asked_len += 1;
-                }
-            }
-        }
-        false
-    }
-
-    /// Answers those that have asked. `known`: the last of a writer's writes that this member has now.
-    pub fn answer(&mut self, known: Dot, outgoing: &mut Vec<Outgoing>) {
-        let Some(asked) = self.asked.get_mut(&known.writer) else { return };
-        let is_due = |(seq, by): &mut (u64, Asker)| *seq <= known.seq && self.replicas.may_confirm_to(by.run);
-        let mut askers: Vec<Asker> = asked.extract_if(.., is_due).map(|(_, by)| by).collect();
-        self.asked_len -= askers.len();
-        if asked.is_empty() {
-            self.asked.remove(&known.writer);
-        }
-        askers.dedup();
-        outgoing.extend(askers.into_iter().filter_map(|asker| self.have(asker, known, None)));
-    }
-
-    /// The same for all writers with pending questions.
-    pub fn answer_all(&mut self, known: impl Fn(Writer) -> u64, outgoing: &mut Vec<Outgoing>) {
-        let writers: Vec<Writer> = self.asked.keys().copied().collect();
-        writers.into_iter().for_each(|writer| self.answer(Dot { writer, seq: known(writer) }, outgoing));
-    }
-
-    fn have(&self, Asker { run: to, digest: theirs }: Asker, known: Dot, covers: Option<u64>) -> Option<Outgoing> {
-        let (bytes, is_leaving) = (messages::have(self.id, known), self.is_leaving());
-        let Some(theirs) = theirs else {
-            // An earlier release would count any answer as a copy.
-            return (!is_leaving).then_some(Outgoing { to, bytes, may_be_lost: true });
-        };
-        let (digest, is_settled) = (self.replicas.digest(), self.replicas.others().is_some());
-        let set = (digest != theirs).then(|| self.replicas.records()).filter(|set| !set.is_empty());
-        let may_be_lost = set.is_none();
-        let is_resumed = self.replicas.is_resumed();
-        let answer = Answer { writer: self.writer.get(), digest, set, is_settled, is_leaving, covers, is_resumed };
-        Some(Outgoing { to, bytes: ack_messages::append(bytes, &answer), may_be_lost })
     }
 }
 

@@ -18,10 +18,19 @@ pub struct Census {
     pub members: Vec<Listed>,
     /// Runs that an operator has forgotten.
     pub forgotten: Vec<RunId>,
+    pub exits: Vec<Exit>,
     pub seeds: Seeds,
     /// The live members that a newcomer asks which replicas they list.
     pub witnesses: Vec<Witness>,
     pub forget_dead: Duration,
+}
+
+/// The kernel has reported the exit of a replica's process.
+#[derive(Clone, Copy, Debug)]
+pub struct Exit {
+    pub run: RunId,
+    /// Its data may return with a later run.
+    pub has_store: bool,
 }
 
 /// One entry of the member table.

@@ -12,14 +12,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::ack_messages::{self, Remembered, Testimony};
-use super::census::{Census, Standing};
+use super::census::{Census, Listed, Standing};
 use super::founding::Founding;
 use super::replica_set::{Record, ReplicaSet};
 use super::version_vector::Writer;
 use crate::id::{NodeName, RunId};
 use crate::mutation::mutants;
 use crate::replication::peers::ReplicaPeer;
-use crate::sorted::SortedSet;
+use crate::sorted::{SortedSet, sort_by_key};
 use crate::time::{Duration, Instant, earliest};
 use crate::wire::cursor::{Malformed, Read};
 
@@ -52,6 +52,10 @@ mutants! {
     AcksBeforeStoring,
     /// A hand-over succeeds when no other replica is in sight.
     LeavesUnheard,
+    /// The last replica parks nothing.
+    NeverParks,
+    /// A durable wait counts copies in memory.
+    AcksUnsynced,
 }
 
 #[derive(Debug)]
@@ -159,6 +163,32 @@ impl Enrollment {
 
     pub fn has_peers(&self) -> bool {
         self.peers.is_some()
+    }
+
+    /// Whether the set has other members, even before the member table is known.
+    pub fn has_seats(&self) -> bool {
+        self.set.has_others()
+    }
+
+    /// Whether no replica is known or suspected to exist beyond the live ones.
+    pub fn is_all_in_reach(&self) -> bool {
+        self.missing.is_empty() && self.others().is_some()
+    }
+
+    /// False for a member of an earlier release.
+    pub fn is_upgraded(&self, peer: &ReplicaPeer) -> bool {
+        self.listed(peer).is_some_and(|listed| listed.lists_replicas)
+    }
+
+    /// The live peers, oldest first. Those are the most likely to stay.
+    pub fn by_seniority(&self) -> Vec<&ReplicaPeer> {
+        let mut live: Vec<_> = self.live().collect();
+        sort_by_key(&mut live, |peer| (self.listed(peer).map(|listed| listed.epoch), peer.run));
+        live
+    }
+
+    fn listed(&self, peer: &ReplicaPeer) -> Option<&Listed> {
+        self.census()?.get(&peer.name)
     }
 
     pub fn census(&self) -> Option<&Census> {
@@ -404,7 +434,7 @@ impl Enrollment {
     }
 
     pub fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
-        let Testimony { standing, has_closed_store, set } = testimony;
+        let Testimony { standing, has_closed_store, set, .. } = testimony;
         // A replica that has stored the set knows as much as that witness. Stored writes alone say nothing about the set.
         let is_keeper = has_closed_store && !self.has_learned_before && !self.rules.lack(Mutant::IgnoresClosedStores);
         if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {

@@ -25,9 +25,13 @@ pub struct HandOver {
     pub asked: Vec<RunId>,
     /// The members that have said which replicas they list, because this one knew of none.
     pub canvassed: SortedSet<RunId>,
+    /// When the first of them was asked.
+    pub canvassed_at: Option<Instant>,
     ask_at: Instant,
     rounds: u32,
     pub verdict: Option<Verdict>,
+    /// Unlike [`Verdict::Done`], this requires that a replica has answered.
+    pub is_confirmed: bool,
     pub is_reported: bool,
 }
 
@@ -59,9 +63,11 @@ impl HandOver {
             until,
             asked: Vec::new(),
             canvassed: SortedSet::new(),
+            canvassed_at: None,
             ask_at: now,
             rounds: 0,
             verdict,
+            is_confirmed: false,
             is_reported: false,
         }
     }

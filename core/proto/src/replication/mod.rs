@@ -10,7 +10,7 @@
 //! | [`audience`] | the members that may have a restricted write |
 //! | [`replica_set`] | the members over which a majority is counted |
 //! | [`enrollment`], [`founding`], [`census`] | how a replica learns that set, when it may found one, and what the member table says |
-//! | [`hand_over`] | waiting for another copy before a replica leaves |
+//! | [`hand_over`], [`parking`] | waiting for another copy before a replica leaves, and finding a member to hold it |
 //! | [`store_names`] | the names of collections and logs in a `data_dir` |
 
 pub mod ack_messages;
@@ -23,6 +23,7 @@ pub mod founding;
 pub mod hand_over;
 pub mod messages;
 pub mod newcomers;
+pub mod parking;
 pub mod partners;
 pub mod peers;
 pub mod replica_set;

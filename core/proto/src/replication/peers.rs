@@ -39,6 +39,20 @@ pub enum Copies {
     All,
 }
 
+/// What a wait asks of the replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Demand {
+    pub copies: Copies,
+    /// Only fsynced copies count, and this member's own must be one if it has a journal.
+    pub is_durable: bool,
+}
+
+impl From<Copies> for Demand {
+    fn from(copies: Copies) -> Demand {
+        Demand { copies, is_durable: false }
+    }
+}
+
 #[derive(Debug)]
 pub struct Peers {
     pub acks: Acks,

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | its member leaves, or closes the collection | its member dies, or restarts without opening the collection |
 //! | an operator forgets its member | the member table drops its entry |
+//! | its process has provably exited, and had no store | its address refuses connections |
 //! | it has been absent for `forget_dead`, and a majority of the set answers | |
 //!
 //! A live member that has the collection open always takes its seat again. Any other doubt leaves a seat taken, which can delay
@@ -104,6 +105,9 @@ impl Seat {
     /// Whether the census shows that the seat's member has given it up. `is_open`: it is listed with the collection open.
     fn is_given_up(&self, listed: Option<&Listed>, is_open: bool, census: &Census) -> bool {
         let record = &self.record;
+        if census.exits.iter().any(|exit| exit.run.get() == record.run && !exit.has_store) {
+            return true;
+        }
         let Some(listed) = listed else {
             return census.forgotten.iter().any(|&run| run.get() == record.run || Some(run) == self.successor);
         };

@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::rng::mix;
 
-/// One opening of a collection by one member, drawn at random. A restart, a second opening and a restored backup are new
-/// writers, so no dot is ever used twice.
+/// One opening of a collection by one member, drawn at random. A later opening writes under it only if it has
+/// inherited it, so no dot is ever used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Writer(NonZeroU64);
 
 impl Writer {
+    pub(crate) const MIN: Writer = Writer(NonZeroU64::MIN);
+
     pub fn new(id: u64) -> Option<Writer> {
         NonZeroU64::new(id).map(Writer)
     }

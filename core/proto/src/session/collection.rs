@@ -6,6 +6,7 @@ use crate::crdt::replica::{Outcome, Replica, ReplicaPeer};
 use crate::id::NodeName;
 use crate::message::Delivery;
 use crate::replication::peers::Peers;
+use crate::replication::version_vector::VersionVector;
 use crate::session::{Actions, Broadcast, Output, Replicated, Session, append};
 use crate::time::{Instant, Now};
 
@@ -13,6 +14,14 @@ impl Session<Replica> {
     /// A flush has stored the replica set as of [`Session::begin_flush`], or has reported that it cannot.
     pub fn on_set_stored(&mut self, now: Now, growth: u64, actions: &mut Actions) {
         self.apply(now, actions, |replica, out| collect(out, |out| replica.on_set_stored(growth, out)));
+    }
+
+    /// A flush has made these writes durable.
+    pub fn on_synced(&mut self, now: Now, synced: VersionVector, actions: &mut Actions) {
+        collect(Output { actions, news: &mut self.news }, |out| self.replica.on_synced(synced, out));
+        if self.replica.acks_mut().take_sync_request() {
+            self.news.flush_at = self.flush_by(now.mono);
+        }
     }
 }
 
@@ -45,7 +54,7 @@ impl Replicated for Replica {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        Replica::deadline(self)
+        if self.is_due() { Some(Instant::ZERO) } else { Replica::deadline(self) }
     }
 
     fn receive(&mut self, now: Now, delivery: &Delivery, out: Output<'_>) {
@@ -68,8 +77,25 @@ impl Replicated for Replica {
         collect(out, |out| Replica::exchange(self, now, with, out))
     }
 
-    fn hand_over(&mut self, now: Now, until: Instant) {
-        Replica::hand_over(self, now, until);
+    fn hand_over(&mut self, now: Now, until: Instant, out: Output<'_>) {
+        collect(out, |out| Replica::hand_over(self, now, until, out));
+    }
+
+    fn is_holding(&self) -> bool {
+        Replica::is_holding(self)
+    }
+
+    #[inline]
+    fn is_retired(&self) -> bool {
+        Replica::is_retired(self)
+    }
+
+    fn retire(&mut self) {
+        Replica::retire(self);
+    }
+
+    fn has_data(&self) -> bool {
+        self.has_lasting_values()
     }
 
     fn next_broadcast(&mut self, now: Now) -> Option<Broadcast> {

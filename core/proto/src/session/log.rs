@@ -256,7 +256,7 @@ impl Replicated for Log {
         collect(out, |out| Log::exchange(self, now, with, out))
     }
 
-    fn hand_over(&mut self, now: Now, until: Instant) {
+    fn hand_over(&mut self, now: Now, until: Instant, _: Output<'_>) {
         Log::hand_over(self, now, until);
     }
 

@@ -12,6 +12,7 @@
 pub mod batching;
 mod collection;
 pub mod log;
+pub mod parked;
 mod report;
 
 use alloc::format;
@@ -20,6 +21,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use self::batching::{Batching, Dispatch, Policy};
+use self::parked::{Descriptor, Parked};
 pub use self::report::{Report, Severity};
 use crate::blob::Blob;
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
@@ -32,7 +34,7 @@ use crate::message::Delivery;
 use crate::replication::acks::{Acks, Goal};
 use crate::replication::census::Census;
 use crate::replication::exchange::{EXCHANGES_MAX, Ended};
-use crate::replication::peers::{Copies, Peers};
+use crate::replication::peers::{Copies, Demand, Peers};
 use crate::time::{Duration, Instant, Now, earliest};
 
 /// How long a change of a collection waits for more, so that they share one fsync.
@@ -50,9 +52,15 @@ pub struct Session<R: ?Sized> {
     is_complete: bool,
     /// When the journal is flushed next. `None` if nothing has changed since the last flush began.
     flush_at: Option<Instant>,
+    /// A flush was due while writes were held back.
+    is_flush_late: bool,
     /// The last flush has failed, so the collection lives in memory.
     is_unsaved: bool,
     news: News,
+    /// Set for a collection that may be parked.
+    pub(crate) descriptor: Option<Descriptor>,
+    /// Set if this session was opened on another member's behalf.
+    pub(crate) parked: Option<Parked>,
     pub replica: R,
 }
 
@@ -69,7 +77,19 @@ pub trait Replicated {
     fn tick(&mut self, now: Now, out: Output<'_>);
     fn forget(&mut self, now: Now, name: &NodeName, out: Output<'_>) -> bool;
     fn exchange(&mut self, now: Now, with: Option<NodeName>, out: Output<'_>) -> Option<u64>;
-    fn hand_over(&mut self, now: Now, until: Instant);
+    fn hand_over(&mut self, now: Now, until: Instant, out: Output<'_>);
+    /// The next three are about [inherited writer ids](crate::crdt::succession), which only collections have.
+    fn is_holding(&self) -> bool {
+        false
+    }
+    fn is_retired(&self) -> bool {
+        false
+    }
+    fn retire(&mut self) {}
+    /// Whether its data would be missed.
+    fn has_data(&self) -> bool {
+        true
+    }
     fn next_broadcast(&mut self, now: Now) -> Option<Broadcast>;
     /// Returns how many writes count towards a burst.
     fn end_broadcast(&mut self, broadcast: Broadcast, is_sent: bool) -> u64;
@@ -172,6 +192,8 @@ pub enum Sent {
     Yielded,
     /// The queues to the neighbours are full.
     NoCredit,
+    /// The first writes wait for their writer id. The worker sends them.
+    Held,
     /// The node has left or stopped.
     Refused,
 }
@@ -194,8 +216,11 @@ impl<R> Session<R> {
             members_version: None,
             is_complete: false,
             flush_at: None,
+            is_flush_late: false,
             is_unsaved: false,
             news: News::default(),
+            descriptor: None,
+            parked: None,
             replica,
         }
     }
@@ -233,7 +258,7 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// Call it under the lock before each local write, so that none follows the last flush.
     #[inline]
     pub fn check_open(&self) -> Result<()> {
-        if self.phase == Phase::Open {
+        if self.phase == Phase::Open && !self.replica.is_retired() {
             return Ok(());
         }
         let what = if self.is_log() { "log" } else { "collection" };
@@ -250,12 +275,15 @@ impl<R: Replicated + ?Sized> Session<R> {
         if self.phase == Phase::Ended {
             return;
         }
-        if let Input::Members { version, ref census, .. } = input {
+        if let Input::Members { version, ref census, ref peers } = input {
             // The worker and a hand-over both deliver these, and one can overtake the other.
             if self.acks().replicas.census().is_some_and(|current| census.taken_at < current.taken_at) {
                 return;
             }
             self.members_version = Some(version);
+            self.parked
+                .iter_mut()
+                .for_each(|parked| parked.on_members(now.mono, peers.iter().any(|peer| peer.is_live)));
         }
         self.apply(now, actions, |replica, out| match input {
             Input::Message(delivery) => replica.receive(now, delivery, out),
@@ -264,7 +292,7 @@ impl<R: Replicated + ?Sized> Session<R> {
                 replica.set_peers(now, peers, out);
             }
             Input::Tick => replica.tick(now, out),
-            Input::HandOver { until } => replica.hand_over(now, until),
+            Input::HandOver { until } => replica.hand_over(now, until, out),
         });
     }
 
@@ -279,7 +307,8 @@ impl<R: Replicated + ?Sized> Session<R> {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        earliest([self.replica.deadline(), self.batching.deadline()]).filter(|_| self.phase != Phase::Ended)
+        let expiry = self.parked.as_ref().filter(|_| self.is_parked()).map(|parked| parked.until);
+        earliest([self.replica.deadline(), self.batching.deadline(), expiry]).filter(|_| self.phase != Phase::Ended)
     }
 
     pub fn is_tick_due(&self, now: Instant) -> bool {
@@ -307,6 +336,9 @@ impl<R: Replicated + ?Sized> Session<R> {
     pub fn begin_broadcast(&mut self, now: Now) -> core::result::Result<Broadcast, Sent> {
         if !self.batching.try_begin() {
             return Err(Sent::ByOther);
+        }
+        if self.replica.is_holding() {
+            return Err(Sent::Held);
         }
         let broadcast = self.replica.next_broadcast(now).ok_or(Sent::All)?;
         self.batching.begin();
@@ -343,14 +375,22 @@ impl<R: Replicated + ?Sized> Session<R> {
 
     /// Waits until other members have a write, where 0 stands for all of this node's. Returns the number under which
     /// [`News::confirmed`] reports that, or `None` if they have it already.
-    pub fn wait(&mut self, now: Now, write: u64, copies: Copies, actions: &mut Actions) -> Result<Option<u64>> {
+    pub fn wait(&mut self, now: Now, write: u64, demand: Demand, actions: &mut Actions) -> Result<Option<u64>> {
         let last = self.replica.last_write();
         if write > last {
             let noun = self.noun();
             let text = format!("there is no {noun} {write} of this node: the last is {last}, and 0 stands for all");
             return Err(Error::new(Code::Invalid, text));
         }
-        Ok(self.replica.peers_mut().acks.wait_for(now, Goal::new(write, last, copies), &mut actions.outgoing))
+        if demand.is_durable && demand.copies == Copies::Others(0) && self.home == Home::Memory {
+            let text = format!("{}: this node has no data_dir; set it, or wait for another member", self.label);
+            return Err(Error::new(Code::State, text));
+        }
+        let wait = self.replica.peers_mut().acks.wait_for(now, Goal::new(write, last, demand), &mut actions.outgoing);
+        if demand.is_durable {
+            self.request_flush(now.mono);
+        }
+        Ok(wait)
     }
 
     pub fn complete(&mut self, confirmed: Vec<u64>) {
@@ -362,8 +402,8 @@ impl<R: Replicated + ?Sized> Session<R> {
     }
 
     /// The error of a wait that has timed out.
-    pub fn unconfirmed(&self, write: u64, copies: Copies) -> Error {
-        let why = self.acks().shortfall(Goal::new(write, self.replica.last_write(), copies));
+    pub fn unconfirmed(&self, write: u64, demand: Demand) -> Error {
+        let why = self.acks().shortfall(Goal::new(write, self.replica.last_write(), demand));
         let (noun, label) = (self.noun(), &self.label);
         let text = format!("not enough members have confirmed the {noun} yet; replication continues. {label}: {why}");
         Error::new(Code::Timeout, text)
@@ -385,9 +425,15 @@ impl<R: Replicated + ?Sized> Session<R> {
 
     // --- the journal ---
 
-    /// Schedules a flush: at once if acknowledgements wait for the replica set to reach the disk.
+    /// Schedules a flush: at once if acknowledgements wait for it, or if it was put off.
     pub fn request_flush(&mut self, now: Instant) {
-        let is_urgent = self.acks().replicas.unstored_growth().is_some();
+        if self.replica.is_holding() {
+            return;
+        }
+        let acks = &mut self.replica.peers_mut().acks;
+        let is_urgent = acks.take_sync_request()
+            | acks.replicas.unstored_growth().is_some()
+            | core::mem::take(&mut self.is_flush_late);
         let at = self.flush_by(if is_urgent { now } else { now + FLUSH_DELAY });
         self.news.flush_at = at.or(self.news.flush_at);
     }
@@ -400,6 +446,13 @@ impl<R: Replicated + ?Sized> Session<R> {
         }
         self.flush_at = Some(at);
         self.flush_at
+    }
+
+    /// Puts a flush off while writes are held back. Returns whether it has.
+    pub fn postpone_flush(&mut self) -> bool {
+        self.is_flush_late = self.replica.is_holding();
+        self.flush_at.take_if(|_| self.is_flush_late);
+        self.is_flush_late
     }
 
     /// Returns the growth of the replica set that this flush stores, if acknowledgements wait for it.
@@ -427,14 +480,28 @@ impl<R: Replicated + ?Sized> Session<R> {
         (self.phase, self.news.is_closed) = (Phase::Lingering, true);
     }
 
+    pub(crate) fn park(&mut self, parked: Parked) {
+        (self.phase, self.parked) = (Phase::Lingering, Some(parked));
+    }
+
+    /// Whether it keeps the data on another member's behalf, and has not begun to hand it over.
+    pub fn is_parked(&self) -> bool {
+        self.parked.is_some()
+            && self.phase == Phase::Lingering
+            && self.acks().verdict().is_none()
+            && !self.acks().is_handing_over()
+    }
+
     /// The node stops. A lingering session is past its last flush, and stays as it is.
     pub fn stop(&mut self) {
+        self.replica.retire();
         if self.phase == Phase::Open {
             (self.phase, self.news.is_closed) = (Phase::Ended, true);
         }
     }
 
     pub fn end(&mut self) {
+        self.replica.retire();
         self.phase = Phase::Ended;
     }
 

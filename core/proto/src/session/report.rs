@@ -28,6 +28,14 @@ impl<R: Replicated + ?Sized> Session<R> {
     pub fn take_report(&mut self) -> Option<Report> {
         let verdict = self.replica.peers_mut().acks.take_verdict()?;
         let (label, is_stored, is_closed) = (&self.label, self.home != Home::Memory, self.phase == Phase::Lingering);
+        if self.parked.is_some() {
+            let text = format!(
+                "{label} was parked here by its last replica, and is now dropped; open it on a member that stays, set data_dir, or \
+                 raise park_time and park_bytes"
+            );
+            let is_lost = !self.acks().has_had_heir() && self.replica.has_data();
+            return is_lost.then_some(Report { text, severity: Severity::Warning, is_loss: false });
+        }
         let (cause, is_loss) = match verdict {
             Verdict::Done => return None,
             Verdict::LastReplica if is_stored => return None,

@@ -37,6 +37,37 @@ pub struct Damage {
     pub skipped: u64,
 }
 
+pub type ReadFn<'a> = dyn FnMut(&dyn File, u64, &mut [u8]) -> Stored<usize> + 'a;
+
+/// Reads a file with bad sectors, which appear as zeros.
+#[derive(Debug, Default)]
+pub struct Salvage {
+    pub bad_sectors: u64,
+}
+
+impl Salvage {
+    const SECTOR: usize = 4096;
+    /// More than these, or than half of the file, suggest a fault of the device or the mount, which may pass. Chosen.
+    const BAD_MAX: u64 = 256;
+
+    pub fn read(&mut self, file: &dyn File, at: u64, buf: &mut [u8]) -> Stored<usize> {
+        file.read_at(at, buf).or_else(|error| {
+            let size = file.size()?;
+            let len = size.saturating_sub(at).min(buf.len() as u64) as usize;
+            for (sector, at) in buf[..len].chunks_mut(Self::SECTOR).zip((at..).step_by(Self::SECTOR)) {
+                if file.read_at(at, sector).is_err() {
+                    sector.fill(0);
+                    self.bad_sectors += 1;
+                }
+                if self.bad_sectors > Self::BAD_MAX.min(size.div_ceil(Self::SECTOR as u64) / 2) {
+                    return Err(error);
+                }
+            }
+            Ok(len)
+        })
+    }
+}
+
 /// Appends a record to a buffer that is to be written.
 pub fn push(buf: &mut Vec<u8>, parts: &[&[u8]]) {
     let len = parts.iter().map(|part| part.len()).sum::<usize>();
@@ -58,14 +89,24 @@ impl RecordFile {
     }
 
     /// Reads all records without changing the file. Returns `None` if it does not exist.
-    pub fn open(files: &dyn Files, name: &str, mut each: impl FnMut(&[u8])) -> Stored<Option<(RecordFile, Damage)>> {
+    pub fn open(files: &dyn Files, name: &str, each: impl FnMut(&[u8])) -> Stored<Option<(RecordFile, Damage)>> {
+        RecordFile::open_with(files, name, &mut |file, at, buf| file.read_at(at, buf), each)
+    }
+
+    /// The same with another way to read, such as [`Salvage::read`].
+    pub fn open_with(
+        files: &dyn Files,
+        name: &str,
+        read: &mut ReadFn<'_>,
+        mut each: impl FnMut(&[u8]),
+    ) -> Stored<Option<(RecordFile, Damage)>> {
         let Some(file) = files.open(name)? else { return Ok(None) };
         let mut inherited = 0;
         let on_record = |record: &[u8]| {
             inherited = HEAD + record.len();
             each(record);
         };
-        let (len, damage) = scan(|at, buf| file.read_at(at, buf), on_record)?;
+        let (len, damage) = scan(|at, buf| read(&*file, at, buf), on_record)?;
         Ok(Some((RecordFile { file, len, inherited }, damage)))
     }
 

@@ -1,6 +1,7 @@
 //! The collections and logs of simulated nodes. They run on the same [`executor`] as those of real nodes.
 
 mod host;
+mod lockers;
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -9,7 +10,8 @@ use core::ops::RangeInclusive;
 
 pub(super) use self::host::Replicas;
 use self::host::{Collection, Member};
-pub use self::host::{FlushHook, Told};
+pub use self::host::{FlushHook, Inheritance, Told};
+pub use self::lockers::Lockers;
 use super::{NodeIndex, World};
 use crate::disk::Disk;
 use bruit_proto::config::Config;
@@ -19,13 +21,14 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::collections::{self, CollectionLock};
 use bruit_proto::executor::logs::{self, LogLock};
 use bruit_proto::executor::opening::{self, LogHome, Opening, Tuning};
-use bruit_proto::executor::{self, Host, SessionLock, closing};
+use bruit_proto::executor::{self, Host, SessionLock, closing, parking};
 use bruit_proto::id::NodeName;
 use bruit_proto::log::access::Access;
 use bruit_proto::log::reader::Reader;
 use bruit_proto::log::replica::Log;
 use bruit_proto::log::store::Store;
-use bruit_proto::replication::peers::Copies;
+use bruit_proto::outbox::Outbox;
+use bruit_proto::replication::peers::Demand;
 use bruit_proto::replication::store_names;
 use bruit_proto::rng::mix;
 use bruit_proto::session::log::LogSession;
@@ -58,6 +61,11 @@ impl World {
             .for_each(|key| node.engine.set_stored(key, true));
         node.replicas.disk = Some((disk.clone(), disk.life()));
         self.attach_voter_store(i, disk);
+    }
+
+    /// Gives the current run of node `i` the shared memory of its machine. Its predecessor there must have ended.
+    pub fn attach_lockers(&mut self, i: NodeIndex, lockers: &Lockers) {
+        self.nodes[i].replicas.lockers = Some(lockers.for_next_process());
     }
 
     pub fn set_flush_hook(&mut self, i: NodeIndex, hook: FlushHook) {
@@ -99,13 +107,29 @@ impl World {
         let (id, config) = (opening::collection_id(kind, name, window), self.nodes[i].config.clone());
         let opening = self.opening(i, name, (&config, &config), tuning);
         let files = self.nodes[i].replicas.disk.as_ref().map(|(disk, _)| disk.directory());
-        let (session, journal) = self.with_host(i, |host| {
+        let (mut session, journal) = self.with_host(i, |host| {
             closing::make_way(host, id, &executor::all(host));
             opening::open_collection(host, (kind, window), &opening, files)
         })?;
+        session.replica.set_locker(self.nodes[i].replicas.lockers.as_ref().and_then(|lockers| lockers.claim(id)));
         inspect(&session.replica);
         self.list_collection(i, id, Collection { session, journal, flush_at: None });
         Ok(id)
+    }
+
+    /// Opens the collections that other members have asked node `i` to park in this turn.
+    pub(super) fn park_requested(&mut self, i: NodeIndex, now: Now, out: &mut Outbox) {
+        for request in out.data.extract_if(.., |delivery| parking::is_request(delivery)).collect::<Vec<_>>() {
+            let config = self.nodes[i].config.clone();
+            let (opening, node) = (self.opening(i, "", (&config, &config), small_sizes()), &mut self.nodes[i]);
+            if let Some(session) =
+                node.replicas.run(&mut node.engine, now, out, |host| parking::accept(host, &request, opening))
+            {
+                node.replicas
+                    .collections
+                    .insert(session.replica.settings().id, Collection { session, journal: None, flush_at: None });
+            }
+        }
     }
 
     fn list_collection(&mut self, i: NodeIndex, id: CollectionId, collection: Collection) {
@@ -227,7 +251,13 @@ impl World {
     }
 
     /// See [`Session::wait`]. [`Told::confirmed`] reports the end of the wait.
-    pub fn begin_wait(&mut self, i: NodeIndex, id: CollectionId, write: u64, copies: Copies) -> Result<Option<u64>> {
+    pub fn begin_wait(
+        &mut self,
+        i: NodeIndex,
+        id: CollectionId,
+        write: u64,
+        copies: impl Into<Demand>,
+    ) -> Result<Option<u64>> {
         self.with_host(i, |host| host.open(id).ok_or_else(not_open)?.begin_wait(host, write, copies, |_| {}))
     }
 
@@ -243,6 +273,10 @@ impl World {
     /// What node `i` has told its application since the last call.
     pub fn take_told(&mut self, i: NodeIndex) -> Told {
         core::mem::take(&mut self.nodes[i].replicas.told)
+    }
+
+    pub fn take_inheritances(&mut self, i: NodeIndex) -> Vec<Inheritance> {
+        core::mem::take(&mut self.nodes[i].replicas.told.inheritances)
     }
 
     /// The numbers of the waits that have ended at node `i` since the last call.
@@ -292,7 +326,15 @@ impl World {
         tuning: Tuning,
     ) -> Opening<'a> {
         let [writer, seed] = [self.rng.next_u64(), self.rng.next_u64()];
-        Opening { name, member: self.nodes[i].name.clone(), config, options, random: [writer, seed, mix(seed)], tuning }
+        Opening {
+            name,
+            member: self.nodes[i].name.clone(),
+            config,
+            options,
+            random: [writer, seed, mix(seed)],
+            clock_offset: None,
+            tuning,
+        }
     }
 
     /// A call of the application, in a turn of its own.

@@ -99,6 +99,7 @@ impl World {
             let here = [self.nodes[i].addr.ip()];
             self.nodes[i].engine.handle(now, Input::Interfaces { addrs: &here }, out);
         }
+        self.park_requested(i, now, out);
         let Node { engine, replicas, .. } = &mut self.nodes[i];
         if replicas.is_any_open() {
             replicas.serve(engine, now, out);

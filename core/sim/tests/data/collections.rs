@@ -202,7 +202,7 @@ fn no_part_counts_for_longer_than_the_window_whatever_its_writer_says() {
     let mut replica = Replica::new(Settings { window: 1_000 * MS, ..settings(Kind::Counter, 1, PAGE) }, 1);
     for (seq, left) in (1..).zip([None, Some(Duration::from_secs(3_600)), Some(100 * MS)]) {
         let mut delta = messages::DeltaWriter::new(ID, Writer::new(77).unwrap(), seq);
-        let stored = messages::Stored { stamp: Stamp(1), left, value: Raw::Number(10) };
+        let stored = messages::Stored { stamp: Stamp(1), left, value: Raw::Number(10), owner: None };
         delta.write(seq, b"api", std::iter::empty(), Some(stored));
         replica.on_message(START, 77, &delta.finish(seq));
     }

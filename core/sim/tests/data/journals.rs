@@ -162,7 +162,11 @@ fn format_1_loads_any_number_of_pages_with_different_vectors() {
     for (n, key) in keys.iter().enumerate() {
         let (mut page, known) = (PageWriter::default(), saved.known().common().clone());
         let first = saved.entries().get(key).unwrap().first();
-        page.write(key, first.dot, &Stored { stamp: first.stamp, left: None, value: Raw::Bytes(b"value") });
+        page.write(
+            key,
+            first.dot,
+            &Stored { stamp: first.stamp, left: None, value: Raw::Bytes(b"value"), owner: None },
+        );
         let upto = (n + 1 < keys.len()).then_some(&key[..]);
         let page = page.finish((ID, 0), upto, &Outline::between(&before, &known), |_| "n1");
         records.push(format1_record(2, &keys[n.saturating_sub(1)], &page));

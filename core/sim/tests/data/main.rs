@@ -5,6 +5,7 @@ mod by_hand;
 mod collections;
 mod files;
 mod journals;
+mod large_keys;
 mod logs;
 mod replica_sets;
 mod shared_collections;

@@ -121,7 +121,10 @@ impl Cluster {
         self.wait(i, dot, copies, A_WHILE)
     }
 
+    /// `dot` has the opening and the number of a write, whose member has not restarted since.
     fn has_had(&self, i: NodeIndex, dot: Dot) -> bool {
+        let mut maps = (0..self.world.len()).filter_map(|any| self.world.replica(any, *MAP));
+        let dot = maps.find(|map| map.writer() == dot.writer).map_or(dot, |map| map.tenure().dot(dot.seq));
         let has = self.world.replica(i, *MAP).is_some_and(|map| map.known().common().covers(dot));
         has || self.knew.get(&i).is_some_and(|knew| knew.covers(dot))
     }
@@ -163,7 +166,11 @@ fn false_majority(seed: u64, mutant: Option<Mutant>) -> Option<String> {
         let all: Vec<NodeIndex> = set.iter().copied().collect();
         let writer = pick(&mut rng, &all);
         if !cluster.confirms(writer, Copies::All) {
-            let why = cluster.map(writer).acks().shortfall(Goal::new(0, cluster.map(writer).last_write(), Copies::All));
+            let why = cluster.map(writer).acks().shortfall(Goal::new(
+                0,
+                cluster.map(writer).last_write(),
+                Copies::All.into(),
+            ));
             assert!(mutant.is_some(), "seed {seed}, episode {episode}: n{writer} stalls in a healthy cluster: {why}");
             return None;
         }
@@ -267,7 +274,9 @@ fn a_newcomer_is_neither_complete_nor_a_majority_until_a_seed_answers() {
     cluster.world.part(&[newcomer], &[0, 1]);
     assert!(!cluster.confirms(newcomer, Copies::Majority));
     assert!(!cluster.map(newcomer).is_complete());
-    assert!(cluster.map(newcomer).acks().shortfall(Goal::new(1, 1, Copies::All)).contains("no seed has answered"));
+    assert!(
+        cluster.map(newcomer).acks().shortfall(Goal::new(1, 1, Copies::All.into())).contains("no seed has answered")
+    );
     cluster.world.heal();
     cluster.world.run_for(A_WHILE * 2);
     assert!(cluster.confirms(newcomer, Copies::All) && cluster.map(newcomer).is_complete());
@@ -318,7 +327,9 @@ fn a_seed_with_a_closed_store_lets_no_newcomer_found_a_set() {
         cluster.world.part(&[newcomer], &[1, 2]);
         assert_eq!(cluster.confirms(newcomer, Copies::All), mutant.is_some());
         if mutant.is_none() {
-            assert!(cluster.map(newcomer).acks().shortfall(Goal::new(1, 1, Copies::All)).contains("data_dir of n0"));
+            assert!(
+                cluster.map(newcomer).acks().shortfall(Goal::new(1, 1, Copies::All.into())).contains("data_dir of n0")
+            );
             cluster.open(0, stored);
             cluster.world.run_for(SECOND * 10);
             assert_eq!(cluster.missing(newcomer), ["n1", "n2"]);

@@ -62,6 +62,48 @@ fn words_typed_at_the_same_place_at_the_same_time_are_not_mixed() {
     assert!(expected.contains(&&*all(&a)), "{}", all(&a));
 }
 
+fn rewrite(replica: &mut Replica, text: &str) {
+    replica.delete_text(START, 0..replica.text().unwrap().len()).unwrap();
+    insert(replica, 0, text);
+}
+
+#[test]
+fn a_text_that_members_rewrite_in_turn_stops_growing() {
+    let ([mut a, mut b], mut sizes) = ([1, 2].map(replica), Vec::new());
+    for turn in 0..40 {
+        let text = format!("{turn:02}ö").repeat(if turn % 3 == 2 { 700 } else { 5_000 });
+        rewrite(&mut a, &text);
+        deliver(&mut a, &mut [&mut b]);
+        assert!(all(&b) == text);
+        sizes.push(b.len());
+        std::mem::swap(&mut a, &mut b);
+    }
+    assert_eq!(sizes[1], sizes[39]);
+}
+
+#[test]
+fn long_insertions_at_one_place_do_not_interleave_in_refilled_spans() {
+    for seed in 0..300 {
+        let ([mut a, mut b], mut rng) = ([1, 2].map(replica), Rng::new(seed));
+        for letters in ('a'..='z').zip('A'..='Z') {
+            let len = a.text().unwrap().len();
+            let at = if rng.chance(1, 3) { 0 } else { rng.index(len + 1) };
+            let deleted = at..len.min(at + rng.index(3_000));
+            let words = [letters.0, letters.1].map(|letter| letter.to_string().repeat([0, 3, 256, 900][rng.index(4)]));
+            for (replica, word) in [&mut a, &mut b].into_iter().zip(&words) {
+                let mut expected = all(replica);
+                expected.replace_range(deleted.clone(), word);
+                replica.delete_text(START, deleted.clone()).unwrap();
+                insert(replica, at, word);
+                assert!(all(replica) == expected, "seed {seed}");
+            }
+            deliver(&mut a, &mut [&mut b]);
+            deliver(&mut b, &mut [&mut a]);
+            assert!(all(&a) == all(&b) && words.iter().all(|word| all(&a).contains(word)), "seed {seed}, {letters:?}");
+        }
+    }
+}
+
 #[test]
 fn an_edit_outside_of_the_text_is_refused_and_changes_nothing() {
     let (mut a, now) = (replica(1), START);
@@ -157,7 +199,7 @@ fn nobody_can_begin_a_span_for_another_member() {
     content.push("made up", 7);
     content.write(&mut value);
     let mut delta = DeltaWriter::new(ID, Writer::new(2).unwrap(), 1);
-    let stored = Stored { stamp: Stamp(1), left: None, value: Raw::Bytes(&value) };
+    let stored = Stored { stamp: Stamp(1), left: None, value: Raw::Bytes(&value), owner: None };
     delta.write(1, &head.to_key(), [].into_iter(), Some(stored));
     a.receive(now, (run, &name), &delta.finish(1), &mut out);
     assert_eq!((all(&a), a.counts().malformed), (String::new(), 1));

@@ -10,10 +10,9 @@ use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
 use crate::node::replicas::{BEGINNING, OpenCollection, OpenHandle, Position, Reading, Step};
 use crate::types::Wait;
-use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_proto::blob::Blob;
-use bruit_proto::crdt::replica::{Kind, Replica};
+use bruit_proto::crdt::replica::Kind;
 use bruit_proto::crdt::text::order::Edit;
 use bruit_proto::error::Result;
 
@@ -52,11 +51,14 @@ impl Collection {
     }
 
     /// Like [`Collection::watch`], but calls a handler with each change and the position to resume from. A resumed
-    /// watch may repeat the last change. [`Node::unsubscribe`](crate::Node::unsubscribe) and [`Collection::close`] end the watch.
+    /// handler gets the last change again, unless `exact_resume` is set.
+    /// [`Node::unsubscribe`](crate::Node::unsubscribe) and [`Collection::close`] end the watch.
     pub fn on_change(&self, prefix: &[u8], from: Option<Position>, mut f: ChangeFn) -> Result<u64> {
         let Handle { node, opened, .. } = &*self.0;
         self.0.check()?;
         node.start_dispatcher()?;
+        let is_exact = node.config.lock().exact_resume;
+        let from = from.map(|from| if is_exact { from } else { opened.rewind(from) });
         let (handler, ready) = WatchHandler::new(node);
         let queue = Arc::new(WatchQueue::new(prefix, ready));
         let reader = Arc::new(WatchReader::new(opened, queue.clone(), from));
@@ -110,7 +112,7 @@ impl Watch {
         self.0.next_async()
     }
 
-    /// Returns the position from which a later watch can resume; that watch may repeat the last change. It is 0, which
+    /// Returns the position from which a later watch can resume. That watch repeats nothing if this one had caught up. It is 0, which
     /// restarts from the beginning, until you have read the whole initial snapshot.
     pub fn position(&self) -> Position {
         Position(self.0.source.position.load(Acquire))
@@ -219,11 +221,8 @@ impl WatchReader {
             Note::Gap => Change::Gap,
             Note::News => unreachable!("this queue gets keys"),
             Note::Key(key) => {
-                let read = |replica: &Replica| {
-                    let entry = replica.entries().get(&key)?;
-                    replica.view(entry, clock::mono).map(DataEntry::from)
-                };
-                self.opened.read(read).map_or(Change::Gone(key.clone()), Change::Put)
+                let (entry, position) = self.opened.read_change(&self.queue, &key, position);
+                return Some((entry.map_or(Change::Gone(key), Change::Put), position));
             }
         };
         Some((change, Position(position)))

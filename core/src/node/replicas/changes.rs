@@ -9,8 +9,10 @@ pub(super) const CHANGES_MAX: usize = 4096;
 
 /// Positions start at a random number for each opening, so a position of another opening or node is recognized.
 pub(super) struct Changes {
+    /// All changes after this position are known.
     first: u64,
-    keys: VecDeque<Blob>,
+    /// Each with the position after it. Consecutive changes of a key share an entry.
+    keys: VecDeque<(u64, Blob)>,
 }
 
 impl Changes {
@@ -19,24 +21,26 @@ impl Changes {
     }
 
     pub fn push(&mut self, key: &Blob) {
-        if self.keys.back() != Some(key) {
-            if self.keys.len() == CHANGES_MAX {
-                self.keys.pop_front();
-                self.first += 1;
+        let position = self.next() + 1;
+        match self.keys.back_mut() {
+            Some(last) if last.1 == *key => last.0 = position,
+            _ => {
+                if self.keys.len() == CHANGES_MAX {
+                    self.first = self.keys.pop_front().expect("it is full").0;
+                }
+                self.keys.push_back((position, key.clone()));
             }
-            self.keys.push_back(key.clone());
         }
     }
 
     /// The position after the last change.
     pub fn next(&self) -> u64 {
-        self.first + self.keys.len() as u64
+        self.keys.back().map_or(self.first, |&(position, _)| position)
     }
 
-    /// The keys that changed after `position`, each with the position that follows it, or `None` if they are not known. The key
-    /// before them is included, because it may have changed again. Released programs rely on that.
-    pub fn since(&self, position: u64) -> Option<impl Iterator<Item = (u64, &Blob)>> {
-        let at = position.checked_sub(self.first).filter(|&at| at <= self.keys.len() as u64)?;
-        Some((self.first + 1..).zip(&self.keys).skip((at as usize).saturating_sub(1)))
+    /// The changes after `position`, or `None` if they are not known.
+    pub fn since(&self, position: u64) -> Option<impl Iterator<Item = &(u64, Blob)>> {
+        let later = || self.keys.range(self.keys.partition_point(|&(at, _)| at <= position)..);
+        (self.first..=self.next()).contains(&position).then(later)
     }
 }

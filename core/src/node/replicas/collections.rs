@@ -3,6 +3,7 @@
 //! Messages for collections are queued under the engine's lock. One thread at a time then runs the worker: usually the I/O driver,
 //! after the turn in which they arrived. The engine's timer wakes it for the sessions' deadlines.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::time::Instant as Clock;
@@ -13,8 +14,8 @@ use super::{Member, OpenCollection, check_opening, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
-use bruit_os::clock;
 use bruit_os::lock::Mutex;
+use bruit_os::{clock, locker};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::{self, CollectionId};
 use bruit_proto::crdt::replica::{Kind, Replica};
@@ -22,7 +23,8 @@ use bruit_proto::engine::Engine;
 use bruit_proto::error::Result;
 use bruit_proto::executor::collections::{self, CollectionLock};
 use bruit_proto::executor::opening::{check_kind, collection_id, open_collection, window};
-use bruit_proto::executor::{Open, SessionLock, closing};
+use bruit_proto::executor::{Host, Open, SessionLock, closing, parking};
+use bruit_proto::membership::metadata::COLLECTIONS_MAX;
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::session::Phase;
@@ -36,6 +38,8 @@ pub(crate) struct Collections {
     pub(super) opening: Mutex<()>,
     is_any: AtomicBool,
     arrived: Mutex<Vec<Delivery>>,
+    /// Requests to park a collection. An opening takes locks for which the worker must not wait.
+    requests: Mutex<Vec<Delivery>>,
     agenda: Arc<Agenda>,
     /// Collections that the worker must visit even without a message or a deadline.
     pending: Mutex<SortedSet<CollectionId>>,
@@ -76,7 +80,7 @@ impl Collections {
         let _opening = self.opening.lock();
         closing::make_way(&host, id, &self.all().into_iter().map(Open::Collection).collect::<Vec<_>>());
         let open = self.all();
-        if let Some(collection) = open.iter().find(|collection| collection.id() == id) {
+        if let Some(collection) = open.iter().find(|collection| collection.id() == id && !collection.is_lingering()) {
             collection.handles.fetch_add(1, AcqRel);
             return Ok(collection.clone());
         }
@@ -87,17 +91,45 @@ impl Collections {
         let flusher = self.flusher(node, &config.data_dir)?;
         let ownership =
             flusher.as_ref().map(|flusher| flusher.ownership().ok_or_else(|| node.state_error())).transpose()?;
-        let (session, journal) =
+        let (mut session, journal) =
             open_collection(&host, (kind, window), &opening, flusher.as_ref().map(|one| one.files()))?;
         drop(ownership);
-        let collection =
-            Arc::new(OpenCollection::new(name, session, journal.zip(flusher), self.agenda.clone(), opening.random[2]));
+        if journal.is_some() {
+            let key =
+                BuildHasherDefault::<DefaultHasher>::new().hash_one((id, std::fs::canonicalize(&config.data_dir).ok()));
+            session.replica.set_locker(locker::claim(key));
+        }
+        Ok(self.list(
+            node,
+            OpenCollection::new(name, session, journal.zip(flusher), self.agenda.clone(), opening.random[2]),
+        ))
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        !self.requests.lock().is_empty()
+    }
+
+    pub(super) fn park_requested(&self, node: &Arc<Shared>) {
+        let requests = std::mem::take(&mut *self.requests.lock());
+        for request in requests {
+            let (_opening, config) = (self.opening.lock(), node.config.lock().clone());
+            node.mark_process();
+            let opening = opening(node, "", &config, None).ok();
+            if let Some(session) = opening.and_then(|opening| parking::accept(&Member(node), &request, opening)) {
+                let parked = self.list(node, OpenCollection::new("", session, None, self.agenda.clone(), 0));
+                parking::on_listed(&Member(node), parked);
+            }
+        }
+    }
+
+    fn list(&self, node: &Arc<Shared>, collection: OpenCollection) -> Arc<OpenCollection> {
+        let (id, collection) = (collection.id(), Arc::new(collection));
         self.open.lock().insert(id, collection.clone());
         // Delivers the request for the first flush, now that the flusher finds the collection.
         collection.lock(|_| ());
         self.is_any.store(true, Release);
         self.visit_soon(node, id);
-        Ok(collection)
+        collection
     }
 
     fn flusher(&self, node: &Arc<Shared>, data_dir: &str) -> Result<Option<Arc<Flusher>>> {
@@ -146,7 +178,7 @@ impl Collections {
 
     /// Adds the counters of the listed collections.
     pub(super) fn count(&self, runtime: &mut RuntimeCounters) {
-        (runtime.collections, runtime.collections_unsaved) = (0, 0);
+        (runtime.collections, runtime.collections_unsaved, runtime.collections_parked) = (0, 0, 0);
         for collection in self.all() {
             collection.lock(|session| {
                 let (replica, counts) = (&session.replica, session.replica.counts());
@@ -157,6 +189,7 @@ impl Collections {
                     runtime.collection_keys += replica.len() as u64;
                     runtime.collection_bytes += replica.bytes() as u64;
                 }
+                runtime.collections_parked += u64::from(session.is_parked());
                 runtime.collection_deltas += counts.deltas_in;
                 runtime.collection_deltas_dropped += counts.deltas_dropped;
                 runtime.collection_messages_bad += counts.malformed;
@@ -170,7 +203,7 @@ impl Collections {
     /// Runs under the engine's lock. Returns whether there is work for [`Collections::work`].
     #[inline]
     pub(super) fn note_turn(&self, engine: &Engine, out: &mut Outbox) -> bool {
-        if !self.is_any.load(Acquire) {
+        if !self.is_any.load(Acquire) && !out.data.iter().any(parking::is_request) {
             out.data.clear();
             return false;
         }
@@ -219,6 +252,13 @@ impl Collections {
 
     fn work_once(&self, node: &Arc<Shared>) {
         let mut arrived = std::mem::take(&mut *self.arrived.lock());
+        if arrived.iter().any(parking::is_request) {
+            let mut requests = self.requests.lock();
+            requests.extend(arrived.extract_if(.., |delivery| parking::is_request(delivery)));
+            requests.truncate(COLLECTIONS_MAX);
+            drop(requests);
+            Member(node).start_reaper();
+        }
         let mut open = self.with_work(&arrived);
         open.retain(|collection| {
             let Some(backlog) = collection.gate.enter() else {

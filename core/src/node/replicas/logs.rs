@@ -102,9 +102,6 @@ impl Logs {
         let log = Arc::new(OpenLog::new(session, storage));
         self.open.lock().insert(log.id(), log.clone());
         self.is_any.store(true, Release);
-        if log.is_ordered {
-            node.mark_process();
-        }
         self.start_thread(node)?;
         self.wake();
         Ok(log)

@@ -17,7 +17,9 @@ use crate::node::Shared;
 use bruit_os::lock::{Mutex, MutexGuard};
 use bruit_os::{clock, heap};
 use bruit_proto::blob::Blob;
+use bruit_proto::broadcast::window::BULK_KEEP;
 use bruit_proto::crdt::batch::{Operation, Write};
+use bruit_proto::crdt::entry_view::DataEntry;
 use bruit_proto::crdt::journal::JournalFile;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::{self, Kind, Replica};
@@ -26,7 +28,7 @@ use bruit_proto::executor::SessionLock;
 use bruit_proto::executor::collections::{self, CollectionLock};
 use bruit_proto::session::batching::{BURST_GAP, Dispatch};
 use bruit_proto::session::{News, Phase, Replicated, Session, Wrote};
-use bruit_proto::time::{Duration, Instant};
+use bruit_proto::time::{Duration, Instant, earliest};
 
 /// An operation on at least this many keys goes through the [`Gate`]. Not derived.
 const BULK_MIN: usize = 2048;
@@ -64,6 +66,8 @@ pub(super) struct Inner {
     scheduled: Entries,
     /// The most memory that the entries have taken since the heap was trimmed.
     peak_bytes: usize,
+    /// When to trim again, because the broadcast cache has dropped the deletions.
+    trim_at: Option<Instant>,
     changes: Changes,
     /// Used only by a text.
     pub edits: Edits,
@@ -93,7 +97,7 @@ impl Inner {
         match from.map(|from| self.changes.since(from.0)) {
             Some(Some(keys)) => {
                 let keys = keys.filter(|(_, key)| key.starts_with(queue.prefix()));
-                keys.for_each(|(position, key)| push(position, Note::Key(key.clone())));
+                keys.for_each(|(position, key)| push(*position, Note::Key(key.clone())));
             }
             gap_or_new => {
                 if gap_or_new.is_some() {
@@ -148,6 +152,7 @@ impl OpenCollection {
                 session,
                 scheduled: Entries::default(),
                 peak_bytes: 0,
+                trim_at: None,
                 changes,
                 edits: Edits::new(random >> 1),
                 watches: Vec::new(),
@@ -196,17 +201,23 @@ impl OpenCollection {
 
     /// Publishes the session's deadline, and returns freed memory. Call it before releasing the lock.
     fn review(&self, inner: &mut Inner) {
-        let Inner { session, scheduled, peak_bytes, .. } = inner;
-        let is_overdue = session.phase() != Phase::Ended && session.has_due_writes(EVERY_RUN);
-        let timer = session.deadline().map(|at| at.max(EVERY_RUN + Duration::from_nanos(1)));
-        self.agenda.update(self.id, scheduled, [timer, is_overdue.then_some(EVERY_RUN)]);
-        let bytes = session.replica.bytes();
+        let Inner { session, scheduled, peak_bytes, trim_at, .. } = inner;
+        let (bytes, is_live) = (session.replica.bytes(), session.phase() != Phase::Ended);
         *peak_bytes = bytes.max(*peak_bytes);
         // Unsent deletions still take memory.
         if *peak_bytes - bytes >= TRIM_MIN.max(bytes / 8) && !session.replica.has_unsent() {
-            *peak_bytes = bytes;
+            (*peak_bytes, *trim_at) = (bytes, Some(clock::mono() + BULK_KEEP + Duration::from_secs(1)));
+            heap::trim_soon();
+        } else if trim_at.take_if(|at| *at <= clock::mono()).is_some() {
             heap::trim_soon();
         }
+        let timer = earliest([session.deadline(), trim_at.filter(|_| is_live)])
+            .map(|at| at.max(EVERY_RUN + Duration::from_nanos(1)));
+        self.agenda.update(
+            self.id,
+            scheduled,
+            [timer, (is_live && session.has_due_writes(EVERY_RUN)).then_some(EVERY_RUN)],
+        );
     }
 
     pub(super) fn is_lingering(&self) -> bool {
@@ -312,9 +323,24 @@ impl OpenCollection {
         Position(self.inner.lock().changes.next())
     }
 
+    /// The position from which a watch repeats the change at `position`, if that is still known.
+    pub fn rewind(&self, position: Position) -> Position {
+        let (changes, before) = (&self.inner.lock().changes, position.0.wrapping_sub(1));
+        let is_known =
+            self.kind != Kind::Text && [before, position.0].into_iter().all(|at| changes.since(at).is_some());
+        if is_known { Position(before) } else { position }
+    }
+
     /// Adds a watch. Returns whether there is something to read at once.
     pub fn add_watch(&self, node: &Arc<Shared>, queue: &Arc<WatchQueue>, from: Option<Position>) -> bool {
         self.locked(node, |replica| has_many(replica, queue.prefix()), |inner| inner.add_watch(queue, from))
+    }
+
+    /// Reads a key that a watch has taken from its queue at `position`. If no other change waits, the watch is up to date.
+    pub fn read_change(&self, queue: &WatchQueue, key: &[u8], position: u64) -> (Option<DataEntry>, Position) {
+        let Inner { session: Session { replica, .. }, changes, .. } = &*self.inner.lock();
+        let entry = replica.entries().get(key).and_then(|entry| replica.view(entry, clock::mono)).map(DataEntry::from);
+        (entry, Position(if position != BEGINNING && queue.is_drained() { changes.next() } else { position }))
     }
 
     pub fn remove_watch(&self, queue: &Arc<WatchQueue>) {

@@ -20,7 +20,7 @@ use bruit_proto::executor::{Open, SessionLock};
 use bruit_proto::id::NodeName;
 use bruit_proto::replication::exchange::{Ended, Exchange};
 use bruit_proto::replication::partners::Choice;
-use bruit_proto::replication::peers::Copies;
+use bruit_proto::replication::peers::Demand;
 use bruit_proto::sorted::SortedMap;
 
 type ConfirmedFn = Box<dyn FnOnce() + Send>;
@@ -91,40 +91,40 @@ impl<'a> Caller<'a> {
         }
     }
 
-    pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
+    pub fn wait(&self, write: u64, demand: Demand, wait: Wait) -> Result<()> {
         let deadline = wait.deadline();
         let (tx, rx) = bounded(1);
-        let Some(id) = self.wait_start(write, copies, Box::new(move || _ = tx.try_send(())))? else { return Ok(()) };
+        let Some(id) = self.wait_start(write, demand, Box::new(move || _ = tx.try_send(())))? else { return Ok(()) };
         match receive(&rx, deadline) {
             Ok(()) => Ok(()),
             Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
             Err(RecvTimeoutError::Timeout) => {
                 self.stop_waiting(id);
                 // The confirmation may have arrived just now.
-                rx.try_recv().map_err(|_| self.open.session(|session| session.unconfirmed(write, copies)))
+                rx.try_recv().map_err(|_| self.open.session(|session| session.unconfirmed(write, demand)))
             }
         }
     }
 
-    pub async fn wait_task(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
+    pub async fn wait_task(&self, write: u64, demand: Demand, wait: Wait) -> Result<()> {
         let (tx, rx) = oneshot::channel();
-        let Some(id) = self.wait_start(write, copies, Box::new(move || tx.send(())))? else { return Ok(()) };
+        let Some(id) = self.wait_start(write, demand, Box::new(move || tx.send(())))? else { return Ok(()) };
         match rx.receive(wait.deadline()).await {
             Ok(()) => Ok(()),
             Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
             Err(RecvTimeoutError::Timeout) => {
                 self.stop_waiting(id);
-                rx.try_receive().ok_or_else(|| self.open.session(|session| session.unconfirmed(write, copies)))
+                rx.try_receive().ok_or_else(|| self.open.session(|session| session.unconfirmed(write, demand)))
             }
         }
     }
 
-    pub fn wait_start(&self, write: u64, copies: Copies, f: ConfirmedFn) -> Result<Option<u64>> {
+    pub fn wait_start(&self, write: u64, demand: Demand, f: ConfirmedFn) -> Result<Option<u64>> {
         self.handle.check()?;
         // An unused callback is dropped here, outside the session's lock.
         let mut waiter = Some((self.handle.id(), f));
         let register = |id| self.waiters().waits.lock().extend(waiter.take().map(|waiter| (id, waiter)));
-        let id = self.open.begin_wait(&Member(self.node), write, copies, register)?;
+        let id = self.open.begin_wait(&Member(self.node), write, demand, register)?;
         // A thread that has closed the handle meanwhile may have missed this wait.
         id.filter(|_| self.handle.check().is_err()).into_iter().for_each(|id| self.stop_waiting(id));
         Ok(id)

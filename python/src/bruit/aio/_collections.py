@@ -80,10 +80,10 @@ class Write:
         self._opened = opened
         self._number = number
 
-    async def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
+    async def wait(self, others: Others = "majority", timeout: Optional[Duration] = None, *, durable: bool = False) -> None:
         """See `bruit.Write.wait`. Cancelling the call does not undo the write."""
-        start = functools.partial(self._opened._wait_start, self._number, others_number(others))
-        check = functools.partial(self._opened._wait, self._number, others_number(others), 0.0)
+        start = functools.partial(self._opened._wait_start, self._number, others_number(others), durable)
+        check = functools.partial(self._opened._wait, self._number, others_number(others), durable, 0.0)
         await confirmed(start, self._opened._stop_waiting, check, seconds(timeout, "timeout"))
 
 

@@ -10,6 +10,9 @@ const PURGE_AFTER: Duration = Duration::from_secs(60 * 60);
 const PER_VALUE: usize = 28;
 const PER_WRITER: usize = 48;
 
+/// Garbage up to this size takes no space worth a rewrite.
+const BLOCK: u64 = 4096;
+
 #[derive(Debug)]
 pub(super) struct Compaction {
     /// By how much a file may exceed one and a half snapshots.
@@ -33,6 +36,13 @@ impl Compaction {
     /// The file has a value that was deleted `age` ago.
     pub fn on_deletion(&mut self, now: Instant, age: Duration) {
         self.purge_at.get_or_insert(now + PURGE_AFTER.saturating_sub(age));
+    }
+
+    /// The slack only saves a busy collection from frequent rewrites. A file that is mostly garbage when it is loaded gets none.
+    pub fn on_loaded(&mut self, size: u64, live: u64) {
+        if size > live * 3 / 2 + BLOCK {
+            self.purge_at = Some(Instant::ZERO);
+        }
     }
 
     /// A small collection is also purged when it closes, because that is quick.

@@ -15,8 +15,9 @@ use super::{FORMAT, Journal, Loaded, Loader, Mutant, Progress, Rules};
 use crate::crdt::replica::Replica;
 use crate::error::{Code, Error, Result};
 use crate::replication::store_names::{JOURNAL_SUFFIX, journal_stem};
-use crate::storage::files::Files;
-use crate::storage::record_file::{Damage, RecordFile};
+use crate::replication::version_vector::VersionVector;
+use crate::storage::files::{File, Files};
+use crate::storage::record_file::{Damage, RecordFile, Salvage};
 use crate::storage::{StoreError, Stored};
 use crate::time::{Duration, Instant, Now};
 
@@ -98,6 +99,11 @@ impl JournalFile {
         self.file.is_none()
     }
 
+    /// The writes that survive a power cut. `None` unless the last flush has left the file synced.
+    pub fn synced(&self) -> Option<&VersionVector> {
+        (self.file.is_some() && self.has_written && !self.has_unsynced).then(|| self.journal.known.common())
+    }
+
     /// When to flush even if nothing changes.
     pub fn deadline(&self) -> Option<Instant> {
         self.retry.map(|(at, _)| at).or(self.compaction.purge_at)
@@ -177,9 +183,13 @@ impl JournalFile {
 
     /// Appends one transaction, if there is a file and the replica has changed.
     fn append(&mut self, source: &Source<'_>) -> Stored<()> {
-        let JournalFile { journal, file: Some(file), has_unsynced, .. } = self else { return Ok(()) };
-        (source.lock)(&mut |replica| *has_unsynced = journal.is_behind(replica));
-        if !*has_unsynced {
+        let JournalFile { journal, file: Some(file), has_unsynced, has_written, .. } = self else { return Ok(()) };
+        let mut is_awaited = false;
+        (source.lock)(&mut |replica| {
+            (*has_unsynced, is_awaited) = (journal.is_behind(replica), replica.acks().awaits_sync())
+        });
+        // What an earlier process wrote may be only in the page cache.
+        if !*has_unsynced && (*has_written || !is_awaited) {
             return Ok(());
         }
         let (start, mut commit) = (file.size(), None);
@@ -243,7 +253,9 @@ impl JournalFile {
         let (path, rules) = (self.path(), self.journal.rules);
         let new_loader = |format| Loader::under(format, rules);
         let (mut loader, mut lacks_header) = (None, false);
-        let opened = RecordFile::open(&*self.files, &self.name(), |record| match &mut loader {
+        let mut salvage = Salvage::default();
+        let read = &mut |file: &dyn File, at, buf: &mut [u8]| salvage.read(file, at, buf);
+        let opened = RecordFile::open_with(&*self.files, &self.name(), read, |record| match &mut loader {
             None => {
                 let inferred = Loader::format_of(record);
                 let first = loader.insert(inferred.map_or_else(|| format_of(record, &self.head), Ok).map(new_loader));
@@ -259,13 +271,13 @@ impl JournalFile {
         };
         // A file gets its name only after its first commit.
         let is_empty = loader.is_none();
-        lacks_header |= is_empty && file.has_remains();
+        lacks_header |= is_empty && (salvage.bad_sectors > 0 || file.has_remains());
         let loader =
             loader.unwrap_or_else(|| if cut == 0 || lacks_header { Ok(new_loader(FORMAT)) } else { Err(not_ours()) });
         let loader = loader.map_err(|error| Error::new(error.code, format!("{path}: {}", error.text)))?;
         let Loaded { journal, can_append, is_damaged } = loader.finish(replica);
         self.journal = journal;
-        if is_damaged || lacks_header || skipped > 0 {
+        if is_damaged || lacks_header || skipped > 0 || salvage.bad_sectors > 0 {
             let copy = match self.keep_copy(&file) {
                 Ok(name) => format!("A copy is in {}/{name}", self.files.location()),
                 Err(error) => format!("No copy could be kept: {error}"),
@@ -277,6 +289,7 @@ impl JournalFile {
         }
         if can_append {
             file.cut().map_err(|error| io_error(&path, &error))?;
+            self.compaction.on_loaded(file.size(), live_size(replica));
             self.file = Some(file);
         }
         Ok(match cut {
@@ -292,8 +305,8 @@ impl JournalFile {
     fn keep_copy(&self, damaged: &RecordFile) -> Stored<String> {
         let (name, damaged) = (format!("{}.damaged", self.stem), damaged.file());
         let copy = self.files.create(&name, damaged.size()?)?;
-        let (mut chunk, mut at) = (vec![0; COPY_CHUNK], 0);
-        while let read @ 1.. = damaged.read_at(at, &mut chunk)? {
+        let (mut chunk, mut at, mut salvage) = (vec![0; COPY_CHUNK], 0, Salvage::default());
+        while let read @ 1.. = salvage.read(damaged, at, &mut chunk)? {
             copy.write_at(at, &chunk[..read])?;
             at += read as u64;
         }

@@ -11,6 +11,7 @@
 use crate::blob::Blob;
 use crate::crdt::messages::{Delta, Message, Page, Stored};
 use crate::crdt::replica::{Outcome, Replica, sibling};
+use crate::crdt::tenure::Tenure;
 use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::sorted::SortedMap;
@@ -103,7 +104,7 @@ impl Format1 {
         let (writer, mut out) = (delta.writer, Outcome::default());
         if replica.apply(now, from, delta, &mut out).is_some() {
             replica.orphans.expect();
-            replica.names.entry(writer).or_insert_with(|| from.clone());
+            replica.names.learn(Tenure::of(Dot { writer, seq: delta.last }), from);
             for write in &delta.writes {
                 let dot = Dot { writer, seq: write.seq };
                 if !replica.known.of(write.key).covers(dot) {

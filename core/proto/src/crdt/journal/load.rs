@@ -15,10 +15,12 @@ use super::mutants::{Mutant, Rules};
 use super::record::{FORMAT, Item, Record};
 use super::{Journal, Stage};
 use crate::blob::Blob;
+use crate::crdt::clock::Stamp;
 use crate::crdt::entries::{Entry, Sibling};
 use crate::crdt::replica::{Kind, Replica, sibling};
+use crate::crdt::tenure::Tenure;
 use crate::replication::version_vector::Dot;
-use crate::time::{Duration, Now};
+use crate::time::{Duration, Instant, Now};
 
 /// Takes the records of one file, in order, for a new replica.
 #[derive(Debug, Default)]
@@ -89,13 +91,14 @@ impl Loader {
         }
         replica.entries.track_changes();
         let is_damaged = self.is_damaged || self.next > 0 && !self.has_commit;
-        let own = replica.writer();
-        let writers = replica.entries.after(None).flat_map(Entry::siblings).map(|sibling| sibling.dot.writer);
+        replica.admit_ephemerals(Instant::ZERO, None);
+        let writers = replica.entries.after(None).flat_map(Entry::siblings).map(|sibling| Tenure::of(sibling.dot));
         let journal = Journal {
-            nameless: writers.filter(|&writer| replica.name(writer).is_none()).collect(),
+            nameless: writers.filter(|&tenure| replica.names.get(tenure).is_none()).collect(),
             stage: Stage::Committed,
             next: self.next,
-            named: replica.names.keys().copied().filter(|&writer| writer != own).collect(),
+            named: replica.names.iter().map(|(tenure, _)| tenure).filter(|&tenure| tenure != replica.tenure).collect(),
+            intents: replica.early.version(),
             known: replica.known.clone(),
             attachment: replica.attachment.clone(),
             deletion: self.deletion,
@@ -136,7 +139,10 @@ impl Loader {
                         _ => (self.is_damaged, self.entry) = (true, None),
                     }
                 }
-                Item::Name(writer, name) => replica.learn_names(&[(writer, name)]),
+                Item::Name(writer, name) => replica.names.learn(Tenure::first(writer), name),
+                Item::HeirName(tenure, name) => replica.names.learn(tenure, name),
+                Item::Intent(scope, key, stamp) => replica.early.add(scope, key.0, Stamp(stamp)),
+                Item::IntentsEnd => replica.early.clear(),
                 Item::Tombstone(key, dot) => replica.bury(key.0, &[dot]),
                 Item::Known(dot) => self.known.push(dot),
                 Item::Range(upto) => self.ranges.push((upto.map(|key| Blob::new(key.0)), Vec::new())),

@@ -5,7 +5,10 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::crdt::clock::Stamp;
+use crate::crdt::early::Scope;
+use crate::crdt::entries::Owner;
 use crate::crdt::messages::{KEY_MAX, Raw, Stored, VALUE_MAX};
+use crate::crdt::tenure::Tenure;
 use crate::id::COUNTER_MAX;
 use crate::replication::version_vector::{Dot, Writer};
 use crate::time::{Duration, Wall};
@@ -50,12 +53,18 @@ pub(super) enum Item<'a> {
     /// That range's vector is ahead of the common one by this dot.
     KnownInRange(Dot),
     Attachment(Bytes<'a>),
+    HeirName(Tenure, &'a str),
+    /// With its key and stamp. See [`early`](crate::crdt::early).
+    Intent(Scope, Bytes<'a>, u64),
+    IntentsEnd,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Content<'a> {
     Bytes(#[serde(borrow)] Bytes<'a>),
     Number(i64),
+    EphemeralBytes(#[serde(borrow)] Bytes<'a>, Owner),
+    EphemeralNumber(i64, Owner),
 }
 
 /// serde would write a plain slice byte by byte.
@@ -85,9 +94,11 @@ impl<'a> Record<'a> {
 impl<'a> Item<'a> {
     pub fn value(dot: Dot, stored: &Stored<'a>) -> Item<'a> {
         let ttl_ms = stored.left.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
-        let content = match stored.value {
-            Raw::Bytes(bytes) => Content::Bytes(Bytes(bytes)),
-            Raw::Number(number) => Content::Number(number),
+        let content = match (stored.value, stored.owner) {
+            (Raw::Bytes(bytes), None) => Content::Bytes(Bytes(bytes)),
+            (Raw::Number(number), None) => Content::Number(number),
+            (Raw::Bytes(bytes), Some(owner)) => Content::EphemeralBytes(Bytes(bytes), owner),
+            (Raw::Number(number), Some(owner)) => Content::EphemeralNumber(number, owner),
         };
         Item::Value { dot, stamp: stored.stamp.0, ttl_ms, content }
     }
@@ -95,11 +106,15 @@ impl<'a> Item<'a> {
     /// Whether it keeps the limits of messages. Other replicas would refuse anything else.
     fn is_valid(&self) -> bool {
         match *self {
-            Item::Entry { key, .. } | Item::Range(Some(key)) => key.0.len() <= KEY_MAX,
-            Item::Value { content: Content::Bytes(bytes), .. } if bytes.0.len() > VALUE_MAX => false,
+            Item::Entry { key, .. } | Item::Range(Some(key)) | Item::Intent(_, key, _) => key.0.len() <= KEY_MAX,
+            Item::Value { content: Content::Bytes(bytes) | Content::EphemeralBytes(bytes, _), .. }
+                if bytes.0.len() > VALUE_MAX =>
+            {
+                false
+            }
             Item::Value { dot, stamp, .. } => dot.seq <= COUNTER_MAX && stamp <= COUNTER_MAX,
             Item::Tombstone(_, dot) | Item::Known(dot) | Item::KnownInRange(dot) => dot.seq <= COUNTER_MAX,
-            Item::Name(..) | Item::Range(None) | Item::Attachment(_) => true,
+            Item::Name(..) | Item::HeirName(..) | Item::IntentsEnd | Item::Range(None) | Item::Attachment(_) => true,
         }
     }
 }
@@ -107,11 +122,18 @@ impl<'a> Item<'a> {
 impl<'a> Content<'a> {
     /// The value, `age` after it was written.
     pub fn stored(self, stamp: u64, ttl_ms: Option<u64>, age: Duration) -> Stored<'a> {
-        let value = match self {
-            Content::Bytes(bytes) => Raw::Bytes(bytes.0),
-            Content::Number(number) => Raw::Number(number),
+        let (value, owner) = match self {
+            Content::Bytes(bytes) => (Raw::Bytes(bytes.0), None),
+            Content::Number(number) => (Raw::Number(number), None),
+            Content::EphemeralBytes(bytes, owner) => (Raw::Bytes(bytes.0), Some(owner)),
+            Content::EphemeralNumber(number, owner) => (Raw::Number(number), Some(owner)),
         };
-        Stored { stamp: Stamp(stamp), left: ttl_ms.map(|ms| Duration::from_millis(ms).saturating_sub(age)), value }
+        Stored {
+            stamp: Stamp(stamp),
+            left: ttl_ms.map(|ms| Duration::from_millis(ms).saturating_sub(age)),
+            value,
+            owner,
+        }
     }
 }
 

@@ -30,8 +30,8 @@ impl Replica {
         self.must_reach(at, "at")?;
         let needed = text.len() + text.len() / SPAN_MAX * ENTRY_WEIGHT;
         self.check_quota(needed)?;
-        let known = self.text.touched().len();
-        self.text.insert(self.settings.writer, at, text);
+        let (writer, known) = (self.typist(), self.text.touched().len());
+        self.text.insert(writer, at, text);
         self.write_spans(now, known);
         Ok(self.last_write())
     }
@@ -111,7 +111,7 @@ impl Replica {
             let mut value = Vec::with_capacity(span.content.bytes() + 8);
             span.content.write(&mut value);
             self.entries.change_first(&span.key, |first| {
-                debug_assert!(first.dot.seq == span.written, "the last own write stands first");
+                debug_assert!(first.dot == self.tenure.dot(span.written), "the last own write stands first");
                 first.value = Value::Bytes(Blob::new(&value));
             });
         }
@@ -119,10 +119,10 @@ impl Replica {
 
     /// Turns changed entries into edits of the text.
     pub(in crate::crdt) fn edit_text(&mut self, out: &mut Outcome) {
+        let own = (!self.is_retired()).then(|| self.tenure.writer());
         for key in out.changed.drain(..) {
             if let Some(entry) = self.entries.get(&key) {
-                self.counts.malformed +=
-                    u64::from(!take_in(&mut self.text, self.settings.writer, entry, &mut out.edits));
+                self.counts.malformed += u64::from(!take_in(&mut self.text, own, entry, &mut out.edits));
             }
         }
     }
@@ -130,13 +130,14 @@ impl Replica {
     /// Makes the text from all entries.
     pub(in crate::crdt) fn load_text(&mut self) {
         for entry in self.entries.after(None) {
-            self.counts.malformed += u64::from(!take_in(&mut self.text, self.settings.writer, entry, &mut Vec::new()));
+            self.counts.malformed +=
+                u64::from(!take_in(&mut self.text, Some(self.settings.writer), entry, &mut Vec::new()));
         }
     }
 }
 
 /// Returns false if the entry is damaged. It is no part of the text then.
-fn take_in(text: &mut Text, own: Writer, entry: &Entry, edits: &mut Vec<Edit>) -> bool {
+fn take_in(text: &mut Text, own: Option<Writer>, entry: &Entry, edits: &mut Vec<Edit>) -> bool {
     let contents = entry.siblings().filter_map(|sibling| match &sibling.value {
         Value::Bytes(bytes) => Content::read(bytes).ok(),
         Value::Number(_) => None,

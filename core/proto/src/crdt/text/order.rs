@@ -14,6 +14,9 @@
 //!
 //! Spans at the same place stand in the order of their names. So the order follows from the keys of the entries alone, and does not
 //! depend on when they arrived. A span whose neighbour has not arrived yet waits for it.
+//!
+//! Spans are never removed, so a writer refills its emptied ones. A long insertion is a *chain* of spans, each written after the
+//! previous one. A later insertion follows one chain, and never starts inside another writer's, so two of them do not interleave.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -27,7 +30,7 @@ use super::span::{Anchor, Content, Head, Side, SpanId};
 use crate::blob::Blob;
 use crate::replication::version_vector::Writer;
 
-/// How many pieces without text are looked at, to find the end of an own span there.
+/// How many pieces without text are looked at, to find the end of an own span there. A long insertion looks at one more per byte.
 const DEAD_MAX: usize = 8;
 
 /// A change to a text: replaces `deleted` characters, starting at index `at`.
@@ -185,9 +188,13 @@ impl Text {
     pub fn insert(&mut self, writer: Writer, at: usize, text: &str) {
         let (mut span, mut offset) = self.character_before(at);
         let mut rest = text;
-        if let Some(own) = self.own_end(writer, span, offset) {
+        let mut next = self.own_end(writer, (span, offset), text.len());
+        // Other members insert directly after the last visible character, which would be inside the chain.
+        let may_refill = next != Some(span) || offset + 1 < self.spans[span as usize].content.had();
+        while let Some(own) = next {
             rest = self.extend(own, rest);
             (span, offset) = (own, self.spans[own as usize].content.had() - 1);
+            next = if may_refill && !rest.is_empty() { self.empty_successor(own) } else { None };
         }
         while !rest.is_empty() {
             span = self.begin(writer, span, offset);
@@ -196,23 +203,53 @@ impl Text {
         }
     }
 
-    /// An own span that ends between a character and the next one that is left. It can go on there.
-    fn own_end(&self, writer: Writer, span: u32, offset: u32) -> Option<u32> {
+    /// This member has inherited a writer id, and with it that writer's spans.
+    pub fn continue_as(&mut self, writer: Writer) {
+        let placed = self.numbers.range(..=SpanId::new(writer, u32::MAX)).next_back().map(|(&id, _)| id);
+        let waiting = self.waiting.keys().filter_map(|(_, key)| Some(Head::read(key).ok()?.id));
+        let own = placed.into_iter().chain(waiting).filter(|id| id.writer == writer.get());
+        self.begun = own.map(|id| id.number.saturating_add(1)).max().unwrap_or(0);
+    }
+
+    /// An own span that ends between a character and the next one that is left. An insertion of `len` bytes can go on there.
+    fn own_end(&self, writer: Writer, (span, offset): (u32, u32), len: usize) -> Option<u32> {
         let of = &self.spans[span as usize];
         let (mut piece, mut from) = (of.pieces[self.piece_at(of, offset)], offset + 1);
-        for _ in 0..DEAD_MAX {
+        // The next span of the other writer's chain that the search is in.
+        let mut foreign = None;
+        for _ in 0..DEAD_MAX + len {
             let &Part { span, to, .. } = self.sequence.part(piece);
             let of = &self.spans[span as usize];
             if of.content.left_before(to) > of.content.left_before(from) {
                 return None;
             }
-            if of.id.writer == writer.get() && to == of.content.had() && of.content.spare_bytes() > 0 {
-                return Some(span);
+            if to == of.content.had() && foreign.is_none_or(|next| next == span) {
+                if of.id.writer != writer.get() {
+                    foreign = self.successor(span).filter(|_| from < to);
+                } else if of.content.spare_bytes() > 0 {
+                    return Some(span);
+                }
             }
             piece = self.sequence.next(piece)?;
             from = self.sequence.part(piece).from;
         }
         None
+    }
+
+    /// The next span of a chain.
+    fn successor(&self, number: u32) -> Option<u32> {
+        let after = (number, Slot(Slot::FIRST_AFTER), SpanId::BEGINNING)..(number + 1, Slot(0), SpanId::BEGINNING);
+        let writer = self.spans[number as usize].id.writer;
+        self.beside.range(after).find(|((.., id), _)| id.writer == writer).map(|(_, &next)| next)
+    }
+
+    /// The same, if no character is left up to its end.
+    fn empty_successor(&self, number: u32) -> Option<u32> {
+        let end = |number: u32| {
+            let &last = self.spans[number as usize].pieces.last().expect("each span has a piece");
+            self.sequence.before(last) + self.sequence.left(last) as usize
+        };
+        self.successor(number).filter(|&next| end(next) == end(number))
     }
 
     /// Adds as much of the text as a span can take, and returns the rest.
@@ -299,9 +336,16 @@ impl Text {
 
     /// Takes in an entry. Returns false if the text has its span under another key, or if it is an own span (`own`: this member) that
     /// was never begun: then somebody has made it up, and it is ignored.
-    pub fn take_in(&mut self, own: Writer, key: &Blob, head: Head, content: Content, edits: &mut Vec<Edit>) -> bool {
+    pub fn take_in(
+        &mut self,
+        own: Option<Writer>,
+        key: &Blob,
+        head: Head,
+        content: Content,
+        edits: &mut Vec<Edit>,
+    ) -> bool {
         let has_other_key = |number: &u32| self.spans[*number as usize].key != *key;
-        let is_made_up = head.id.writer == own.get() && head.id.number >= self.begun;
+        let is_made_up = Some(head.id.writer) == own.map(Writer::get) && head.id.number >= self.begun;
         if is_made_up || self.numbers.get(&head.id).is_some_and(has_other_key) {
             return false;
         }

@@ -22,12 +22,13 @@ use crate::error::{Code, Error, Result};
 use crate::executor::collections::{self, CollectionLock};
 use crate::executor::logs::{self, LogLock};
 use crate::executor::opening::{self, LogHome, Opening, Tuning};
-use crate::executor::{Open, SessionLock, closing};
+use crate::executor::{Open, SessionLock, closing, parking};
 use crate::id::NodeName;
 use crate::log::access::Access;
 use crate::log::reader::{LogNews, Place, Reader};
 use crate::log::store::Store;
-use crate::replication::peers::Copies;
+use crate::message::Delivery;
+use crate::replication::peers::{Copies, Demand};
 use crate::session::log::LogSession;
 use crate::session::{Home, Phase};
 use crate::time::{Duration, Now};
@@ -121,11 +122,30 @@ impl Endpoint {
     /// follows within `timeout`, or `E_INVALID` if there is no such write.
     #[inline]
     pub fn wait(&mut self, now: Now, replica: ReplicaId, write: u64, copies: Copies, timeout: Duration) -> Result<u64> {
+        self.wait_for(now, replica, write, copies.into(), timeout)
+    }
+
+    /// Like [`Endpoint::wait`] for a collection, but counts only fsynced copies, and includes this member's own journal.
+    #[inline]
+    pub fn wait_durable(
+        &mut self,
+        now: Now,
+        collection: ReplicaId,
+        write: u64,
+        copies: Copies,
+        timeout: Duration,
+    ) -> Result<u64> {
+        self.look(collection, |_| Ok(()))?;
+        self.wait_for(now, collection, write, Demand { copies, is_durable: true }, timeout)
+    }
+
+    #[inline]
+    fn wait_for(&mut self, now: Now, replica: ReplicaId, write: u64, demand: Demand, timeout: Duration) -> Result<u64> {
         self.call_data(now, |state, host| {
             state.check_running()?;
             let open = state.find(replica)?.clone();
-            let key = open.begin_wait(host, write, copies, |_| {})?.map(|number| (replica, number));
-            Ok(state.waits.add(key, Wait { open, write, copies, until: now.mono + timeout }))
+            let key = open.begin_wait(host, write, demand, |_| {})?.map(|number| (replica, number));
+            Ok(state.waits.add(key, Wait { open, write, demand, until: now.mono + timeout }))
         })
     }
 
@@ -290,7 +310,9 @@ impl State {
         same.session(|session| {
             let (code, why) = match (session.phase(), session.home()) {
                 (Phase::Open, _) => (Code::State, "is already open here; use its ID"),
-                (_, Home::Memory) => (Code::Busy, "is still handing its data over; retry when it is closed"),
+                (_, Home::Memory) if session.parked.is_none() => {
+                    (Code::Busy, "is still handing its data over; retry when it is closed")
+                }
                 _ => return Ok(()),
             };
             Err(Error::new(code, format!("{} {why}", session.label())))
@@ -299,9 +321,26 @@ impl State {
         Ok(())
     }
 
+    #[inline]
+    pub(super) fn park(&mut self, host: &Turn<'_>, request: &Delivery) {
+        let config = self.config.clone();
+        let opening = self.check_running().and_then(|()| self.opening("", &config, None));
+        if let Some(session) = opening.ok().and_then(|opening| parking::accept(host, request, opening)) {
+            host.list_collection(ReplicaId::PARKED, session, None);
+        }
+    }
+
     fn opening<'a>(&mut self, name: &'a str, config: &'a Config, options: Option<&'a Config>) -> Result<Opening<'a>> {
         let (member, random) = (NodeName::new(&config.name)?, core::array::from_fn(|_| self.rng.next_u64()));
-        Ok(Opening { name, member, config, options: options.unwrap_or(config), random, tuning: Tuning::default() })
+        Ok(Opening {
+            name,
+            member,
+            config,
+            options: options.unwrap_or(config),
+            random,
+            clock_offset: None,
+            tuning: Tuning::default(),
+        })
     }
 
     fn add(&mut self, list: impl FnOnce(ReplicaId) -> OpenReplica) -> ReplicaId {

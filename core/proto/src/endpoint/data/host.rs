@@ -233,6 +233,7 @@ impl Host for Turn<'_> {
     fn unlist(&self, open: &OpenReplica) {
         self.replicas.listed.lock().remove(&open.id());
         self.pending().notifications.on_closed(match open {
+            Open::Collection(collection) if collection.replica == ReplicaId::PARKED => return,
             Open::Collection(collection) => collection.replica,
             Open::Log(log) => log.replica,
         });

@@ -7,7 +7,7 @@ use super::host::OpenReplica;
 use crate::endpoint::EndpointEvent;
 use crate::error::{Code, Error, Result};
 use crate::executor::SessionLock;
-use crate::replication::peers::Copies;
+use crate::replication::peers::Demand;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
@@ -25,7 +25,7 @@ pub(super) struct Waits {
 pub(super) struct Wait {
     pub open: OpenReplica,
     pub write: u64,
-    pub copies: Copies,
+    pub demand: Demand,
     pub until: Instant,
 }
 
@@ -51,7 +51,7 @@ impl Waits {
     pub fn settle(&mut self, now: Instant, confirmed: &[Key]) -> impl Iterator<Item = EndpointEvent> {
         confirmed.iter().for_each(|&key| self.end(key, &|_| Ok(())));
         while let Some(&(_, key)) = self.timeouts.first().filter(|&&(at, _)| at <= now) {
-            self.end(key, &|wait| Err(wait.open.session(|session| session.unconfirmed(wait.write, wait.copies))));
+            self.end(key, &|wait| Err(wait.open.session(|session| session.unconfirmed(wait.write, wait.demand))));
         }
         self.ended.drain(..)
     }

@@ -15,15 +15,16 @@ use crate::time::Now;
 use crate::wire::announcement::Process;
 
 impl Engine {
-    /// Where voters on this machine find this node's process. Without it, a crash of this node costs a whole lease.
+    /// Where voters and replicas on this machine find this node's process. Without it, a crash of this node costs a whole lease.
     pub fn set_process(&mut self, process: Process) {
-        self.agreement.process = Some(process);
+        (self.agreement.process, self.open.process) = (Some(process), Some(process));
     }
 
     /// The kernel has reported the exit of a process for which an [`Agreed::Witness`] had asked.
     pub fn on_exit(&mut self, now: Now, run: RunId, out: &mut Outbox) {
         if self.must_be_there().is_ok() {
             self.counters.exits_witnessed += 1;
+            self.on_replica_exit(run);
             self.agree(now, out, |agreement, cx, _| {
                 agreement.group.iter_mut().for_each(|group| group.on_exit(cx, run))
             });

@@ -68,14 +68,24 @@ impl Engine {
         }
     }
 
-    /// Changes whenever [`Engine::replicas`] or [`Engine::census`] may have changed. `None` while the member table is too
-    /// incomplete for a replica to tell whether it is alone. A node that leaves cannot wait for its view to settle.
+    /// Changes whenever [`Engine::replicas`] or [`Engine::census`] may have changed. `None` while the node is still
+    /// fetching the member table.
     pub fn replicas_version(&self) -> Option<u64> {
-        (self.settled().is_some() || self.is_closing()).then(|| {
-            let changes = self.members.replicas_version() + self.counters.forgets + self.open.census.refusals_seen;
+        let has_table = || self.joining.contacts.has_table() && !self.joining.contacts.is_entering();
+        (self.has_first_view() || has_table()).then(|| {
+            let changes = self.members.replicas_version()
+                + self.counters.forgets
+                + self.open.census.refusals_seen
+                + self.open.exits.count
+                + u64::from(self.has_first_view());
             let forget_dead = self.config.forget_dead.as_secs();
             mix(changes ^ mix(self.joining.contacts.seeds_fingerprint() ^ forget_dead)) >> 1
         })
+    }
+
+    /// Whether a replica can tell from the member table that it is alone. A node that leaves cannot wait for its view to settle.
+    pub fn has_first_view(&self) -> bool {
+        self.settled().is_some() || self.is_closing()
     }
 
     pub fn census(&self, now: Now) -> Arc<Census> {
@@ -98,6 +108,7 @@ impl Engine {
             me: self.listed(me),
             members,
             forgotten: self.departed.forgotten.runs(now.mono).collect(),
+            exits: self.open.exits.proven.iter().copied().collect(),
             seeds: self.seeds_reached(),
             witnesses: oldest.iter().chain(seeds).map(witness).collect(),
             forget_dead: self.config.forget_dead,
@@ -128,7 +139,7 @@ impl Engine {
             standing,
             has_any: seeds.others > 0,
             has_silent: seeds.has_silent,
-            is_calling: self.joining.contacts.is_calling(),
+            is_calling: self.joining.contacts.is_calling() || !self.has_first_view(),
         }
     }
 
@@ -149,6 +160,7 @@ impl Engine {
             standing: self.seeds_reached().standing,
             has_closed_store: is_stored && !is_open,
             set: replicas.take(SEATS_MAX).collect(),
+            parking_space: self.parking_space() as u64,
         };
         let bytes = ack_messages::append(messages::listed(id), &testimony);
         let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, &bytes) };

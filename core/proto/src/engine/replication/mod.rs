@@ -5,6 +5,7 @@
 //! when the member is forgotten.
 
 mod census;
+mod exits;
 pub(super) mod stall;
 
 use alloc::format;
@@ -22,7 +23,8 @@ use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Outbox, Via};
 use crate::replication::version_vector::Writer;
 use crate::sorted::sort_by;
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, Wall};
+use crate::wire::announcement::Process;
 use crate::wire::frame::{Frame, ItemKind};
 
 /// A replica may have to send a page with a value of the largest size.
@@ -34,6 +36,9 @@ pub(super) struct Open {
     collections: Vec<(CollectionId, Writer)>,
     logs: Vec<(CollectionId, Writer)>,
     census: census::CensusState,
+    exits: exits::Exits,
+    pub(in crate::engine) process: Option<Process>,
+    has_store: bool,
 }
 
 impl Engine {
@@ -57,6 +62,23 @@ impl Engine {
         Ok(())
     }
 
+    /// Call it before a stored collection or log is announced. Its seat must outlast this process.
+    pub fn note_store(&mut self) {
+        self.open.has_store = true;
+    }
+
+    /// When this node started, if it has neither seeds nor other members.
+    pub fn alone_since(&self) -> Option<Wall> {
+        let is_alone = self.members.iter().nth(1).is_none() && self.seeds().is_empty() && self.config.seeds.is_empty();
+        is_alone.then(|| Wall(self.members.local().epoch.0))
+    }
+
+    /// How many bytes of collections this node would park, including those that it has.
+    pub fn parking_space(&self) -> usize {
+        let can_open = self.config.membership == Membership::Full && self.config.max_message >= MESSAGE_LEAST;
+        if can_open && self.must_be_there().is_ok() && !self.is_closing() { self.config.park_bytes } else { 0 }
+    }
+
     pub(super) fn is_log_open(&self, opening: Writer) -> bool {
         self.open.logs.iter().any(|&(_, writer)| writer == opening)
     }
@@ -74,7 +96,9 @@ impl Engine {
             return Err(Error::new(Code::State, "the node has left; nothing changed"));
         }
         let me = self.members.me();
-        let changed = self.change(me, |entry| entry.metadata.set_collections(now.mono, open));
+        let process =
+            self.open.process.map(|process| (process, self.open.has_store || !self.config.data_dir.is_empty()));
+        let changed = self.change(me, |entry| entry.metadata.set_collections(now.mono, open, process));
         if changed.expect("a node is always in its own table")? {
             self.spread(now, me, Aspect::Metadata);
             if !matches!(self.life, Life::New) {

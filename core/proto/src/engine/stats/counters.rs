@@ -80,7 +80,7 @@ counters! {
     claims_lost: "locks, permits and elections lost or handed over",
     ephemerals_lost: "times that this node lost its ephemeral agreed keys with its lease",
     claims_abandoned: "shutdowns that left locks held for a lease because a handler or job was running",
-    exits_witnessed: "local process exits that this voter observed, allowing leases to end early",
+    exits_witnessed: "local process exits that this node observed, allowing leases and replica seats to end early",
     quorum_conflicts: "other Raft groups encountered: a lock may have had two holders",
     quorum_mismatches: "times that the cluster's voters differed from the `quorum` option",
     quorum_recoveries: "times that the voters started over after losing their majority",

@@ -24,11 +24,15 @@ const COMPARE_FROM_ROUND: u32 = 3;
 /// How many members without the collection a last replica asks whether they have just opened it. Chosen.
 const CANVASSED_MAX: usize = 32;
 
+/// How long a member may take to open a collection that it was asked to park, in units of `patience`. Chosen.
+const OPENING_TIME: u32 = 4;
+
 impl Acks {
     /// From now on this replica counts as no copy, and looks for one that has `known` and the own writes up to `own`.
     /// [`Acks::verdict`] has the result at `until` at the latest. A second call only replaces `until`.
     pub fn hand_over(&mut self, now: Now, until: Instant, own: u64, known: &VersionVector) {
         self.replicas.stop_saving();
+        self.parking.take_if(|_| self.replicas.rules.lack(Mutant::NeverParks));
         let hand_over = self.hand_over.get_or_insert_with(|| HandOver::new(now.mono, until, own, known));
         hand_over.until = until;
         self.judge(now.mono);
@@ -47,6 +51,23 @@ impl Acks {
     /// Whether a hand-over has no live replica to offer its data to.
     pub fn is_stranded(&self) -> bool {
         self.is_handing_over() && self.replicas.live().next().is_none()
+    }
+
+    /// The middle of a running hand-over. Whatever delays the own writes must end by then.
+    pub fn half_time(&self) -> Option<Instant> {
+        let hand_over = self.hand_over.as_ref().filter(|hand_over| hand_over.verdict.is_none())?;
+        Some(hand_over.began + hand_over.until.since(hand_over.began) / 2)
+    }
+
+    /// A replica that has confirmed the hand-over.
+    pub fn heir(&self) -> Option<&ReplicaPeer> {
+        self.verdict()?;
+        self.replicas.peers().iter().find(|peer| self.holder(peer).is_some_and(|holder| holder.has_all))
+    }
+
+    /// The same, even if that replica has gone since.
+    pub fn has_had_heir(&self) -> bool {
+        self.hand_over.as_ref().is_some_and(|hand_over| hand_over.is_confirmed)
     }
 
     /// The verdict, once.
@@ -76,7 +97,7 @@ impl Acks {
         let (Some(hand_over), Some(census)) = (&self.hand_over, self.replicas.census()) else { return Vec::new() };
         let is_peer =
             |listed: &Listed| self.replicas.peers().binary_search_by(|peer| peer.name.cmp(&listed.name)).is_ok();
-        let is_early = now < hand_over.began + self.patience * 2;
+        let is_early = hand_over.canvassed_at.is_none_or(|at| now < at + self.patience * 2);
         let may_answer = |listed: &&Listed| is_early && listed.is_live() && listed.lists_replicas && !is_peer(listed);
         let mut youngest: Vec<&Listed> = census.members.iter().filter(may_answer).collect();
         sort_by_key(&mut youngest, |listed| Reverse((listed.epoch, listed.run)));
@@ -84,14 +105,17 @@ impl Acks {
         runs.filter(|run| !hand_over.canvassed.contains(run)).collect()
     }
 
-    /// The live replicas that stay and are still needed, as far as this one knows.
+    /// The live replicas that stay and are still needed, as far as this one knows. The oldest come first.
     fn heirs(&self, since: Instant) -> impl Iterator<Item = &ReplicaPeer> + Clone {
         let refuses = move |peer: &ReplicaPeer| {
             let listed = self.replicas.census().and_then(|census| census.get(&peer.name));
             listed.is_some_and(|listed| listed.refused_at.is_some_and(|at| at >= since))
         };
         let leaves = move |peer: &ReplicaPeer| self.holder(peer).is_some_and(|holder| holder.is_leaving);
-        self.replicas.live().filter(move |peer| !leaves(peer) && !refuses(peer) && self.is_needed(&peer.name))
+        self.replicas
+            .by_seniority()
+            .into_iter()
+            .filter(move |peer| !leaves(peer) && !refuses(peer) && self.is_needed(&peer.name))
     }
 
     /// Returns the replicas that should get a COMPARE too.
@@ -100,17 +124,33 @@ impl Acks {
         let (Some(round), Some(hand_over)) = (round, &self.hand_over) else { return Vec::new() };
         let heirs = self.heirs(hand_over.began);
         let count = heirs.clone().count();
-        let turn = (self.writer.get() as usize).wrapping_add(round as usize * HEIRS);
-        let Some(first) = turn.checked_rem(count) else {
-            self.run(self.bystanders(now).into_iter().map(Errand::AskWitness).collect(), outgoing);
+        let Some(first) = (round as usize * HEIRS).checked_rem(count) else {
+            drop(heirs);
+            self.canvass(now, outgoing);
             return Vec::new();
         };
+        if hand_over.own > 0 && self.origin.is_none() {
+            return Vec::new();
+        }
         let asked: Vec<RunId> = heirs.cycle().skip(first).take(count.min(HEIRS)).map(|peer| peer.run).collect();
         let question = Question { vector: Some(hand_over.vector.clone()), is_urgent: round > 0, ..Question::default() };
-        let bytes = self.question(hand_over.own, question);
+        let bytes = self.question(self.extended(hand_over.own).unwrap_or(hand_over.own), question);
         outgoing.extend(asked.iter().map(|&to| Outgoing { to, bytes: bytes.clone(), may_be_lost: false }));
         self.hand_over.iter_mut().for_each(|hand_over| hand_over.asked.clone_from(&asked));
         if round >= COMPARE_FROM_ROUND { asked } else { Vec::new() }
+    }
+
+    /// Looks for a member that has just opened the collection, and then for one that parks it.
+    fn canvass(&mut self, now: Instant, outgoing: &mut Vec<Outgoing>) {
+        let bystanders = self.bystanders(now);
+        if !bystanders.is_empty() {
+            self.hand_over.iter_mut().for_each(|hand_over| _ = hand_over.canvassed_at.get_or_insert(now));
+            self.run(bystanders.into_iter().map(Errand::AskWitness).collect(), outgoing);
+        } else if let (Some(parking), Some(census), false) =
+            (&mut self.parking, self.replicas.census(), self.replicas.awaits_metadata())
+        {
+            outgoing.extend(parking.ask(now, now + self.patience * OPENING_TIME, census));
+        }
     }
 
     /// Ends the hand-over if nobody is left to wait for, or if its time is over.
@@ -121,7 +161,9 @@ impl Acks {
         let (has_heirs, is_over) = (self.heirs(began).next().is_some(), until <= now);
         let is_searching = self.replicas.is_searching();
         let is_unjoined = self.replicas.census().is_none_or(|census| census.seeds.standing == Standing::Unjoined);
-        let stays = |peer: &ReplicaPeer| self.holder(peer).is_none_or(|holder| !holder.is_leaving);
+        // A failure to park is no worse than not having tried.
+        let is_parking = |peer: &ReplicaPeer| self.parking.as_ref().is_some_and(|parking| parking.has_asked(peer.run));
+        let stays = |peer: &ReplicaPeer| self.holder(peer).is_none_or(|holder| !holder.is_leaving) && !is_parking(peer);
         // It was asked, and was declared dead without an answer or a refusal.
         let fell_silent = |peer: &ReplicaPeer| {
             let listed = self.replicas.census().and_then(|census| census.get(&peer.name));
@@ -130,17 +172,25 @@ impl Acks {
         };
         let is_leaving = |name: &NodeName| self.replicas.peers().iter().any(|peer| peer.name == *name && !stays(peer));
         let is_unconfirmed = || !self.replicas.peers().iter().any(|peer| self.has(peer, own));
+        let may_park =
+            || self.parking.as_ref().zip(self.replicas.census()).is_some_and(|(it, census)| it.has_hope(now, census));
         let verdict = match (has_heirs, is_over) {
             (true, false) => return,
+            (true, true) if self.heirs(began).all(is_parking) => Verdict::LastReplica,
             (true, true) if own == 0 || self.heirs(began).any(|peer| self.has(peer, own)) => Verdict::Partial,
             (true, true) => Verdict::TimedOut,
             (false, _) if self.replicas.rules.lack(Mutant::LeavesUnheard) => Verdict::Done,
             // It was opened a moment ago, and its driver has not listed the other replicas yet.
             (false, false) if !self.replicas.has_peers() => return,
-            (false, false) if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() => return,
+            (false, false) if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() || may_park() => {
+                return;
+            }
             // What it has came from others or from its store. Their writers may have relied on this copy.
             (false, false) if own == 0 && self.replicas.peers().iter().any(fell_silent) => return,
             (false, _) if own == 0 && self.replicas.missing().iter().any(|name| !is_leaving(name)) => Verdict::Partial,
+            (false, _) if own == 0 && self.parking.as_ref().is_some_and(|parking| parking.was_declined()) => {
+                Verdict::LastReplica
+            }
             (false, _) if own == 0 => Verdict::Done,
             (false, false) if is_searching => return,
             (false, false) if is_unconfirmed() && self.replicas.may_find_replica(is_leaving) => return,

@@ -5,13 +5,13 @@ use alloc::vec::Vec;
 
 use super::events::SECRET_READERS;
 use super::machines::State;
-use super::{Checked, OBJECTS, Object, Trial};
+use super::{Checked, LOG, OBJECTS, Object, Trial};
 use crate::NodeIndex;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::id::NodeName;
 use bruit_proto::outbox::Completion;
 use bruit_proto::replication::hand_over::Verdict;
-use bruit_proto::replication::peers::Copies;
+use bruit_proto::replication::peers::{Copies, Demand};
 use bruit_proto::replication::version_vector::Dot;
 use bruit_proto::sorted::SortedSet;
 use bruit_proto::time::Duration;
@@ -23,12 +23,22 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Wait {
     dot: Dot,
     is_secret: bool,
+    /// For one other copy on disk instead.
+    is_durable: bool,
 }
 
 impl Trial<'_> {
     pub(super) fn begin_wait(&mut self, i: NodeIndex, object: Object, dot: Dot, is_secret: bool) -> Checked {
-        let (wait, copies) = (Wait { dot, is_secret }, if is_secret { Copies::Others(1) } else { Copies::Majority });
-        match self.world.begin_wait(i, self.ids[object], dot.seq, copies).map_err(|error| error.text)? {
+        let is_durable = object < LOG && self.plan.is_durable && self.rng.chance(1, 20);
+        let (wait, copies) = (
+            Wait { dot, is_secret, is_durable },
+            if is_secret || is_durable { Copies::Others(1) } else { Copies::Majority },
+        );
+        match self
+            .world
+            .begin_wait(i, self.ids[object], dot.seq, Demand { copies, is_durable })
+            .map_err(|error| error.text)?
+        {
             Some(number) => _ = self.machines[i].waits.insert((object, number), wait),
             None if self.world.is_up(i) => self.check_copies(i, object, wait)?,
             None => {}
@@ -45,7 +55,18 @@ impl Trial<'_> {
 
     /// More members have the write than members of the true replica set lack it. Members that join during a partition are unknown
     /// to the other side, so they count only if they have it.
-    fn check_copies(&mut self, i: NodeIndex, object: Object, Wait { dot, is_secret }: Wait) -> Checked {
+    fn check_copies(&mut self, i: NodeIndex, object: Object, Wait { dot, is_secret, is_durable }: Wait) -> Checked {
+        let replica = self.world.replica(i, self.ids[object]);
+        let dot = replica.map_or(dot, |replica| replica.tenure().dot(dot.seq));
+        if let Some(replica) = replica.filter(|_| is_durable) {
+            let is_spoiled = |j: NodeIndex| self.round.amnesiacs.contains(&j) && !self.machines[j].is_failing;
+            let has = |j| is_spoiled(j) || self.has_on_disk(j, replica, dot);
+            if !has(i) || !(0..self.machines.len()).any(|j| j != i && has(j)) {
+                return Err(format!("n{i} confirmed a durable write to object {object} that is not on two disks"));
+            }
+            self.count("durable write confirmed");
+            return Ok(());
+        }
         let has = |j: &NodeIndex| self.machines[*j].has_had[object].covers(dot);
         if is_secret {
             if !(0..SECRET_READERS).filter(has).any(|j| j != i) {

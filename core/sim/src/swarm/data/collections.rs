@@ -2,35 +2,27 @@
 
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use super::ledger::EarlyWrite;
 use super::{Checked, KINDS, LOG, NAME, Object, Trial};
 use crate::NodeIndex;
 use crate::world::FlushHook;
 use bruit_proto::blob::Blob;
 use bruit_proto::crdt::batch::{Operation, Write};
-use bruit_proto::crdt::entries::{Entry, FOREVER, Value};
+use bruit_proto::crdt::clock::Stamp;
+use bruit_proto::crdt::entries::{Entry, is_timed};
+use bruit_proto::crdt::journal::JournalFile;
 use bruit_proto::crdt::nested;
-use bruit_proto::crdt::replica::{Kind, Replica};
-use bruit_proto::replication::version_vector::{Dot, VersionVector};
+use bruit_proto::crdt::replica::{Kind, Replica, Settings};
+use bruit_proto::executor::opening;
+use bruit_proto::replication::version_vector::{Dot, VersionVector, Writer};
 use bruit_proto::rng::{Rng, mix};
-use bruit_proto::sorted::{SortedMap, SortedSet};
-use bruit_proto::time::{Duration, Now};
-
-/// Every value that was written to the map, the set and the counter. What a replica holds follows from the writes that it knows.
-#[derive(Default)]
-pub(super) struct Ledger([SortedMap<Dot, Written>; LOG]);
-
-struct Written {
-    key: Blob,
-    value: Value,
-    /// Any replica may delete it, without a trace in this ledger.
-    has_ttl: bool,
-    /// The first and the last write of each call that has replaced or deleted it.
-    replaced_by: Vec<(Dot, Dot)>,
-}
+use bruit_proto::sorted::SortedSet;
+use bruit_proto::time::{Duration, Now, Wall};
 
 /// What one disk's journals may hold.
 #[derive(Default)]
@@ -84,8 +76,11 @@ impl Trial<'_> {
         let (kind, has_damage) = (KINDS[object], self.has_damage());
         let inspect = |replica: &Replica| {
             (state, known) = (digest(replica), replica.known().common().clone());
-            entries = self.entries.check(i, object, replica, has_damage);
+            entries = self.entries[object].check(replica, has_damage).map_err(at(i, object));
         };
+        // It takes over what was parked, besides what it loads.
+        self.machines[i].journals.is_unknown[object] |=
+            self.world.session(i, self.ids[object]).is_some_and(|it| it.is_parked());
         let what = (kind, self.plan.window(kind), NAME);
         if let Err(error) = self.world.open_named_collection(i, what, self.plan.tuning(), inspect) {
             return self.on_refused_opening(i, &error.text);
@@ -113,37 +108,59 @@ impl Trial<'_> {
         self.machines[i].journals.exact[object] = replica.map(digest);
     }
 
-    /// One random write. The flag is false: collections have no secrets.
+    /// One random write, by its opening and number. The flag is false: collections have no secrets.
     pub(super) fn change(&mut self, i: NodeIndex, object: Object) -> Option<(Dot, bool)> {
-        let (rng, ledger, has_ttls) = (&mut self.rng, &mut self.entries.0[object], self.plan.has_ttls);
+        let (rng, ledger, has_ttls) = (&mut self.rng, &mut self.entries[object], self.plan.has_ttls);
+        let (started, clock) = (self.machines[i].started, self.world.now().mono);
         let written = self.world.use_replica(i, self.ids[object], |replica, now| {
-            let (writer, last, had_unsent) = (replica.writer(), replica.last_write(), replica.has_unsent());
             if KINDS[object] == Kind::Text {
-                return Some(Dot { writer, seq: edit(replica, now, rng)? });
+                return edit(replica, now, rng).map(|seq| Dot { writer: replica.writer(), seq });
             }
-            let prefix = nested::prefix(&[rng.below(8) as u8]);
-            let dots = |replica: &Replica| -> Vec<Dot> {
-                replica.entries().with_prefix(&prefix).flat_map(Entry::siblings).map(|value| value.dot).collect()
-            };
-            let before = dots(replica);
-            write(replica, now, rng, &prefix, has_ttls)?;
-            let (after, end) = (dots(replica), Dot { writer, seq: replica.last_write() });
-            for gone in before.into_iter().filter(|dot| !after.contains(dot)) {
-                // An own value that was not sent yet reaches nobody.
-                let first = if gone.writer == writer && had_unsent { gone } else { Dot { writer, seq: last + 1 } };
-                ledger.get_mut(&gone).expect("all values are in the ledger").replaced_by.push((first, end));
+            let (prefix, mut replaced) = (nested::prefix(&[rng.below(8) as u8]), None);
+            let seq = ledger.record(replica, &prefix, |replica| replaced = write(replica, now, rng, &prefix, has_ttls));
+            if let Some((prefix, is_put)) = replaced.filter(|_| !replica.has_synced()) {
+                let start = Wall(now.wall.0 - clock.since(started).as_millis() as u64 - 1);
+                let put = replica.entries().get(&prefix).map(Entry::first).filter(|_| is_put);
+                let replaces = (
+                    if replica.is_complete() { Stamp(0) } else { Stamp::of(start) },
+                    put.map_or(Stamp::of(now.wall), |put| put.stamp),
+                );
+                let number = put.and_then(|put| replica.tenure().number(put.dot));
+                ledger.record_early(EarlyWrite { opening: replica.writer(), prefix, replaces, number });
             }
-            for entry in replica.entries().with_prefix(&prefix) {
-                // Until it is sent, an own value changes under the same dot.
-                for own in entry.siblings().filter(|value| value.dot.writer == writer) {
-                    let replaced_by = ledger.remove(&own.dot).map(|old| old.replaced_by).unwrap_or_default();
-                    let (key, value, has_ttl) = (entry.key.clone(), own.value.clone(), own.until < FOREVER);
-                    ledger.insert(own.dot, Written { key, value, has_ttl, replaced_by });
-                }
-            }
-            (end.seq > last).then_some(end)
+            Some(Dot { writer: replica.writer(), seq: seq? })
         });
+        self.follow_heirs(i);
         written.flatten().map(|dot| (dot, false))
+    }
+
+    /// An heir has every write under its id that any member has ever had.
+    pub(super) fn follow_heirs(&mut self, i: NodeIndex) {
+        for heir in self.world.take_inheritances(i) {
+            let Some(object) = self.ids.iter().position(|&id| id == heir.id) else { continue };
+            let mut result = self.entries[object].inherit(KINDS[object], &heir);
+            if self.machines.iter().any(|machine| machine.has_had[object].get(heir.last.writer) > heir.last.seq) {
+                result = Err(format!("has inherited an id without the writes after {:?}", heir.last));
+            }
+            self.violation = self.violation.take().or(result.map_err(at(i, object)).err());
+            self.count("id inherited");
+        }
+    }
+
+    pub(super) fn check_early_writes(&mut self, i: NodeIndex) -> Checked {
+        (0..LOG).try_for_each(|object| {
+            let replica = self.world.replica(i, self.ids[object]);
+            replica.map_or(Ok(()), |replica| self.entries[object].check_early(replica)).map_err(at(i, object))
+        })
+    }
+
+    /// Whether a member would load a write after a power cut now.
+    pub(super) fn has_on_disk(&self, i: NodeIndex, like: &Replica, dot: Dot) -> bool {
+        let Some(disk) = self.machines[i].disk.as_ref().map(|disk| disk.synced()) else { return false };
+        let settings = Settings { writer: Writer::new(1).expect("not zero"), ..like.settings().clone() };
+        let (name, mut replica) = (opening::full_name(NAME, settings.window), Replica::new(settings, 0));
+        let loaded = JournalFile::open(disk.directory(), &name, &mut replica, self.world.now(), Default::default());
+        loaded.is_ok() && replica.known().common().covers(dot)
     }
 
     pub(super) fn check_entries(&self, i: NodeIndex, object: Object) -> Checked {
@@ -153,7 +170,7 @@ impl Trial<'_> {
         if counted != listed {
             return Err(format!("n{i} counts {counted} keys in object {object}, but lists {listed}"));
         }
-        self.entries.check(i, object, replica, self.has_damage())
+        self.entries[object].check(replica, self.has_damage()).map_err(at(i, object))
     }
 
     pub(super) fn check_converged(&self, i: NodeIndex) -> Checked {
@@ -166,13 +183,19 @@ impl Trial<'_> {
     }
 }
 
+fn at(i: NodeIndex, object: Object) -> impl Fn(String) -> String {
+    move |fault| format!("n{i} {fault} in object {object}")
+}
+
 /// Writes below an outer key of a nested collection. Half of the inner keys are contended, and the others make it grow.
-fn write(replica: &mut Replica, now: Now, rng: &mut Rng, prefix: &[u8], has_ttls: bool) -> Option<u64> {
+/// Returns the key or prefix that it has replaced, and whether by a value.
+fn write(replica: &mut Replica, now: Now, rng: &mut Rng, prefix: &[u8], has_ttls: bool) -> Option<(Blob, bool)> {
     let inner = if rng.chance(1, 2) { 0 } else { rng.below(20) as u8 };
     let (key, value) = ([prefix, &[inner]].concat(), rng.next_u64().to_le_bytes().repeat(rng.index(50)));
     let ttl = Some(Duration::from_millis(rng.below(3_000))).filter(|_| has_ttls && rng.chance(1, 4));
     let write = match (replica.settings().kind, rng.below(20)) {
         (_, 0) => Write::new(prefix, Operation::DeleteAll),
+        (Kind::Counter, 1) => Write::new(&key, Operation::Clear),
         (Kind::Counter, drawn) => Write::new(&key, Operation::Add(drawn as i64 - 5)),
         (_, 1..6) => Write::new(&key, Operation::Delete),
         (kind, _) => {
@@ -182,13 +205,16 @@ fn write(replica: &mut Replica, now: Now, rng: &mut Rng, prefix: &[u8], has_ttls
             write
         }
     };
-    replica.write_all(now, &[write], &mut Vec::new()).ok()
+    replica.write_all(now, &[write], &mut Vec::new()).ok().filter(|_| !matches!(write.operation, Operation::Add(_)))?;
+    Some((Blob::new(write.key), matches!(write.operation, Operation::Put(_) | Operation::Insert)))
 }
 
 fn edit(replica: &mut Replica, now: Now, rng: &mut Rng) -> Option<u64> {
     let len = replica.text().ok()?.len();
     let at = rng.index(len + 1);
-    if at < len && rng.chance(1, 4) {
+    if rng.chance(1, 20) {
+        replica.delete_text(now, 0..len).and_then(|_| replica.insert_text(now, 0, &"rewritten ".repeat(60))).ok()
+    } else if at < len && rng.chance(1, 4) {
         replica.delete_text(now, at..at + 1).ok()
     } else {
         replica.insert_text(now, at, &format!("{}", rng.below(1_000))).ok()
@@ -196,27 +222,5 @@ fn edit(replica: &mut Replica, now: Now, rng: &mut Rng) -> Option<u64> {
 }
 
 pub(super) fn has_ttl(replica: &Replica) -> bool {
-    replica.entries().after(None).flat_map(Entry::siblings).any(|value| value.until < FOREVER)
-}
-
-impl Ledger {
-    /// A replica has exactly the values whose writes it knows, unless it knows what has replaced them. `has_damage`: a journal may
-    /// have lost records, so that replicas have applied writes that their version vectors do not cover.
-    fn check(&self, i: NodeIndex, object: Object, replica: &Replica, has_damage: bool) -> Checked {
-        for (&dot, Written { key, value, has_ttl, replaced_by }) in &self.0[object] {
-            let known = replica.known().of(key);
-            let knows = |dot: Dot| dot.writer == replica.writer() || known.covers(dot);
-            let found = replica.entries().get(key).and_then(|entry| entry.siblings().find(|found| found.dot == dot));
-            let may_be_gone = *has_ttl || replaced_by.iter().any(|&(first, _)| has_damage || knows(first));
-            let fault = match found {
-                None if knows(dot) && !may_be_gone => "has lost",
-                Some(found) if found.value != *value || (found.until < FOREVER) != *has_ttl => "has altered",
-                Some(_) if !knows(dot) && !has_damage => "shows the unknown write",
-                Some(_) if knows(dot) && replaced_by.iter().any(|&(_, last)| knows(last)) => "shows the deleted value",
-                _ => continue,
-            };
-            return Err(format!("n{i} {fault} {dot:?} in object {object}"));
-        }
-        Ok(())
-    }
+    replica.entries().after(None).flat_map(Entry::siblings).any(|value| is_timed(value.until))
 }

@@ -8,6 +8,7 @@ use super::machines::{FORGET_DEAD, State};
 use super::{Checked, Fault, LOG, OBJECTS, Trial};
 use crate::disk::Disk;
 use crate::{Network, NodeIndex};
+use bruit_proto::replication::store_names::JOURNAL_SUFFIX;
 use bruit_proto::sorted::SortedSet;
 use bruit_proto::time::Duration;
 
@@ -173,6 +174,7 @@ impl Trial<'_> {
 
     fn cut_power(&mut self, i: NodeIndex) {
         self.machines[i].disk.iter().for_each(Disk::lose_power);
+        self.machines[i].lockers = Default::default();
         self.world.power_off(i);
         self.on_down(i);
     }
@@ -212,7 +214,7 @@ impl Trial<'_> {
         let at = self.rng.index(*len as usize);
         match fault {
             Fault::LostSegment => _ = disk.directory().remove(name),
-            _ if is_segment(name) && self.rng.chance(1, 3) => disk.spoil(name, at / 4096),
+            _ if self.rng.chance(1, 3) => disk.spoil(name, at / 4096),
             _ => disk.damage(name, |bytes| bytes[at] ^= 1 << (at % 8)),
         }
         self.note(i, &format!("{name} is damaged at {at} of {len}"));
@@ -238,7 +240,19 @@ impl Trial<'_> {
         self.world.part(&[i], &far);
         let seed = if self.rng.chance(1, 4) { self.rng.index(3) } else { beside };
         self.round.newcomers_seeds.insert(seed);
-        self.add_machine(&[seed])?;
+        let clone =
+            self.machines[beside].backup.as_ref().filter(|_| self.rng.chance(1, 3)).map(|disk| disk.back_up(i as u64));
+        if let Some(clone) = &clone {
+            // Only the collections. Their replica sets are old, and lack the original.
+            clone
+                .list()
+                .iter()
+                .filter(|(name, _)| !name.ends_with(JOURNAL_SUFFIX))
+                .for_each(|(name, _)| _ = clone.directory().remove(name));
+            self.round.amnesiacs.extend([i, beside]);
+            self.count("clone");
+        }
+        self.add_machine(&[seed], clone)?;
         self.machines[i].journals.set_racing(true);
         (0..OBJECTS).try_for_each(|object| self.write(i, object)).map(|()| Some(i))
     }

@@ -11,7 +11,7 @@ use super::readers::Readers;
 use super::{Checked, LOG, OBJECTS, Object, Trial};
 use crate::NodeIndex;
 use crate::disk::Disk;
-use crate::world::address;
+use crate::world::{Lockers, address};
 use bruit_proto::config::Config;
 use bruit_proto::replication::version_vector::VersionVector;
 use bruit_proto::session::Phase;
@@ -24,6 +24,8 @@ pub(super) const FORGET_DEAD: Duration = Duration::from_secs(40);
 pub(super) struct Machine {
     pub state: State,
     pub disk: Option<Disk>,
+    pub lockers: Lockers,
+    pub started: Instant,
     pub backup: Option<Disk>,
     /// Its disk may have lost what it had synced, at any time since it was empty.
     pub is_damaged: bool,
@@ -53,7 +55,8 @@ pub(super) enum State {
 }
 
 impl Trial<'_> {
-    pub(super) fn add_machine(&mut self, seeds: &[NodeIndex]) -> Checked<NodeIndex> {
+    /// `clone`: the disk that it starts with.
+    pub(super) fn add_machine(&mut self, seeds: &[NodeIndex], clone: Option<Disk>) -> Checked<NodeIndex> {
         let i = self.machines.len();
         let mut config = Config::new();
         if i > 0 || !self.plan.has_root {
@@ -67,8 +70,10 @@ impl Trial<'_> {
             self.world.clock.wall_ms = self.rng.below(4_000) as i64 - 2_000;
         }
         self.world.add(&format!("n{i}"), config);
-        let disk = self.plan.is_durable.then(|| Disk::new(self.rng.next_u64()));
+        let is_clone = clone.is_some();
+        let disk = clone.or_else(|| self.plan.is_durable.then(|| Disk::new(self.rng.next_u64())));
         self.machines.push(Machine { disk, ..Machine::default() });
+        self.machines[i].journals.is_unknown = [is_clone; LOG];
         self.boot(i);
         self.open_all(i).map(|()| i)
     }
@@ -85,10 +90,11 @@ impl Trial<'_> {
 
     fn boot(&mut self, i: NodeIndex) {
         let machine = &mut self.machines[i];
-        (machine.state, machine.is_failing) = (State::Running, false);
+        (machine.state, machine.is_failing, machine.started) = (State::Running, false, self.world.now().mono);
         if let Some(disk) = &machine.disk {
             disk.set_room(u64::MAX);
             self.world.attach_disk(i, disk);
+            self.world.attach_lockers(i, &machine.lockers);
             self.world.set_flush_hook(i, machine.journals.hook(self.rng.next_u64()));
         }
         self.world.call(i, |engine, _, _| engine.offer_replica_lists());
@@ -120,6 +126,7 @@ impl Trial<'_> {
 
     /// The process has ended.
     pub(super) fn on_down(&mut self, i: NodeIndex) {
+        self.follow_heirs(i);
         let machine = &mut self.machines[i];
         machine.state = if machine.state == State::Leaving { State::Gone } else { State::Down };
         machine.waits.clear();

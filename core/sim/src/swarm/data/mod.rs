@@ -8,16 +8,21 @@
 //! | `machines` | starts members, and opens their data |
 //! | `faults` | the faults of one round |
 //! | `acknowledgements` | checks majorities, stored replica sets and hand-overs |
-//! | `collections` | writes to collections, and checks their entries and journals |
+//! | `collections`, `ledger` | writes to collections, and checks their entries, writer ids and journals |
+//! | `presence` | ephemeral elements |
+//! | `churn` | short-lived writers: reused ids and parking |
 //! | `events` | appends to the log, and checks its batches |
 //! | `readers` | checks that readers get every event or a gap, and the total order |
 
 mod acknowledgements;
+mod churn;
 mod collections;
 mod events;
 mod faults;
+mod ledger;
 mod machines;
 mod plan;
+mod presence;
 mod readers;
 
 use alloc::format;
@@ -90,7 +95,10 @@ struct Trial<'a> {
     /// By [`NodeIndex`].
     machines: Vec<Machine>,
     round: Round,
-    entries: collections::Ledger,
+    entries: [ledger::Ledger; LOG],
+    present: presence::Present,
+    /// Found where no error could be returned.
+    violation: Option<String>,
     events: events::Ledger,
     order: readers::Order,
     claims: Claims,
@@ -112,6 +120,8 @@ impl Trial<'_> {
             ids: core::array::from_fn(id),
             machines: Vec::new(),
             round: Round::default(),
+            present: Default::default(),
+            violation: None,
             entries: Default::default(),
             events: Default::default(),
             order: Default::default(),
@@ -124,7 +134,7 @@ impl Trial<'_> {
 
     fn run(&mut self) -> Checked {
         for _ in 0..self.plan.members {
-            self.add_machine(&[0, 1, 2])?;
+            self.add_machine(&[0, 1, 2], None)?;
         }
         self.converge()?;
         for _ in 0..self.plan.rounds {
@@ -135,7 +145,8 @@ impl Trial<'_> {
         if self.claims.is_any_granted() {
             self.count("lock granted");
         }
-        self.check_large_broadcast()
+        self.check_large_broadcast()?;
+        if self.plan.has(Fault::ShortLives) { self.check_jobs() } else { Ok(()) }
     }
 
     /// One call of the application on a random member.
@@ -146,9 +157,11 @@ impl Trial<'_> {
             0..=1 => {
                 let object = self.rng.index(LOG);
                 self.check_entries(i, object)?;
+                self.check_presence(i)?;
                 self.read(i)?;
             }
             2..=5 => self.write(i, LOG)?,
+            6 if self.rng.chance(1, 3) => self.change_presence(i),
             6..=7 => self.write(i, 0)?,
             _ => {
                 let object = self.rng.index(LOG);
@@ -191,10 +204,13 @@ impl Trial<'_> {
         if !matches!(self.machines[i].state, State::Running | State::Leaving) {
             return Ok(());
         }
+        (0..self.machines.len()).for_each(|any| self.follow_heirs(any));
+        self.violation.take().map_or(Ok(()), Err)?;
         let told = self.world.take_told(i);
         told.warnings.iter().for_each(|warning| self.note(i, warning));
         if !self.world.is_up(i) {
             self.count("power lost in a write");
+            self.machines[i].lockers = Default::default();
             // It may have acknowledged these writes earlier in its last turn.
             for object in 0..OBJECTS {
                 let known = self.known(i, object).cloned().unwrap_or_default();
@@ -207,6 +223,7 @@ impl Trial<'_> {
             self.follow_knowledge(i, object)?;
         }
         self.claims.check(&self.world, i).map_err(|text| format!("n{i} {text}"))?;
+        self.check_early_writes(i)?;
         self.check_hand_overs(i)?;
         told.confirmed.into_iter().try_for_each(|(id, wait)| self.on_confirmed(i, id, wait))
     }
@@ -215,7 +232,7 @@ impl Trial<'_> {
     fn follow_knowledge(&mut self, i: NodeIndex, object: Object) -> Checked {
         let before = &self.machines[i].knows[object];
         let Some(known) = self.known(i, object).filter(|&known| known != before).cloned() else { return Ok(()) };
-        if !known.covers_all(before) {
+        if !known.covers_all(before) && !self.world.session(i, self.ids[object]).is_some_and(|it| it.is_parked()) {
             return Err(format!("n{i} has lost writes of object {object} while it was open"));
         }
         if object == LOG {
@@ -287,7 +304,7 @@ impl Trial<'_> {
                 return Some(format!("n{i} has not deleted the expired values of object {object}"));
             }
         }
-        None
+        running.into_iter().find_map(|i| self.wrong_presence(i))
     }
 
     /// A broadcast of many packets shares the links with the data, and arrives once and intact.

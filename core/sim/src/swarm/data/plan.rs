@@ -3,8 +3,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use bruit_proto::crdt::journal;
 use bruit_proto::crdt::replica::Kind;
+use bruit_proto::crdt::{journal, mutants as replica};
 use bruit_proto::executor::opening::Tuning;
 use bruit_proto::log;
 use bruit_proto::replication::enrollment;
@@ -124,6 +124,7 @@ impl Fault {
 pub enum Mutant {
     Enrollment(enrollment::Mutant),
     Journal(journal::Mutant),
+    Replica(replica::Mutant),
     Log(log::mutants::Mutant),
 }
 
@@ -131,7 +132,12 @@ impl Mutant {
     pub fn all() -> Vec<Mutant> {
         let enrollment = enrollment::Mutant::ALL.iter().copied().map(Mutant::Enrollment);
         let journal = journal::Mutant::ALL.iter().copied().map(Mutant::Journal);
-        enrollment.chain(journal).chain(log::mutants::Mutant::ALL.iter().copied().map(Mutant::Log)).collect()
+        let replica = replica::Mutant::ALL.iter().copied().map(Mutant::Replica);
+        enrollment
+            .chain(journal)
+            .chain(replica)
+            .chain(log::mutants::Mutant::ALL.iter().copied().map(Mutant::Log))
+            .collect()
     }
 
     /// The first of these seeds that fails with this mutant and passes without it, and its failure.
@@ -152,7 +158,9 @@ impl Mutant {
             Mutant::Enrollment(Set::FoundsBlindly) => has(Fault::Partition) && has(Fault::Joiner),
             Mutant::Enrollment(Set::ForgetsStoredSet) => has(Fault::Partition),
             Mutant::Enrollment(Set::ExpiresInMinority) => has(Fault::LongPartition),
-            Mutant::Enrollment(Set::CountsWhileLeaving | Set::LeavesUnheard) => has(Fault::ShortLives),
+            Mutant::Enrollment(Set::CountsWhileLeaving | Set::LeavesUnheard | Set::NeverParks) => {
+                has(Fault::ShortLives)
+            }
             Mutant::Enrollment(Set::IgnoresClosedStores) => {
                 plan.has_root && has(Fault::IdleRestart) && has(Fault::Joiner)
             }
@@ -160,6 +168,12 @@ impl Mutant {
             Mutant::Journal(Journal::SkipsDeletions | Journal::SkipsCatchUps | Journal::TrustsSnapshot) => {
                 has(Fault::Kill) || has(Fault::CleanStop)
             }
+            Mutant::Enrollment(Set::AcksUnsynced) => plan.is_durable,
+            Mutant::Replica(replica::Mutant::ShowsDeadOwners | replica::Mutant::ForgetsEphemerals) => {
+                plan.has(Fault::LongPartition)
+            }
+            Mutant::Replica(replica::Mutant::KeepsIdInLocker) => has(Fault::Close),
+            Mutant::Replica(_) => plan.has(Fault::ShortLives),
             Mutant::Journal(Journal::BacksOffAtStop) => has(Fault::FullDisk),
             Mutant::Journal(Journal::LoadsUncommitted | Journal::CommitsUnsynced) => has(Fault::PowerCut),
             Mutant::Journal(Journal::CoversLostRecords) => has(Fault::BadSector),
@@ -229,6 +243,7 @@ impl Plan {
             Some(Mutant::Enrollment(mutant)) => tuning.enrollment_rules = enrollment::Rules::without(Some(mutant)),
             Some(Mutant::Journal(mutant)) => tuning.journal_rules = journal::Rules::without(Some(mutant)),
             Some(Mutant::Log(mutant)) => tuning.log_rules = log::mutants::Rules::without(Some(mutant)),
+            Some(Mutant::Replica(mutant)) => tuning.replica_rules = replica::Rules::without(Some(mutant)),
             None => {}
         }
         tuning

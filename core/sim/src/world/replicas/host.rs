@@ -6,9 +6,12 @@ use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 
 use crate::disk::Disk;
+use bruit_proto::blob::Blob;
+use bruit_proto::crdt::entries::Sibling;
 use bruit_proto::crdt::journal::JournalFile;
 use bruit_proto::crdt::messages::{self, CollectionId};
 use bruit_proto::crdt::replica::Replica;
+use bruit_proto::crdt::tenure::Tenure;
 use bruit_proto::crdt::text::order::Edit;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
@@ -20,6 +23,7 @@ use bruit_proto::log::batch::Batch;
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::replication::exchange::Ended;
+use bruit_proto::replication::version_vector::Dot;
 use bruit_proto::session::batching::Dispatch;
 use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Replicated, Report, Session};
@@ -40,6 +44,7 @@ pub(in crate::world) struct Replicas {
     pub(super) logs: SortedMap<CollectionId, (LogSession, Storage)>,
     /// Its `data_dir`, and the [life](Disk::life) in which the run began.
     pub(super) disk: Option<(Disk, u64)>,
+    pub(super) lockers: Option<super::Lockers>,
     pub(super) told: Told,
     pub(super) flush_hook: Option<FlushHook>,
     hand_overs: HandOvers,
@@ -64,6 +69,38 @@ pub struct Told {
     pub written: Vec<Batch>,
     pub warnings: Vec<String>,
     pub reports: Vec<Report>,
+    /// Only the simulator learns these.
+    pub inheritances: Vec<Inheritance>,
+}
+
+/// An opening has inherited a writer id.
+#[derive(Debug)]
+pub struct Inheritance {
+    pub id: CollectionId,
+    pub provisional: Tenure,
+    pub tenure: Tenure,
+    /// The last write of its predecessors that it had.
+    pub last: Dot,
+    /// The values that it had held back, under their new dots.
+    pub values: Vec<(Blob, Sibling)>,
+}
+
+impl Inheritance {
+    fn of(heir: &Replica, provisional: Tenure) -> Inheritance {
+        let (tenure, last) = (heir.tenure(), heir.inherited());
+        let values = heir
+            .entries()
+            .after(None)
+            .flat_map(|entry| entry.siblings().map(|value| (entry.key.clone(), value.clone())));
+        let last = Dot { seq: last.seq.min(heir.known().get(last.writer)), ..last };
+        Inheritance {
+            id: heir.settings().id,
+            provisional,
+            tenure,
+            last,
+            values: values.filter(|(_, value)| tenure.has(value.dot)).collect(),
+        }
+    }
 }
 
 impl Replicas {
@@ -229,7 +266,11 @@ impl CollectionLock for LockedCollection<'_> {
         {
             self.has_raced.set(true);
         }
+        let tenure = session.replica.tenure();
         let value = step(session);
+        if session.replica.tenure() != tenure && session.replica.tenure().is_inherited() {
+            self.app.told.borrow_mut().inheritances.push(Inheritance::of(&session.replica, tenure));
+        }
         self.plan_flush(self.app.take_news(self.id, session));
         value
     }

@@ -25,7 +25,7 @@ type Kept = (Value, Stamp, Option<NodeName>, bool);
 
 impl State {
     fn of(replica: &Replica) -> State {
-        let kept = |s: &Sibling| (s.value.clone(), s.stamp, replica.name(s.dot.writer).cloned(), s.until < FOREVER);
+        let kept = |s: &Sibling| (s.value.clone(), s.stamp, replica.name(s.dot).cloned(), s.until < FOREVER);
         let entries = replica.entries().after(None);
         State {
             values: entries.flat_map(|e| e.siblings().map(|s| ((e.key.to_vec(), s.dot), kept(s)))).collect(),

@@ -1,0 +1,165 @@
+//! [`Locker`]s in shared memory, which keep a writer id across a crash.
+//!
+//! All processes of a user share one table in `/dev/shm`. It holds no application data, ends with the boot, and is in no backup.
+//! A slot is claimed with an open file description lock, which lasts exactly as long as the mapping through which the slot is
+//! written. So whoever gets the lock has the kernel's proof that the slot is final.
+
+use bruit_proto::crdt::succession::Locker;
+
+/// Claims the slot of `key`, or else an empty one. `None` if the system has no such table.
+pub fn claim(key: u64) -> Option<Box<dyn Locker>> {
+    #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+    return Some(Box::new(sys::Claim::new(key)?));
+    #[cfg(not(all(target_os = "linux", target_pointer_width = "64")))]
+    return None.filter(|_| key != 0);
+}
+
+#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+mod sys {
+    use std::fs::File;
+    use std::os::fd::AsRawFd;
+    use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+    use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+    use super::Locker;
+    use crate::clock;
+    use bruit_proto::replication::version_vector::{Dot, Writer};
+
+    /// A key may use any slot of one bucket. If they are all taken, the least recently claimed free one is reused. Both chosen.
+    const BUCKETS: usize = 256;
+    const WAYS: usize = 16;
+
+    type Table = [[Slot; WAYS]; BUCKETS];
+
+    #[repr(C)]
+    struct Slot {
+        key: AtomicU64,
+        claimed_at: AtomicU64,
+        /// 0 while the slot is empty or changing.
+        writer: AtomicU64,
+        seq: AtomicU64,
+    }
+
+    #[derive(Debug)]
+    pub struct Claim {
+        address: usize,
+        index: usize,
+        /// A forked child has neither the mapping nor the lock.
+        process: u32,
+    }
+
+    impl Claim {
+        pub fn new(key: u64) -> Option<Claim> {
+            let file = open()?;
+            let (protection, size) = (libc::PROT_READ | libc::PROT_WRITE, size_of::<Table>());
+            // SAFETY: a new mapping of a file that has this size.
+            let address =
+                unsafe { libc::mmap(std::ptr::null_mut(), size, protection, libc::MAP_SHARED, file.as_raw_fd(), 0) };
+            if address == libc::MAP_FAILED {
+                return None;
+            }
+            let mut claim = Claim { address: address.expose_provenance(), index: 0, process: std::process::id() };
+            // SAFETY: that mapping. After a failure a child merely keeps the slot locked.
+            unsafe { libc::madvise(address, size, libc::MADV_DONTFORK) };
+            let mut bucket: [_; WAYS] = std::array::from_fn(|way| {
+                let index = key as usize % BUCKETS * WAYS + way;
+                Some((claim.slot(index).key.load(SeqCst) != key, claim.slot(index).claimed_at.load(SeqCst), index))
+            });
+            let best_first = std::iter::from_fn(|| bucket.iter_mut().filter(|way| way.is_some()).min()?.take());
+            claim.index = best_first.map(|(.., index)| index).find(|&index| try_lock(&file, index))?;
+            drop(file);
+            // A sandbox that imitates Linux might release the lock with the descriptor.
+            if try_lock(&open()?, claim.index) {
+                return None;
+            }
+            let slot = claim.slot(claim.index);
+            if slot.key.load(SeqCst) != key {
+                slot.writer.store(0, SeqCst);
+                slot.key.store(key, SeqCst);
+            }
+            slot.claimed_at.store(clock::wall().0, SeqCst);
+            Some(claim)
+        }
+
+        fn slot(&self, index: usize) -> &Slot {
+            // SAFETY: the mapping lives as long as `self`, and any bytes are valid atomics.
+            unsafe { &(*std::ptr::with_exposed_provenance::<Table>(self.address)).as_flattened()[index] }
+        }
+    }
+
+    impl Locker for Claim {
+        fn load(&self) -> Option<Dot> {
+            let slot = self.slot(self.index);
+            Some(Dot { writer: Writer::new(slot.writer.load(SeqCst))?, seq: slot.seq.load(SeqCst) })
+        }
+
+        fn store(&mut self, last: Option<Dot>) {
+            let (slot, (writer, seq)) =
+                (self.slot(self.index), last.map_or((0, 0), |last| (last.writer.get(), last.seq)));
+            // The process can be killed between any two stores.
+            if slot.writer.load(SeqCst) != writer {
+                slot.writer.store(0, SeqCst);
+            }
+            slot.seq.store(seq, SeqCst);
+            slot.writer.store(writer, SeqCst);
+        }
+    }
+
+    impl Drop for Claim {
+        fn drop(&mut self) {
+            if self.process == std::process::id() {
+                // SAFETY: this claim's own mapping, which nothing borrows any more.
+                unsafe { libc::munmap(std::ptr::with_exposed_provenance_mut(self.address), size_of::<Table>()) };
+            }
+        }
+    }
+
+    fn open() -> Option<File> {
+        // SAFETY: no arguments.
+        let user = unsafe { libc::geteuid() };
+        let mut options = File::options();
+        options.read(true).write(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+        let file = options.open(format!("/dev/shm/bruit-writers-1-{user}")).ok()?;
+        file.metadata()
+            .ok()
+            .filter(|it| it.is_file() && it.uid() == user && it.mode() & 0o077 == 0 && it.nlink() == 1)?;
+        // SAFETY: `statfs` is plain data, and valid for writing. The pages are allocated now, so that no store can fault.
+        let is_usable = unsafe {
+            let mut system: libc::statfs = std::mem::zeroed();
+            libc::fstatfs(file.as_raw_fd(), &mut system) == 0
+                && i128::from(system.f_type) == i128::from(libc::TMPFS_MAGIC)
+                && libc::fallocate(file.as_raw_fd(), 0, 0, size_of::<Table>() as libc::off_t) == 0
+        };
+        is_usable.then_some(file)
+    }
+
+    fn try_lock(file: &File, index: usize) -> bool {
+        // SAFETY: `flock` is plain data, and outlives the call.
+        unsafe {
+            let mut range: libc::flock = std::mem::zeroed();
+            (range.l_type, range.l_start, range.l_len) = (libc::F_WRLCK as libc::c_short, index as libc::off_t, 1);
+            libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &range) == 0
+        }
+    }
+
+    #[cfg(test)]
+    mod tests {
+        use super::*;
+
+        #[test]
+        fn a_slot_has_one_holder_and_passes_to_the_next_claim_of_its_key() {
+            let key = u64::from_le_bytes(crate::random::random().unwrap());
+            let last = Some(Dot { writer: Writer::new(7).unwrap(), seq: 9 });
+            let mut first = Claim::new(key).unwrap();
+            first.store(last);
+            let second = Claim::new(key).unwrap();
+            assert_eq!(second.load(), None);
+            drop(first);
+            // A process that another test is spawning shares the mapping until its exec.
+            let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
+            while Claim::new(key).unwrap().load() != last {
+                assert!(std::time::Instant::now() < deadline);
+            }
+        }
+    }
+}

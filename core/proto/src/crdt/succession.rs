@@ -1,0 +1,298 @@
+//! Openings inherit writer ids from each other, so that version vectors and counters grow with live writers, not past ones.
+//!
+//! An id has one holder at a time (compare handoff counters, Almeida and Baquero 2013). It passes on in two ways, and neither involves
+//! a file that could be cloned or restored:
+//!
+//! - After a hand-over, the replica that has confirmed it keeps the id among its `spares`, and grants it to the next writer.
+//! - Otherwise the id stays in the [`Locker`], for the next opening of the same `data_dir`.
+//!
+//! An heir needs all writes under the id, because its own dots imply them. So an opening *holds back* its first writes, under the
+//! opening's own id, and relabels them if it inherits another. In doubt it keeps its own.
+//!
+//! ```text
+//! Undecided ──first write──▶ Holding ──an id fits, there is none, or time is up──▶ Writing ──hand-over──▶ Retired
+//! ```
+
+mod spares;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+pub use self::spares::Notice;
+use self::spares::Spares;
+use super::entries::{Entry, Replaced, Sibling, Value};
+use super::mutants::Mutant;
+use super::replica::{Kind, Outcome, Outgoing, Replica, Settings};
+use super::tenure::Tenure;
+use super::ttl::forget_lifetime;
+use crate::id::RunId;
+use crate::replication::version_vector::{Dot, Writer};
+use crate::time::{Instant, Now, earliest};
+
+/// How long first writes are held back, in units of `patience`. Chosen: one second by default.
+const HOLD: u32 = 5;
+
+/// Memory that outlives a process, but that no backup contains. One opening has it at a time.
+pub trait Locker: Send + core::fmt::Debug {
+    fn load(&self) -> Option<Dot>;
+    /// Takes effect before it returns, and must not block.
+    fn store(&mut self, last: Option<Dot>);
+}
+
+#[derive(Debug)]
+pub(super) struct Succession {
+    stage: Stage,
+    spares: Spares,
+    /// Holds the last dot that may have left this opening, or its predecessor.
+    locker: Option<Box<dyn Locker>>,
+    /// The last sequence number before this opening's tenure.
+    inherited: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Undecided,
+    Holding { until: Instant },
+    Writing,
+    Retired,
+}
+
+impl Succession {
+    pub fn new(settings: &Settings) -> Succession {
+        let spares = Spares::new(settings.id, settings.writer);
+        Succession { stage: Stage::Undecided, spares, locker: None, inherited: 0 }
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        let held_until = if let Stage::Holding { until } = self.stage { Some(until) } else { None };
+        earliest([held_until, self.spares.deadline()])
+    }
+
+    /// Call it before a dot leaves the process.
+    pub fn on_sealed(&mut self, last: Dot) {
+        assert!(self.stage == Stage::Writing, "only the holder of an id writes under it");
+        self.locker.iter_mut().for_each(|locker| locker.store(Some(last)));
+    }
+
+    fn candidates(&self) -> impl Iterator<Item = Dot> {
+        self.locker.iter().filter_map(|locker| locker.load()).chain(self.spares.iter())
+    }
+}
+
+impl Replica {
+    /// Call it before the first write.
+    pub fn set_locker(&mut self, locker: Option<Box<dyn Locker>>) {
+        self.succession.locker = locker;
+    }
+
+    /// The last write of this opening's predecessors.
+    pub fn inherited(&self) -> Dot {
+        Dot { writer: self.tenure.writer(), seq: self.succession.inherited }
+    }
+
+    /// Whether own writes wait for their id. They should be neither sent nor journaled, because either ends the wait.
+    #[inline]
+    pub fn is_holding(&self) -> bool {
+        self.is_undecided() && self.next > 1
+    }
+
+    /// Whether the opening has given up its id, and so cannot write.
+    #[inline]
+    pub fn is_retired(&self) -> bool {
+        self.succession.stage == Stage::Retired
+    }
+
+    fn has_spare_ids(&self) -> bool {
+        self.succession.spares.iter().next().is_some()
+    }
+
+    #[inline]
+    fn is_undecided(&self) -> bool {
+        matches!(self.succession.stage, Stage::Undecided | Stage::Holding { .. })
+    }
+
+    /// The first write has been made, and no step has seen it yet.
+    pub(super) fn must_begin_hold(&self) -> bool {
+        self.succession.stage == Stage::Undecided && self.next > 1
+    }
+
+    pub(super) fn on_notice(&mut self, from: RunId, notice: Notice, out: &mut Outcome) {
+        let wants_one = self.is_undecided() && !self.has_spare_ids();
+        self.succession.spares.receive(from, notice, wants_one, self.known.common(), self.rules, &mut out.outgoing);
+    }
+
+    /// Runs after every step.
+    pub(super) fn advance_succession(&mut self, now: Now, out: &mut Outcome) {
+        if self.must_begin_hold() {
+            self.succession.stage = Stage::Holding { until: now.mono + self.settings.patience * HOLD };
+        }
+        self.claim_id(now, out);
+        self.succession.spares.tick(now.mono);
+        if let Stage::Holding { until } = &mut self.succession.stage {
+            *until = self.peers.acks.half_time().map_or(*until, |half| half.min(*until));
+            if *until <= now.mono || !self.is_hold_useful() {
+                self.choose_id();
+            } else if self.succession.spares.deadline().is_none()
+                && self.unsent.iter().all(|one| one.replaced.is_empty())
+            {
+                self.serve_deferred_pulls(now, out);
+            }
+        }
+        if let Some(heir) = self
+            .peers
+            .acks
+            .heir()
+            .filter(|heir| !self.has_unsent() && self.peers.acks.replicas.is_upgraded(heir))
+            .cloned()
+        {
+            self.give_up_id();
+            self.succession.spares.give_all(&heir, &mut out.outgoing);
+        }
+    }
+
+    /// Asks for an id if it is time to. Returns whether one may still come.
+    pub(super) fn claim_id(&mut self, now: Now, out: &mut Outcome) -> bool {
+        // The spans of a text are named after their writer, so a text needs its id before its first edit.
+        let will_edit = self.settings.kind == Kind::Text && self.is_undecided() && !self.acks().is_leaving();
+        if (self.is_holding() || will_edit) && self.should_claim() {
+            let (replicas, until) = (&self.peers.acks.replicas, now.mono + self.settings.patience);
+            self.succession.spares.claim(&replicas.by_seniority(), until, &mut out.outgoing);
+        }
+        self.succession.spares.deadline().is_some() && !self.has_spare_ids()
+    }
+
+    fn should_claim(&self) -> bool {
+        let is_in_use = |dot: Dot| self.peers.live().any(|peer| peer.writer == dot.writer);
+        let may_be_spare = || !self.is_complete() || !self.known.common().iter().all(is_in_use);
+        !self.succession.spares.has_claimed() && self.may_inherit() && self.covered_id().is_none() && may_be_spare()
+    }
+
+    fn is_hold_useful(&self) -> bool {
+        let replicas = &self.peers.acks.replicas;
+        if self.peers.live().next().is_none() {
+            return replicas
+                .census()
+                .map_or(!replicas.has_peers() && !self.early.is_alone(), |census| census.seeds.is_calling);
+        }
+        let Succession { spares, .. } = &self.succession;
+        let expects_id = spares.deadline().is_some()
+            || self.has_spare_ids()
+            || !self.is_complete() && self.succession.candidates().next().is_some();
+        // Early writes then leave together with the deletion of what they replace.
+        let expects_values = self.early.is_active() && !self.is_complete() && !self.repair.has_deferred_pulls();
+        expects_id && self.may_inherit() && self.fitting_id().is_none() || expects_values
+    }
+
+    /// An earlier release would attribute an heir's values to the id's first holder.
+    fn may_inherit(&self) -> bool {
+        let replicas = &self.peers.acks.replicas;
+        replicas.peers().iter().all(|peer| replicas.is_upgraded(peer)) && !self.rules.lack(Mutant::NeverInherits)
+    }
+
+    fn covered_id(&self) -> Option<Dot> {
+        let is_covered = |last: &Dot| self.known.get(last.writer) == last.seq || self.rules.lack(Mutant::InheritsEarly);
+        self.succession.candidates().filter(is_covered).find(|&last| Tenure::after(last).is_some())
+    }
+
+    fn fitting_id(&self) -> Option<Dot> {
+        // An heir continues its predecessor's parts, and must not revive one that was cleared in the meantime.
+        let is_current =
+            self.has_synced() || self.early.is_alone() && self.peers.acks.replicas.names().next().is_none();
+        self.covered_id().filter(|_| self.may_inherit() && (is_current || !self.continues_parts()))
+    }
+
+    pub(super) fn continues_parts(&self) -> bool {
+        self.settings.kind == Kind::Counter && self.settings.window.is_zero()
+    }
+
+    /// The id after which new spans of a text are named.
+    #[inline]
+    pub(super) fn typist(&mut self) -> Writer {
+        if let Some(last) = self.is_undecided().then(|| self.fitting_id()).flatten() {
+            self.begin_writing(Some(last));
+        }
+        self.tenure.writer()
+    }
+
+    /// Stops holding writes back, under an inherited id if one fits.
+    pub fn choose_id(&mut self) {
+        if self.is_holding() {
+            self.begin_writing(self.fitting_id());
+        }
+    }
+
+    fn begin_writing(&mut self, inherited: Option<Dot>) {
+        self.is_send_due = true;
+        self.succession.stage = Stage::Writing;
+        if let Some((last, tenure)) = inherited.zip(inherited.and_then(Tenure::after)) {
+            self.succession.spares.take(last);
+            self.succession.inherited = last.seq;
+            self.relabel(tenure);
+        }
+        self.peers.acks.set_origin(self.tenure.dot(0));
+    }
+
+    /// Moves the held writes to another tenure. Nothing outside this process has seen their dots.
+    fn relabel(&mut self, tenure: Tenure) {
+        self.write_text();
+        let provisional = core::mem::replace(&mut self.tenure, tenure);
+        self.names.learn(tenure, &self.settings.name);
+        self.entries.set_own(tenure);
+        self.text.continue_as(tenure.writer());
+        let mut unsent = core::mem::take(&mut self.unsent);
+        for write in &mut unsent {
+            let values = || self.entries.get(&write.key).into_iter().flat_map(Entry::siblings);
+            let Some(held) = values().find(|value| value.dot == provisional.dot(write.seq)) else { continue };
+            let (mut gone, mut new) = (Vec::from([held.dot]), Sibling { dot: tenure.dot(write.seq), ..held.clone() });
+            if let Some(part) = values().find(|part| self.continues_parts() && part.dot.writer == tenure.writer()) {
+                // Readers add up the parts in the same way.
+                new.value = Value::Number(new.value.number().wrapping_add(part.value.number()));
+                new.stamp = self.clock.stamp_from(new.stamp, part.stamp);
+                gone.push(part.dot);
+                write.replaced.push(part.dot);
+            }
+            self.expires(new.until, new.dot, &write.key);
+            let on_gone = |gone: &Sibling| forget_lifetime(&mut self.lifetimes, gone);
+            self.entries.replace(&write.key, true, Replaced::These(&gone), on_gone, |_| Some(new));
+        }
+        self.unsent = unsent;
+    }
+
+    /// Ends this opening's writes. Its id stays in the locker, if it has one.
+    pub fn retire(&mut self) {
+        self.seal();
+        (self.succession.stage, self.succession.locker) = (Stage::Retired, None);
+    }
+
+    /// Retires without a hand-over. Returns the messages that pass on the ids which would end with this process.
+    pub fn retire_abruptly(&mut self) -> Vec<Outgoing> {
+        let mut outgoing = Vec::new();
+        if self.succession.locker.is_none() {
+            self.give_up_id()
+        } else {
+            self.retire()
+        }
+        if let Some(oldest) = self.peers.acks.replicas.by_seniority().first() {
+            self.succession.spares.give_all(oldest, &mut outgoing);
+        }
+        outgoing
+    }
+
+    /// Retires, and turns this opening's id into a spare.
+    fn give_up_id(&mut self) {
+        self.seal();
+        if self.succession.stage == Stage::Writing && self.next > 1 {
+            if !self.rules.lack(Mutant::KeepsIdInLocker) {
+                self.succession.locker.iter_mut().for_each(|locker| locker.store(None));
+            }
+            self.succession.spares.add(self.tenure.dot(self.last_write()));
+        }
+        self.retire();
+    }
+
+    /// Takes the ids of another opening on this node, which ends.
+    pub(super) fn succeed(&mut self, other: &mut Replica) {
+        other.give_up_id();
+        self.succession.spares.take_all(&mut other.succession.spares);
+    }
+}

@@ -1,0 +1,49 @@
+//! Proof that a replica's process has exited, from the same handles that [end leases](crate::engine::Engine::on_exit).
+
+use alloc::collections::VecDeque;
+
+use crate::engine::Engine;
+use crate::id::RunId;
+use crate::outbox::{Agreed, Completion, Outbox};
+use crate::replication::census::Exit;
+use crate::sorted::SortedSet;
+
+/// How many exits are remembered. Replicas act on one within seconds. Chosen.
+const EXITS_MAX: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct Exits {
+    pub proven: VecDeque<Exit>,
+    pub count: u64,
+    /// The runs for whose processes the driver was asked, as of this version of the member table.
+    witnessed: SortedSet<RunId>,
+    version: u64,
+}
+
+impl Engine {
+    /// Asks for handles on the processes of new replicas. It starts once this node has a process to publish itself.
+    #[inline]
+    pub(in crate::engine) fn witness_replicas(&mut self, out: &mut Outbox) {
+        let (exits, version) = (&mut self.open.exits, self.members.replicas_version());
+        if self.open.process.is_none() || core::mem::replace(&mut exits.version, version) == version {
+            return;
+        }
+        exits.witnessed.retain(|&run| self.members.find(run).is_some());
+        for (_, entry) in self.members.live().filter(|&(peer, _)| peer != self.members.me()) {
+            if let Some((process, _)) = entry.metadata.replica_process().filter(|_| exits.witnessed.insert(entry.run)) {
+                out.completions.push(Completion::Agreed(Agreed::Witness { run: entry.run, process }));
+            }
+        }
+    }
+
+    pub(in crate::engine) fn on_replica_exit(&mut self, run: RunId) {
+        let entry = self.members.find(run).and_then(|peer| self.members.get(peer)).filter(|entry| !entry.has_left());
+        let Some((_, has_store)) = entry.and_then(|entry| entry.metadata.replica_process()) else { return };
+        let exits = &mut self.open.exits;
+        if exits.proven.len() == EXITS_MAX {
+            exits.proven.pop_front();
+        }
+        exits.proven.push_back(Exit { run, has_store });
+        exits.count += 1;
+    }
+}

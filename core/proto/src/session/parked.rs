@@ -1,0 +1,45 @@
+//! The lifetime of a collection that a member keeps on behalf of its last replica.
+
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use crate::time::{Duration, Instant};
+
+/// The replicas that have parked a collection are gone within this time. Chosen: twice the default timeout of `leave`.
+const DEPARTURE: Duration = Duration::from_secs(10);
+
+/// What another member needs in order to open a collection.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Descriptor {
+    pub kind: u32,
+    pub window: Duration,
+    pub name: String,
+}
+
+#[derive(Debug)]
+pub struct Parked {
+    since: Instant,
+    pub until: Instant,
+    /// `park_time`
+    term: Duration,
+    had_peers: bool,
+    /// Its share of the member's `park_bytes`.
+    pub charged: usize,
+}
+
+impl Parked {
+    pub fn new(now: Instant, left: Duration, term: Duration) -> Parked {
+        Parked { since: now, until: now + left.min(term), term, had_peers: false, charged: 0 }
+    }
+
+    /// A later replica that leaves relies on this copy, so the time starts again.
+    pub fn on_members(&mut self, now: Instant, has_peers: bool) {
+        if core::mem::replace(&mut self.had_peers, has_peers)
+            && !has_peers
+            && now > self.since + DEPARTURE.min(self.term / 2)
+        {
+            self.until = now + self.term;
+        }
+    }
+}
