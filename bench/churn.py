@@ -22,8 +22,8 @@ import bruit
 TIMEOUT = 30
 
 
-def node(name: str, **options: Any) -> bruit.Node:
-    return bruit.Node(name, bind="127.0.0.1:0", open="counter:hits,map:last,rate:1s:api", **options)
+def node(name: str, bind: str = "127.0.0.1:0", **options: Any) -> bruit.Node:
+    return bruit.Node(name, bind=bind, open="counter:hits,map:last,rate:1s:api", **options)
 
 
 def write(writer: bruit.Node) -> list[bruit.Write]:
@@ -46,7 +46,8 @@ def kill(seed: str, directory: str) -> None:
 
 def be_victim(seed: str, directory: str) -> None:
     """Writes every 10 ms, so that some kills interrupt a write."""
-    with node("writer", seeds=[seed], data_dir=directory) as writer:
+    # On a new address, each run would wait until its predecessor is declared dead.
+    with node("writer", seed.replace("127.0.0.1", "127.0.0.2"), seeds=[seed], data_dir=directory) as writer:
         for written in write(writer):
             written.wait(1, TIMEOUT)
         print(flush=True)

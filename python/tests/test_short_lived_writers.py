@@ -106,6 +106,20 @@ def test_a_killed_writer_continues_its_part_even_from_a_restored_backup(node, me
     assert (hits.value, len(sizes)) == (5, 1)
 
 
+def test_a_writer_that_restarts_alone_does_not_revive_a_cleared_key(node, tmp_path):
+    hits = node.counter("hits").settled(20)
+    with alone("w", seeds=[node.address], data_dir=str(tmp_path)) as writer:
+        writer.counter("hits").add(100).wait(1, 20)
+        writer.stop()
+    hits.clear()
+    until(lambda: node.stats()["replicas_missing"] == 1, 30)
+    with alone("w", data_dir=str(tmp_path)) as writer:
+        writer.counter("hits").add().wait(0, 20, durable=True)
+        writer.join([node.address], timeout=20)
+        writer.counter("hits").exchange(node.name, 20)
+    assert hits.value == 1
+
+
 def test_clones_and_backups_of_a_lone_writer_count_every_addition_once(node, tmp_path):
     def add(directory, number):
         with alone(directory, data_dir=str(tmp_path / directory)) as writer:

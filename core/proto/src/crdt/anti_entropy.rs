@@ -264,7 +264,7 @@ impl Replica {
     fn skip_silent_source(&mut self, now: Now, out: &mut Outcome) {
         if let Stage::Pulling(Pulling { from, after: None, until, .. }) = self.repair.stage
             && until <= now.mono
-            && self.peers.acks.lacks_floor()
+            && self.peers.acks.is_suspended()
             && !self.repair.skipped.contains(&from)
         {
             self.repair.skipped.push(from);

@@ -6,11 +6,11 @@
 use alloc::format;
 use alloc::vec::Vec;
 
+use super::counter::plus;
 use super::early::Scope;
 use super::entries::Value;
 use super::quota::Growth;
 use super::replica::{Kind, Replica};
-use super::write::plus;
 use crate::blob::Blob;
 use crate::error::{Code, Error, Result};
 use crate::sorted::SortedMap;

@@ -55,8 +55,6 @@ pub(super) struct Early {
     prefix_lengths: BTreeSet<usize>,
     bytes: usize,
     version: u64,
-    /// The number of the last write that has carried out an intent.
-    last_write: u64,
 }
 
 impl Early {
@@ -153,7 +151,7 @@ impl Replica {
     /// Makes waits and the hand-over cover the deletions that the first sync will cause. They need a write, even an empty one.
     fn await_first_sync(&mut self) {
         self.next = self.next.max(2);
-        self.peers.acks.set_floor(None);
+        self.peers.acks.suspend(true);
     }
 
     /// Call it before an expired value is deleted: what an early put has replaced must not return.
@@ -174,12 +172,12 @@ impl Replica {
             let older = self.entries.get(key).map(|entry| self.superseded(entry)).unwrap_or_default();
             if !older.is_empty() && !self.is_retired() {
                 self.write(now, key, Replaced::These(&older), None);
-                (self.early.last_write, self.is_send_due) = (self.last_write(), true);
+                self.on_consequence();
             }
         }
         // A put already wins by its stamp, so it delays only the hand-over, and not to its end.
         let is_awaited = self.early.has_deletions() || self.peers.acks.half_time().is_some_and(|half| now.mono < half);
-        self.peers.acks.set_floor((!self.lacks_first_pull() || !is_awaited).then_some(self.early.last_write));
+        self.peers.acks.suspend(is_awaited && self.lacks_first_pull());
         if self.has_synced() {
             self.early.clear();
         }
@@ -187,7 +185,7 @@ impl Replica {
 
     /// When a hand-over stops waiting for the first sync.
     pub(super) fn intents_deadline(&self) -> Option<Instant> {
-        self.peers.acks.half_time().filter(|_| self.peers.acks.lacks_floor() && !self.early.has_deletions())
+        self.peers.acks.half_time().filter(|_| self.peers.acks.is_suspended() && !self.early.has_deletions())
     }
 
     fn superseded(&self, entry: &Entry) -> Vec<Dot> {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`replica`], [`entry_view`] | one member's copy, and reading it |
 //! | [`write`](mod@write), [`batch`], [`quota`] | local writes, atomic batches, and their size limits |
+//! | [`counter`] | each writer's part of a sum |
 //! | [`early`] | writes before the first sync |
 //! | [`succession`], [`tenure`] | writer ids that pass from one opening to the next |
 //! | [`ephemeral`] | values that end with their member |
@@ -20,6 +21,7 @@ pub mod anti_entropy;
 pub mod apply;
 pub mod batch;
 pub mod clock;
+pub mod counter;
 pub mod early;
 pub mod entries;
 pub mod entry_view;

@@ -5,7 +5,7 @@
 //! imply are established here, key by key:
 //!
 //! - **A value was replaced by a later one of its writer.** A value always replaces its opening's earlier values at the key, and
-//!   a counter's part also those of its predecessors, unless the counter has a window.
+//!   a folded part also those of its predecessors. A counter with a window is the exception.
 //!   So only the highest dot of each writer stays, and no part of a counter counts twice.
 //! - **A value was deleted.** A deleted orphan leaves a tombstone, until the vector covers it. Pages do not carry tombstones, so a
 //!   replica that is offered a value for which it has one broadcasts the deletion again.
@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 
 use super::entries::{Entry, Replaced, Sibling};
 use super::replica::{Outcome, Replica};
-use super::tenure::Tenure;
+use super::tenure::{Tenure, is_folded};
 use super::ttl::forget_lifetime;
 use crate::blob::Blob;
 use crate::replication::version_vector::Dot;
@@ -119,8 +119,7 @@ impl Replica {
 
     /// Whether `later` is the write `dot`, or must have replaced it. Both wrote a value to the same key.
     fn implies(&self, later: Dot, dot: Dot) -> bool {
-        let is_same_author =
-            Tenure::of(later) == Tenure::of(dot) || self.continues_parts() && later.writer == dot.writer;
+        let is_same_author = Tenure::of(later) == Tenure::of(dot) || is_folded(later) && later.writer == dot.writer;
         later == dot || is_same_author && later.seq > dot.seq && self.settings.window.is_zero()
     }
 

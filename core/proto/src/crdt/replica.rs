@@ -16,7 +16,7 @@
 //!
 //! Nothing here sends, waits or reads a clock. What is to be sent, and which keys changed, is in [`Outcome`].
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use super::anti_entropy::Repair;
@@ -139,6 +139,8 @@ pub struct Replica {
     pub(crate) clock: HybridClock,
     pub(super) tenure: Tenure,
     pub(super) succession: Succession,
+    /// The keys at which a counter has both own and inherited parts.
+    pub(super) unfolded: BTreeSet<Blob>,
     pub(super) early: Early,
     pub(super) ephemerals: Ephemerals,
     /// The replica itself has made or released writes, which no caller will send.
@@ -182,6 +184,7 @@ impl Replica {
             clock: HybridClock::default(),
             tenure,
             succession: Succession::new(&settings),
+            unfolded: BTreeSet::new(),
             early: Early::default(),
             ephemerals: Ephemerals::default(),
             is_send_due: false,
@@ -330,6 +333,7 @@ impl Replica {
             self.edit_text(out);
         }
         self.advance_succession(now, out);
+        self.begin_folding_if_synced(now);
         self.pull_after_claim(now, out);
         self.names.prune(&self.entries, self.tenure);
         self.save_replica_set();

@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 
 pub use self::spares::Notice;
 use self::spares::Spares;
-use super::entries::{Entry, Replaced, Sibling, Value};
+use super::entries::{FOREVER, Replaced, Sibling};
 use super::mutants::Mutant;
 use super::replica::{Kind, Outcome, Outgoing, Replica, Settings};
 use super::tenure::Tenure;
@@ -29,7 +29,7 @@ use crate::id::RunId;
 use crate::replication::version_vector::{Dot, Writer};
 use crate::time::{Instant, Now, earliest};
 
-/// How long first writes are held back, in units of `patience`. Chosen: one second by default.
+/// How long first writes are held back once another replica is known, in units of `patience`. Chosen: one second by default.
 const HOLD: u32 = 5;
 
 /// Memory that outlives a process, but that no backup contains. One opening has it at a time.
@@ -52,7 +52,7 @@ pub(super) struct Succession {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Undecided,
-    Holding { until: Instant },
+    Holding { until: Instant, has_met_peer: bool },
     Writing,
     Retired,
 }
@@ -64,8 +64,8 @@ impl Succession {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        let held_until = if let Stage::Holding { until } = self.stage { Some(until) } else { None };
-        earliest([held_until, self.spares.deadline()])
+        let held_until = if let Stage::Holding { until, .. } = self.stage { Some(until) } else { None };
+        earliest([held_until.filter(|&at| at < FOREVER), self.spares.deadline()])
     }
 
     /// Call it before a dot leaves the process.
@@ -124,11 +124,19 @@ impl Replica {
     /// Runs after every step.
     pub(super) fn advance_succession(&mut self, now: Now, out: &mut Outcome) {
         if self.must_begin_hold() {
-            self.succession.stage = Stage::Holding { until: now.mono + self.settings.patience * HOLD };
+            // A node that is still joining could send nothing anyway. But its journal must not wait for that.
+            let until = if self.acks().has_journal() { now.mono + self.settings.patience } else { FOREVER };
+            self.succession.stage = Stage::Holding { until, has_met_peer: false };
+        }
+        if matches!(self.succession.stage, Stage::Holding { has_met_peer: false, .. })
+            && self.peers.live().next().is_some()
+        {
+            self.succession.stage =
+                Stage::Holding { until: now.mono + self.settings.patience * HOLD, has_met_peer: true };
         }
         self.claim_id(now, out);
         self.succession.spares.tick(now.mono);
-        if let Stage::Holding { until } = &mut self.succession.stage {
+        if let Stage::Holding { until, .. } = &mut self.succession.stage {
             *until = self.peers.acks.half_time().map_or(*until, |half| half.min(*until));
             if *until <= now.mono || !self.is_hold_useful() {
                 self.choose_id();
@@ -178,8 +186,9 @@ impl Replica {
         let expects_id = spares.deadline().is_some()
             || self.has_spare_ids()
             || !self.is_complete() && self.succession.candidates().next().is_some();
-        // Early writes then leave together with the deletion of what they replace.
-        let expects_values = self.early.is_active() && !self.is_complete() && !self.repair.has_deferred_pulls();
+        // Early writes then leave together with the deletion of what they replace, and parts leave folded.
+        let has_consequences = self.early.is_active() || self.has_lasting_parts() && self.fitting_id().is_some();
+        let expects_values = has_consequences && !self.is_complete() && !self.repair.has_deferred_pulls();
         expects_id && self.may_inherit() && self.fitting_id().is_none() || expects_values
     }
 
@@ -195,14 +204,7 @@ impl Replica {
     }
 
     fn fitting_id(&self) -> Option<Dot> {
-        // An heir continues its predecessor's parts, and must not revive one that was cleared in the meantime.
-        let is_current =
-            self.has_synced() || self.early.is_alone() && self.peers.acks.replicas.names().next().is_none();
-        self.covered_id().filter(|_| self.may_inherit() && (is_current || !self.continues_parts()))
-    }
-
-    pub(super) fn continues_parts(&self) -> bool {
-        self.settings.kind == Kind::Counter && self.settings.window.is_zero()
+        self.covered_id().filter(|_| self.may_inherit())
     }
 
     /// The id after which new spans of a text are named.
@@ -239,23 +241,16 @@ impl Replica {
         self.names.learn(tenure, &self.settings.name);
         self.entries.set_own(tenure);
         self.text.continue_as(tenure.writer());
-        let mut unsent = core::mem::take(&mut self.unsent);
-        for write in &mut unsent {
-            let values = || self.entries.get(&write.key).into_iter().flat_map(Entry::siblings);
-            let Some(held) = values().find(|value| value.dot == provisional.dot(write.seq)) else { continue };
-            let (mut gone, mut new) = (Vec::from([held.dot]), Sibling { dot: tenure.dot(write.seq), ..held.clone() });
-            if let Some(part) = values().find(|part| self.continues_parts() && part.dot.writer == tenure.writer()) {
-                // Readers add up the parts in the same way.
-                new.value = Value::Number(new.value.number().wrapping_add(part.value.number()));
-                new.stamp = self.clock.stamp_from(new.stamp, part.stamp);
-                gone.push(part.dot);
-                write.replaced.push(part.dot);
-            }
-            self.expires(new.until, new.dot, &write.key);
+        for at in 0..self.unsent.len() {
+            let (key, number) = (self.unsent[at].key.clone(), self.unsent[at].seq);
+            let old = provisional.dot(number);
+            let held = self.entries.get(&key).and_then(|entry| entry.siblings().find(|value| value.dot == old));
+            let Some(new) = held.map(|held| Sibling { dot: tenure.dot(number), ..held.clone() }) else { continue };
+            self.expires(new.until, new.dot, &key);
             let on_gone = |gone: &Sibling| forget_lifetime(&mut self.lifetimes, gone);
-            self.entries.replace(&write.key, true, Replaced::These(&gone), on_gone, |_| Some(new));
+            self.entries.replace(&key, true, Replaced::These(&[old]), on_gone, |_| Some(new));
+            self.fold_later(&key);
         }
-        self.unsent = unsent;
     }
 
     /// Ends this opening's writes. Its id stays in the locker, if it has one.

@@ -13,6 +13,9 @@ use crate::replication::version_vector::{Dot, VersionVector, Writer};
 
 const LENGTH: u64 = 1 << 40;
 
+/// A counter's heir skips to this number when it begins to [fold](super::counter), so a dot also tells what its part includes.
+pub(super) const FOLDING: u64 = LENGTH / 2;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Tenure(Dot);
 
@@ -57,9 +60,14 @@ impl Tenure {
     }
 }
 
+/// Whether the part with this dot has replaced all earlier ones of its writer id.
+pub(super) fn is_folded(dot: Dot) -> bool {
+    dot.seq % LENGTH > FOLDING
+}
+
 /// A lower bound on the writes that `theirs` covers and `ours` does not. Vectors do not tell the lengths of past tenures.
 pub(super) fn lag(ours: &VersionVector, theirs: &VersionVector) -> u64 {
-    theirs.iter().map(|dot| dot.seq.saturating_sub(ours.get(dot.writer).max(Tenure::of(dot).0.seq))).sum()
+    theirs.iter().map(|dot| dot.seq.saturating_sub(ours.get(dot.writer).max(dot.seq / FOLDING * FOLDING))).sum()
 }
 
 /// The member behind each tenure. The name of an inherited one is kept only while it has values.

@@ -6,11 +6,8 @@
 //!
 //! A part is a value like any other: it survives its writer, and whoever deletes it names its dot (`expiry`).
 
-use alloc::vec::Vec;
-
-use super::entries::{Entry, FOREVER, end_of};
+use super::entries::{FOREVER, end_of};
 use super::replica::Replica;
-use crate::replication::version_vector::Dot;
 use crate::time::{Duration, Instant, nanos};
 
 /// How many slices a window has.
@@ -42,12 +39,5 @@ impl Replica {
         let slice = nanos(slice(window));
         let end = (now.as_nanos() / slice).saturating_add(1).saturating_mul(slice);
         Instant::from_nanos(end) + window
-    }
-
-    /// The own parts that do not count any more. The first addition of a slice deletes them.
-    pub(super) fn own_parts_over(&self, now: Instant, key: &[u8]) -> Vec<Dot> {
-        let parts = self.entries.get(key).into_iter().flat_map(Entry::siblings);
-        let over = parts.filter(|part| part.dot.writer == self.tenure.writer() && part.until <= now);
-        over.map(|part| part.dot).collect()
     }
 }

@@ -93,35 +93,10 @@ impl Replica {
         self.write(now, key, Replaced::AllFor(self.owner()), None)
     }
 
-    /// Adds to a counter. `E_LIMIT` if this member's part would leave the range of 64 bits: nothing changed.
-    pub fn add(&mut self, now: Now, key: &[u8], number: i64) -> Result<u64> {
-        self.must_be(Kind::Counter, "a number")?;
-        let (own, before) = self.own_part(now.mono, key);
-        if own.is_none() {
-            self.must_fit(key, 0, Growth::default())?;
-        }
-        Ok(self.set_own_part(now, key, own, plus(before, number)?))
-    }
-
-    /// What this writer has added to a key of a counter, and the dot of that. With a window: in the present slice.
-    pub(super) fn own_part(&self, now: Instant, key: &[u8]) -> (Option<Dot>, i64) {
-        let (writer, until) = (self.tenure.writer(), self.counts_until(now));
-        let is_own = |part: &&Sibling| part.dot.writer == writer && part.until == until;
-        let own = self.entries.get(key).and_then(|entry| entry.siblings().find(is_own));
-        own.map_or((None, 0), |own| (Some(own.dot), own.value.number()))
-    }
-
-    pub(super) fn set_own_part(&mut self, now: Now, key: &[u8], own: Option<Dot>, sum: i64) -> u64 {
-        if let Some(seq) = own.and_then(|dot| self.tenure.number(dot)).filter(|&seq| seq >= self.sealed) {
-            self.entries.change_first(key, |own| own.value = Value::Number(sum));
-            return seq;
-        }
-        let over = if own.is_none() { self.own_parts_over(now.mono, key) } else { Vec::new() };
-        let replaced = Replaced::These(if over.is_empty() { own.as_slice() } else { &over });
-        let until = self.counts_until(now.mono);
-        let seq = self.write(now, key, replaced, Some((until, Value::Number(sum))));
-        self.expires(until, self.tenure.dot(seq), key);
-        seq
+    /// The replica has made writes that complete earlier ones, so waits for those must cover them.
+    pub(super) fn on_consequence(&mut self) {
+        self.is_send_due = true;
+        self.peers.acks.raise_floor(self.next - 1);
     }
 
     /// The number of this replica's last write; 0: it has written nothing.
@@ -274,12 +249,6 @@ impl Replica {
         }
         count
     }
-}
-
-/// A sum of a counter, within 64 bits.
-pub(super) fn plus(before: i64, number: i64) -> Result<i64> {
-    let text = || format!("{before} + {number} exceeds 64 bits; nothing changed");
-    before.checked_add(number).ok_or_else(|| Error::new(Code::Limit, text()))
 }
 
 fn has(entries: &Entries, key: &[u8], dot: Dot) -> bool {

@@ -39,8 +39,10 @@ pub struct Acks {
     writer: Writer,
     /// The dot before this opening's first write. `None` while its writer id is undecided.
     origin: Option<Dot>,
-    /// A wait for any write covers the own writes up to here too. `None` while more may follow, so no write counts as copied.
-    floor: Option<u64>,
+    /// A wait for any write covers the own writes up to here too.
+    floor: u64,
+    /// The floor may still rise, so no write counts as copied.
+    is_suspended: bool,
     disk: Option<Disk>,
     /// Set if a hand-over without another replica may park the data.
     pub parking: Option<Parking>,
@@ -128,7 +130,8 @@ impl Acks {
             id,
             writer,
             origin: Some(Dot { writer, seq: 0 }),
-            floor: Some(0),
+            floor: 0,
+            is_suspended: false,
             disk: None,
             parking: None,
             patience,
@@ -161,14 +164,19 @@ impl Acks {
         self.ask_at_once();
     }
 
-    pub fn set_floor(&mut self, floor: Option<u64>) {
-        if core::mem::replace(&mut self.floor, floor) != floor && floor.is_some() {
+    pub fn raise_floor(&mut self, floor: u64) {
+        self.floor = floor;
+        self.ask_at_once();
+    }
+
+    pub fn suspend(&mut self, is_suspended: bool) {
+        if core::mem::replace(&mut self.is_suspended, is_suspended) && !is_suspended {
             self.ask_at_once();
         }
     }
 
-    pub fn lacks_floor(&self) -> bool {
-        self.floor.is_none()
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended
     }
 
     fn ask_at_once(&mut self) {
@@ -245,7 +253,7 @@ impl Acks {
     /// The writes up to `seq` have left, with the questions from [`Acks::ask_ahead`]. A wait that began between the two calls added
     /// no question to them.
     pub fn sent(&mut self, seq: u64) {
-        if core::mem::take(&mut self.is_asking_ahead) && self.floor.is_some() {
+        if core::mem::take(&mut self.is_asking_ahead) && !self.is_suspended {
             self.asked_upto = seq;
         }
     }
@@ -318,7 +326,7 @@ impl Acks {
 
     /// The write that stands for `seq` together with its consequences. `None` while those are unknown.
     fn extended(&self, seq: u64) -> Option<u64> {
-        if seq == 0 { Some(0) } else { self.floor.map(|floor| floor.max(seq)) }
+        if seq == 0 { Some(0) } else { (!self.is_suspended).then(|| self.floor.max(seq)) }
     }
 
     fn has(&self, peer: &ReplicaPeer, seq: u64) -> bool {

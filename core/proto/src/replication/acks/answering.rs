@@ -44,6 +44,10 @@ impl Acks {
         self.disk = Some(Disk::default());
     }
 
+    pub fn has_journal(&self) -> bool {
+        self.disk.is_some()
+    }
+
     /// Whether the driver must call [`Acks::on_synced`].
     pub fn awaits_sync(&self) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.is_watched)

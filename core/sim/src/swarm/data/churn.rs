@@ -67,11 +67,14 @@ impl Trial<'_> {
 
     fn check_runs(&mut self, runs: i64, ids_max: usize) -> Checked {
         let read = |counter: &mut Replica, now: Now| {
-            (counter.get(now.mono, b"runs").map(|item| item.value), counter.known().common().len())
+            (
+                counter.get(now.mono, b"runs").map(|item| item.value),
+                counter.known().common().len().max(counter.entries().values()),
+            )
         };
         let (sum, ids) = self.use_collection(0, Kind::Counter, read)?;
         if sum != Some(Value::Number(runs)) || ids > ids_max {
-            return Err(format!("{runs} runs have counted {sum:?} under {ids} writer ids"));
+            return Err(format!("{runs} runs have counted {sum:?} under {ids} writer ids or parts"));
         }
         self.count("runs counted");
         Ok(())

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::ledger::EarlyWrite;
 use super::{Checked, KINDS, LOG, NAME, Object, Trial};
 use crate::NodeIndex;
-use crate::world::FlushHook;
+use crate::world::{FlushHook, Inheritance};
 use bruit_proto::blob::Blob;
 use bruit_proto::crdt::batch::{Operation, Write};
 use bruit_proto::crdt::clock::Stamp;
@@ -138,13 +138,21 @@ impl Trial<'_> {
     pub(super) fn follow_heirs(&mut self, i: NodeIndex) {
         for heir in self.world.take_inheritances(i) {
             let Some(object) = self.ids.iter().position(|&id| id == heir.id) else { continue };
-            let mut result = self.entries[object].inherit(KINDS[object], &heir);
+            let result = self.follow_heir(object, &heir).map_err(at(i, object));
+            self.violation = self.violation.take().or(result.err());
+        }
+    }
+
+    fn follow_heir(&mut self, object: Object, heir: &Inheritance) -> Checked {
+        if heir.provisional != heir.tenure {
             if self.machines.iter().any(|machine| machine.has_had[object].get(heir.last.writer) > heir.last.seq) {
-                result = Err(format!("has inherited an id without the writes after {:?}", heir.last));
+                return Err(format!("has inherited an id without the writes after {:?}", heir.last));
             }
-            self.violation = self.violation.take().or(result.map_err(at(i, object)).err());
+            self.entries[object].inherit(heir)?;
             self.count("id inherited");
         }
+        let has_damage = self.has_damage();
+        if KINDS[object] == Kind::Counter { self.entries[object].fold(heir, has_damage) } else { Ok(()) }
     }
 
     pub(super) fn check_early_writes(&mut self, i: NodeIndex) -> Checked {

@@ -9,7 +9,7 @@ use crate::world::Inheritance;
 use bruit_proto::blob::Blob;
 use bruit_proto::crdt::clock::Stamp;
 use bruit_proto::crdt::entries::{Entry, FOREVER, Value};
-use bruit_proto::crdt::replica::{Kind, Replica};
+use bruit_proto::crdt::replica::Replica;
 use bruit_proto::crdt::tenure::Tenure;
 use bruit_proto::replication::version_vector::{Dot, Writer};
 use bruit_proto::sorted::SortedSet;
@@ -76,8 +76,8 @@ impl Ledger {
         self.early.push(write);
     }
 
-    /// An id has one heir at a time. Its held writes keep their values, except that a counter's part may continue the previous one.
-    pub fn inherit(&mut self, kind: Kind, heir: &Inheritance) -> Checked {
+    /// An id has one heir at a time. Its held writes keep their values.
+    pub fn inherit(&mut self, heir: &Inheritance) -> Checked {
         let &Inheritance { provisional, tenure, .. } = heir;
         if !self.tenures.insert(tenure) {
             return Err(format!("is the second opening to write as {tenure:?}"));
@@ -91,20 +91,35 @@ impl Ledger {
             written.replaced_by.iter_mut().for_each(|(first, last)| (*first, *last) = (moved(*first), moved(*last)));
             self.values.insert(moved(dot), written);
         }
-        for (key, value) in heir.values.iter().filter(|(_, value)| kind == Kind::Counter && value.until == FOREVER) {
-            let mut parts = self
-                .values
-                .iter_mut()
-                .rev()
-                .filter(|(dot, part)| dot.writer == tenure.writer() && part.key == *key && **dot <= value.dot);
-            let Some((_, held)) = parts.next() else { continue };
-            let Some((_, previous)) = parts.find(|(dot, _)| !tenure.has(**dot)) else { continue };
-            let (&Value::Number(added), &Value::Number(before)) = (&held.value, &previous.value) else { continue };
-            // If the heir has dropped a part that was still valid, its sum matches neither case, or the part counts as lost.
-            if value.value == Value::Number(before + added) {
-                (held.value, held.stamp) = (value.value.clone(), value.stamp);
-                previous.replaced_by.push((value.dot, value.dot));
+        Ok(())
+    }
+
+    /// A folded part is the sum of the parts under its id that were still valid.
+    pub fn fold(&mut self, heir: &Inheritance, has_damage: bool) -> Checked {
+        let knows = |dot| heir.tenure.has(dot) || heir.known.covers(dot);
+        for (key, folded) in &heir.values {
+            if self.values.contains_key(&folded.dot) {
+                continue;
             }
+            let (mut sum, mut is_exact) = (0, !has_damage);
+            let parts =
+                self.values.range_mut(Dot { seq: 0, ..folded.dot }..folded.dot).filter(|(_, part)| part.key == *key);
+            for (&dot, part) in parts.filter(|(_, part)| !part.replaced_by.iter().any(|&(_, last)| knows(last))) {
+                let Value::Number(number) = part.value else { continue };
+                sum += number;
+                // The heir may have seen a deletion in a page, or as the consequence of an early write.
+                is_exact &=
+                    part.replaced_by.is_empty() && !self.early.iter().any(|write| key.starts_with(&write.prefix));
+                part.replaced_by.push((if heir.tenure.has(dot) { dot } else { folded.dot }, folded.dot));
+            }
+            if is_exact && folded.value != Value::Number(sum) {
+                return Err(format!("has folded parts of {sum} into {folded:?}"));
+            }
+            let (key, value) = (key.clone(), folded.value.clone());
+            self.values.insert(
+                folded.dot,
+                Written { key, value, stamp: folded.stamp, has_ttl: false, replaced_by: Vec::new() },
+            );
         }
         Ok(())
     }

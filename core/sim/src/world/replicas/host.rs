@@ -23,7 +23,7 @@ use bruit_proto::log::batch::Batch;
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::replication::exchange::Ended;
-use bruit_proto::replication::version_vector::Dot;
+use bruit_proto::replication::version_vector::{Dot, VersionVector};
 use bruit_proto::session::batching::Dispatch;
 use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Replicated, Report, Session};
@@ -73,7 +73,7 @@ pub struct Told {
     pub inheritances: Vec<Inheritance>,
 }
 
-/// An opening has inherited a writer id.
+/// An opening has inherited a writer id, or has begun to fold, or both.
 #[derive(Debug)]
 pub struct Inheritance {
     pub id: CollectionId,
@@ -81,7 +81,8 @@ pub struct Inheritance {
     pub tenure: Tenure,
     /// The last write of its predecessors that it had.
     pub last: Dot,
-    /// The values that it had held back, under their new dots.
+    pub known: VersionVector,
+    /// Its own values afterwards.
     pub values: Vec<(Blob, Sibling)>,
 }
 
@@ -96,6 +97,7 @@ impl Inheritance {
         Inheritance {
             id: heir.settings().id,
             provisional,
+            known: heir.known().common().clone(),
             tenure,
             last,
             values: values.filter(|(_, value)| tenure.has(value.dot)).collect(),
@@ -266,9 +268,11 @@ impl CollectionLock for LockedCollection<'_> {
         {
             self.has_raced.set(true);
         }
-        let tenure = session.replica.tenure();
+        let (tenure, was_folding) = (session.replica.tenure(), session.replica.is_folding());
         let value = step(session);
-        if session.replica.tenure() != tenure && session.replica.tenure().is_inherited() {
+        if (session.replica.tenure(), session.replica.is_folding()) != (tenure, was_folding)
+            && session.replica.tenure().is_inherited()
+        {
             self.app.told.borrow_mut().inheritances.push(Inheritance::of(&session.replica, tenure));
         }
         self.plan_flush(self.app.take_news(self.id, session));
