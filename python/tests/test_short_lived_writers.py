@@ -7,6 +7,7 @@ import json
 import shutil
 import signal
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import bruit
 import bruit.aio
@@ -148,6 +149,26 @@ def test_a_parked_map_is_handed_on_until_a_member_opens_it(node, member):
     assert node.map("m")["k"] == b"v" and node.stats()["collections_parked"] == 0
 
 
+def test_workers_that_leave_together_park_on_the_one_that_stays(node):
+    workers = [alone(f"w{number}", seeds=[node.address]).start() for number in range(7)]
+    for worker in workers:
+        worker.map(worker.name).settled(30)["k"] = "v"
+    with ThreadPoolExecutor(len(workers)) as pool:
+        list(pool.map(lambda worker: (worker.leave(60), worker.stop()), workers))
+    assert [len(node.map(worker.name)) for worker in workers] == [1] * 7
+
+
+def test_an_emptied_map_is_parked_for_a_member_that_returns_with_its_key(node, tmp_path):
+    with alone("last", seeds=[node.address]) as last:
+        shared = last.map("m")
+        with alone("stored", seeds=[node.address], data_dir=str(tmp_path)) as stored:
+            stored.map("m").put("k", "v").wait(1, 20)
+            shared.settled(20)
+        del shared["k"]
+    with alone("stored", seeds=[node.address], data_dir=str(tmp_path)) as stored:
+        assert len(stored.map("m").settled(20)) == 0
+
+
 def test_parked_data_expires_with_a_warning(caplog):
     with alone("keeper", park_time="2s") as keeper:
         with alone("job", seeds=[keeper.address], **PATIENT) as job:
@@ -188,6 +209,8 @@ def test_an_ephemeral_element_follows_its_member(node, member):
     online.add("ann", ephemeral=True)
     online.discard("ann")
     assert list(online) == ["ann"]
+    with pytest.raises(bruit.UnsupportedError):
+        online.touch("ann", None)
     owner.send_signal(signal.SIGSTOP)
     until(lambda: len(online) == 0 and "ann" not in online, 60)
     node.forget("owner")

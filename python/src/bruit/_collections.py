@@ -354,7 +354,7 @@ class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
             key, value = page.popitem()
             if self._delete(key) is not None:
                 return key, value
-        raise KeyError("popitem(): the map is empty")
+        raise KeyError("popitem(): the map is empty, or has only other members' ephemeral keys")
 
     def setdefault(self, key: Key, default: Value = b"") -> bytes:
         """Return a key's value, first writing `default` if the local replica does not have the key."""
@@ -458,7 +458,7 @@ class SetBase(_native.Collection, Expiring[bool, W], MutableSet[str]):
             value = page.pop()
             if self._delete(value) is not None:
                 return value
-        raise KeyError("pop(): the set is empty")
+        raise KeyError("pop(): the set is empty, or has only other members' ephemeral elements")
 
     def clear(self) -> None:
         """Remove all elements in the local replica, in one write."""

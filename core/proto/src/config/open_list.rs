@@ -23,8 +23,7 @@ pub(super) struct OpenList;
 impl Codec for OpenList {
     type Value = String;
     const KIND: OptionKind = OptionKind::Text;
-    const EXPECTED: &'static str =
-        "KIND:NAME items separated by commas, where KIND is map, set, counter, text, log or rate:WINDOW, or nothing";
+    const EXPECTED: &'static str = "KIND:NAME items separated by commas, where KIND is map, register, set, flag, counter, text, log or rate:WINDOW, or nothing";
 
     fn parse(text: &str) -> Option<String> {
         names(text).all(|one| item(one).is_some()).then(|| names(text).collect::<Vec<_>>().join(","))
@@ -41,7 +40,7 @@ pub fn items(config: &Config) -> impl Iterator<Item = (Opened, &str)> {
 
 fn item(text: &str) -> Option<(Opened, &str)> {
     let (kind, mut name) = text.split_once(':')?;
-    let kind = match kind.trim() {
+    let kind = match kind.trim().to_ascii_lowercase().as_str() {
         "map" | "register" => Opened::Map,
         "set" | "flag" => Opened::Set,
         "counter" => Opened::Counter(Duration::ZERO),

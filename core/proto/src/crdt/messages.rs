@@ -451,6 +451,11 @@ pub fn fragment(id: CollectionId, fragment: &Fragment) -> Vec<u8> {
     ack_messages::append(start(id, FRAGMENT), fragment)
 }
 
+pub fn is_deposit(bytes: &[u8]) -> bool {
+    bytes.get(8) == Some(&SUCCESSION)
+        && matches!(Message::read(bytes), Ok(Some(Message::Succession(notice))) if notice.is_deposit())
+}
+
 /// Whether it is a delta.
 pub fn is_delta(bytes: &[u8]) -> bool {
     bytes.get(8) == Some(&DELTA)

@@ -29,7 +29,14 @@ impl Replica {
 
     /// Writes a key's value again with another lifetime. The errors are those of [`Replica::ttl`] and [`Replica::put`].
     pub fn touch(&mut self, now: Now, key: &[u8], life: Option<Duration>) -> Result<u64> {
-        let value = self.shown_value(now.mono, key)?.value.clone();
+        let shown = self.shown_value(now.mono, key)?;
+        if shown.owner().is_some() {
+            return Err(Error::new(
+                Code::Unsupported,
+                "the value is ephemeral, so it cannot have a TTL; nothing changed",
+            ));
+        }
+        let value = shown.value.clone();
         self.must_fit(key, value.size(), Growth::default())?;
         Ok(self.put_value(now, key, life, || value))
     }

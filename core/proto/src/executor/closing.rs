@@ -7,7 +7,7 @@
 //! The caller serializes [`close`], [`make_way`] and [`reap`] with the openings of the same kind.
 
 use alloc::vec::Vec;
-use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use super::collections::{self, CollectionLock};
 use super::logs::{self, LogLock};
@@ -38,7 +38,6 @@ pub struct HandOvers {
     is_awaited: AtomicBool,
     /// `leave` fails. The loss may stem from an earlier `close`.
     has_lost_writes: AtomicBool,
-    pub(super) parked_bytes: AtomicUsize,
 }
 
 impl HandOvers {
@@ -207,10 +206,8 @@ fn remove<H: Host>(host: &H, closed: &OpenAt<H>) {
     if closed.session(|session| session.parked.is_none()) {
         host.peek(|engine| engine.set_stored(key, is_witness));
     }
-    closed.session(|session| {
-        parking::charge(host, session, 0);
-        session.end();
-    });
+    closed.session(|session| session.end());
+    parking::discharge(host, closed);
     // It may have held its writes back until now.
     send_writes(host, closed);
     host.unlist(closed);

@@ -3,8 +3,6 @@
 //! A parked collection is a lingering session in memory whose hand-over has not begun. Other members see an ordinary replica. It ends
 //! when the application opens the collection, when the member leaves and parks it elsewhere, or at `park_time` or `park_bytes`.
 
-use core::sync::atomic::Ordering::SeqCst;
-
 use serde::{Deserialize, Serialize};
 
 use super::collections::CollectionLock;
@@ -12,7 +10,6 @@ use super::opening::{self, Opening};
 use super::{Host, Open, OpenAt, SessionLock, all, closing};
 use crate::crdt::messages::{self, PARK};
 use crate::crdt::replica::{Kind, Replica};
-use crate::membership::metadata::COLLECTIONS_MAX;
 use crate::message::Delivery;
 use crate::replication::ack_messages;
 use crate::replication::parking::Parking;
@@ -46,23 +43,21 @@ pub fn accept(host: &impl Host, delivery: &Delivery, opening: Opening<'_>) -> Op
         ack_messages::read(delivery.body.data().get(9..)?).ok()??;
     let kind = [Kind::Map, Kind::Set, Kind::Counter, Kind::Text].into_iter().find(|&known| known as u32 == kind)?;
     opening::check_name("collection", &name).ok().filter(|()| window.is_zero() || kind == Kind::Counter)?;
-    let (id, listed) = (opening::collection_id(kind, &name, window), all(host));
-    let space = host.peek(|engine| engine.parking_space())?.saturating_sub(host.hand_overs().parked_bytes.load(SeqCst));
-    if space == 0 || size > space as u64 || listed.len() >= COLLECTIONS_MAX || listed.iter().any(|open| open.id() == id)
-    {
+    let (id, space) = (opening::collection_id(kind, &name, window), host.peek(|engine| engine.parking_space())?);
+    if size.max(1) > space as u64 || all(host).iter().any(|open| open.id() == id) {
         return None;
     }
     let term = opening.config.park_time;
     let (mut session, _) =
         opening::open_collection(host, (kind, window), &Opening { name: &name, ..opening }, None).ok()?;
-    session.park(Parked::new(host.now().mono, left.unwrap_or(term), term));
-    charge(host, &mut session, size as usize);
+    session.park(Parked::new(host.now().mono, left.unwrap_or(term), term, size as usize));
+    host.peek(|engine| engine.resize_parked(0, size as usize));
     Some(session)
 }
 
 /// For a host with threads: a leave that began during [`accept`] has missed the session, which must not count as a copy.
 pub fn on_listed<H: Host>(host: &H, parked: H::Collection) {
-    if host.peek(|engine| engine.parking_space()) == Some(0) {
+    if host.peek(|engine| engine.is_staying()) == Some(false) {
         closing::hand_over(host, &Open::Collection(parked), host.now().mono);
     }
 }
@@ -72,11 +67,10 @@ pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
     let Open::Collection(collection) = open else { return };
     collection.lock(|session| {
         let is_wanted = (is_leaving || session.home() == Home::Memory) && !session.acks().is_leaving();
-        if let Some(collection) =
-            session.descriptor.clone().filter(|_| is_wanted && session.replica.has_lasting_values())
+        if let Some(collection) = session.descriptor.clone().filter(|_| is_wanted && is_worth_keeping(&session.replica))
         {
             let left = session.parked.as_ref().map(|parked| parked.until.since(host.now().mono));
-            let size = session.replica.bytes() as u64;
+            let size = session.replica.bytes().max(1) as u64;
             let head = messages::start(session.replica.settings().id, PARK);
             let request = ack_messages::append(head, &Request { collection, size, left });
             session.replica.acks_mut().parking = Some(Parking::new(request, size));
@@ -84,17 +78,22 @@ pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
     });
 }
 
+/// Even an empty replica knows of deletions, which a member that returns with a stored copy must learn.
+fn is_worth_keeping(replica: &Replica) -> bool {
+    replica.has_lasting_values() || replica.acks().replicas.has_met_others() && replica.settings().window.is_zero()
+}
+
 /// Runs after the worker has visited a parked collection, and ends it at its limits.
 pub(super) fn review<H: Host>(host: &H, collection: &H::Collection, now: Instant) {
-    let space = host.peek(|engine| engine.parking_space()).filter(|&space| space > 0).unwrap_or(usize::MAX);
-    let is_over = collection.lock(|session| {
-        let Some(&Parked { until, charged, .. }) = session.parked.as_ref().filter(|_| session.is_parked()) else {
-            return false;
-        };
-        let size = session.replica.bytes().max(if session.replica.is_complete() { 0 } else { charged });
-        charge(host, session, size) > space && size > charged || until <= now
+    let found = collection.lock(|session| {
+        let is_parked = session.is_parked();
+        let parked = session.parked.as_mut().filter(|_| is_parked)?;
+        let size = session.replica.bytes().max(if session.replica.is_complete() { 0 } else { parked.charged });
+        Some((parked.until, core::mem::replace(&mut parked.charged, size), size))
     });
-    if is_over {
+    let Some((until, before, size)) = found else { return };
+    let fits = size == before || host.peek(|engine| engine.resize_parked(before, size)) != Some(false);
+    if until <= now || !fits && size > before {
         closing::hand_over(host, &Open::Collection(collection.clone()), now + LAST_HAND_OVER);
         host.start_reaper();
     }
@@ -106,17 +105,17 @@ pub(super) fn unpark<H: Host>(host: &H, parked: &H::Collection, replica: &mut Re
         // The copy is made outside the lock, which the network thread may want.
         let empty = Replica::new(session.replica.settings().clone(), 0);
         let old = core::mem::replace(&mut session.replica, empty);
-        charge(host, session, 0);
         session.end();
         old
     });
+    discharge(host, &**parked);
     replica.absorb(host.now(), &mut old);
     host.unlist(&Open::Collection(parked.clone()));
 }
 
-/// Sets a session's share of `park_bytes`, and returns the sum of all shares.
-pub(super) fn charge<R: ?Sized>(host: &impl Host, session: &mut Session<R>, size: usize) -> usize {
-    let Some(parked) = &mut session.parked else { return 0 };
-    let change = size.wrapping_sub(core::mem::replace(&mut parked.charged, size));
-    host.hand_overs().parked_bytes.fetch_add(change, SeqCst).wrapping_add(change)
+/// Frees an ended session's share of `park_bytes`.
+pub(super) fn discharge(host: &impl Host, ended: &(impl SessionLock + ?Sized)) {
+    if let Some(size) = ended.session(|session| Some(core::mem::take(&mut session.parked.as_mut()?.charged))) {
+        host.peek(|engine| engine.resize_parked(size, 0));
+    }
 }

@@ -170,6 +170,11 @@ impl Enrollment {
         self.set.has_others()
     }
 
+    /// Whether it has ever had any.
+    pub fn has_met_others(&self) -> bool {
+        self.set.version() > 0
+    }
+
     /// Whether no replica is known or suspected to exist beyond the live ones.
     pub fn is_all_in_reach(&self) -> bool {
         self.missing.is_empty() && self.others().is_some()

@@ -4,81 +4,69 @@
 
 use alloc::vec::Vec;
 
-use super::census::Census;
+use super::census::{Census, Listed};
 use super::peers::Outgoing;
 use crate::id::RunId;
-use crate::sorted::SortedSet;
-use crate::time::Instant;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::time::{Duration, Instant};
 
-/// How many members are asked, one after another. Chosen.
-const ASKED_MAX: usize = 3;
+/// In units of `patience`, both chosen: how long a member may take before the next one is asked too, and before it is given up.
+const OPENING_TIME: u32 = 4;
+const OPENING_TIME_MAX: u32 = 50;
 
 #[derive(Debug)]
 pub struct Parking {
     /// The PARK message, and the memory that the collection takes.
     request: Vec<u8>,
     size: u64,
+    /// The members whose latest answer has offered enough space.
     willing: SortedSet<RunId>,
-    asked: Vec<RunId>,
+    asked: SortedMap<RunId, Instant>,
     has_met_member: bool,
-    /// Until when the last one may take to open the collection.
-    until: Instant,
 }
 
 impl Parking {
     pub fn new(request: Vec<u8>, size: u64) -> Parking {
-        Parking {
-            request,
-            size,
-            willing: SortedSet::new(),
-            asked: Vec::new(),
-            has_met_member: false,
-            until: Instant::ZERO,
-        }
+        Parking { request, size, willing: SortedSet::new(), asked: SortedMap::new(), has_met_member: false }
     }
 
-    /// A member has said how many bytes it would keep.
+    /// A member has said how many bytes it would keep. One that has begun to leave says 0.
     pub fn on_offer(&mut self, from: RunId, space: u64) {
         self.has_met_member |= space > 0;
-        if space >= self.size && !self.has_asked(from) {
-            self.willing.insert(from);
-        }
+        _ = if space >= self.size { self.willing.insert(from) } else { self.willing.remove(&from) };
     }
 
-    /// After a failure: whether the cluster goes on without the data.
+    /// After a failure: whether the cluster may go on without the data.
     pub fn was_declined(&self) -> bool {
         self.has_met_member
     }
 
     pub fn has_asked(&self, run: RunId) -> bool {
-        self.asked.contains(&run)
+        self.asked.contains_key(&run)
     }
 
-    pub fn has_hope(&self, now: Instant, census: &Census) -> bool {
-        self.is_waiting(now, census) || self.next(census).is_some()
+    pub fn has_hope(&self, now: Instant, patience: Duration, census: &Census) -> bool {
+        self.willing(census)
+            .any(|listed| self.asked.get(&listed.run).is_none_or(|&at| now < at + patience * OPENING_TIME_MAX))
     }
 
-    /// Asks the next member, unless the last one may still answer.
-    pub fn ask(&mut self, now: Instant, until: Instant, census: &Census) -> Option<Outgoing> {
-        let to = self.next(census).filter(|_| !self.is_waiting(now, census))?;
-        self.willing.remove(&to);
-        self.asked.push(to);
-        self.until = until;
+    /// The members that were asked, and have not withdrawn their offer.
+    pub fn awaited<'a>(&'a self, census: &'a Census) -> impl Iterator<Item = RunId> + 'a {
+        self.willing(census).map(|listed| listed.run).filter(|&run| self.has_asked(run))
+    }
+
+    /// Asks the next member, unless one was asked just now. The youngest comes first, because a reload replaces the old ones.
+    pub fn ask(&mut self, now: Instant, patience: Duration, census: &Census) -> Option<Outgoing> {
+        if self.awaited(census).any(|run| now < self.asked[&run] + patience * OPENING_TIME) {
+            return None;
+        }
+        let unasked = self.willing(census).filter(|listed| !self.has_asked(listed.run));
+        let (_, to) = unasked.map(|listed| (listed.epoch, listed.run)).max()?;
+        self.asked.insert(to, now);
         Some(Outgoing { to, bytes: self.request.clone(), may_be_lost: false })
     }
 
-    fn is_waiting(&self, now: Instant, census: &Census) -> bool {
-        now < self.until
-            && census.members.iter().any(|listed| listed.is_live() && self.asked.last() == Some(&listed.run))
-    }
-
-    /// The youngest member, because a reload replaces the old ones.
-    fn next(&self, census: &Census) -> Option<RunId> {
-        let willing = census.members.iter().filter(|listed| listed.is_live() && self.willing.contains(&listed.run));
-        willing
-            .map(|listed| (listed.epoch, listed.run))
-            .max()
-            .map(|(_, run)| run)
-            .filter(|_| self.asked.len() < ASKED_MAX)
+    fn willing<'a>(&'a self, census: &'a Census) -> impl Iterator<Item = &'a Listed> {
+        census.members.iter().filter(|listed| listed.is_live() && self.willing.contains(&listed.run))
     }
 }

@@ -29,8 +29,8 @@ pub struct Parked {
 }
 
 impl Parked {
-    pub fn new(now: Instant, left: Duration, term: Duration) -> Parked {
-        Parked { since: now, until: now + left.min(term), term, had_peers: false, charged: 0 }
+    pub fn new(now: Instant, left: Duration, term: Duration, charged: usize) -> Parked {
+        Parked { since: now, until: now + left.min(term), term, had_peers: false, charged }
     }
 
     /// A later replica that leaves relies on this copy, so the time starts again.

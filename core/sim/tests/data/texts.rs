@@ -82,7 +82,7 @@ fn a_text_that_members_rewrite_in_turn_stops_growing() {
 }
 
 #[test]
-fn long_insertions_at_one_place_do_not_interleave_in_refilled_spans() {
+fn pasted_and_typed_insertions_at_one_place_do_not_interleave_in_refilled_spans() {
     for seed in 0..300 {
         let ([mut a, mut b], mut rng) = ([1, 2].map(replica), Rng::new(seed));
         for letters in ('a'..='z').zip('A'..='Z') {
@@ -94,7 +94,11 @@ fn long_insertions_at_one_place_do_not_interleave_in_refilled_spans() {
                 let mut expected = all(replica);
                 expected.replace_range(deleted.clone(), word);
                 replica.delete_text(START, deleted.clone()).unwrap();
-                insert(replica, at, word);
+                if rng.chance(1, 4) {
+                    (0..word.len()).for_each(|n| insert(replica, at + n, &word[..1]));
+                } else {
+                    insert(replica, at, word);
+                }
                 assert!(all(replica) == expected, "seed {seed}");
             }
             deliver(&mut a, &mut [&mut b]);

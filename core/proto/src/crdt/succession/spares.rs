@@ -52,6 +52,12 @@ pub(super) struct Spares {
     claim: Option<(Vec<RunId>, Instant)>,
 }
 
+impl Notice {
+    pub fn is_deposit(&self) -> bool {
+        matches!(self.subject, Subject::Deposit(_))
+    }
+}
+
 impl Spares {
     pub fn new(id: CollectionId, opening: Writer) -> Spares {
         Spares { id, opening, kept: Vec::new(), received: BTreeMap::new(), claim: None }
@@ -76,7 +82,7 @@ impl Spares {
 
     pub fn give_all(&mut self, heir: &ReplicaPeer, outgoing: &mut Vec<Outgoing>) {
         for spare in core::mem::take(&mut self.kept) {
-            // The datagram arrives before this node's farewell, and needs no connection.
+            // A node that stops has no time for a connection.
             let deposit = self.message(heir.run, heir.writer, Subject::Deposit(spare));
             outgoing.extend([Outgoing { may_be_lost: true, ..deposit.clone() }, deposit]);
         }

@@ -26,7 +26,7 @@ use core::ops::Bound::{Excluded, Unbounded};
 use core::ops::Range;
 
 use super::sequence::{Part, Piece, Sequence};
-use super::span::{Anchor, Content, Head, Side, SpanId};
+use super::span::{Anchor, Content, Head, SPAN_MAX, Side, SpanId};
 use crate::blob::Blob;
 use crate::replication::version_vector::Writer;
 
@@ -217,10 +217,13 @@ impl Text {
         let (mut piece, mut from) = (of.pieces[self.piece_at(of, offset)], offset + 1);
         // The next span of the other writer's chain that the search is in.
         let mut foreign = None;
+        // The insertion may continue a run of typing, which must not skip a place where others insert.
+        let may_continue = of.id.writer == writer.get();
         for _ in 0..DEAD_MAX + len {
             let &Part { span, to, .. } = self.sequence.part(piece);
             let of = &self.spans[span as usize];
-            if of.content.left_before(to) > of.content.left_before(from) {
+            if of.content.left_before(to) > of.content.left_before(from) || may_continue && of.id.writer != writer.get()
+            {
                 return None;
             }
             if to == of.content.had() && foreign.is_none_or(|next| next == span) {
@@ -228,6 +231,8 @@ impl Text {
                     foreign = self.successor(span).filter(|_| from < to);
                 } else if of.content.spare_bytes() > 0 {
                     return Some(span);
+                } else if len < SPAN_MAX {
+                    return None;
                 }
             }
             piece = self.sequence.next(piece)?;

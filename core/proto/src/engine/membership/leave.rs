@@ -213,7 +213,7 @@ impl Engine {
         let waits = is_working
             || self.leave.unanswered() > 0
             || !self.messaging.receipts.is_empty()
-            || self.messaging.lanes.has(is_owed);
+            || self.messaging.lanes.has(|item| is_owed(item) || is_deposit(item));
         let waits = waits || self.is_retiring() || self.broadcasts.tree.has_parts_to_send();
         if now.mono < until && (waits || self.is_handing_over()) {
             return;
@@ -446,4 +446,9 @@ fn is_owed(lane_item: &LaneItem) -> bool {
         ItemKind::REPLY | ItemKind::ANSWER => lane_item.status != refusal,
         _ => !lane_item.body.is_under(DATA_TOPIC),
     }
+}
+
+/// A writer id that arrives after the farewell is dropped. That loses no data, so it does not fail the leave.
+fn is_deposit(lane_item: &LaneItem) -> bool {
+    lane_item.body.is_under(DATA_TOPIC) && crate::crdt::messages::is_deposit(lane_item.body.data())
 }

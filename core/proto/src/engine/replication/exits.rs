@@ -20,6 +20,13 @@ pub(super) struct Exits {
     version: u64,
 }
 
+impl Exits {
+    /// The failure detector may need much longer to say so.
+    pub fn has(&self, run: RunId) -> bool {
+        self.proven.iter().any(|exit| exit.run == run)
+    }
+}
+
 impl Engine {
     /// Asks for handles on the processes of new replicas. It starts once this node has a process to publish itself.
     #[inline]

@@ -17,6 +17,7 @@ use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::cx::Cx;
 use crate::error::{Code, Error, Result};
+use crate::membership::metadata::COLLECTIONS_MAX;
 use crate::membership::rumor::Aspect;
 use crate::message::{Body, DATA_TOPIC, ToAll};
 use crate::messaging::lanes::LaneItem;
@@ -39,6 +40,7 @@ pub(super) struct Open {
     exits: exits::Exits,
     pub(in crate::engine) process: Option<Process>,
     has_store: bool,
+    parked_bytes: usize,
 }
 
 impl Engine {
@@ -73,10 +75,23 @@ impl Engine {
         is_alone.then(|| Wall(self.members.local().epoch.0))
     }
 
-    /// How many bytes of collections this node would park, including those that it has.
+    /// The size of a further collection that this node would park.
     pub fn parking_space(&self) -> usize {
-        let can_open = self.config.membership == Membership::Full && self.config.max_message >= MESSAGE_LEAST;
-        if can_open && self.must_be_there().is_ok() && !self.is_closing() { self.config.park_bytes } else { 0 }
+        let can_open = self.config.membership == Membership::Full
+            && self.config.max_message >= MESSAGE_LEAST
+            && self.open.collections.len() + self.open.logs.len() < COLLECTIONS_MAX;
+        if can_open && self.is_staying() { self.config.park_bytes.saturating_sub(self.open.parked_bytes) } else { 0 }
+    }
+
+    pub fn is_staying(&self) -> bool {
+        self.must_be_there().is_ok() && !self.is_closing()
+    }
+
+    /// A parked collection has changed its size. Returns whether all of them still fit.
+    pub fn resize_parked(&mut self, before: usize, after: usize) -> bool {
+        // Two threads can report in either order.
+        self.open.parked_bytes = self.open.parked_bytes.wrapping_add(after).wrapping_sub(before);
+        self.open.parked_bytes <= self.config.park_bytes
     }
 
     pub(super) fn is_log_open(&self, opening: Writer) -> bool {
@@ -119,17 +134,13 @@ impl Engine {
         let me = self.members.local().run;
         let others = self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.run != me && !entry.has_left());
         let mut all: Vec<Vec<ReplicaPeer>> = alloc::vec![Vec::new(); ids.len()];
-        for entry in others {
+        for entry in others.filter(|entry| entry.metadata.is_replica()) {
+            let is_live = entry.is_live() && !self.open.exits.has(entry.run);
             for (id, writer) in entry.metadata.collections() {
                 if let Ok(at) = ids.binary_search(&id)
                     && all[at].last().is_none_or(|last| last.run != entry.run)
                 {
-                    all[at].push(ReplicaPeer {
-                        name: entry.name.clone(),
-                        run: entry.run,
-                        writer,
-                        is_live: entry.is_live(),
-                    });
+                    all[at].push(ReplicaPeer { name: entry.name.clone(), run: entry.run, writer, is_live });
                 }
             }
         }

@@ -24,8 +24,9 @@ const COMPARE_FROM_ROUND: u32 = 3;
 /// How many members without the collection a last replica asks whether they have just opened it. Chosen.
 const CANVASSED_MAX: usize = 32;
 
-/// How long a member may take to open a collection that it was asked to park, in units of `patience`. Chosen.
-const OPENING_TIME: u32 = 4;
+/// How long they may take to answer, in units of `patience`: usually, and while nobody else offers to park the data. Both chosen.
+const CANVASS_TIME: u32 = 2;
+const CANVASS_TIME_MAX: u32 = 10;
 
 impl Acks {
     /// From now on this replica counts as no copy, and looks for one that has `known` and the own writes up to `own`.
@@ -97,12 +98,14 @@ impl Acks {
         let (Some(hand_over), Some(census)) = (&self.hand_over, self.replicas.census()) else { return Vec::new() };
         let is_peer =
             |listed: &Listed| self.replicas.peers().binary_search_by(|peer| peer.name.cmp(&listed.name)).is_ok();
-        let is_early = hand_over.canvassed_at.is_none_or(|at| now < at + self.patience * 2);
+        let is_stuck = self.parking.is_some() && !self.may_park(now);
+        let time = if is_stuck { CANVASS_TIME_MAX } else { CANVASS_TIME };
+        let is_early = hand_over.canvassed_at.is_none_or(|at| now < at + self.patience * time);
         let may_answer = |listed: &&Listed| is_early && listed.is_live() && listed.lists_replicas && !is_peer(listed);
         let mut youngest: Vec<&Listed> = census.members.iter().filter(may_answer).collect();
         sort_by_key(&mut youngest, |listed| Reverse((listed.epoch, listed.run)));
-        let runs = youngest.iter().take(CANVASSED_MAX).map(|listed| listed.run);
-        runs.filter(|run| !hand_over.canvassed.contains(run)).collect()
+        let runs = youngest.iter().take(if is_stuck { usize::MAX } else { CANVASSED_MAX }).map(|listed| listed.run);
+        runs.filter(|run| !hand_over.canvassed.contains(run)).take(CANVASSED_MAX).collect()
     }
 
     /// The live replicas that stay and are still needed, as far as this one knows. The oldest come first.
@@ -149,8 +152,17 @@ impl Acks {
         } else if let (Some(parking), Some(census), false) =
             (&mut self.parking, self.replicas.census(), self.replicas.awaits_metadata())
         {
-            outgoing.extend(parking.ask(now, now + self.patience * OPENING_TIME, census));
+            let awaited = parking.awaited(census).map(Errand::AskWitness).collect();
+            outgoing.extend(parking.ask(now, self.patience, census));
+            self.run(awaited, outgoing);
         }
+    }
+
+    fn may_park(&self, now: Instant) -> bool {
+        self.parking
+            .as_ref()
+            .zip(self.replicas.census())
+            .is_some_and(|(parking, census)| parking.has_hope(now, self.patience, census))
     }
 
     /// Ends the hand-over if nobody is left to wait for, or if its time is over.
@@ -172,8 +184,6 @@ impl Acks {
         };
         let is_leaving = |name: &NodeName| self.replicas.peers().iter().any(|peer| peer.name == *name && !stays(peer));
         let is_unconfirmed = || !self.replicas.peers().iter().any(|peer| self.has(peer, own));
-        let may_park =
-            || self.parking.as_ref().zip(self.replicas.census()).is_some_and(|(it, census)| it.has_hope(now, census));
         let verdict = match (has_heirs, is_over) {
             (true, false) => return,
             (true, true) if self.heirs(began).all(is_parking) => Verdict::LastReplica,
@@ -182,7 +192,9 @@ impl Acks {
             (false, _) if self.replicas.rules.lack(Mutant::LeavesUnheard) => Verdict::Done,
             // It was opened a moment ago, and its driver has not listed the other replicas yet.
             (false, false) if !self.replicas.has_peers() => return,
-            (false, false) if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() || may_park() => {
+            (false, false)
+                if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() || self.may_park(now) =>
+            {
                 return;
             }
             // What it has came from others or from its store. Their writers may have relied on this copy.
