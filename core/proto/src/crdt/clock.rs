@@ -75,6 +75,10 @@ impl HybridClock {
         Stamp(above.max(replaced.0.saturating_add(1)).min(COUNTER_MAX))
     }
 
+    pub fn last(&self) -> Stamp {
+        self.last
+    }
+
     pub fn see(&mut self, stamp: Stamp, wall: Wall) {
         if stamp > self.last && !stamp.is_far_ahead(wall) {
             self.last = stamp;

@@ -33,7 +33,7 @@ const INTENT_WEIGHT: usize = 96;
 pub(super) enum Scope {
     Key,
     Prefix,
-    /// Each key to which this member has put a value since the stamp. So a bulk load needs no intent per key.
+    /// This member's puts from an opening, whose time is the intent's key, up to the stamp. So a bulk load needs only one intent.
     Puts,
 }
 
@@ -96,10 +96,17 @@ impl Early {
     }
 
     #[inline]
-    pub fn on_put(&mut self) {
-        if self.is_recording && self.intents[Scope::Puts as usize].is_empty() {
-            self.add(Scope::Puts, &[], self.opened);
+    pub fn on_put(&mut self, stamp: Stamp) {
+        if self.is_recording {
+            self.add(Scope::Puts, &self.opened.0.to_be_bytes(), stamp);
         }
+    }
+
+    /// When the opening began that has made an early put with this stamp.
+    fn opening_of(&self, put: Stamp) -> Option<Stamp> {
+        let (opened, last) =
+            self.intents[Scope::Puts as usize].range(..=Blob::new(&put.0.to_be_bytes())).next_back()?;
+        Some(Stamp(u64::from_be_bytes(*opened.first_chunk()?))).filter(|_| put <= last.stamp)
     }
 
     fn stamp(&self, scope: Scope, key: &[u8]) -> Option<Stamp> {
@@ -196,9 +203,7 @@ impl Replica {
     }
 
     fn put_before(&self, entry: &Entry) -> Option<Stamp> {
-        let since = self.early.stamp(Scope::Puts, &[])?;
-        let is_early = |value: &&Sibling| value.stamp >= since && self.name(value.dot) == Some(&self.settings.name);
-        let puts = entry.siblings().filter(is_early).filter(|value| value.owner().is_none());
-        puts.map(|put| put.stamp.min(self.early.opened)).max()
+        let is_own = |value: &&Sibling| value.owner().is_none() && self.name(value.dot) == Some(&self.settings.name);
+        entry.siblings().filter(is_own).filter_map(|put| self.early.opening_of(put.stamp)).max()
     }
 }

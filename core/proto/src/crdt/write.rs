@@ -60,7 +60,6 @@ impl Replica {
         value: impl FnOnce() -> Value,
     ) -> u64 {
         let until = end_of(now.mono, life);
-        self.early.on_put();
         self.ephemerals.release(key);
         let private = self.private(key);
         if let Some((dot, stamp, before)) = private.map(|first| (first.dot, first.stamp, first.until)) {
@@ -70,10 +69,12 @@ impl Replica {
                 (first.stamp, first.until, first.value) = (stamp, until, value());
             });
             self.expires(until, dot, key);
+            self.early.on_put(stamp);
             return self.tenure.number(dot).expect("it is private");
         }
         let seq = self.write(now, key, Replaced::AllFor(self.owner()), Some((until, value())));
         self.expires(until, self.tenure.dot(seq), key);
+        self.early.on_put(self.clock.last());
         seq
     }
 

@@ -199,6 +199,18 @@ pub fn new_collection(
 /// `data_dir`: where its journal is, if it has one. The errors are those of [`JournalFile::open`] and of the engine.
 pub fn open_collection(
     host: &impl Host,
+    what: (Kind, Duration),
+    opening: &Opening<'_>,
+    data_dir: Option<Arc<dyn Files>>,
+) -> Result<(Session<Replica>, Option<JournalFile>)> {
+    let (session, journal) = load_collection(host, what, opening, data_dir)?;
+    announce_collections(host, Some((session.replica.settings().id, opening.writer())))?;
+    Ok((session, journal))
+}
+
+/// The same without the announcement.
+pub(super) fn load_collection(
+    host: &impl Host,
     (kind, window): (Kind, Duration),
     opening: &Opening<'_>,
     data_dir: Option<Arc<dyn Files>>,
@@ -235,7 +247,6 @@ pub fn open_collection(
     parked.into_iter().for_each(|parked| parking::unpark(host, &parked, replica));
     session.descriptor =
         (opening.config.park_bytes > 0).then(|| Descriptor { kind: kind as u32, window, name: opening.name.into() });
-    announce_collections(host, Some((id, opening.writer())))?;
     // The first flush creates or migrates the file.
     session.request_flush(host.now().mono);
     Ok((session, journal))

@@ -10,6 +10,7 @@ use super::opening::{self, Opening};
 use super::{Host, Open, OpenAt, SessionLock, all, closing};
 use crate::crdt::messages::{self, PARK};
 use crate::crdt::replica::{Kind, Replica};
+use crate::membership::metadata::COLLECTIONS_MAX;
 use crate::message::Delivery;
 use crate::replication::ack_messages;
 use crate::replication::parking::Parking;
@@ -36,7 +37,8 @@ pub fn is_request(delivery: &Delivery) -> bool {
     delivery.body.data().get(8) == Some(&PARK) && delivery.body.data().len() <= REQUEST_MAX
 }
 
-/// Opens the collection that a PARK names, if there is room. The caller serializes this with other openings, and lists the session.
+/// Opens the collection that a PARK names, if there is room. The caller serializes this with other openings, lists the session
+/// and calls [`announce`].
 /// The name in `opening` is ignored.
 pub fn accept(host: &impl Host, delivery: &Delivery, opening: Opening<'_>) -> Option<Session<Replica>> {
     let Request { collection: Descriptor { kind, window, name }, size, left } =
@@ -44,21 +46,25 @@ pub fn accept(host: &impl Host, delivery: &Delivery, opening: Opening<'_>) -> Op
     let kind = [Kind::Map, Kind::Set, Kind::Counter, Kind::Text].into_iter().find(|&known| known as u32 == kind)?;
     opening::check_name("collection", &name).ok().filter(|()| window.is_zero() || kind == Kind::Counter)?;
     let (id, space) = (opening::collection_id(kind, &name, window), host.peek(|engine| engine.parking_space())?);
-    if size.max(1) > space as u64 || all(host).iter().any(|open| open.id() == id) {
+    messages::collection(delivery.body.data()).filter(|&named| named == id)?;
+    let listed = all(host);
+    if size.max(1) > space as u64 || listed.len() >= COLLECTIONS_MAX || listed.iter().any(|open| open.id() == id) {
         return None;
     }
     let term = opening.config.park_time;
     let (mut session, _) =
-        opening::open_collection(host, (kind, window), &Opening { name: &name, ..opening }, None).ok()?;
+        opening::load_collection(host, (kind, window), &Opening { name: &name, ..opening }, None).ok()?;
     session.park(Parked::new(host.now().mono, left.unwrap_or(term), term, size as usize));
     host.peek(|engine| engine.resize_parked(0, size as usize));
     Some(session)
 }
 
-/// For a host with threads: a leave that began during [`accept`] has missed the session, which must not count as a copy.
-pub fn on_listed<H: Host>(host: &H, parked: H::Collection) {
-    if host.peek(|engine| engine.is_staying()) == Some(false) {
-        closing::hand_over(host, &Open::Collection(parked), host.now().mono);
+/// Tells the other members of the accepted collections. Every replica looks at each announcement, so one should cover many.
+pub fn announce(host: &impl Host) {
+    // A leave that began meanwhile may have missed these sessions, which then must not count as copies.
+    if host.peek(|engine| engine.is_staying()) == Some(true) {
+        // After an error the last replica asks another member.
+        let _ = opening::announce_collections(host, None);
     }
 }
 

@@ -5,6 +5,7 @@ use alloc::string::String;
 
 use super::{Home, Phase, Replicated, Session};
 use crate::replication::hand_over::Verdict;
+use crate::replication::parking::Parking;
 
 /// A hand-over that has not placed this node's data.
 #[derive(Clone, Debug)]
@@ -39,6 +40,10 @@ impl<R: Replicated + ?Sized> Session<R> {
         let (cause, is_loss) = match verdict {
             Verdict::Done => return None,
             Verdict::LastReplica if is_stored => return None,
+            Verdict::LastReplica if self.acks().parking.as_ref().is_some_and(Parking::was_declined) => (
+                "no member that stays has it open or has parked it; allow a longer timeout, or raise park_bytes",
+                false,
+            ),
             Verdict::LastReplica => ("no member that stays has it open; keep it open on one, or set data_dir", false),
             Verdict::OthersDown => ("the other replicas or the seeds are down; start one first", false),
             Verdict::SeedsSilent => ("no seed has answered; check the option seeds and the network", !is_stored),

@@ -128,6 +128,7 @@ impl World {
                 node.replicas
                     .collections
                     .insert(session.replica.settings().id, Collection { session, journal: None, flush_at: None });
+                node.replicas.run(&mut node.engine, now, out, |host| parking::announce(host));
             }
         }
     }

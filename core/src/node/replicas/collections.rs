@@ -39,7 +39,7 @@ pub(crate) struct Collections {
     is_any: AtomicBool,
     arrived: Mutex<Vec<Delivery>>,
     /// Requests to park a collection. An opening takes locks for which the worker must not wait.
-    requests: Mutex<Vec<Delivery>>,
+    requests: Mutex<SortedMap<CollectionId, Delivery>>,
     agenda: Arc<Agenda>,
     /// Collections that the worker must visit even without a message or a deadline.
     pending: Mutex<SortedSet<CollectionId>>,
@@ -111,15 +111,20 @@ impl Collections {
 
     pub(super) fn park_requested(&self, node: &Arc<Shared>) {
         let requests = std::mem::take(&mut *self.requests.lock());
-        for request in requests {
-            let (_opening, config) = (self.opening.lock(), node.config.lock().clone());
-            node.mark_process();
+        if requests.is_empty() {
+            return;
+        }
+        let (_opening, config) = (self.opening.lock(), node.config.lock().clone());
+        node.mark_process();
+        for (id, request) in requests {
             let opening = opening(node, "", &config, None).ok();
             if let Some(session) = opening.and_then(|opening| parking::accept(&Member(node), &request, opening)) {
-                let parked = self.list(node, OpenCollection::new("", session, None, self.agenda.clone(), 0));
-                parking::on_listed(&Member(node), parked);
+                self.open.lock().insert(id, Arc::new(OpenCollection::new("", session, None, self.agenda.clone(), 0)));
+                self.is_any.store(true, Release);
             }
         }
+        // This changes the member table, so the worker visits them.
+        parking::announce(&Member(node));
     }
 
     fn list(&self, node: &Arc<Shared>, collection: OpenCollection) -> Arc<OpenCollection> {
@@ -254,8 +259,10 @@ impl Collections {
         let mut arrived = std::mem::take(&mut *self.arrived.lock());
         if arrived.iter().any(parking::is_request) {
             let mut requests = self.requests.lock();
-            requests.extend(arrived.extract_if(.., |delivery| parking::is_request(delivery)));
-            requests.truncate(COLLECTIONS_MAX);
+            for request in arrived.extract_if(.., |delivery| parking::is_request(delivery)) {
+                let id = addressee(&request).filter(|_| requests.len() < COLLECTIONS_MAX);
+                requests.extend(id.map(|id| (id, request)));
+            }
             drop(requests);
             Member(node).start_reaper();
         }

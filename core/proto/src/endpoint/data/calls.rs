@@ -327,6 +327,7 @@ impl State {
         let opening = self.check_running().and_then(|()| self.opening("", &config, None));
         if let Some(session) = opening.ok().and_then(|opening| parking::accept(host, request, opening)) {
             host.list_collection(ReplicaId::PARKED, session, None);
+            parking::announce(host);
         }
     }
 
