@@ -33,7 +33,7 @@ const INTENT_WEIGHT: usize = 96;
 pub(super) enum Scope {
     Key,
     Prefix,
-    /// This member's puts from an opening, whose time is the intent's key, up to the stamp. So a bulk load needs only one intent.
+    /// One opening's puts up to the stamp, so a bulk load needs only one intent. Its key is the first put's stamp and the opening's time.
     Puts,
 }
 
@@ -50,6 +50,7 @@ pub(super) struct Early {
     /// The node's start, if it was alone by intent at the opening.
     alone_since: Option<Stamp>,
     is_recording: bool,
+    first_put: Option<Stamp>,
     /// By [`Scope`].
     intents: [BTreeMap<Blob, Intent>; 3],
     prefix_lengths: BTreeSet<usize>,
@@ -98,15 +99,19 @@ impl Early {
     #[inline]
     pub fn on_put(&mut self, stamp: Stamp) {
         if self.is_recording {
-            self.add(Scope::Puts, &self.opened.0.to_be_bytes(), stamp);
+            let first = *self.first_put.get_or_insert(stamp);
+            self.add(Scope::Puts, [first.0, self.opened.0].map(u64::to_be_bytes).as_flattened(), stamp);
         }
     }
 
-    /// When the opening began that has made an early put with this stamp.
-    fn opening_of(&self, put: Stamp) -> Option<Stamp> {
-        let (opened, last) =
-            self.intents[Scope::Puts as usize].range(..=Blob::new(&put.0.to_be_bytes())).next_back()?;
-        Some(Stamp(u64::from_be_bytes(*opened.first_chunk()?))).filter(|_| put <= last.stamp)
+    /// If a value of this member is an early put, when its opening began. `is_own`: this opening has written it.
+    fn opening_of(&self, put: Stamp, is_own: bool) -> Option<Stamp> {
+        self.intents[Scope::Puts as usize].iter().find_map(|(key, last)| {
+            let [first, opened] =
+                [key.first_chunk()?, key.last_chunk()?].map(|bytes| Stamp(u64::from_be_bytes(*bytes)));
+            // The stamps of two openings overlap if the earlier one has followed a fast clock.
+            ((first..=last.stamp).contains(&put) && is_own == (self.first_put == Some(first))).then_some(opened)
+        })
     }
 
     fn stamp(&self, scope: Scope, key: &[u8]) -> Option<Stamp> {
@@ -204,6 +209,10 @@ impl Replica {
 
     fn put_before(&self, entry: &Entry) -> Option<Stamp> {
         let is_own = |value: &&Sibling| value.owner().is_none() && self.name(value.dot) == Some(&self.settings.name);
-        entry.siblings().filter(is_own).filter_map(|put| self.early.opening_of(put.stamp)).max()
+        entry
+            .siblings()
+            .filter(is_own)
+            .filter_map(|put| self.early.opening_of(put.stamp, self.tenure.has(put.dot)))
+            .max()
     }
 }

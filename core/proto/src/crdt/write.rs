@@ -69,7 +69,7 @@ impl Replica {
                 (first.stamp, first.until, first.value) = (stamp, until, value());
             });
             self.expires(until, dot, key);
-            self.early.on_put(stamp);
+            self.early.on_put(self.clock.last());
             return self.tenure.number(dot).expect("it is private");
         }
         let seq = self.write(now, key, Replaced::AllFor(self.owner()), Some((until, value())));

@@ -124,6 +124,12 @@ fn an_index_of_lost_records_is_never_trusted_again() {
     assert_passes(&Plan { is_ordered: false, rounds: 2, ..Plan::draw(6_006_554) });
 }
 
+/// A put from before a restart had a stamp from a fast clock, passed for an early put, and deleted a concurrent value.
+#[test]
+fn only_early_puts_replace_what_arrives_later() {
+    assert_passes(&Plan::draw(309));
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));
