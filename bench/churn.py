@@ -1,6 +1,6 @@
 """What restarts of a writer leave behind: `python bench/churn.py [--restarts 10000] [--kills 1000]`.
 
-One member with a `data_dir` stays. Each run of the writer adds to 50 keys of a counter and to a rate, and overwrites a key of a map.
+One member with a `data_dir` stays. Each run of the writer adds to 50 keys of a counter and to a rate, and overwrites a map key.
 The table shows the staying member after 10 runs and after all of them.
 """
 

@@ -1,4 +1,4 @@
-"""What a run does with the collections that churn affects: a counter, a presence set, and a mark that replaces its predecessor's."""
+"""The collections that churn affects: a counter, a presence set, and a mark that replaces its predecessor's."""
 
 from __future__ import annotations
 

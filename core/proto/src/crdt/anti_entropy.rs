@@ -400,7 +400,9 @@ impl Replica {
         pulling.until = now.mono + self.settings.patience * 4 * (1 << pulling.tries);
         let ranges = pulling.ranges.iter().map(|range| (range.upto.as_deref(), range.fingerprint)).collect();
         let Pulling { number, wants_whole, .. } = *pulling;
-        let pull = Pull { number, after: pulling.after.as_deref(), wants_whole, takes_fragments: true, ranges };
+        let is_awaited = self.peers.is_exchanging_with(pulling.from, now.mono);
+        let pull =
+            Pull { number, after: pulling.after.as_deref(), wants_whole, takes_fragments: true, is_awaited, ranges };
         let bytes = messages::pull(self.settings.id, &pull);
         out.outgoing.push(Outgoing { to: pulling.from, bytes, may_be_lost: false });
     }
@@ -615,6 +617,8 @@ impl Replica {
     /// Compares with one replica now; `None`: with one that is chosen. Returns the number of the exchange, which is in
     /// [`Outcome::exchanged`] when it is over; `None`: there are too many already. Send what is unsent before.
     pub fn exchange(&mut self, now: Now, with: Option<NodeName>, out: &mut Outcome) -> Option<u64> {
+        // The exchange covers writes that are held back, or that another thread is sending.
+        self.seal();
         let id = self.peers.begin_exchange(now, with, self.known.common())?;
         self.exchange_tick(now, out);
         Some(id)

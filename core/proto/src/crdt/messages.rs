@@ -135,6 +135,8 @@ pub struct Pull<'a> {
     pub wants_whole: bool,
     /// False for an earlier release.
     pub takes_fragments: bool,
+    /// It is part of an exchange, which must include the writes that the receiver holds back.
+    pub is_awaited: bool,
     /// Where each range ends (`None`: at the end), and its fingerprint. Without ranges all entries are wanted.
     pub ranges: Vec<(Option<&'a [u8]>, u64)>,
 }
@@ -434,7 +436,7 @@ pub fn pull(id: CollectionId, pull: &Pull<'_>) -> Vec<u8> {
     let mut w = Bytes(&mut bytes);
     w.varint(pull.number);
     write_bound(&mut w, pull.after);
-    w.byte(u8::from(pull.wants_whole) | u8::from(pull.takes_fragments) << 1);
+    w.byte(u8::from(pull.wants_whole) | u8::from(pull.takes_fragments) << 1 | u8::from(pull.is_awaited) << 2);
     w.varint(pull.ranges.len() as u64);
     for &(upto, fingerprint) in &pull.ranges {
         write_bound(&mut w, upto);
@@ -514,6 +516,7 @@ impl<'a> Message<'a> {
                     after,
                     wants_whole: flags & 1 != 0,
                     takes_fragments: flags & 2 != 0,
+                    is_awaited: flags & 4 != 0,
                     ranges,
                 })
             }
@@ -640,7 +643,8 @@ mod tests {
             is_of_newcomer: false,
         };
         let ranges = Vec::from([(Some(&b"b"[..]), 5), (None, 6)]);
-        let pulled = Pull { number: 4, after: Some(b"a"), wants_whole: true, takes_fragments: true, ranges };
+        let pulled =
+            Pull { number: 4, after: Some(b"a"), wants_whole: true, takes_fragments: true, is_awaited: true, ranges };
         let compared = Compare { known, entries: 77, wants: Wants::Recent };
         Vec::from([
             (writer.finish(delta.last), Message::Delta(delta)),

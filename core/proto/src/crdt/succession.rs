@@ -140,9 +140,11 @@ impl Replica {
             *until = self.peers.acks.half_time().map_or(*until, |half| half.min(*until));
             if *until <= now.mono || !self.is_hold_useful() {
                 self.choose_id();
-            } else if self.succession.spares.deadline().is_none()
+            } else if !self.is_complete()
+                && self.succession.spares.deadline().is_none()
                 && self.unsent.iter().all(|one| one.replaced.is_empty())
             {
+                // Two newcomers must not wait for each other.
                 self.serve_deferred_pulls(now, out);
             }
         }

@@ -19,6 +19,9 @@ const FRAGMENT_WAIT: u32 = 32;
 impl Replica {
     pub(in crate::crdt) fn on_pull(&mut self, now: Now, from: RunId, bytes: &[u8], pull: &Pull<'_>, out: &mut Outcome) {
         self.repair.deferred.retain(|(run, _)| *run != from);
+        if pull.is_awaited {
+            self.choose_id();
+        }
         if !self.has_unsent() {
             self.serve(now, from, pull, out);
         } else if self.repair.deferred.len() < DEFERRED_MAX {
