@@ -528,11 +528,15 @@ impl Entries {
             Some(key) > after && upto.is_none_or(|upto| key <= upto)
         };
         let blocks = self.blocks.onward(after.unwrap_or_default());
-        blocks.take_while(|(start, _)| upto.is_none_or(|upto| ***start <= *upto)).fold(0, |sum, (_, block)| {
-            let places = block.places();
-            let is_whole = places.first().iter().chain(&places.last()).all(is_in);
-            sum.wrapping_add(if is_whole { block.fingerprint } else { self.sum(places.iter().filter(is_in)) })
-        })
+        let mut blocks = blocks.take_while(|(start, _)| upto.is_none_or(|upto| ***start <= *upto)).peekable();
+        let (mut sum, mut is_first) = (0u64, true);
+        while let Some((_, block)) = blocks.next() {
+            // Only the blocks at the ends need a look at their entries.
+            let (places, is_inner) = (block.places(), !core::mem::take(&mut is_first) && blocks.peek().is_some());
+            let is_whole = is_inner || places.first().iter().chain(&places.last()).all(is_in);
+            sum = sum.wrapping_add(if is_whole { block.fingerprint } else { self.sum(places.iter().filter(is_in)) });
+        }
+        sum
     }
 
     /// At most `most` ranges after a key, each with at least `least` entries. The last one ends with `None` if it reaches the

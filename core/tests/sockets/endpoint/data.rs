@@ -243,9 +243,20 @@ fn a_leave_hands_over_writes_that_still_wait_for_credit() {
 }
 
 #[test]
+fn an_endpoint_parks_the_map_of_a_last_replica() {
+    let mut net = Net::new(6, 0);
+    let [a, b] = net.cluster(["a", "b"], &[]);
+    let map = net.open(a, Kind::Map);
+    net.write(map, "key", Operation::Put(b"1"));
+    assert_eq!(net.leave(a), (0, Vec::new()));
+    let map = net.open(b, Kind::Map);
+    assert_eq!(net.value(map, "key").unwrap(), b"1");
+}
+
+#[test]
 fn a_leave_that_loses_writes_warns_before_it_is_done() {
     let mut net = Net::new(6, 0);
-    let [a, _] = net.cluster(["a", "b"], &[]);
+    let [a, _] = net.cluster(["a", "b"], &[("park_bytes", "0")]);
     let map = net.open(a, Kind::Map);
     net.write(map, "key", Operation::Put(b"1"));
     let (_, warnings) = net.leave(a);

@@ -57,7 +57,8 @@ impl Replica {
         let (mut count, theirs) = (0, self.peers.known_by(from));
         'ranges: for (number, &(upto, fingerprint)) in ranges.iter().enumerate() {
             let is_whole = bound.is_none_or(|bound| upto.is_some_and(|upto| *upto <= **bound));
-            if is_whole && !pull.ranges.is_empty() && self.entries.fingerprint_of(after, upto) == fingerprint {
+            // A newcomer's last range is empty, and spans all the rest. Summing that for each page would take quadratic time.
+            if is_whole && fingerprint != 0 && self.entries.fingerprint_of(after, upto) == fingerprint {
                 page.same.push(number as u64);
             } else {
                 let is_in = |key: &[u8]| upto.is_none_or(|upto| *key <= *upto) && bound.is_none_or(|b| *key <= **b);

@@ -8,6 +8,9 @@ use alloc::vec::Vec;
 use super::store::{Place, Store};
 use crate::blob::Blob;
 
+/// The heads in a cache line.
+const LINE: usize = 8;
+
 #[derive(Debug, Default)]
 pub struct Block {
     /// The sum of those of its entries.
@@ -35,7 +38,9 @@ impl Block {
             return Err(if *key < *self.common { 0 } else { self.len() });
         };
         let head = head(rest);
-        let start = self.heads.partition_point(|other| *other < head);
+        // Unlike those of a binary search, these loads do not wait for each other's cache misses.
+        let line = self.heads.chunks_exact(LINE).filter(|line| line[LINE - 1] < head).count() * LINE;
+        let start = line + self.heads[line..self.len().min(line + LINE)].partition_point(|other| *other < head);
         let len = self.heads[start..].iter().take_while(|other| **other == head).count();
         // Up to here these keys are the same. If one of two ends before that, the lengths decide.
         let same = self.common.len() + size_of_val(&head);
