@@ -260,6 +260,7 @@ fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
         ("rejected_key", "packets with an unknown key or cluster label were rejected"),
         ("rejected_version", "packets from an incompatible bruit version or another protocol were rejected"),
         ("broadcasts_lost", "broadcasts were lost permanently"),
+        ("hand_overs_failed", "collections or logs were closed, or expired while parked, without another copy"),
         ("members_full", "members were not listed because max_members was reached"),
         ("quorum_conflicts", "two quorum groups met (split brain), so a lock may have had two holders"),
         ("quorum_recoveries", "the voters started over after losing their majority, so agreed keys may be stale"),

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from .checks import coverage, keys, locks, logs, maps, transactions
+from .checks import churn, coverage, keys, locks, logs, maps, transactions
 from .checks.durability import SAVE_DELAY, Durability
 from .history import Finding, History, Record, Recorder, Stage
 from .nemesis import FAULTS, schedule
@@ -34,6 +34,23 @@ def checkpoint(t: float) -> Record:
 
 def kinds(findings: Iterable[Finding]) -> list[str]:
     return [finding.kind for finding in findings]
+
+
+# Churn
+
+
+@pytest.mark.parametrize(("count", "expected"), [(0, ["wrong count"]), (1, []), (2, []), (3, ["wrong count"])])
+def test_a_durable_addition_counts_once_after_all_are_killed(count: int, expected: list[str]) -> None:
+    attempts = [at(1, "count_attempt", "a.1", id=name) for name in "xy"]
+    kills = [at(3, "loss", of=member, since=0, disk=False) for member in MEMBERS]
+    records = history(*attempts, at(2, "count_acked", "a.1", id="x", others="durable"), *kills)
+    assert kinds(churn.check_counts(records, Durability(records), END, {"a": {"count": count}})) == expected
+
+
+@pytest.mark.parametrize(("stale", "expected"), [("", []), ("online", ["wrong presence"]), ("marks", ["lost early write"])])
+def test_a_run_leaves_neither_its_presence_nor_its_mark(stale: str, expected: list[str]) -> None:
+    copy = {"run": "a.2", "online": ["a.2"], "marks": ["a.2"], stale: ["a.1", "a.2"]}
+    assert kinds(churn.check_runs(history({**checkpoint(1), "runs": {"a": "a.1"}}), {"a": copy})) == expected
 
 
 # Locks

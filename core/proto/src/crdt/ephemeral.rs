@@ -103,6 +103,9 @@ impl Replica {
 
     /// The opening is about to end.
     pub(super) fn withdraw_ephemerals(&mut self, now: Now) {
+        if self.is_retired() {
+            return;
+        }
         for key in core::mem::take(&mut self.ephemerals.own).into_keys() {
             self.write(now, &key, Replaced::Of(self.tenure), None);
             self.is_send_due = true;

@@ -148,13 +148,8 @@ impl Replica {
                 self.serve_deferred_pulls(now, out);
             }
         }
-        if let Some(heir) = self
-            .peers
-            .acks
-            .heir()
-            .filter(|heir| !self.has_unsent() && self.peers.acks.replicas.is_upgraded(heir))
-            .cloned()
-        {
+        let heir = self.acks().heir().filter(|heir| self.acks().replicas.is_upgraded(heir));
+        if let Some(heir) = heir.filter(|_| !self.has_unsent()).cloned() {
             self.give_up_id();
             self.succession.spares.give_all(&heir, &mut out.outgoing);
         }
