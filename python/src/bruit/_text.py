@@ -58,10 +58,10 @@ class Insertion(Generic[W]):
     anchor: Anchor
     """The anchor at the end of the inserted text."""
 
-    def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> Any:
+    def wait(self, others: Others = "majority", timeout: Optional[Duration] = None, *, durable: bool = False) -> Any:
         """See `Write.wait`. With `bruit.aio`, await the result."""
         write: Any = self.write
-        return write.wait(others, timeout)
+        return write.wait(others, timeout, durable=durable)
 
 
 class TextBase(_native.Text, Shared[str, W]):

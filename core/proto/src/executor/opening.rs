@@ -205,6 +205,7 @@ pub fn open_collection(
 ) -> Result<(Session<Replica>, Option<JournalFile>)> {
     let (session, journal) = load_collection(host, what, opening, data_dir)?;
     announce_collections(host, Some((session.replica.settings().id, opening.writer())))?;
+    host.peek(|engine| engine.set_stored(session.acks().store_key, false));
     Ok((session, journal))
 }
 

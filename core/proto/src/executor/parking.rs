@@ -54,6 +54,10 @@ pub fn accept(host: &impl Host, delivery: &Delivery, opening: Opening<'_>) -> Op
     let term = opening.config.park_time;
     let (mut session, _) =
         opening::load_collection(host, (kind, window), &Opening { name: &name, ..opening }, None).ok()?;
+    if host.peek(|engine| engine.is_stored(session.acks().store_key))? {
+        let me = session.replica.settings().name.clone();
+        session.replica.acks_mut().replicas.on_closed_store(me);
+    }
     session.park(Parked::new(host.now().mono, left.unwrap_or(term), term, size as usize));
     host.peek(|engine| engine.resize_parked(0, size as usize));
     Some(session)

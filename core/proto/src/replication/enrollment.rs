@@ -304,6 +304,13 @@ impl Enrollment {
         true
     }
 
+    /// That member has a stored copy besides this replica, so a set exists.
+    pub fn on_closed_store(&mut self, keeper: NodeName) {
+        if let Stage::Newcomer(founding) = &mut self.stage {
+            founding.keepers.insert(keeper);
+        }
+    }
+
     /// The record to store with the data, if it has changed since the last call.
     pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         let (version, is_settled) = (self.set.version(), !matches!(self.stage, Stage::Newcomer(_)));

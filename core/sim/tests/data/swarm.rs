@@ -124,6 +124,12 @@ fn only_early_puts_replace_what_arrives_later() {
     assert_passes(&Plan::draw(309));
 }
 
+/// A member parked a collection of which it had an unopened stored copy, and founded a new replica set with the leaver.
+#[test]
+fn parking_does_not_hide_a_stored_copy() {
+    [9_002_853, 9_009_570].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));

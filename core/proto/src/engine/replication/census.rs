@@ -69,6 +69,10 @@ impl Engine {
         }
     }
 
+    pub fn is_stored(&self, key: StoreKey) -> bool {
+        self.open.census.stores.contains(&key)
+    }
+
     /// Changes whenever [`Engine::replicas`] or [`Engine::census`] may have changed. `None` while the node is still
     /// fetching the member table.
     pub fn replicas_version(&self) -> Option<u64> {
@@ -155,7 +159,8 @@ impl Engine {
             let (_, writer) = entry.metadata.collections().find(|(open, _)| *open == id)?;
             Some(Record::new(&self.listed(entry), writer))
         });
-        let is_open = self.open.collections.iter().chain(&self.open.logs).any(|(open, _)| *open == id);
+        // A collection may be merely parked here. Opening its store takes that off the list.
+        let is_open = self.open.logs.iter().any(|(open, _)| *open == id);
         let is_stored =
             matches!(ack_messages::read(rest), Ok(Some(Inquiry { store })) if self.open.census.stores.contains(&store));
         let testimony = Testimony {
