@@ -199,7 +199,7 @@ def test_leave_fails_if_a_replica_does_not_take_the_writes_in_time(replica, writ
 
 @both_kinds
 def test_the_last_replica_leaves_without_an_error_and_says_what_it_takes_along(write, caplog):
-    with alone("bystander", **OPTIONS) as bystander:
+    with alone("bystander", park_bytes=0, **OPTIONS) as bystander:
         with alone(seeds=[bystander.address], **OPTIONS) as node:
             write(node)
             node.leave(None)

@@ -22,6 +22,7 @@ __all__ = [
     "GroupChanges",
     "HybridClock",
     "Joiner",
+    "KeyIterator",
     "LogRing",
     "LoopWaker",
     "Map",
