@@ -24,7 +24,8 @@ fn a_receipt_counts_the_members_whose_applications_have_the_broadcast() {
         assert_eq!((message.topic(), message.data()), ("news", &b"!"[..]));
     }
     let reach = nodes[0].node.broadcast_wait("news", b"!", ToAll::default(), Wait::Now).unwrap();
-    assert_eq!((reach.listed, reach.reached), (3, 0), "nobody is waited for");
+    // Nobody is waited for, but receipts can arrive while the caller is preempted.
+    assert!(reach.listed == 3 && reach.reached <= 2);
 }
 
 #[test]

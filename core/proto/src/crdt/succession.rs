@@ -141,10 +141,10 @@ impl Replica {
             if *until <= now.mono || !self.is_hold_useful() {
                 self.choose_id();
             } else if !self.is_complete()
-                && self.succession.spares.deadline().is_none()
+                && self.has_spare_ids()
                 && self.unsent.iter().all(|one| one.replaced.is_empty())
             {
-                // Two newcomers must not wait for each other.
+                // Two newcomers must not wait for each other. The replica that has granted the id will complete both.
                 self.serve_deferred_pulls(now, out);
             }
         }

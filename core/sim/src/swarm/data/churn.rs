@@ -1,6 +1,7 @@
 //! Short-lived writers on a calm network, where ids must be reused and nothing may be lost.
 
 use alloc::format;
+use alloc::vec::Vec;
 
 use super::machines::State;
 use super::{Checked, LOG, Trial};
@@ -29,8 +30,7 @@ impl Trial<'_> {
                 map.delete(now, &[run as u8 - 1])
             })?
             .map_err(|error| error.text)?;
-            self.use_collection(i, Kind::Counter, |counter, now| counter.add(now, b"runs", 1))?
-                .map_err(|error| error.text)?;
+            self.count_run(i)?;
             (0..LOG).try_for_each(|object| self.write(i, object))?;
             let life = Duration::from_millis(self.rng.below(50));
             self.pass(life)?;
@@ -56,13 +56,33 @@ impl Trial<'_> {
 
     fn check_kills(&mut self, i: NodeIndex) -> Checked {
         for _ in 0..RUNS {
-            self.use_collection(i, Kind::Counter, |counter, now| counter.add(now, b"runs", 1))?
-                .map_err(|error| error.text)?;
+            self.count_run(i)?;
             self.pass(Duration::from_secs(5))?;
             self.kill(i);
             self.restart(i);
         }
-        self.check_runs(2 * RUNS, 2)
+        self.check_runs(2 * RUNS, 2)?;
+        self.check_reopening(i)
+    }
+
+    /// A member hands its id over, and then writes from its own disk while the id's new holder writes too.
+    fn check_reopening(&mut self, i: NodeIndex) -> Checked {
+        self.count_run(i)?;
+        self.pass(Duration::from_secs(5))?;
+        self.world.close(i, collection_id(Kind::Counter, JOBS, Duration::ZERO)).map_err(|error| error.text)?;
+        self.pass(Duration::from_secs(1))?;
+        self.world.part(&[i], &self.running().into_iter().filter(|&other| other != i).collect::<Vec<_>>());
+        [0, i].into_iter().try_for_each(|writer| self.count_run(writer))?;
+        self.pass(Duration::from_millis(1_200))?;
+        self.world.heal();
+        self.pass(Duration::from_secs(20))?;
+        self.check_runs(2 * RUNS + 3, 3)
+    }
+
+    fn count_run(&mut self, i: NodeIndex) -> Checked {
+        self.use_collection(i, Kind::Counter, |counter, now| {
+            counter.add(now, b"runs", 1).map(drop).map_err(|error| error.text)
+        })?
     }
 
     fn check_runs(&mut self, runs: i64, ids_max: usize) -> Checked {
