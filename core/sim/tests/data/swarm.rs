@@ -18,7 +18,7 @@ const HINTS: &[(&str, u64)] = &[
     ("FoundsBlindly", 1),
     ("GrantsTwice", 67),
     ("IgnoresClosedStores", 28),
-    ("IgnoresDoubt", 400),
+    ("IgnoresDoubt", 5072),
     ("KeepsTornBatch", 37),
     ("LoadsUncommitted", 37),
     ("ShowsDeadOwners", 3),
