@@ -221,7 +221,7 @@ pub struct Entries {
     changes: Option<BTreeSet<Blob>>,
 }
 
-/// Who has written the values.
+/// Accounting of values by tenure.
 #[derive(Debug, Default)]
 struct Authors {
     /// The replica's own tenure, and the memory of its values.

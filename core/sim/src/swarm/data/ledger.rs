@@ -41,7 +41,7 @@ pub(super) struct EarlyWrite {
     pub prefix: Blob,
     /// It must replace the values before the first stamp, and must not replace those from the second on.
     pub replaces: (Stamp, Stamp),
-    /// The value that it has put. Whoever replaces that takes over the duty.
+    /// The number of a put. The check applies only until its value is overwritten.
     pub number: Option<u64>,
 }
 
