@@ -107,6 +107,15 @@ def test_a_killed_writer_continues_its_part_even_from_a_restored_backup(node, me
     assert (hits.value, len(sizes)) == (5, 1)
 
 
+@linux
+def test_an_heir_replays_a_write_that_reached_neither_a_replica_nor_the_disk(member, tmp_path):
+    kill(member("node.counter('hits').add().wait(0, 30, durable=True)", name="w", data_dir=str(tmp_path)))
+    kill(member("hits = node.counter('hits').settled(30); hits.add(10).wait(0, 30, durable=True); hits.add(100)",
+                name="w", data_dir=str(tmp_path)))
+    with alone("w", data_dir=str(tmp_path)) as heir:
+        assert heir.counter("hits").settled(20).value == 111
+
+
 def test_a_writer_that_restarts_alone_does_not_revive_a_cleared_key(node, tmp_path):
     hits = node.counter("hits").settled(20)
     with alone("w", seeds=[node.address], data_dir=str(tmp_path)) as writer:

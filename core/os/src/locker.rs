@@ -1,6 +1,6 @@
 //! [`Locker`]s in shared memory, which keep a writer id across a crash.
 //!
-//! All processes of a user share one table in `/dev/shm`. It holds no application data, ends with the boot, and is in no backup.
+//! All processes of a user share one table in `/dev/shm`. It ends with the boot, and is in no backup.
 //! A slot is claimed with an open file description lock, which lasts exactly as long as the mapping through which the slot is
 //! written. So whoever gets the lock has the kernel's proof that the slot is final.
 
@@ -17,19 +17,37 @@ pub fn claim(key: u64) -> Option<Box<dyn Locker>> {
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod sys {
     use std::fs::File;
+    use std::ops::Range;
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-    use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 
     use super::Locker;
     use crate::clock;
+    use bruit_proto::crdt::succession::Buffers;
     use bruit_proto::replication::version_vector::{Dot, Writer};
 
     /// A key may use any slot of one bucket. If they are all taken, the least recently claimed free one is reused. Both chosen.
     const BUCKETS: usize = 256;
     const WAYS: usize = 16;
 
-    type Table = [[Slot; WAYS]; BUCKETS];
+    /// These slots come with buffers. Chosen: 8 MiB at most, an eighth of a container's `/dev/shm`.
+    const BUFFERED: Range<usize> = BUCKETS * WAYS..BUCKETS * WAYS + 64;
+    const LIST_WORDS: usize = 8191;
+
+    /// The file is sparse: lists are allocated when they are claimed.
+    #[repr(C)]
+    struct Table {
+        slots: [Slot; BUFFERED.end],
+        lists: [[List; 2]; BUFFERED.end - BUFFERED.start],
+    }
+
+    /// Each delta is its length in bytes, followed by its words.
+    #[repr(C)]
+    struct List {
+        used: AtomicU64,
+        words: [AtomicU64; LIST_WORDS],
+    }
 
     #[repr(C)]
     struct Slot {
@@ -50,9 +68,14 @@ mod sys {
 
     impl Claim {
         pub fn new(key: u64) -> Option<Claim> {
+            let first = key as usize % BUCKETS * WAYS;
+            Claim::among(first..first + WAYS, key)
+        }
+
+        fn among(slots: Range<usize>, key: u64) -> Option<Claim> {
             let file = open()?;
             let (protection, size) = (libc::PROT_READ | libc::PROT_WRITE, size_of::<Table>());
-            // SAFETY: a new mapping of a file that has this size.
+            // SAFETY: a new mapping, of which only allocated parts are accessed.
             let address =
                 unsafe { libc::mmap(std::ptr::null_mut(), size, protection, libc::MAP_SHARED, file.as_raw_fd(), 0) };
             if address == libc::MAP_FAILED {
@@ -61,19 +84,25 @@ mod sys {
             let mut claim = Claim { address: address.expose_provenance(), index: 0, process: std::process::id() };
             // SAFETY: that mapping. After a failure a child merely keeps the slot locked.
             unsafe { libc::madvise(address, size, libc::MADV_DONTFORK) };
-            let mut bucket: [_; WAYS] = std::array::from_fn(|way| {
-                let index = key as usize % BUCKETS * WAYS + way;
+            let rank = |index| {
                 Some((claim.slot(index).key.load(SeqCst) != key, claim.slot(index).claimed_at.load(SeqCst), index))
-            });
+            };
+            let mut bucket: Vec<_> = slots.map(rank).collect();
             let best_first = std::iter::from_fn(|| bucket.iter_mut().filter(|way| way.is_some()).min()?.take());
-            claim.index = best_first.map(|(.., index)| index).find(|&index| try_lock(&file, index))?;
+            let index = best_first.map(|(.., index)| index).find(|&index| try_lock(&file, index))?;
+            if let Some(at) = index.checked_sub(BUFFERED.start) {
+                let size = size_of::<[List; 2]>();
+                allocate(&file, std::mem::offset_of!(Table, lists) + at * size, size)?;
+            }
             drop(file);
             // A sandbox that imitates Linux might release the lock with the descriptor.
-            if try_lock(&open()?, claim.index) {
+            if try_lock(&open()?, index) {
                 return None;
             }
+            claim.index = index;
             let slot = claim.slot(claim.index);
             if slot.key.load(SeqCst) != key {
+                claim.lists().iter().for_each(List::clear);
                 slot.writer.store(0, SeqCst);
                 slot.key.store(key, SeqCst);
             }
@@ -83,7 +112,47 @@ mod sys {
 
         fn slot(&self, index: usize) -> &Slot {
             // SAFETY: the mapping lives as long as `self`, and any bytes are valid atomics.
-            unsafe { &(*std::ptr::with_exposed_provenance::<Table>(self.address)).as_flattened()[index] }
+            unsafe { &(*std::ptr::with_exposed_provenance::<Table>(self.address)).slots[index] }
+        }
+
+        fn lists(&self) -> &[List] {
+            let Some(at) = self.index.checked_sub(BUFFERED.start) else { return &[] };
+            // SAFETY: as above, and the claim has allocated them.
+            unsafe { &(*std::ptr::with_exposed_provenance::<Table>(self.address)).lists[at] }
+        }
+    }
+
+    impl List {
+        fn clear(&self) {
+            self.words.iter().take(self.used.swap(0, SeqCst) as usize).for_each(|word| word.store(0, Relaxed));
+        }
+    }
+
+    impl Buffers for Claim {
+        fn read(&self, list: usize) -> Vec<Vec<u8>> {
+            let List { used, words } = &self.lists()[list];
+            let mut words = words.iter().take(used.load(SeqCst) as usize).map(|word| word.load(Relaxed));
+            let next =
+                || words.next().map(|len| words.by_ref().flat_map(u64::to_le_bytes).take(len as usize).collect());
+            std::iter::from_fn(next).collect()
+        }
+
+        fn push(&mut self, list: usize, delta: &[u8]) -> bool {
+            let List { used, words } = &self.lists()[list];
+            let count = 1 + delta.len().div_ceil(8);
+            let Some(free) = words.get(used.load(SeqCst) as usize..).and_then(|free| free.get(..count)) else {
+                return false;
+            };
+            free[0].store(delta.len() as u64, Relaxed);
+            for (word, bytes) in free[1..].iter().zip(delta.chunks(8)) {
+                word.store(bytes.iter().rfold(0, |word, &byte| word << 8 | u64::from(byte)), Relaxed);
+            }
+            used.fetch_add(count as u64, SeqCst);
+            true
+        }
+
+        fn clear(&mut self, list: usize) {
+            self.lists()[list].clear();
         }
     }
 
@@ -103,11 +172,16 @@ mod sys {
             slot.seq.store(seq, SeqCst);
             slot.writer.store(writer, SeqCst);
         }
+
+        fn buffers(&self) -> Option<Box<dyn Buffers>> {
+            Some(Box::new(Claim::among(BUFFERED, self.slot(self.index).key.load(SeqCst))?))
+        }
     }
 
     impl Drop for Claim {
         fn drop(&mut self) {
             if self.process == std::process::id() {
+                self.lists().iter().for_each(List::clear);
                 // SAFETY: this claim's own mapping, which nothing borrows any more.
                 unsafe { libc::munmap(std::ptr::with_exposed_provenance_mut(self.address), size_of::<Table>()) };
             }
@@ -123,14 +197,19 @@ mod sys {
         file.metadata()
             .ok()
             .filter(|it| it.is_file() && it.uid() == user && it.mode() & 0o077 == 0 && it.nlink() == 1)?;
-        // SAFETY: `statfs` is plain data, and valid for writing. The pages are allocated now, so that no store can fault.
+        // SAFETY: `statfs` is plain data, and valid for writing.
         let is_usable = unsafe {
             let mut system: libc::statfs = std::mem::zeroed();
             libc::fstatfs(file.as_raw_fd(), &mut system) == 0
                 && i128::from(system.f_type) == i128::from(libc::TMPFS_MAGIC)
-                && libc::fallocate(file.as_raw_fd(), 0, 0, size_of::<Table>() as libc::off_t) == 0
         };
-        is_usable.then_some(file)
+        is_usable.then_some(file).filter(|file| allocate(file, 0, std::mem::offset_of!(Table, lists)).is_some())
+    }
+
+    /// Allocates pages ahead, so that no store can fault.
+    fn allocate(file: &File, offset: usize, len: usize) -> Option<()> {
+        // SAFETY: no pointers.
+        (unsafe { libc::fallocate(file.as_raw_fd(), 0, offset as libc::off_t, len as libc::off_t) } == 0).then_some(())
     }
 
     fn try_lock(file: &File, index: usize) -> bool {
@@ -145,6 +224,15 @@ mod sys {
     #[cfg(test)]
     mod tests {
         use super::*;
+
+        #[test]
+        fn a_list_keeps_whole_deltas_until_it_is_full() {
+            let key = u64::from_le_bytes(crate::random::random().unwrap());
+            let mut buffers = Claim::new(key).unwrap().buffers().unwrap();
+            let deltas = [1, 8, 9, 40_000].map(|len| (0..len).map(|byte| byte as u8).collect::<Vec<_>>());
+            assert!(deltas.iter().all(|delta| buffers.push(1, delta)) && !buffers.push(1, &deltas[3]));
+            assert_eq!([buffers.read(0), buffers.read(1)], [Vec::new(), deltas.to_vec()]);
+        }
 
         #[test]
         fn a_slot_has_one_holder_and_passes_to_the_next_claim_of_its_key() {

@@ -618,7 +618,7 @@ impl Replica {
     /// [`Outcome::exchanged`] when it is over; `None`: there are too many already. Send what is unsent before.
     pub fn exchange(&mut self, now: Now, with: Option<NodeName>, out: &mut Outcome) -> Option<u64> {
         // The exchange covers writes that are held back, or that another thread is sending.
-        self.seal();
+        self.seal(Some(now.mono));
         let id = self.peers.begin_exchange(now, with, self.known.common())?;
         self.exchange_tick(now, out);
         Some(id)

@@ -122,7 +122,8 @@ impl Journal {
     /// Adds the next records to `out`: about a page of them, or more for a commit. Append all of them to the file, in order.
     pub fn write(&mut self, replica: &mut Replica, now: Now, out: &mut Vec<Vec<u8>>) -> Progress {
         // A dot names one value, so a write that is on disk must not change any more.
-        replica.seal();
+        replica.seal(Some(now.mono));
+        replica.stored = replica.sealed;
         let Some(waiting) = replica.entries.changes() else { return Progress::Overflow };
         let page = replica.settings.page;
         let mut records = RecordWriter::new(self.next, now.wall, page, out);

@@ -15,6 +15,8 @@ mutants! {
     InheritsEarly,
     /// The locker keeps an id that was handed on, as a file in a backup would.
     KeepsIdInLocker,
+    /// An heir lacks the writes that its killed predecessor had not sent.
+    LosesTail,
     /// An ephemeral value stays visible while its owner is dead.
     ShowsDeadOwners,
     /// An owner does not restore the ephemeral values that others have dropped.

@@ -16,7 +16,7 @@
 //!
 //! Nothing here sends, waits or reads a clock. What is to be sent, and which keys changed, is in [`Outcome`].
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use super::anti_entropy::Repair;
@@ -36,7 +36,7 @@ use super::tenure::{Names, Tenure};
 use super::text::order::{Edit, Text};
 use super::ttl::Lifetimes;
 use super::window::ends_at;
-use super::write::Unsent;
+use super::write::{Superseded, Unsent};
 use crate::blob::Blob;
 use crate::id::{NodeName, RunId};
 use crate::replication::acks::Acks;
@@ -149,6 +149,9 @@ pub struct Replica {
     pub(super) next: u64,
     /// Own writes before this one are in a delta, which may have left. Those from it on may still change.
     pub(super) sealed: u64,
+    /// Own writes before this one may survive a crash without having been sent.
+    pub(super) stored: u64,
+    pub(super) superseded: BTreeMap<u64, Superseded>,
     /// Own writes from this one on were not sent yet.
     pub(super) first_unsent: u64,
     pub(super) unsent: VecDeque<Unsent>,
@@ -190,6 +193,8 @@ impl Replica {
             is_send_due: false,
             next: 1,
             sealed: 1,
+            stored: 1,
+            superseded: BTreeMap::new(),
             first_unsent: 1,
             unsent: VecDeque::new(),
             tidy_at: 1024,
@@ -327,6 +332,7 @@ impl Replica {
     /// Draws the consequences of any input. `author`: the member whose delta it was.
     pub(super) fn end_step(&mut self, now: Now, author: Option<&NodeName>, out: &mut Outcome) {
         self.admit_ephemerals(now.mono, author);
+        self.replay_tail(now, out);
         self.restore_ephemerals(now, out);
         self.apply_intents(now, out);
         if self.settings.kind == Kind::Text {

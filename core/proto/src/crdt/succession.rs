@@ -4,7 +4,7 @@
 //! a file that could be cloned or restored:
 //!
 //! - After a hand-over, the replica that has confirmed it keeps the id among its `spares`, and grants it to the next writer.
-//! - Otherwise the id stays in the [`Locker`], for the next opening of the same `data_dir`.
+//! - Otherwise the id stays in the [`Locker`], for the next opening of the same `data_dir`. So does the `tail` of its writes.
 //!
 //! An heir needs all writes under the id, because its own dots imply them. So an opening *holds back* its first writes, under the
 //! opening's own id, and relabels them if it inherits another. In doubt it keeps its own.
@@ -14,12 +14,15 @@
 //! ```
 
 mod spares;
+mod tail;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 pub use self::spares::Notice;
 use self::spares::Spares;
+pub use self::tail::Buffers;
+use self::tail::Tail;
 use super::entries::{FOREVER, Replaced, Sibling};
 use super::mutants::Mutant;
 use super::replica::{Kind, Outcome, Outgoing, Replica, Settings};
@@ -37,6 +40,8 @@ pub trait Locker: Send + core::fmt::Debug {
     fn load(&self) -> Option<Dot>;
     /// Takes effect before it returns, and must not block.
     fn store(&mut self, last: Option<Dot>);
+    /// Claims the buffers that the previous opening had, or else empty ones. They are scarce.
+    fn buffers(&self) -> Option<Box<dyn Buffers>>;
 }
 
 #[derive(Debug)]
@@ -45,6 +50,7 @@ pub(super) struct Succession {
     spares: Spares,
     /// Holds the last dot that may have left this opening, or its predecessor.
     locker: Option<Box<dyn Locker>>,
+    pub tail: Option<Tail>,
     /// The last sequence number before this opening's tenure.
     inherited: u64,
 }
@@ -60,7 +66,7 @@ enum Stage {
 impl Succession {
     pub fn new(settings: &Settings) -> Succession {
         let spares = Spares::new(settings.id, settings.writer);
-        Succession { stage: Stage::Undecided, spares, locker: None, inherited: 0 }
+        Succession { stage: Stage::Undecided, spares, locker: None, tail: None, inherited: 0 }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
@@ -69,9 +75,13 @@ impl Succession {
     }
 
     /// Call it before a dot leaves the process.
-    pub fn on_sealed(&mut self, last: Dot) {
+    pub fn on_sealed(&mut self, last: Dot, deltas: Vec<(Vec<u8>, Dot)>) {
         assert!(self.stage == Stage::Writing, "only the holder of an id writes under it");
         self.locker.iter_mut().for_each(|locker| locker.store(Some(last)));
+        // In this order, so that an heir never reuses a dot of the tail.
+        if let Some(tail) = &mut self.tail {
+            tail.extend(deltas);
+        }
     }
 
     fn candidates(&self) -> impl Iterator<Item = Dot> {
@@ -82,7 +92,9 @@ impl Succession {
 impl Replica {
     /// Call it before the first write.
     pub fn set_locker(&mut self, locker: Option<Box<dyn Locker>>) {
-        self.succession.locker = locker;
+        // Only a writer that has already ended once without a hand-over pays for a tail.
+        let buffers = locker.as_ref().filter(|locker| locker.load().is_some()).and_then(|locker| locker.buffers());
+        (self.succession.locker, self.succession.tail) = (locker, buffers.map(Tail::new));
     }
 
     /// The last write of this opening's predecessors.
@@ -252,8 +264,8 @@ impl Replica {
 
     /// Ends this opening's writes. Its id stays in the locker, if it has one.
     pub fn retire(&mut self) {
-        self.seal();
-        (self.succession.stage, self.succession.locker) = (Stage::Retired, None);
+        self.seal(None);
+        (self.succession.stage, self.succession.locker, self.succession.tail) = (Stage::Retired, None, None);
     }
 
     /// Retires without a hand-over. Returns the messages that pass on the ids which would end with this process.
@@ -272,7 +284,7 @@ impl Replica {
 
     /// Retires, and turns this opening's id into a spare.
     fn give_up_id(&mut self) {
-        self.seal();
+        self.seal(None);
         if self.succession.stage == Stage::Writing && self.next > 1 {
             if !self.rules.lack(Mutant::KeepsIdInLocker) {
                 self.succession.locker.iter_mut().for_each(|locker| locker.store(None));

@@ -14,7 +14,7 @@ use super::replica::{Kind, Outgoing, Replica, stored};
 use super::ttl::forget_lifetime;
 use crate::blob::Blob;
 use crate::error::{Code, Error, Result};
-use crate::replication::version_vector::Dot;
+use crate::replication::version_vector::{Dot, VersionVector};
 use crate::time::{Duration, Instant, Now};
 
 /// Writes share a delta up to this size. A single write may be larger. What follows on the same links waits for each delta.
@@ -34,6 +34,15 @@ pub(super) struct Unsent {
     pub seq: u64,
     pub key: Blob,
     pub replaced: Vec<Dot>,
+}
+
+/// An own value that was stored, and then replaced before it was sent. A crash can bring it back, and lose its successor. If a delta
+/// had skipped it, the others would take it for deleted, and the key would lose both it and the value before it.
+#[derive(Debug)]
+pub(super) struct Superseded {
+    value: Sibling,
+    replaced: Vec<Dot>,
+    by: u64,
 }
 
 impl Replica {
@@ -144,6 +153,9 @@ impl Replica {
             if tenure.number(gone.dot) < Some(sealed) {
                 known.push(gone.dot);
             }
+            if let Some(number) = tenure.number(gone.dot).filter(|seq| (self.first_unsent..self.stored).contains(seq)) {
+                self.superseded.insert(number, Superseded { value: gone.clone(), replaced: Vec::new(), by: seq });
+            }
         };
         let key = self.entries.replace(key, true, replaced, on_gone, |highest| {
             let (until, value) = value?;
@@ -157,7 +169,9 @@ impl Replica {
         let unsent = known.iter().filter_map(|&dot| tenure.number(dot)).filter(|&seq| seq >= self.first_unsent);
         let unsent = unsent.filter_map(|seq| self.unsent.binary_search_by_key(&seq, |unsent| unsent.seq).ok());
         for at in unsent.collect::<Vec<_>>() {
-            known.append(&mut self.unsent[at].replaced);
+            let unsent = &mut self.unsent[at];
+            self.superseded.entry(unsent.seq).and_modify(|kept| kept.replaced.clone_from(&unsent.replaced));
+            known.append(&mut unsent.replaced);
         }
         // If no other member has seen a value, its deletion need not be sent.
         if let Some(key) = key.filter(|_| is_value || !known.is_empty()) {
@@ -178,7 +192,11 @@ impl Replica {
         if self.unsent.len() >= self.tidy_at {
             // While nothing can be sent, keys that are written again and again must not fill the memory.
             let (entries, tenure) = (&self.entries, self.tenure);
-            self.unsent.retain(|u| !u.replaced.is_empty() || has(entries, &u.key, tenure.dot(u.seq)));
+            self.unsent.retain(|u| {
+                !u.replaced.is_empty()
+                    || self.superseded.contains_key(&u.seq)
+                    || has(entries, &u.key, tenure.dot(u.seq))
+            });
             self.tidy_at = 1024.max(2 * self.unsent.len());
         }
     }
@@ -193,14 +211,21 @@ impl Replica {
         if !self.has_unsent() {
             return None;
         }
-        self.seal();
-        let first =
-            if self.first_unsent == 1 { self.inherited().seq + 1 } else { self.tenure.dot(self.first_unsent).seq };
+        self.seal(Some(now));
+        Some(self.delta_from(now, self.first_unsent))
+    }
+
+    /// A delta that begins with an unsent write, and the number of its last one.
+    pub(super) fn delta_from(&self, now: Instant, number: u64) -> (Vec<u8>, u64) {
+        let first = if number == 1 { self.inherited().seq + 1 } else { self.tenure.dot(number).seq };
         let mut delta = DeltaWriter::new(self.settings.id, self.tenure.writer(), first);
         let mut last = self.next - 1;
-        for Unsent { seq, key, replaced } in &self.unsent {
+        for Unsent { seq, key, replaced } in self.unsent.range(self.unsent.partition_point(|one| one.seq < number)..) {
             let dot = self.tenure.dot(*seq);
-            let value = self.entries.get(key).and_then(|entry| entry.siblings().find(|s| s.dot == dot));
+            let (value, replaced) = match self.superseded.get(seq) {
+                Some(kept) => (Some(&kept.value), &kept.replaced),
+                None => (self.entries.get(key).and_then(|entry| entry.siblings().find(|s| s.dot == dot)), replaced),
+            };
             if value.is_none() && replaced.is_empty() {
                 continue;
             }
@@ -213,18 +238,19 @@ impl Replica {
             }
             delta.write(dot.seq, key, replaced.iter().copied(), stored);
         }
-        Some((delta.finish(self.tenure.dot(last).seq), last))
+        (delta.finish(self.tenure.dot(last).seq), last)
     }
 
-    /// Gives all own writes their final values, before they leave in a delta or go to disk.
+    /// Gives all own writes their final values, before they leave in a delta or go to disk. `None`: the opening is ending.
     #[inline]
-    pub(super) fn seal(&mut self) {
+    pub(super) fn seal(&mut self, now: Option<Instant>) {
         self.write_text();
         if self.sealed < self.next {
             self.choose_id();
+            let deltas = now.map(|now| self.tail_deltas(now)).unwrap_or_default();
             self.sealed = self.next;
             let last = self.tenure.dot(self.next - 1);
-            self.succession.on_sealed(last);
+            self.succession.on_sealed(last, deltas);
             self.learn(last);
         }
     }
@@ -244,11 +270,20 @@ impl Replica {
         while self.unsent.front().is_some_and(|unsent| unsent.seq <= last) {
             self.unsent.pop_front();
         }
+        while let Some(sent) = self.superseded.first_entry().filter(|first| *first.key() <= last) {
+            sent.remove();
+        }
         if self.unsent.is_empty() {
             self.unsent.shrink_to(1024);
             self.tidy_at = 1024;
         }
         count
+    }
+
+    /// The journal has fsynced these writes, so a crash cannot lose them any more.
+    pub fn on_journaled(&mut self, synced: &VersionVector) {
+        self.superseded.retain(|_, kept| !synced.covers(self.tenure.dot(kept.by)));
+        self.succession.tail.iter_mut().for_each(|tail| tail.trim(synced));
     }
 }
 

@@ -115,6 +115,7 @@ pub fn flush(host: &impl Host, collection: &(impl CollectionLock + ?Sized), is_l
         let source = Source { lock: &|step| journal_step(host, collection, step), clock: &|| host.now() };
         let failure = journal.flush(&source, is_last);
         collection.lock(|session| session.end_flush(host.now().mono, journal.is_failing(), journal.deadline()));
+        journal.synced().into_iter().for_each(|synced| collection.lock(|session| session.replica.on_journaled(synced)));
         let synced = journal.synced().filter(|_| collection.lock(|session| session.acks().awaits_sync())).cloned();
         slot.take_if(|_| is_last);
         Some((growth, synced, failure))

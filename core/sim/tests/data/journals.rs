@@ -86,6 +86,23 @@ fn reloading_the_journal_gives_the_state_of_the_replica() {
     }
 }
 
+#[test]
+fn a_key_survives_a_crash_between_the_deltas_of_a_backlog() {
+    let [mut a, mut b] = pair(0);
+    let mut file = Records::open(&mut a, START, FORMAT, Vec::new(), None);
+    a.put(START, b"k", b"confirmed", None).unwrap();
+    hand(START, a.id(), &mut b, &deltas(START, &mut a));
+    a.put(START, b"k", b"journaled", None).unwrap();
+    file.flush(&mut a, START);
+    for key in [b"x", b"y", b"k"] {
+        a.put(START, key, &[0; 20_000], None).unwrap();
+    }
+    hand(START, a.id(), &mut b, &deltas(START, &mut a)[..1]);
+    restart(&mut a, 13, FORMAT, file.records, None);
+    settle(0, &mut a, &mut b);
+    assert_eq!([a, b].map(|replica| replica.get(START.mono, b"k").map(|item| item.dot.seq)), [Some(2); 2]);
+}
+
 fn format1_record(kind: u8, about: &[u8], message: &[u8]) -> Vec<u8> {
     [&[kind][..], &u64::MAX.to_le_bytes(), &(about.len() as u16).to_le_bytes(), about, message].concat()
 }

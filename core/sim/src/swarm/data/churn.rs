@@ -55,9 +55,19 @@ impl Trial<'_> {
     }
 
     fn check_kills(&mut self, i: NodeIndex) -> Checked {
-        for _ in 0..RUNS {
+        for run in 0..RUNS {
             self.count_run(i)?;
             self.pass(Duration::from_secs(5))?;
+            if run == 1 {
+                // This write is numbered, but reaches neither a replica nor the disk.
+                self.use_collection(i, Kind::Counter, |counter, now| {
+                    counter
+                        .add(now, b"runs", 1)
+                        .and_then(|_| counter.add(now, b"runs", -1))
+                        .map_err(|error| error.text)?;
+                    counter.next_delta(now.mono).map(|(_, last)| counter.sent(last)).ok_or(format!("n{i} has no delta"))
+                })??;
+            }
             self.kill(i);
             self.restart(i);
         }

@@ -172,7 +172,7 @@ impl Mutant {
             Mutant::Replica(replica::Mutant::ShowsDeadOwners | replica::Mutant::ForgetsEphemerals) => {
                 plan.has(Fault::LongPartition)
             }
-            Mutant::Replica(replica::Mutant::KeepsIdInLocker) => has(Fault::ShortLives),
+            Mutant::Replica(replica::Mutant::KeepsIdInLocker | replica::Mutant::LosesTail) => has(Fault::ShortLives),
             Mutant::Replica(_) => plan.has(Fault::ShortLives),
             Mutant::Journal(Journal::BacksOffAtStop) => has(Fault::FullDisk),
             Mutant::Journal(Journal::LoadsUncommitted | Journal::CommitsUnsynced) => has(Fault::PowerCut),
