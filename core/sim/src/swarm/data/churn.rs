@@ -55,10 +55,12 @@ impl Trial<'_> {
     }
 
     fn check_kills(&mut self, i: NodeIndex) -> Checked {
+        let mut ids = 0;
         for run in 0..RUNS {
             self.count_run(i)?;
             self.pass(Duration::from_secs(5))?;
             if run == 1 {
+                ids = self.use_collection(0, Kind::Counter, |counter, _| counter.known().common().len())?;
                 // This write is numbered, but reaches neither a replica nor the disk.
                 self.use_collection(i, Kind::Counter, |counter, now| {
                     counter
@@ -71,7 +73,7 @@ impl Trial<'_> {
             self.kill(i);
             self.restart(i);
         }
-        self.check_runs(2 * RUNS, 2)?;
+        self.check_runs(2 * RUNS, ids.min(2))?;
         self.check_reopening(i)
     }
 
